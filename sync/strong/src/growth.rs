@@ -214,7 +214,10 @@ fn wanted(able: &BTreeMap<VoterId, Able>, now: Time, group: &Group) -> BTreeSet<
     };
     // At most a minority of the voters can count as lost. If more seem to be lost, this leader
     // itself is cut off.
-    let lost = voters.iter().filter(lost).take(voters.len().saturating_sub(1) / 2);
+    let lost = voters
+        .iter()
+        .filter(lost)
+        .take(voters.len().saturating_sub(1) / 2);
     for id in lost {
         if let Some(other) = spare.next() {
             wanted.remove(id);
