@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::{HeaderMap, HeaderValue, header};
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 
 use crate::FileInfo;
 use crate::attachments::FileRule;
@@ -15,6 +15,17 @@ pub(super) struct FileState {
     pub(super) hash: [u8; 32],
     pub(super) bytes: u64,
     pub(super) modified: SystemTime,
+    spelling: TagSpelling,
+}
+
+/// The form of the hash in an entity tag. Requests may use either.
+#[derive(Clone, Copy, Debug)]
+enum TagSpelling {
+    /// As `b3sum` prints it.
+    Hexadecimal,
+    /// In base64 for URLs. A WebDAV client repeats the tag in its header `If`, and `litmus` has 200
+    /// bytes for two tags and a lock token.
+    Short,
 }
 
 /// The part of a file that a client wants.
@@ -43,12 +54,24 @@ impl FileState {
             hash: info.hash,
             bytes: info.bytes,
             modified: info.modified,
+            spelling: TagSpelling::Hexadecimal,
+        }
+    }
+
+    pub(super) const fn for_webdav(info: &FileInfo) -> Self {
+        Self {
+            spelling: TagSpelling::Short,
+            ..Self::of(info)
         }
     }
 
     /// Returns the entity tag, which is the hash of the content.
     pub(super) fn tag(&self) -> String {
-        format!("\"{}\"", HEXLOWER.encode(&self.hash))
+        let hash = match self.spelling {
+            TagSpelling::Hexadecimal => HEXLOWER.encode(&self.hash),
+            TagSpelling::Short => BASE64URL_NOPAD.encode(&self.hash),
+        };
+        format!("\"{hash}\"")
     }
 
     /// Returns the time of the last change as a date.
@@ -156,7 +179,17 @@ fn tags<'a>(values: impl IntoIterator<Item = &'a HeaderValue>) -> impl Iterator<
         let text = strong
             .strip_prefix('"')
             .and_then(|tag| tag.strip_suffix('"'));
-        match (text.and_then(hash), is_weak) {
+        let short = |text: &str| {
+            BASE64URL_NOPAD
+                .decode(text.as_bytes())
+                .ok()?
+                .try_into()
+                .ok()
+        };
+        match (
+            text.and_then(|text| hash(text).or_else(|| short(text))),
+            is_weak,
+        ) {
             (Some(hash), false) => Tag::Hash(hash),
             (Some(hash), true) => Tag::Weak(hash),
             (None, _) => Tag::Other,
@@ -204,6 +237,7 @@ mod tests {
             hash: HASH,
             bytes: 1_000,
             modified: UNIX_EPOCH + Duration::from_millis(1_766_500_000_900),
+            spelling: TagSpelling::Hexadecimal,
         }
     }
 

@@ -115,7 +115,14 @@ pub(super) async fn get(
         }
     };
     let info = FileInfo::of(file);
-    let mut response = send(&info, entry.open(file), &method, &headers).await?;
+    let mut response = send(
+        &info,
+        FileState::of(&info),
+        entry.open(file),
+        &method,
+        &headers,
+    )
+    .await?;
     let fields = response.headers_mut();
     if asked.hash.is_some() {
         fields.insert(header::CACHE_CONTROL, FOR_EVER);
@@ -130,11 +137,11 @@ pub(super) async fn get(
 /// the client needs the content.
 pub(super) async fn send(
     info: &FileInfo,
+    state: FileState,
     reader: impl Future<Output = Result<FileReader, FileError>>,
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<Response, DoorFailure> {
-    let state = FileState::of(info);
     let part = state.part(headers);
     let mut response = if state.is_known(headers) {
         StatusCode::NOT_MODIFIED.into_response()

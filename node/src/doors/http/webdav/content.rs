@@ -36,7 +36,8 @@ pub(super) async fn get(
         DavTarget::Missing | DavTarget::Value => return Err(DoorFailure::not_found().into()),
     };
     let reader = client.open(place, &file);
-    Ok(send(&FileInfo::of(&file), reader, method, headers).await?)
+    let info = FileInfo::of(&file);
+    Ok(send(&info, FileState::for_webdav(&info), reader, method, headers).await?)
 }
 
 pub(super) async fn put(
@@ -169,7 +170,7 @@ fn modified_s(headers: &HeaderMap) -> Option<i64> {
 fn written(status: StatusCode, info: &FileInfo, headers: &HeaderMap) -> Response {
     let mut response = status.into_response();
     let fields = response.headers_mut();
-    if let Ok(tag) = HeaderValue::try_from(FileState::of(info).tag()) {
+    if let Ok(tag) = HeaderValue::try_from(FileState::for_webdav(info).tag()) {
         fields.insert(header::ETAG, tag);
     }
     if modified_s(headers).is_some() {

@@ -74,7 +74,7 @@ impl DavClient {
         let mut conditions = list.conditions.iter();
         let tag = match conditions.any(|it| matches!(it.state, ExpectedState::Version(_))) {
             true => match self.find(&place).await? {
-                DavTarget::File(file) => Some(FileState::of(&FileInfo::of(&file)).tag()),
+                DavTarget::File(file) => Some(FileState::for_webdav(&FileInfo::of(&file)).tag()),
                 DavTarget::Missing | DavTarget::Value | DavTarget::Folder => None,
             },
             false => None,

@@ -97,7 +97,7 @@ impl DavItem {
     /// Returns the value of a property of WebDAV as XML, if the item has it.
     fn dav_value(&self, name: &str) -> Option<String> {
         let state = self.file.as_ref();
-        let state = state.map(|file| FileState::of(&FileInfo::of(file)));
+        let state = state.map(|file| FileState::for_webdav(&FileInfo::of(file)));
         let file = self.file.as_ref().filter(|_| !self.is_folder);
         match name {
             // The mesh does not know when a file was created.
