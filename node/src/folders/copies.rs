@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::file_value::INLINE_BYTES_MAX;
 
-/// New files whose content the folder has under another name.
+/// New files with content that the folder has under another name.
 #[derive(Debug, Default)]
 pub(super) struct PossibleRenames(BTreeMap<FolderPath, Instant>);
 
@@ -41,7 +41,7 @@ impl PossibleRenames {
     }
 }
 
-/// Returns the new files in a plan whose content is in the folder under another name.
+/// Returns the new files in a plan with content that the folder has under another name.
 pub(super) fn copies_in<'a>(
     steps: &[Step],
     agreed: impl Iterator<Item = &'a AgreedFile>,
