@@ -72,6 +72,15 @@ class Node:
         """
     def query(self, namespace: str, sql: str, *parameters: Union[str, int, float, None]) -> list[dict[str, Any]]:
         """Returns the rows of a `SELECT`. Each question mark in it stands for a parameter."""
+    def log_append(self, stream: str, value: Any) -> str:
+        """Appends a value that `json` can write to a stream, such as "orders/7". Returns the id of the entry."""
+    def log_read(self, stream: str, cursor: str = "start") -> dict[str, Any]:
+        """Returns up to 200 `entries` of a stream, and the `cursor` behind them.
+
+        Each entry has `id`, `at_ms`, `value`, and `late` if it belongs before one that an earlier call
+        has returned. `more` says that further entries follow. `late_unknown` is the reason why late
+        entries may be left out, and `missing` and `stale` report unreachable replicas.
+        """
     def watch(self, prefix: str, timeout: Optional[float] = None) -> Watch:
         """Reports changes of the keys with a prefix, such as "sensors/", on any node."""
     def stop(self) -> None:

@@ -15,8 +15,8 @@
 
 #[doc(inline)]
 pub use meshwork_sync::{
-    AddToken, KeepNamespace, LimitMember, LostPlace, PublishError, ReadStore, SetNamespace,
-    StoreFailure,
+    AddToken, KeepNamespace, LimitMember, LostPlace, ParseEntryId, PublishError, ReadStore,
+    SetNamespace, StoreFailure,
 };
 
 #[doc(inline)]

@@ -35,6 +35,7 @@
 //! | react to changes | `watch` of each view, such as [`Counter::watch`], and [`Mesh::watch`] |
 //! | store files of any size | [`Mesh::files`] |
 //! | query a namespace with SQL | `Mesh::query`, with the feature `query` |
+//! | append events, and compute a state from them | [`Mesh::log`], [`Projection`] |
 //! | use compare-and-set, locks, elections and sequences | [`Mesh::strong`], [`Mesh::lock`]; they need a [voter](Builder::voter) |
 //! | run job queues and sagas | [`Mesh::queue`], [`sagas`] |
 //! | see the members, their connections and their data | [`Mesh::status`], [`status`] |
@@ -83,6 +84,7 @@ mod doctor;
 pub mod doors;
 mod driver;
 pub mod errors;
+mod event_log;
 mod extensions;
 mod file_value;
 mod files;
@@ -106,6 +108,11 @@ mod namespace_settings;
 pub mod net;
 mod once;
 mod open_texts;
+#[cfg_attr(
+    not(feature = "query"),
+    expect(dead_code, reason = "some mistakes belong to views")
+)]
+mod planted;
 #[doc(hidden)]
 pub mod protocol;
 #[cfg(feature = "query")]
@@ -151,7 +158,7 @@ pub use meshwork_crdt::{
 pub use meshwork_membership::NodeId;
 #[doc(inline)]
 pub use meshwork_sync::{
-    Cursor, Expires, Found, Grant, InvalidKey, Key, Level, Lifetime, List, Listed,
+    Cursor, EntryId, Expires, Found, Grant, InvalidKey, Key, Level, Lifetime, List, Listed,
     NamespaceSetting, Prefix, Published, ReadError, Right, WriteError, Written,
 };
 
@@ -167,6 +174,10 @@ pub use byte_size::{ByteSize, ParseByteSize};
 pub use changes::WatchEvent;
 pub use doctor::{Diagnosis, TriedMember};
 pub use driver::{Ended, InviteError, RemoveError};
+pub use event_log::{
+    Appended, EventLog, LogCursor, LogEntry, LogError, LogFollower, LogPage, ParseLogCursor,
+    Projection,
+};
 pub use history::{PresentValue, UndeleteError, Undeleted, WantedVersion};
 pub use keeping::KeepFiles;
 pub use keys::Watch;

@@ -138,6 +138,24 @@ impl Mesh {
         self.watch_with(prefix, start, options).await
     }
 
+    /// Returns the keys under a prefix that have changed, or `None` if the node has stopped or the
+    /// namespace is a strong one.
+    pub(crate) async fn changed_since(
+        &self,
+        prefix: &Prefix,
+        since: Since,
+    ) -> Option<Result<ChangedSince, LostPlace>> {
+        let prefix = prefix.clone();
+        let follow = |answer| {
+            Command::Follow(Follower {
+                prefix,
+                since,
+                answer,
+            })
+        };
+        self.ask(follow).await
+    }
+
     async fn watch_with(
         &self,
         prefix: Prefix,
@@ -277,14 +295,6 @@ impl CursorWatch {
     }
 
     async fn ask(&self, since: Since) -> Option<Result<ChangedSince, LostPlace>> {
-        let prefix = self.prefix.clone();
-        let follow = |answer| {
-            Command::Follow(Follower {
-                prefix,
-                since,
-                answer,
-            })
-        };
-        self.mesh.ask(follow).await
+        self.mesh.changed_since(&self.prefix, since).await
     }
 }

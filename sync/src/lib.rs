@@ -28,6 +28,7 @@ mod config;
 mod coordinator;
 mod counts;
 mod delivery;
+mod entry_id;
 mod gc;
 mod history;
 mod identity;
@@ -55,6 +56,7 @@ pub use config::Config;
 pub use counts::Counts;
 pub use delivery::outbox::Lag;
 pub use delivery::status::Undelivered;
+pub use entry_id::{EntryId, ParseEntryId};
 pub use identity::{Identity, Origin};
 pub use inspect::{
     dropped_in, forget_complete, forget_owner, says_complete, stored_complete, stored_copy,

@@ -10,7 +10,8 @@ use meshwork::setup::SetupOptions;
 use meshwork::{BlockingMesh, Files, Namespace, Prefix, Ticket, ViewDefinition, WatchEvent};
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PySet};
+use pyo3::types::{PyBytes, PyDict, PyList, PySet};
+use serde_json::value::RawValue;
 
 pyo3::create_exception!(
     meshwork,
@@ -226,6 +227,46 @@ impl Node {
         let rows = self.wait(py, query.json())?;
         // Python reads integers of any length.
         py.import("json")?.call_method1("loads", (rows,))
+    }
+
+    fn log_append(
+        &self,
+        py: Python<'_>,
+        stream: &str,
+        value: Bound<'_, PyAny>,
+    ) -> PyResult<String> {
+        let log = self.0.mesh().log(stream).map_err(invalid)?;
+        let json = py.import("json")?.call_method1("dumps", (value,))?;
+        let json = RawValue::from_string(json.extract()?).map_err(invalid)?;
+        Ok(self.wait(py, log.append(json))?.id.to_string())
+    }
+
+    #[pyo3(signature = (stream, cursor="start"))]
+    fn log_read<'py>(
+        &self,
+        py: Python<'py>,
+        stream: &str,
+        cursor: &str,
+    ) -> PyResult<Bound<'py, PyDict>> {
+        let log = self.0.mesh().log(stream).map_err(invalid)?;
+        let page = self.wait(py, log.read(cursor.parse().map_err(invalid)?))?;
+        let (json, entries) = (py.import("json")?, PyList::empty(py));
+        for entry in &page.entries {
+            let shown = PyDict::new(py);
+            shown.set_item("id", entry.id.to_string())?;
+            shown.set_item("at_ms", entry.id.at_ms())?;
+            shown.set_item("late", entry.late)?;
+            shown.set_item("value", json.call_method1("loads", (entry.json(),))?)?;
+            entries.append(shown)?;
+        }
+        let shown = PyDict::new(py);
+        shown.set_item("entries", entries)?;
+        shown.set_item("cursor", page.cursor.to_string())?;
+        shown.set_item("more", page.more)?;
+        shown.set_item("late_unknown", page.late_unknown.map(|it| it.to_string()))?;
+        shown.set_item("missing", page.missing)?;
+        shown.set_item("stale", page.stale)?;
+        Ok(shown)
     }
 
     #[pyo3(signature = (prefix, timeout=None))]

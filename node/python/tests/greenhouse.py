@@ -33,6 +33,12 @@ with meshwork.open(first, "greenhouse", listen=LOOPBACK) as a:
         assert rows == [{"name": "a", "value": {"owner": "ann", "due": 99999999999999999999}}]
         assert a.query("notes", "SELECT count(*) AS n FROM notes WHERE due = ?", 2) == [{"n": 1}]
 
+        first_id = a.log_append("orders/7", {"paid": 99999999999999999999})
+        page = a.log_read("orders/7")
+        assert [(it["id"], it["value"]) for it in page["entries"]] == [(first_id, {"paid": 99999999999999999999})]
+        a.log_append("orders/7", "sent")
+        assert [it["value"] for it in a.log_read("orders/7", page["cursor"])["entries"]] == ["sent"]
+
         with tempfile.TemporaryDirectory() as folder:
             photo, copy = Path(folder, "door.jpg"), Path(folder, "copy.jpg")
             photo.write_bytes(bytes(range(256)) * 1000)

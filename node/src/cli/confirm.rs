@@ -15,8 +15,13 @@ pub(crate) enum Consent {
 /// Asks the user, and fails unless the answer is yes. Without a terminal it fails at once, and
 /// suggests `--yes`.
 pub(crate) fn ask(question: impl Display) -> Result<(), Failure> {
+    ask_first(question, "this cannot be undone")
+}
+
+/// The same as [`ask`], with the reason for the question.
+pub(crate) fn ask_first(question: impl Display, reason: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let message = "this cannot be undone, and there is no terminal to ask for confirmation";
+        let message = format!("{reason}, and there is no terminal to ask for confirmation");
         return Err(Failure::new(Exit::Usage, message).hint("to confirm, add --yes"));
     }
     if !is_confirmed(question)? {

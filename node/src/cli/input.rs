@@ -62,7 +62,7 @@ fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }
 
-fn read_all(from: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
+pub(super) fn read_all(from: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = from.take(BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(unreadable(name))?;

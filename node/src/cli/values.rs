@@ -15,10 +15,13 @@ use ureq::http::Method;
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::collections::KeyArgs;
+use super::confirm::Consent;
 use super::exit::{Exit, Failure};
 use super::input::{read_file, read_stdin};
 use super::key::{self, Reach};
+use super::many_keys::ChangeSender;
 use super::missing::with_nearest;
+use super::selection::{self, Selection};
 use super::until::StaysUntil;
 use super::{output, show};
 
@@ -32,20 +35,29 @@ A key with --expires is hidden at that time, by clocks that may differ by a minu
 all nodes a few minutes later. The next write without --expires removes the limit. Strong keys \
 cannot expire.
 
+Each line of a file for --from looks like {\"key\": \"notes/a\", \"value\": {\"owner\": \"ann\"}}. A \
+string is written as its text, and any other value as JSON. If a line has a mistake, nothing is \
+written.
+
 Examples:
   meshwork put notes/today 'buy tea'
   date | meshwork put notes/today -
   meshwork put photos/cat --file cat.jpg --level quorum
-  meshwork put sessions/ab12 ann --expires 1h")]
+  meshwork put sessions/ab12 ann --expires 1h
+  meshwork put --from notes.jsonl")]
 pub(crate) struct PutArgs {
     /// The key to write: namespace/name
-    key: Key,
+    #[arg(required_unless_present = "from")]
+    key: Option<Key>,
     /// The value; `-` reads standard input
-    #[arg(required_unless_present = "file", allow_hyphen_values = true)]
+    #[arg(required_unless_present_any = ["file", "from"], allow_hyphen_values = true)]
     value: Option<String>,
     /// Read the value from a file
     #[arg(long, conflicts_with = "value", value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Write all keys in a file of JSON lines; `-` reads standard input
+    #[arg(long, conflicts_with_all = ["key", "value", "file"], value_name = "FILE")]
+    from: Option<PathBuf>,
     #[command(flatten)]
     until: StaysUntil,
     #[command(flatten)]
@@ -87,11 +99,19 @@ pub(crate) struct GetArgs {
 If another node writes the key at the same time, and this node has not seen that write, the new \
 value stays. This cannot happen in strong namespaces. `meshwork undelete` restores a deleted key.
 
-Example:
-  meshwork del notes/today")]
+Examples:
+  meshwork del notes/today
+  meshwork del notes/ --all
+  meshwork del notes/2025/ --all --yes")]
 pub(crate) struct DelArgs {
-    /// The key to delete: namespace/name
-    key: Key,
+    /// The key to delete: namespace/name. With --all, a namespace or a path that ends in a slash
+    key: String,
+    /// Delete all keys below the path, after a question
+    #[arg(long)]
+    all: bool,
+    /// Do not ask
+    #[arg(long, short, requires = "all")]
+    yes: bool,
     #[command(flatten)]
     reach: Reach,
     #[command(flatten)]
@@ -123,12 +143,17 @@ pub(crate) struct IncrArgs {
 
 pub(crate) fn put(folder: &Path, args: &PutArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
+    let Some(key) = &args.key else {
+        let path = args.until.on(args.reach.on("changes"));
+        let sender = ChangeSender::new(&door, path, args.reach, args.answer);
+        return sender.put_file(args.from.as_deref().unwrap_or(Path::new("-")));
+    };
     let value = match (&args.file, args.value.as_deref()) {
         (Some(path), _) => read_file(path)?,
         (None, Some("-")) => read_stdin()?,
         (None, value) => value.unwrap_or_default().as_bytes().to_vec(),
     };
-    let path = args.until.on(args.reach.path("keys", &args.key));
+    let path = args.until.on(args.reach.path("keys", key));
     args.answer
         .print(&args.reach, &door.send(Method::PUT, path, &value)?)
 }
@@ -203,10 +228,41 @@ fn age(answer: &StaleStrongValue<'_>) -> String {
 }
 
 pub(crate) fn delete(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
-    let door = NodeClient::open(folder)?;
-    let path = args.reach.path("keys", &args.key);
+    let text = &args.key;
+    if args.all {
+        return delete_all(folder, args);
+    }
+    let key = Key::parse(text).map_err(|error| {
+        let failure = Failure::from_error(Exit::Usage, &error);
+        match selection::parse(text) {
+            Ok(all) => failure.hint(format!(
+                "to delete all its keys: `meshwork del {all} --all`"
+            )),
+            Err(_) => failure,
+        }
+    })?;
+    let (door, path) = (NodeClient::open(folder)?, args.reach.path("keys", &key));
     args.answer
         .print(&args.reach, &door.send(Method::DELETE, path, b"")?)
+}
+
+fn delete_all(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
+    let selection = selection::parse(&args.key);
+    let prefix = match selection.map_err(|error| Failure::from_error(Exit::Usage, &error))? {
+        Selection::Prefix(prefix) => prefix,
+        Selection::Key(key) => {
+            let failure = Failure::new(Exit::Usage, "--all needs a path that ends in a slash");
+            return Err(failure.hint(format!(
+                "for the keys below it: `meshwork del {key}/ --all`"
+            )));
+        }
+    };
+    let consent = match args.yes {
+        true => Consent::Given,
+        false => Consent::Open,
+    };
+    let (door, path) = (NodeClient::open(folder)?, args.reach.on("changes"));
+    ChangeSender::new(&door, path, args.reach, args.answer).delete_all(&prefix, consent)
 }
 
 pub(crate) fn increment(folder: &Path, args: &IncrArgs) -> Result<(), Failure> {

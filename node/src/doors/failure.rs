@@ -15,7 +15,7 @@ use crate::strong::{
     AcquireError, IdError, RecoverStrong, Refusal, ResetStrong, ResumeStrong, StrongError,
     StrongKeyError,
 };
-use crate::{FileError, InviteError, RemoveError, RequestError};
+use crate::{FileError, InviteError, LogError, RemoveError, RequestError};
 
 /// A failed or refused request: a class, which each API server maps to a status of its own, a code
 /// for programs, and a message for people.
@@ -212,6 +212,19 @@ impl From<FileError> for DoorFailure {
     }
 }
 
+impl From<LogError> for DoorFailure {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::Name(error) => error.into(),
+            LogError::Write(error) => error.into(),
+            LogError::Read(error) => error.into(),
+            LogError::TooLarge { .. } => Self::too_large(error),
+            LogError::Incomplete { .. } => Self::unavailable("unavailable", error),
+            LogError::Json { .. } | LogError::Snapshot { .. } => Self::internal(error),
+        }
+    }
+}
+
 impl From<WriteError> for DoorFailure {
     fn from(error: WriteError) -> Self {
         match error {
@@ -222,6 +235,7 @@ impl From<WriteError> for DoorFailure {
             WriteError::Strong { .. } => Self::conflict(STRONG_NAMESPACE, error),
             WriteError::Lasting { .. } => Self::conflict("never_expires", error),
             WriteError::Reserved { .. } => Self::conflict("reserved", error),
+            WriteError::WrittenOnce => Self::conflict("written_once", error),
             WriteError::NotAllowed { .. } => Self::not_allowed(error),
             WriteError::Busy => Self::busy(error),
             WriteError::OutboxFull { .. } => Self::full("outbox_full", error),

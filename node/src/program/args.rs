@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
     backup, collections, completions, connect, doctor, document, elect, files, history, keep,
-    keeper, laws, leave, list, lock, ls, members, mesh, namespace, op, query, queue, receipts,
+    keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, query, queue, receipts,
     saga, schedule, service, setup, sim, status, store, strong, synced_folder, token, txn,
     undelete, up, values, view, watch,
 };
@@ -47,7 +47,7 @@ pub(crate) enum Command {
     Doctor(doctor::DoctorArgs),
     /// Hand over this node's data, and leave the mesh for good
     Leave(leave::LeaveArgs),
-    /// Write a value under a key
+    /// Write a value under a key, or many keys from a file
     Put(values::PutArgs),
     /// Show the value of a key
     #[command(visible_aliases = ["show", "cat"])]
@@ -64,11 +64,13 @@ pub(crate) enum Command {
     Query(query::QueryArgs),
     /// Create, list and remove the SQL views of namespaces
     View(Sub<view::ViewCommand>),
+    /// Append to and read streams of events
+    Log(Sub<log::LogCommand>),
     /// Create and revoke access tokens for applications
     Token(Sub<token::TokenCommand>),
     /// Wait until other members have the changes of this node
     Sync(receipts::SyncArgs),
-    /// Delete a key
+    /// Delete a key, or all keys of a namespace
     #[command(visible_aliases = ["delete", "rm", "remove"])]
     Del(values::DelArgs),
     /// Restore deleted and overwritten values

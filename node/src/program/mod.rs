@@ -15,9 +15,9 @@ use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
     backup, collections, completions, connect, doctor, document, elect, files, folder, history,
-    keep, keeper, laws, leave, list, lock, ls, members, mesh, namespace, op, output, query, queue,
-    receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder, token,
-    txn, undelete, up, values, view, watch,
+    keep, keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, output, query,
+    queue, receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder,
+    token, txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -73,6 +73,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Keep(args) => keep::run(&folder, args),
         Command::Query(args) => query::run(&folder, args),
         Command::View(args) => view::run(&folder, &args.command),
+        Command::Log(args) => log::run(&folder, &args.command),
         Command::Token(args) => token::run(&folder, &args.command),
         Command::Sync(args) => receipts::sync(&folder, args),
         Command::Del(args) => values::delete(&folder, args),

@@ -37,7 +37,16 @@ impl Node {
         })
     }
 
-    /// Returns the ids of these members, and wakes the links to them that rest.
+    /// Returns the members that are alive, which can scan their shares of a namespace.
+    pub(crate) fn alive_members(&self) -> Vec<NodeId> {
+        let alive = self
+            .membership
+            .members()
+            .filter(|it| it.state == State::Alive);
+        alive.map(|member| member.id).collect()
+    }
+
+    /// Returns the ids of the members that can query a namespace, and wakes the links to them that rest.
     pub(crate) fn wake_members_with_view(&mut self, now: Time, namespace: &str) -> Vec<NodeId> {
         let found = self.members_with_view(namespace);
         let found: Vec<NodeId> = found.map(|member| member.id).collect();

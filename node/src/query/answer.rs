@@ -15,6 +15,7 @@ pub struct ViewAge {
     /// The member that has answered the query.
     pub node: String,
     /// The place in the order of changes of that member up to which the view contains all changes.
+    /// It is empty if the answer was combined from the keys of several replicas.
     pub cursor: String,
     /// The number of partitions, of 4,096, with keys that may be missing, because the member has not
     /// received all of them yet.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::answer::RowSet;
+use super::combine::combine;
 use super::error::QueryError;
 use super::fresh::Awaited;
 use super::live::LiveView;
@@ -46,10 +47,11 @@ pub(crate) async fn run(mesh: &Mesh, query: ViewQuery) -> Result<Arc<RowSet>, Qu
     let here = NodeViews::of(mesh);
     let here = here.begun(mesh, &query.namespace, query.timeout).await;
     let Some(view) = here else {
-        return RemoteView::ask(mesh, &asked(mesh, &query, Runs::Once))
-            .await?
-            .next()
-            .await;
+        let asked = asked(mesh, &query, Runs::Once);
+        return match RemoteView::ask(mesh, &asked).await {
+            Err(QueryError::NoView { .. }) => Box::pin(combine(mesh, asked)).await.map(Arc::new),
+            answer => answer?.next().await,
+        };
     };
     match view.answer(mesh, &query, awaited(mesh, &query)).await {
         Err(error) if error.may_pass() && Instant::now() < until => {
@@ -85,6 +87,7 @@ fn asked(mesh: &Mesh, query: &ViewQuery, runs: Runs) -> AskedQuery {
         query: query.clone(),
         seen: seen.unwrap_or_default(),
         is_live: runs == Runs::AfterChanges,
+        share: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The failures of queries.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -95,14 +96,31 @@ pub enum QueryError {
     /// The connection to the member that answered the query was lost.
     #[error("the member that answered the query was disconnected: try again")]
     Disconnected,
+    /// No reachable member has a view, and the query cannot be run on the shares of the replicas.
+    #[error(
+        "no reachable member has a view of {namespace}, and the answers of its replicas cannot be combined for {reason}: create a view with `meshwork view create {namespace}`, or use only count, sum, avg, min, max, GROUP BY, and ORDER BY with LIMIT"
+    )]
+    NotCombined {
+        /// The namespace.
+        namespace: String,
+        /// The part of the query that needs all keys in one place.
+        reason: String,
+    },
 }
 
 impl QueryError {
+    pub(super) fn slow(timeout: Duration) -> Self {
+        let seconds = timeout.as_millis().div_ceil(1_000);
+        let seconds = u64::try_from(seconds).unwrap_or(u64::MAX);
+        Self::Slow { seconds }
+    }
+
     /// Whether the same query may be answered later, or by another member.
     #[must_use]
     pub const fn may_pass(&self) -> bool {
         match self {
             Self::NoView { .. }
+            | Self::NotCombined { .. }
             | Self::Filling { .. }
             | Self::Behind { .. }
             | Self::Stalled { .. }

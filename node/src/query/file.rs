@@ -19,9 +19,9 @@ use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, ErrorCode, OpenFlags, OptionalExtension, Transaction};
 
 use super::definition::ViewDefinition;
-use super::planted::{ViewBug, crash_point, planted};
 use super::row::{ROW_COLUMNS, ViewRow};
 use super::schema::ViewTables;
+use crate::planted::{NodeBug, crash_point, planted};
 
 /// The writer of a view.
 #[derive(Debug)]
@@ -207,7 +207,7 @@ impl ViewFile {
     ) -> Result<bool, FailView> {
         check_room(&self.path)?;
         self.check()?;
-        if planted(ViewBug::CursorFirst) {
+        if planted(NodeBug::CursorFirst) {
             set_cursor(&self.connection, &self.tables, upto)?;
             crash_point()?;
         }
@@ -254,7 +254,7 @@ impl ViewFile {
         self.check()?;
         let transaction = self.connection.transaction()?;
         let is_old = format!("id NOT IN (SELECT id FROM {LISTED})");
-        if !planted(ViewBug::DeletedStay) {
+        if !planted(NodeBug::DeletedStay) {
             self.statements
                 .delete_all(&transaction, &self.tables, &is_old)?;
         }
@@ -388,6 +388,26 @@ enum KnownRow {
     Same,
     /// The row has this id, and other content.
     Other(i64),
+}
+
+/// Fills a table without a full-text index that belongs to no file.
+pub(super) fn insert_all(
+    connection: &mut Connection,
+    tables: &ViewTables,
+    keys: &[RowChange],
+) -> Result<(), FailView> {
+    let statements = RowStatements::of(tables, &ViewDefinition::new());
+    let transaction = connection.transaction()?;
+    for RowChange { name, row } in keys {
+        if let Some(row) = row {
+            write(
+                transaction.prepare_cached(&statements.write)?,
+                name_of(name),
+                row,
+            )?;
+        }
+    }
+    Ok(transaction.commit()?)
 }
 
 /// Writes a row, and returns its id.

@@ -6,21 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
-use meshwork_crdt::{CausalContext, Object};
-use meshwork_sync::{Cursor, Key, Level, Prefix, ReadError};
+use meshwork_crdt::Object;
+use meshwork_sync::{Cursor, Key, Prefix, ReadError};
 use tokio::time::{Instant, sleep};
 
-use super::definition::ViewDefinition;
-use super::file::{FailView, RowChange};
+use super::copies::{ReadCopies, ShowValues, read_copies, rows_of};
+use super::file::FailView;
 use super::local::{LocalView, ViewChanged, ViewStage};
-use super::row::ViewRow;
-use crate::limits::Taken;
-use crate::mesh::{Mesh, Options, RequestError};
+use crate::mesh::{Mesh, RequestError};
 use crate::resume::{CursorEvent, CursorWatch, WatchStart};
-
-/// Returns the values of a key in JSON, as the HTTP API shows them.
-pub(crate) type ShowValues = fn(&Mesh, &Key, &Object) -> String;
 
 /// Keeps a view up to date.
 #[derive(Debug)]
@@ -42,6 +36,17 @@ pub(super) enum FeedEnd {
     Read(ReadError),
 }
 
+impl From<RequestError<ReadError>> for FeedEnd {
+    fn from(error: RequestError<ReadError>) -> Self {
+        match error {
+            RequestError::Refused(ReadError::Strong { .. })
+            | RequestError::Stopped
+            | RequestError::Group(_) => Self::Over,
+            RequestError::Refused(error) => Self::Read(error),
+        }
+    }
+}
+
 /// The place of some changes in the order of all.
 #[derive(Clone, Copy, Debug)]
 enum ChangePlace {
@@ -55,10 +60,6 @@ enum ChangePlace {
 
 /// The largest number of changes in one transaction.
 const BATCH: usize = 256;
-/// The number of keys that are read concurrently.
-const READ_AT_ONCE: usize = 64;
-/// Longer values are read one after another, because they need much memory.
-const SHORT_BYTES: usize = 32 << 10;
 /// Pause before a file that was edited, deleted or damaged is opened again.
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
 /// Pause before the view is tried again after another error, such as a full disk.
@@ -215,72 +216,23 @@ impl ViewFeed {
 
     /// Reads some changed keys, and writes their rows.
     async fn take(&self, keys: Vec<Key>, place: ChangePlace) -> Result<(), FeedEnd> {
-        let read = stream::iter(keys).map(|key| async move {
-            let found = self.read(&key, SHORT_BYTES).await;
-            (key, found)
-        });
-        let read: Vec<_> = read.buffered(READ_AT_ONCE).collect().await;
-        let mut short = Vec::with_capacity(read.len());
-        for (key, found) in read {
-            match found {
-                Ok(object) => short.push((key, object)),
-                Err(FeedEnd::Read(ReadError::TooLong { bytes })) => {
-                    let taken = self.make_room(bytes).await;
-                    let object = self.read(&key, usize::MAX).await?;
-                    let place = match place {
-                        ChangePlace::Listed(keys) => ChangePlace::Listed(keys),
-                        ChangePlace::Upto(_) | ChangePlace::Open => ChangePlace::Open,
-                    };
-                    self.write(vec![(key, object)], place).await?;
-                    drop(taken);
-                }
-                Err(end) => return Err(end),
-            }
+        let ReadCopies { short, long } = read_copies(&self.mesh, keys).await?;
+        for key in long {
+            let (copy, _taken) = key.read(&self.mesh).await?;
+            let place = match place {
+                ChangePlace::Listed(keys) => ChangePlace::Listed(keys),
+                ChangePlace::Upto(_) | ChangePlace::Open => ChangePlace::Open,
+            };
+            self.write(vec![copy], place).await?;
         }
         Ok(self.write(short, place).await?)
-    }
-
-    /// Waits for memory for a long value.
-    async fn make_room(&self, bytes: usize) -> Taken {
-        let taken = Taken::of(&self.mesh.running.limits.room);
-        while taken.take(bytes, TRY_AGAIN).await.is_err() {
-            tracing::debug!("an SQL view waits for memory");
-        }
-        taken
-    }
-
-    /// Reads this node's copy of a key. A key without a copy was deleted.
-    async fn read(&self, key: &Key, bytes_max: usize) -> Result<Object, FeedEnd> {
-        let read = |level| {
-            let options = Options::level(level);
-            let since = CausalContext::new();
-            self.mesh.read_up_to(key, since, options, bytes_max)
-        };
-        let mut found = read(Level::Local).await;
-        if let Err(RequestError::Refused(ReadError::Damaged)) = found {
-            // Another replica has the key.
-            found = read(Level::Any).await;
-        }
-        match found {
-            Ok(found) => Ok(found.object),
-            Err(RequestError::Refused(ReadError::NotHere)) => Ok(Object::new()),
-            Err(RequestError::Refused(ReadError::Strong { .. }))
-            | Err(RequestError::Stopped | RequestError::Group(_)) => Err(FeedEnd::Over),
-            Err(RequestError::Refused(error)) => Err(FeedEnd::Read(error)),
-        }
     }
 
     /// Writes the rows of some keys.
     async fn write(&self, keys: Vec<(Key, Object)>, place: ChangePlace) -> Result<(), FailView> {
         let (mesh, show) = (self.mesh.clone(), self.show);
         let write = self.view.change(move |file, definition| {
-            let keys = keys.iter();
-            let rows: Vec<RowChange> = keys
-                .map(|(key, object)| RowChange {
-                    name: key.name().to_vec(),
-                    row: row(&mesh, show, (key, object), definition),
-                })
-                .collect();
+            let rows = rows_of(&mesh, show, &keys, definition);
             let (stage, rows) = match place {
                 ChangePlace::Listed(keys) => {
                     file.list(&rows)?;
@@ -296,17 +248,6 @@ impl ViewFeed {
         });
         write.await
     }
-}
-
-fn row(
-    mesh: &Mesh,
-    show: ShowValues,
-    (key, object): (&Key, &Object),
-    definition: &ViewDefinition,
-) -> Option<ViewRow> {
-    // A deleted key has no value to show.
-    let shown = object.has_value().then(|| show(mesh, key, object))?;
-    ViewRow::of(object, &shown, definition)
 }
 
 /// Returns a changed key with those that are known to have changed after it, and the cursor behind

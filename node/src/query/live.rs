@@ -14,9 +14,9 @@ use super::answer::RowSet;
 use super::error::QueryError;
 use super::fresh::Awaited;
 use super::local::{LocalView, ViewProgress, ViewStage};
-use super::planted::{ViewBug, planted};
 use super::reader::ViewQuery;
 use crate::mesh::Mesh;
+use crate::planted::{NodeBug, planted};
 
 /// A live query of a view on this node.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl LiveView {
         let before = self.progress.borrow().changes;
         let awaited = self.awaited.clone();
         let answer = self.view.answer(&self.mesh, &self.query, awaited).await;
-        let seen = match planted(ViewBug::ChangeUnnoticed) {
+        let seen = match planted(NodeBug::ChangeUnnoticed) {
             true => self.progress.borrow().changes,
             false => before,
         };

@@ -13,6 +13,7 @@ use super::answer::{RowSet, ViewAge};
 use super::cell::Cell;
 use super::error::QueryError;
 use super::reader::ViewQuery;
+use super::scan::AskedShare;
 use super::splice::RowSplice;
 use crate::net::{ContentReceiver, ContentSender};
 use crate::session::SeenVersion;
@@ -24,6 +25,8 @@ pub(super) struct AskedQuery {
     /// The versions that the client has seen.
     pub(super) seen: Vec<SeenVersion>,
     pub(super) is_live: bool,
+    /// The keys to scan instead of a view.
+    pub(super) share: Option<AskedShare>,
 }
 
 /// An answer.
@@ -40,6 +43,8 @@ pub(super) enum SentAnswer {
         splices: Vec<RowSplice>,
         state: SentState,
     },
+    /// The partitions that the following rows cover, one bit for each.
+    Covers(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The facts about an answer, apart from its rows.
@@ -151,6 +156,7 @@ mod tests {
             },
             seen: Vec::new(),
             is_live: true,
+            share: None,
         };
         assert_eq!(sent(&asked), asked);
         let rows = RowSet {

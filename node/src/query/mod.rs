@@ -9,6 +9,8 @@
 //! 3. A connection that can only read answers queries within limits (`reader`), once the view is
 //!    current (`fresh`). Live queries run again after changes (`live`).
 //! 4. A node without a view asks a member that has one (`remote`, `serve`).
+//! 5. If no member has one, the replicas scan their shares of the keys, and the node combines their
+//!    results (`combine`). Only some queries can be split in this way (`split`).
 //!
 //! **Invariant:** the file shows the namespace as it was at its cursor, whenever the node is killed.
 //! A view that cannot follow the changes refuses queries.
@@ -16,6 +18,8 @@
 mod answer;
 mod ask;
 mod cell;
+mod combine;
+mod copies;
 mod definition;
 mod error;
 mod file;
@@ -26,16 +30,19 @@ mod live;
 mod local;
 mod message;
 mod node_views;
-mod planted;
 mod reader;
 mod remote;
 mod row;
+mod scan;
 mod schema;
+mod scratch;
 mod serve;
 mod splice;
+mod split;
 #[cfg(test)]
 #[cfg(feature = "sim")]
 mod tests;
+mod tokens;
 mod typed;
 
 pub use answer::{QueryRows, ViewAge};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -12,10 +12,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::copies::ShowValues;
 use super::definition::ViewDefinition;
 use super::file::{is_view, remove};
-use super::follow::{ShowValues, ViewFeed};
+use super::follow::ViewFeed;
 use super::local::LocalView;
+use super::scan::Scanner;
 use super::serve::serve_all;
 use crate::locked::Locked;
 use crate::mesh::Mesh;
@@ -26,6 +28,7 @@ pub(super) struct NodeViews {
     views: Locked<BTreeMap<String, Arc<LocalView>>>,
     /// Reports that views have begun or ended.
     changed: Notify,
+    scanner: OnceLock<Scanner>,
 }
 
 /// Begins and ends the views of a node when its settings change.
@@ -52,6 +55,11 @@ const ENDING: &str = ".db";
 impl NodeViews {
     pub(super) fn of(mesh: &Mesh) -> Arc<Self> {
         mesh.running.extensions.get("")
+    }
+
+    /// Returns the scans of this node. A simulated node has none.
+    pub(super) fn scanner(&self) -> Option<&Scanner> {
+        self.scanner.get()
     }
 
     pub(super) fn find(&self, namespace: &str) -> Option<Arc<LocalView>> {
@@ -94,6 +102,7 @@ pub(crate) fn start(mesh: &Mesh, show: ShowValues) {
         views: NodeViews::of(mesh),
         running: BTreeMap::new(),
     };
+    keeper.views.scanner.get_or_init(|| Scanner::new(show));
     let (task, stop) = (mesh.running.background.begin(), mesh.running.stop.clone());
     let requests = mesh.running.net.as_ref();
     let requests = requests.and_then(|net| net.take_query_requests());

@@ -17,15 +17,17 @@ use tokio_util::sync::CancellationToken;
 use super::answer::{RowSet, distinct};
 use super::cell::{Cell, CellContent};
 use super::error::{QueryError, SqlPlace};
-use super::planted::{ViewBug, planted};
 use super::schema::{JSON_COLUMNS, ViewTables};
 use crate::locked::Locked;
+use crate::planted::{NodeBug, planted};
 
 /// A connection that answers one query at a time.
 #[derive(Debug)]
 pub(super) struct ViewReader {
     connection: Connection,
     tables: ViewTables,
+    /// The columns of the table that contain JSON.
+    json_columns: Vec<String>,
     brake: Arc<Locked<QueryBrake>>,
 }
 
@@ -89,7 +91,11 @@ const SWITCHES: [(DbConfig, bool); 6] = [
 impl ViewReader {
     pub(super) fn open(path: &Path, namespace: &str) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let mut connection = Connection::open_with_flags(path, flags)?;
+        Self::over(Connection::open_with_flags(path, flags)?, namespace)
+    }
+
+    /// Restricts a connection to a database with a table for this namespace.
+    pub(super) fn over(mut connection: Connection, namespace: &str) -> rusqlite::Result<Self> {
         let brake = Arc::new(Locked::new(QueryBrake {
             until: Instant::now(),
             cancelled: CancellationToken::new(),
@@ -98,8 +104,36 @@ impl ViewReader {
         Ok(Self {
             connection,
             tables: ViewTables::of(namespace),
+            json_columns: JSON_COLUMNS.map(str::to_owned).into(),
             brake,
         })
+    }
+
+    /// Returns the reader for a table that has JSON in other columns than a view.
+    pub(super) fn with_json(self, json_columns: Vec<String>) -> Self {
+        Self {
+            json_columns,
+            ..self
+        }
+    }
+
+    /// Checks a query without running it, and returns the names of its columns.
+    pub(super) fn columns_of(&self, query: &ViewQuery) -> Result<Vec<String>, QueryError> {
+        let statement = self.checked(query).map_err(|it| self.refusal(it, query))?;
+        Ok(statement.column_names().map(str::to_owned).collect())
+    }
+
+    /// Runs a part of a query on a table that is no view. The part may use fewer parameters.
+    pub(super) fn select(
+        &self,
+        query: &ViewQuery,
+        until: Instant,
+        cancelled: CancellationToken,
+    ) -> Result<RowSet, QueryError> {
+        *self.brake.lock() = QueryBrake { until, cancelled };
+        let statement = self.prepared(&query.sql);
+        let rows = statement.and_then(|mut it| Ok(self.rows(&mut it, &query.parameters)?));
+        rows.map_err(|failure| self.refusal(failure, query))
     }
 
     /// Answers a query. `day_ms` is the time of day by which keys expire.
@@ -113,20 +147,26 @@ impl ViewReader {
             until: Instant::now() + query.timeout,
             cancelled,
         };
-        let error = match self.read_consistently(query, day_ms) {
-            Ok(read) => return Ok(read),
-            Err(ReadFailure::Query(error)) => return Err(error),
-            Err(ReadFailure::Sqlite(error)) => error,
-        };
-        match error.sqlite_error_code() {
-            Some(ErrorCode::OperationInterrupted) => {
-                let seconds = query.timeout.as_millis().div_ceil(1_000);
-                let seconds = u64::try_from(seconds).unwrap_or(u64::MAX);
-                Err(QueryError::Slow { seconds })
+        self.read_consistently(query, day_ms).or_else(|failure| {
+            let code = match &failure {
+                ReadFailure::Sqlite(error) => error.sqlite_error_code(),
+                ReadFailure::Query(_) => None,
+            };
+            match code {
+                Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Ok(ReadRows::Damaged),
+                Some(ErrorCode::CannotOpen) => Ok(ReadRows::Gone),
+                Some(_) | None => Err(self.refusal(failure, query)),
             }
-            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Ok(ReadRows::Damaged),
-            Some(ErrorCode::CannotOpen) => Ok(ReadRows::Gone),
-            Some(_) | None => Err(self.explained(failure(&error, &query.sql))),
+        })
+    }
+
+    fn refusal(&self, reason: ReadFailure, query: &ViewQuery) -> QueryError {
+        match reason {
+            ReadFailure::Query(error) => error,
+            ReadFailure::Sqlite(error) => match error.sqlite_error_code() {
+                Some(ErrorCode::OperationInterrupted) => QueryError::slow(query.timeout),
+                Some(_) | None => self.explained(failure(&error, &query.sql)),
+            },
         }
     }
 
@@ -149,31 +189,41 @@ impl ViewReader {
         };
         let expired = format!("SELECT 1 FROM {rows} WHERE expires_ms <= ?1 LIMIT 1");
         let has_expired = transaction.prepare_cached(&expired)?.exists([day_ms])?;
-        if has_expired && !planted(ViewBug::ExpiredStay) {
+        if has_expired && !planted(NodeBug::ExpiredStay) {
             return Ok(ReadRows::Expired);
         }
-        let mut statement = transaction.prepare(&query.sql)?;
-        if statement.column_count() == 0 || !statement.readonly() {
-            return Err(QueryError::Writes.into());
-        }
-        let (wanted, given) = (statement.parameter_count(), query.parameters.len());
-        if wanted != given {
-            return Err(QueryError::Parameters { wanted, given }.into());
-        }
-        for (at, parameter) in (1_usize..).zip(&query.parameters) {
-            statement.raw_bind_parameter(at, parameter)?;
-        }
-        let mut answer = self.rows(&mut statement)?;
+        let mut answer = self.rows(&mut self.checked(query)?, &query.parameters)?;
         answer.age.cursor = cursor;
         Ok(ReadRows::Rows(answer))
     }
 
-    fn rows(&self, statement: &mut Statement<'_>) -> rusqlite::Result<RowSet> {
+    fn prepared(&self, sql: &str) -> Result<Statement<'_>, ReadFailure> {
+        let statement = self.connection.prepare(sql)?;
+        match statement.column_count() > 0 && statement.readonly() {
+            true => Ok(statement),
+            false => Err(QueryError::Writes.into()),
+        }
+    }
+
+    /// Prepares a query that has a value for each of its parameters.
+    fn checked(&self, query: &ViewQuery) -> Result<Statement<'_>, ReadFailure> {
+        let statement = self.prepared(&query.sql)?;
+        let (wanted, given) = (statement.parameter_count(), query.parameters.len());
+        match wanted == given {
+            true => Ok(statement),
+            false => Err(QueryError::Parameters { wanted, given }.into()),
+        }
+    }
+
+    fn rows(&self, statement: &mut Statement<'_>, parameters: &[Cell]) -> rusqlite::Result<RowSet> {
+        for (at, parameter) in (1..=statement.parameter_count()).zip(parameters) {
+            statement.raw_bind_parameter(at, parameter)?;
+        }
         let contents: Vec<CellContent> = statement
             .columns_with_metadata()
             .map(|column| {
                 let is_of_view = column.table_name() == Some(&*self.tables.namespace);
-                let is_json = |origin: &str| JSON_COLUMNS.contains(&origin);
+                let is_json = |origin: &str| self.json_columns.iter().any(|it| it == origin);
                 match is_of_view && column.origin_name().is_some_and(is_json) {
                     true => CellContent::Json,
                     false => CellContent::Any,
@@ -219,7 +269,8 @@ impl ViewReader {
         QueryError::Sql { message, place }
     }
 
-    fn columns(&self) -> rusqlite::Result<Vec<String>> {
+    /// Returns the columns of the table.
+    pub(super) fn columns(&self) -> rusqlite::Result<Vec<String>> {
         let all = format!("SELECT * FROM {} LIMIT 0", self.tables.rows);
         let statement = self.connection.prepare(&all)?;
         Ok(statement.column_names().map(str::to_owned).collect())
@@ -317,7 +368,7 @@ const READABLE_PRAGMAS: [&str; 5] = [
 ];
 
 /// Returns the failure of a query for an error of SQLite.
-fn failure(error: &rusqlite::Error, sql: &str) -> QueryError {
+pub(super) fn failure(error: &rusqlite::Error, sql: &str) -> QueryError {
     let plain = |message: &str| QueryError::Sql {
         message: message.to_owned(),
         place: None,

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_dht::Partitions;
 use meshwork_membership::NodeId;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::answer::RowSet;
 use super::error::QueryError;
 use super::message::{AskedQuery, MessageReader, SentAnswer, send};
+use super::scan::ScannedShare;
 use super::splice::apply;
 use crate::mesh::Mesh;
 use crate::net::{ContentSender, Net};
@@ -23,6 +25,8 @@ pub(super) struct RemoteView {
     last: Arc<RowSet>,
     /// Whether the last answer was not returned yet.
     is_new: bool,
+    /// The partitions in the answer to a request for a share.
+    covered: Partitions,
 }
 
 /// The time for an answer to arrive, in addition to the time that the query may take.
@@ -31,6 +35,22 @@ const TRAVELS_WITHIN: Duration = Duration::from_secs(3);
 const LINKS_WITHIN: Duration = Duration::from_secs(5);
 /// The interval at which the members are tried again until then.
 const TRY_EVERY: Duration = Duration::from_millis(200);
+
+/// Asks a member to scan a share of the keys, as soon as the link to it is established.
+pub(super) async fn ask_share(
+    mesh: &Mesh,
+    peer: NodeId,
+    asked: &AskedQuery,
+) -> Result<ScannedShare, QueryError> {
+    let net = mesh.running.net.as_ref().ok_or(QueryError::Disconnected)?;
+    let until = Instant::now() + LINKS_WITHIN.min(asked.query.timeout / 2);
+    while !net.connected().contains(&peer) && Instant::now() < until {
+        sleep(TRY_EVERY).await;
+    }
+    let RemoteView { last, covered, .. } = RemoteView::ask_one(net, peer, asked).await?;
+    let rows = Arc::unwrap_or_clone(last);
+    Ok(ScannedShare { rows, covered })
+}
 
 impl RemoteView {
     /// Sends a query to the members that have a view, until one answers.
@@ -78,6 +98,7 @@ impl RemoteView {
                 _sender: stream.sender,
                 last: Arc::default(),
                 is_new: false,
+                covered: Partitions::new(),
             };
             remote.receive().await?;
             Ok(remote)
@@ -97,7 +118,11 @@ impl RemoteView {
     }
 
     async fn receive(&mut self) -> Result<(), QueryError> {
-        let answer = self.answers.next::<SentAnswer>().await;
+        let mut answer = self.answers.next::<SentAnswer>().await;
+        if let Ok(Some(SentAnswer::Covers(partitions))) = &answer {
+            self.covered = Partitions::from_bits(partitions);
+            answer = self.answers.next().await;
+        }
         let last = Arc::make_mut(&mut self.last);
         let state = match answer {
             Ok(Some(SentAnswer::Rows {
@@ -115,7 +140,9 @@ impl RemoteView {
                 state
             }
             Ok(Some(SentAnswer::Failed(error))) => return Err(error),
-            Ok(None) | Err(_) => return Err(QueryError::Disconnected),
+            Ok(Some(SentAnswer::Covers(_)) | None) | Err(_) => {
+                return Err(QueryError::Disconnected);
+            }
         };
         state.set_in(last, self.peer.to_string());
         self.is_new = true;

@@ -17,11 +17,12 @@ use super::live::LiveView;
 use super::local::LocalView;
 use super::message::{AskedQuery, MessageReader, SentAnswer, SentState, send};
 use super::node_views::NodeViews;
-use super::reader::TIMEOUT_MAX;
+use super::reader::{TIMEOUT_MAX, ViewQuery};
+use super::scan::{AskedShare, ScannedShare};
 use super::splice::differences;
 use crate::mesh::Mesh;
 use crate::net::{ContentSender, ContentStream};
-use crate::session::AWAITED_MAX;
+use crate::session::{AWAITED_MAX, SeenVersion};
 
 /// The time for a member to send its request.
 const ASKS_WITHIN: Duration = Duration::from_secs(10);
@@ -77,9 +78,18 @@ async fn answer(
         mut query,
         mut seen,
         is_live,
+        share,
     } = asked;
     query.timeout = query.timeout.min(TIMEOUT_MAX);
     seen.truncate(AWAITED_MAX);
+    if let Some(share) = share {
+        let scanned = scan_for(mesh, peer, &query, &share, seen.into()).await;
+        if let Ok(scanned) = &scanned {
+            send(sender, &SentAnswer::Covers(scanned.covered.to_bits())).await?;
+        }
+        let rows = scanned.as_ref().map(|scanned| &scanned.rows);
+        return send(sender, &SentAnswer::whole(rows)).await;
+    }
     let (query, awaited) = (Arc::new(query), Awaited::Versions(seen.into()));
     let view = match view_for(mesh, peer, &query.namespace).await {
         Ok(view) => view,
@@ -120,19 +130,41 @@ async fn view_for(
     peer: NodeId,
     namespace: &str,
 ) -> Result<Arc<LocalView>, QueryError> {
+    check_right(mesh, peer, namespace).await?;
+    let (found, namespace) = (NodeViews::of(mesh).find(namespace), namespace.to_owned());
+    found.ok_or(QueryError::NoView { namespace })
+}
+
+/// Scans a share of a namespace if a member may read all of the namespace.
+async fn scan_for(
+    mesh: &Mesh,
+    peer: NodeId,
+    query: &ViewQuery,
+    share: &AskedShare,
+    seen: Arc<[SeenVersion]>,
+) -> Result<ScannedShare, QueryError> {
+    check_right(mesh, peer, &query.namespace).await?;
+    let views = NodeViews::of(mesh);
+    let scanner = views.scanner().ok_or(QueryError::Disconnected)?;
+    scanner.scan(mesh, query, share, seen).await
+}
+
+/// Refuses a member that may not read all keys of a namespace.
+pub(super) async fn check_right(
+    mesh: &Mesh,
+    member: NodeId,
+    namespace: &str,
+) -> Result<(), QueryError> {
     let keys = Prefix::whole(namespace);
     let may_read = mesh.call(move |node, _| {
-        node.grants_of(peer).is_none_or(|grants| {
+        node.grants_of(member).is_none_or(|grants| {
             let mut grants = grants.iter();
             grants.any(|grant| grant.allows(Right::Read, Some(&keys)))
         })
     });
     let namespace = namespace.to_owned();
     match may_read.await.ok_or(QueryError::Stopped)? {
-        true => {
-            let found = NodeViews::of(mesh).find(&namespace);
-            found.ok_or(QueryError::NoView { namespace })
-        }
+        true => Ok(()),
         false => Err(QueryError::NotAllowed { namespace }),
     }
 }

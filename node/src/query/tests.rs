@@ -23,11 +23,11 @@ use super::follow::{FeedEnd, ViewFeed};
 use super::fresh::Awaited;
 use super::live::LiveView;
 use super::local::{LocalView, ViewChanged};
-use super::planted::{ViewBug, crash_after, with};
 use super::reader::{ReadRows, ViewQuery, ViewReader};
 use super::row::ViewRow;
 use crate::doors::http::shown_in_view;
 use crate::mesh::{Mesh, Options};
+use crate::planted::{NodeBug, crash_after, with};
 use crate::sim::{Setup, Simulation, World};
 
 /// The present values, as the writers of the keys know them.
@@ -231,7 +231,7 @@ fn rows(database: &Connection, sql: &str) -> Vec<Vec<SqlCell>> {
 /// Runs a simulated mesh with a planted mistake, and returns the result of its application.
 fn simulate<T, F>(
     (seed, machines): (u64, usize),
-    bug: Option<ViewBug>,
+    bug: Option<NodeBug>,
     application: impl FnOnce(Viewer) -> F + 'static,
 ) -> T
 where
@@ -251,7 +251,7 @@ where
 }
 
 /// The node of the view is killed, and keys change before it runs again.
-fn is_right_after_a_crash(seed: u64, bug: Option<ViewBug>) -> bool {
+fn is_right_after_a_crash(seed: u64, bug: Option<NodeBug>) -> bool {
     simulate((seed, 3), bug, |viewer| async move {
         viewer.begin();
         viewer.change(40).await;
@@ -275,7 +275,7 @@ fn at_rest_a_view_answers_like_a_database_with_all_values() {
     for seed in 1..=4 {
         assert!(is_right_after_a_crash(seed, None), "seed {seed}");
     }
-    assert!(!is_right_after_a_crash(1, Some(ViewBug::DeletedStay)));
+    assert!(!is_right_after_a_crash(1, Some(NodeBug::DeletedStay)));
 }
 
 #[test]
@@ -336,7 +336,7 @@ async fn is_true_at_its_cursor(viewer: &Viewer) -> bool {
 
 /// Kills the writer after each of its steps in turn. Returns whether the file was always true, and
 /// the view was complete after it began again.
-fn survives_each_step(bug: Option<ViewBug>) -> bool {
+fn survives_each_step(bug: Option<NodeBug>) -> bool {
     for step in 0.. {
         let outcome = simulate((7, 1), bug, move |viewer| async move {
             viewer.begin();
@@ -375,7 +375,7 @@ fn survives_each_step(bug: Option<ViewBug>) -> bool {
 #[test]
 fn a_crash_between_two_steps_neither_repeats_nor_skips_a_change() {
     assert!(survives_each_step(None));
-    assert!(!survives_each_step(Some(ViewBug::CursorFirst)));
+    assert!(!survives_each_step(Some(NodeBug::CursorFirst)));
 }
 
 /// Adds a row after each change, at a moment when a live query is about to run or runs.
@@ -403,7 +403,7 @@ async fn disturb(mesh: Mesh, view: Arc<LocalView>, seed: u64) {
 }
 
 /// Whether the last answer of a live query is that of a new one.
-fn is_live(seed: u64, bug: Option<ViewBug>) -> bool {
+fn is_live(seed: u64, bug: Option<NodeBug>) -> bool {
     simulate((seed, 1), bug, move |viewer| async move {
         const SQL: &str = "SELECT owner, count(*), sum(due) FROM notes GROUP BY owner";
         viewer.begin();
@@ -434,12 +434,12 @@ fn the_last_answer_of_a_live_query_is_that_of_a_new_one() {
     for seed in 1..=10 {
         assert!(is_live(seed, None), "seed {seed}");
     }
-    let unnoticed = |seed| !is_live(seed, Some(ViewBug::ChangeUnnoticed));
+    let unnoticed = |seed| !is_live(seed, Some(NodeBug::ChangeUnnoticed));
     assert!((1..=10).any(unnoticed));
 }
 
 /// Whether an expired key is in no answer, although the view has not heard of its end yet.
-fn hides_expired(bug: Option<ViewBug>) -> bool {
+fn hides_expired(bug: Option<NodeBug>) -> bool {
     simulate((3, 1), bug, |viewer| async move {
         viewer.begin();
         viewer.world.sleep(secs(1)).await;
@@ -470,5 +470,5 @@ fn hides_expired(bug: Option<ViewBug>) -> bool {
 #[test]
 fn an_expired_key_is_in_no_answer() {
     assert!(hides_expired(None));
-    assert!(!hides_expired(Some(ViewBug::ExpiredStay)));
+    assert!(!hides_expired(Some(NodeBug::ExpiredStay)));
 }

@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use meshwork_crdt::{Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_sync::{Found, Key, List, Listed, Prefix, ReadError, WriteError, Written};
+use meshwork_sync::{EntryId, Found, Key, List, Listed, Prefix, ReadError, WriteError, Written};
 
 use super::handle::unexpected;
+use super::records::{change_if, committed};
 use super::watch::{StrongEvent, StrongWatch, revision};
-use super::{Finding, KeyOp, Outcome, Owner, Query, Request, Revision, StrongFailure};
+use super::{Branch, Condition, Finding, KeyOp, Owner, Query, Request, Revision, StrongFailure};
 use super::{STRONG_TIMEOUT, Transaction, VALUE_BYTES_MAX};
 use crate::changes::WatchEvent;
 use crate::mesh::{Mesh, RequestError};
@@ -52,18 +53,33 @@ impl Mesh {
         StrongOp(op): StrongOp,
         timeout: Duration,
     ) -> Result<Written, RequestError<WriteError>> {
-        let transaction = Transaction {
-            then: vec![op],
-            ..Transaction::default()
+        let conditions = match &op {
+            KeyOp::Put { key, value, .. } if EntryId::of_key(key).is_some() => {
+                // An entry of a log may be written again with its value, as from a backup.
+                let found = self.read_strong(key, timeout).await.ok();
+                let is_there = found.is_some_and(|found| found.object.has_value());
+                let (key, value) = (key.clone(), is_there.then(|| value.clone()));
+                vec![Condition::Value { key, value }]
+            }
+            KeyOp::Put { .. } | KeyOp::Delete { .. } | KeyOp::Get { .. } | _ => Vec::new(),
         };
+        let transaction = change_if(conditions, vec![op]);
+        let written = self.write_strong_if(transaction, timeout).await?;
+        Ok(written.ok_or(WriteError::WrittenOnce)?)
+    }
+
+    /// Runs a transaction as a write. Returns `None` if one of its conditions does not hold.
+    pub(crate) async fn write_strong_if(
+        &self,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> Result<Option<Written>, RequestError<WriteError>> {
         let done = self.act_strong(None, Request::Transact(transaction), timeout);
-        let Outcome::Done { revision, .. } = done.await.map_err(of_group)? else {
-            return Err(of_group(unexpected()));
-        };
-        Ok(Written {
+        let (branch, revision, _) = done.await.and_then(committed).map_err(of_group)?;
+        Ok((branch == Branch::Then).then_some(Written {
             dot: Dot::new(GROUP, revision.0),
             acknowledged: 1,
-        })
+        }))
     }
 
     /// Reads a strong key. The result is linearizable.

@@ -111,3 +111,32 @@ async fn an_editor_of_its_own_fetches_what_is_missing_and_adds_chunks() {
     assert_eq!(junk.refusal(), "400 bad_version");
     home.close().await;
 }
+
+#[tokio::test]
+async fn fields_are_patched_together_or_not_at_all_and_read_by_their_paths() {
+    let home = Home::open().await;
+    let (patch, field) = (format!("PATCH {DOC}"), |path| format!("{DOC}?path={path}"));
+    home.refuses(&[(&patch, "{}", "404 not_found")]).await;
+    home.change(DOC, insert(0, "tea")).await;
+    let fields = r#"{"items":[{"done":false}],"text":"green tea"}"#;
+    home.send("PATCH", DOC, fields).await.good();
+    assert_eq!(text(&home).await, "green tea");
+    let done = json!({"op": "replace", "path": "/items/0/done", "value": true});
+    let untrue = json!([done, {"op": "test", "path": "/text", "value": "tea"}]);
+    home.refuses(&[
+        (&patch, &untrue.to_string(), "409 not_as_expected"),
+        (&patch, "1", "400 bad_json"),
+        (&format!("GET {}", field("/items/1")), "", "404 no_field"),
+        (&format!("GET {}", field("items")), "", "400 bad_path"),
+        ("GET /v1/keys/notes/today?path=/a", "", "400 bad_query"),
+    ])
+    .await;
+    let read = home.read(&field("/items/0/done")).await;
+    assert_eq!(read, json!({"value": false}));
+    let steps = json!([done]).to_string();
+    home.send("PATCH", DOC, steps).await.good();
+    let whole = json!({"items": [{"done": true}], "text": "green tea"});
+    assert_eq!(home.read(&field("")).await["value"], whole);
+    assert_eq!(home.value("/v1/keys/notes/today").await, whole);
+    home.close().await;
+}

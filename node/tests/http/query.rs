@@ -175,7 +175,9 @@ async fn a_node_without_a_view_asks_a_member_that_has_one() {
     let home = home_with_view().await;
     let other = home.joined().await;
     let body = asked("SELECT count(*) AS n FROM notes", json!([]));
-    let answers = async || other.post("/v1/query", &body).await.status == 200;
+    // Until the view is known, the node combines the answer itself.
+    let viewer = home.mesh.id().to_string();
+    let answers = async || other.post("/v1/query", &body).await.json()["node"] == viewer;
     until("no member answers", answers).await;
     let mut session = "new".to_owned();
     for number in 0..10 {
@@ -216,9 +218,51 @@ async fn a_view_begins_anew_if_its_file_is_deleted_and_ends_when_it_is_removed()
     home.delete("/v1/views/notes").await;
     let is_over = async || !file.exists();
     until("the file stays", is_over).await;
-    let refused = home.post("/v1/query", asked(count, json!([]))).await;
+    let names = asked("SELECT name FROM notes", json!([]));
+    let refused = home.post("/v1/query", names).await;
     assert_eq!(refused.refusal(), "404 no_view");
     tokio::time::timeout(Duration::from_secs(20), home.close())
         .await
         .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_answer_aggregates_of_a_namespace_that_no_node_holds_whole() {
+    let mut homes = vec![Home::open().await];
+    for _ in 0..4 {
+        homes.push(homes[0].joined().await);
+    }
+    let notes = (0..300).map(|n| {
+        let note = json!({"owner": (["ann", "ben", "cleo"][n % 3]), "due": n});
+        json!({"key": format!("notes/{n}"), "put": note.to_string()})
+    });
+    let changes = json!({"changes": notes.collect::<Vec<_>>()});
+    homes[0].change("/v1/changes", changes.to_string()).await;
+    let sums = "SELECT value->>'$.owner' AS owner, count(*) AS n, sum(value->>'$.due') AS due \
+        FROM notes GROUP BY owner ORDER BY due DESC LIMIT 2";
+    let expected = json!([
+        {"owner": "cleo", "n": 100, "due": 15_050},
+        {"owner": "ben", "n": 100, "due": 14_950},
+    ]);
+    let is_whole = async |home: &Home| {
+        let answer = home.change("/v1/query", asked(sums, json!([]))).await;
+        let counts = answer["rows"].as_array().unwrap().iter();
+        let counts: Vec<u64> = counts.map(|row| row["n"].as_u64().unwrap()).collect();
+        assert!(counts.iter().all(|n| *n <= 100), "a key counts twice");
+        answer["rows"] == expected && answer["missing"].is_null()
+    };
+    until("keys are missing", async || is_whole(&homes[4]).await).await;
+    let last = "SELECT value FROM notes ORDER BY value->>'$.due' DESC LIMIT 1 OFFSET 1";
+    let note = json!([{"value": {"owner": "ben", "due": 298}}]);
+    until("no note", async || rows(&homes[4], last).await == note).await;
+    let distinct = asked("SELECT count(DISTINCT value) FROM notes", json!([]));
+    let refused = homes[4].post("/v1/query", distinct).await;
+    assert_eq!(refused.refusal(), "404 no_view");
+    assert!(refused.message().contains("DISTINCT"));
+    // Other replicas take the share of a member that has stopped.
+    homes.remove(1).close().await;
+    until("keys are lost", async || is_whole(&homes[3]).await).await;
+    for home in homes {
+        home.close().await;
+    }
 }

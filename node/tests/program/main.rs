@@ -23,6 +23,8 @@ mod held;
 mod history;
 mod keep;
 mod kinds;
+mod logs;
+mod many_keys;
 mod members;
 mod namespaces;
 mod query;

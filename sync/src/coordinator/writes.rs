@@ -15,6 +15,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::pending::PendingWrite;
 use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
+use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::io::answers::not_stored;
 use crate::io::journal::Due;
@@ -228,13 +229,8 @@ impl Coordinator {
             let _is_ahead: bool = node.io.is_ahead(delta);
             return take_in(key, delta, node, cache);
         }
-        let loaded = node.storage.load(&position, &node.io);
-        let (object, written, bytes) = match loaded {
-            Ok(Some(entry)) => (
-                entry.object.clone(),
-                entry.mark.written,
-                entry.encoded_bytes(),
-            ),
+        let (object, written, bytes) = match node.storage.load(&position, &node.io) {
+            Ok(Some(it)) => (it.object.clone(), it.mark.written, it.encoded_bytes()),
             Ok(None) => (Object::new().into(), None, 0),
             Err(error) => return Err(write_error(error, node)),
         };
@@ -266,6 +262,9 @@ impl Coordinator {
         done?;
         if draft.operations() == 0 {
             return Ok((Dot::new(dot.replica, 0), None));
+        }
+        if changes_entry(key, &object, &draft) {
+            return Err(WriteError::WrittenOnce);
         }
         let (brought, delta) = (draft.bytes(), draft.into_delta());
         check_brought(brought, node)?;

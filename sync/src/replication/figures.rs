@@ -25,6 +25,13 @@ impl Replication {
         self.node.holdings.is_whole(partition)
     }
 
+    /// Whether a listing of this node's copies has all their keys. After an upgrade, the node first
+    /// has to record their names.
+    #[must_use]
+    pub fn lists_all(&self) -> bool {
+        self.node.storage.is_named()
+    }
+
     /// The number of replicas that each key should have.
     #[must_use]
     pub const fn replication_factor(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use meshwork_crdt::Hlc;
 use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::pushes::handle_short_of_room;
@@ -14,6 +15,12 @@ impl Replication {
     #[must_use]
     pub fn is_clock_ahead(&self) -> bool {
         self.node.io.peers.is_clock_ahead()
+    }
+
+    /// Draws a timestamp from the hybrid clock. It is later than those of all changes that this node
+    /// has made or merged, apart from those of clocks that are far ahead.
+    pub fn stamp(&mut self, wall_ms: u64) -> Hlc {
+        self.node.io.stamp(wall_ms)
     }
 
     /// The reason why writes are refused at present.

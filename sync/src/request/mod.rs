@@ -300,6 +300,10 @@ pub enum WriteError {
         /// The failure of the disk.
         failure: StoreFailure,
     },
+    /// The key is an [entry](crate::EntryId) of an event log, and has another value. The caller is
+    /// at fault, and nothing has changed.
+    #[error("this key is an entry of a log, and cannot be changed: append another entry")]
+    WrittenOnce,
 }
 
 /// The result of a read.

@@ -26,6 +26,17 @@ pub struct DocumentAnswer {
     pub stale: bool,
 }
 
+/// The value at a path in a document.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DocumentField {
+    /// The value.
+    pub value: Json,
+    /// True if the document may be outdated, as for other values. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub stale: bool,
+}
+
 /// A mark on a text, such as bold. Positions count Unicode code points.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

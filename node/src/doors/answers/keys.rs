@@ -5,6 +5,7 @@ use serde_json::Value as Json;
 
 use super::bytes::Bytes;
 use super::failures::FailureReason;
+use super::is_zero;
 
 /// The answer after a change was written.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -185,8 +186,47 @@ pub struct NamesPage<'a, K = ListedKey<'a>> {
     pub stale: bool,
 }
 
-const fn is_zero(count: &usize) -> bool {
-    *count == 0
+/// The largest number of changes in one request.
+pub const CHANGES_MAX: usize = 1_000;
+
+/// The answers to the changes of several keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedKeys"))]
+pub struct ChangedKeys<A = Json> {
+    /// The answers, in the order of the request.
+    pub answers: Vec<ChangedKey<A>>,
+}
+
+/// The answer to the change of one of several keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedKey"))]
+pub struct ChangedKey<A = Json> {
+    /// The key: `namespace/name`.
+    pub key: Bytes<'static>,
+    /// As in the answer to a single write. Absent after an error, and if there was nothing to change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<usize>,
+    /// For `ops` that were carried out: the answer of each operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        test,
+        schemars(with = "Option<Vec<crate::doors::forms::OperationAnswerForm>>")
+    )]
+    pub answers: Option<Vec<A>>,
+    /// The reason why this change failed. Its code says whether the key may have changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<FailureReason>,
+}
+
+impl<A> Default for ChangedKey<A> {
+    fn default() -> Self {
+        Self {
+            key: Bytes::default(),
+            acknowledged: None,
+            answers: None,
+            error: None,
+        }
+    }
 }
 
 impl<A> ChangeAnswer<A> {

@@ -14,6 +14,7 @@ pub mod files;
 pub mod folders;
 pub mod history;
 pub mod keys;
+pub mod logs;
 pub mod members;
 pub mod namespaces;
 pub mod node;
@@ -37,4 +38,8 @@ pub struct Done {}
 /// Returns a time in milliseconds, the unit of all answers.
 pub(super) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+const fn is_zero(count: &usize) -> bool {
+    *count == 0
 }

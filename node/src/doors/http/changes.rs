@@ -35,7 +35,7 @@ pub(super) enum Asked {
 }
 
 /// The answer of one operation.
-struct ShownAnswer(Answer);
+pub(super) struct ShownAnswer(Answer);
 
 impl Serialize for ShownAnswer {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -49,38 +49,40 @@ impl Serialize for ShownAnswer {
     }
 }
 
-fn shown(answers: Vec<Answer>) -> Vec<ShownAnswer> {
-    answers.into_iter().map(ShownAnswer).collect()
-}
-
-/// Applies all operations of a list, or none.
+/// Applies all operations of a list, or none, and answers the request.
 pub(super) async fn answer_list(
     asked: &KeyRequest,
-    mut questions: Vec<Question>,
+    questions: Vec<Question>,
 ) -> Result<Response, DoorFailure> {
+    Ok(match apply_list(asked, questions).await? {
+        (list, None) => Json(ChangeAnswer::List(list)).into_response(),
+        (list, Some(failure)) => unacknowledged(&failure, list.answers),
+    })
+}
+
+/// Applies all operations of a list, or none. Returns their answers, and the reason if the change
+/// was made but not acknowledged.
+pub(super) async fn apply_list(
+    asked: &KeyRequest,
+    mut questions: Vec<Question>,
+) -> Result<(OperationAnswers<ShownAnswer>, Option<DoorFailure>), DoorFailure> {
     let held = asked.refer(&mut questions).await?;
     let answer = move |draft: &mut Draft<'_>| Ok(answer_all(&questions, draft));
-    let changed = asked.change(answer).await?;
-    if changed.is_ok() {
-        held.settle();
-    }
-    match changed {
+    let (answer, written, failure) = match asked.change(answer).await? {
         Ok(Answered { answer, written }) => {
-            let answers = shown(answer.map_err(refused)?);
-            let acknowledged = written.map(|Written { acknowledged, .. }| acknowledged);
-            let list = OperationAnswers {
-                acknowledged,
-                answers,
-            };
-            Ok(Json(ChangeAnswer::List(list)).into_response())
+            held.settle();
+            (answer, written, None)
         }
-        Err(ChangeError::Unacknowledged { answer, error }) => {
-            let answers = shown(answer.map_err(refused)?);
-            Ok(unacknowledged(&error.into(), answers))
-        }
-        Err(ChangeError::Refused(error)) => Err(error.into()),
-        Err(ChangeError::Key(error)) => Err(error.into()),
-    }
+        Err(ChangeError::Unacknowledged { answer, error }) => (answer, None, Some(error.into())),
+        Err(ChangeError::Refused(error)) => return Err(error.into()),
+        Err(ChangeError::Key(error)) => return Err(error.into()),
+    };
+    let answers = answer.map_err(refused)?.into_iter().map(ShownAnswer);
+    let list = OperationAnswers {
+        acknowledged: written.map(|Written { acknowledged, .. }| acknowledged),
+        answers: answers.collect(),
+    };
+    Ok((list, failure))
 }
 
 /// Returns a failure that names the refused operation.

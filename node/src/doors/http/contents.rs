@@ -3,7 +3,9 @@
 
 use meshwork_crdt::Text;
 use meshwork_crdt::automerge::transaction::Transactable;
-use meshwork_crdt::automerge::{ObjId, ObjType, Prop, ROOT, ReadDoc, ScalarValue, Value};
+use meshwork_crdt::automerge::{
+    AutomergeError, ObjId, ObjType, Prop, ROOT, ReadDoc, ScalarValue, Value,
+};
 use serde::Deserialize;
 use serde_json::{Map, Number, Value as Json};
 
@@ -30,7 +32,7 @@ enum PathStep {
 }
 
 /// The depth to which nested objects are shown. Deeper ones are `null`.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 /// The field of a document that `/v1/docs` edits as a text.
 const TEXT: &str = "text";
 
@@ -50,13 +52,19 @@ pub(super) fn fields(text: &Text) -> Option<Json> {
     has_others.then(|| object(doc, &ROOT, ObjType::Map, 0))
 }
 
-fn object(doc: &impl ReadDoc, id: &ObjId, kind: ObjType, depth: usize) -> Json {
+/// Returns a field or an element of an object at some depth.
+pub(super) fn shown_member(doc: &impl ReadDoc, found: (Value<'_>, ObjId), depth: usize) -> Json {
+    match found {
+        (Value::Object(kind), id) if depth <= DEPTH_MAX => object(doc, &id, kind, depth),
+        (Value::Object(_), _) => Json::Null,
+        (Value::Scalar(scalar), _) => serde_json::to_value(scalar).unwrap_or_default(),
+    }
+}
+
+pub(super) fn object(doc: &impl ReadDoc, id: &ObjId, kind: ObjType, depth: usize) -> Json {
     let member = |found| match found {
-        Ok(Some((Value::Object(kind), id))) if depth < DEPTH_MAX => {
-            object(doc, &id, kind, depth + 1)
-        }
-        Ok(Some((Value::Scalar(scalar), _))) => serde_json::to_value(scalar).unwrap_or_default(),
-        Ok(_) | Err(_) => Json::Null,
+        Ok(Some(found)) => shown_member(doc, found, depth + 1),
+        Ok(None) | Err(_) => Json::Null,
     };
     match kind {
         ObjType::Text => Json::String(doc.text(id).unwrap_or_default()),
@@ -75,8 +83,7 @@ fn object(doc: &impl ReadDoc, id: &ObjId, kind: ObjType, depth: usize) -> Json {
 }
 
 impl FieldEdit {
-    /// Writes the field. In a text, only the differences are changed, so that concurrent edits
-    /// merge.
+    /// Writes the field.
     pub(super) fn carry_out(&self, text: &mut Text) -> Result<(), DoorFailure> {
         let doc = text.contents_mut();
         let none = || {
@@ -86,8 +93,6 @@ impl FieldEdit {
             );
             DoorFailure::conflict("no_field", message)
         };
-        let refused =
-            |error: meshwork_crdt::automerge::AutomergeError| DoorFailure::bad("bad_field", error);
         let (last, parents) = self.path.split_last().ok_or_else(none)?;
         let mut parent = ROOT;
         for step in parents {
@@ -96,21 +101,14 @@ impl FieldEdit {
                 Ok(_) | Err(_) => return Err(none()),
             };
         }
-        let found = doc.get(&parent, last.prop()).ok().flatten();
-        let (before, id) = found.ok_or_else(none)?;
-        let before = match (before, &self.value) {
-            (Value::Object(ObjType::Text), Json::String(new)) => {
-                return doc.update_text(&id, new).map_err(refused);
-            }
-            (Value::Object(_), _) => return Err(self.other_kind()),
-            (Value::Scalar(before), _) => before.into_owned(),
-        };
-        if let (ScalarValue::Counter(counter), Some(new)) = (&before, self.value.as_i64()) {
-            let more = new.saturating_sub(i64::from(counter));
-            return doc.increment(&parent, last.prop(), more).map_err(refused);
+        if !matches!(doc.get(&parent, last.prop()), Ok(Some(_))) {
+            return Err(none());
         }
-        let new = scalar(&before, &self.value).ok_or_else(|| self.other_kind())?;
-        doc.put(&parent, last.prop(), new).map_err(refused)
+        let updated = update(doc, &parent, last.prop(), &self.value);
+        match updated.map_err(|error| DoorFailure::bad("bad_field", error))? {
+            true => Ok(()),
+            false => Err(self.other_kind()),
+        }
     }
 
     fn shown_path(&self) -> String {
@@ -139,8 +137,31 @@ impl PathStep {
     }
 }
 
+/// Gives an existing field a new value of its type, or returns false if the value does not fit. In a
+/// text and a counter, only the differences are written, so that concurrent edits merge.
+pub(super) fn update(
+    doc: &mut impl Transactable,
+    parent: &ObjId,
+    prop: Prop,
+    new: &Json,
+) -> Result<bool, AutomergeError> {
+    let before = match (doc.get(parent, prop.clone())?, new) {
+        (Some((Value::Object(ObjType::Text), id)), Json::String(new)) => {
+            return doc.update_text(&id, new).map(|()| true);
+        }
+        (Some((Value::Scalar(before), _)), _) => before.into_owned(),
+        (Some((Value::Object(_), _)) | None, _) => return Ok(false),
+    };
+    if let (ScalarValue::Counter(counter), Some(new)) = (&before, new.as_i64()) {
+        let more = new.saturating_sub(i64::from(counter));
+        return doc.increment(parent, prop, more).map(|()| true);
+    }
+    let put = scalar(&before, new).map(|new| doc.put(parent, prop, new));
+    Ok(put.transpose()?.is_some())
+}
+
 /// Converts a value to the type that the application gave the field, if this is possible.
-fn scalar(before: &ScalarValue, new: &Json) -> Option<ScalarValue> {
+pub(super) fn scalar(before: &ScalarValue, new: &Json) -> Option<ScalarValue> {
     Some(match (before, new) {
         (ScalarValue::Counter(_) | ScalarValue::Bytes(_) | ScalarValue::Unknown { .. }, _) => {
             return None;

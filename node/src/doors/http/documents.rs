@@ -1,5 +1,5 @@
 //! `/v1/docs`: text documents, which clients edit by splices, or by changes from their own
-//! automerge editor.
+//! automerge editor, and the fields of documents, which they change by patches.
 
 use std::sync::Arc;
 
@@ -13,13 +13,15 @@ use super::answer::found_bytes;
 use super::contents::{self, FieldEdit};
 use super::keys::acknowledge;
 use super::marks::{self, Marking};
+use super::patch::{DocumentPatch, value_at};
 use super::request::{KeyRequest, Part};
-use super::{DoorFailure, Json, JsonResult, Whole, text};
-use crate::doors::answers::documents::{DocumentAnswer, DocumentEdited};
+use super::{DoorFailure, Json, Whole, text};
+use crate::doors::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField};
+use crate::doors::failure::FailureClass;
 use crate::open_texts::{HeldText, TextState};
 
 /// An edit of a document.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DocumentEdit"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Edit {
@@ -39,6 +41,8 @@ pub(super) struct Edit {
     #[cfg_attr(test, schemars(inner(regex(pattern = "^[0-9a-f]{64}$"))))]
     #[serde(default)]
     heads: Option<Vec<String>>,
+    #[serde(skip)]
+    patch: Option<DocumentPatch>,
 }
 
 /// A change of a text at one place.
@@ -56,7 +60,25 @@ struct Splice {
     insert: String,
 }
 
-pub(super) async fn get(asked: KeyRequest) -> JsonResult<DocumentAnswer> {
+pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
+    let Some(path) = asked.path.clone() else {
+        let (answer, stale) = look_at(&asked, answer).await?;
+        return Ok(Json(DocumentAnswer { stale, ..answer }).into_response());
+    };
+    let field = move |text: &mut Text| value_at(text.contents(), &path);
+    let (value, stale) = look_at(&asked, field).await?;
+    let value = value.map_err(|failure| match failure.class == FailureClass::Conflict {
+        true => DoorFailure::missing(failure.code, failure.message),
+        false => failure,
+    })?;
+    Ok(Json(DocumentField { value, stale }).into_response())
+}
+
+/// Returns the result of a function for the present document, and whether this may be outdated.
+async fn look_at<T: Send + 'static>(
+    asked: &KeyRequest,
+    look: impl Fn(&mut Text) -> T + Clone + Send + 'static,
+) -> Result<(T, bool), DoorFailure> {
     let mut held = asked.mesh.hold_text(&(asked.key.clone(), Vec::new())).await;
     loop {
         let since = held.version();
@@ -64,18 +86,16 @@ pub(super) async fn get(asked: KeyRequest) -> JsonResult<DocumentAnswer> {
         let answer_bytes = ANSWER_COPIES * held.text_bytes();
         asked.taken.take(answer_bytes, asked.left()).await?;
         let Found { object, stale, .. } = asked.read_since(since).await?;
+        let look = look.clone();
         let read = move || {
             let state = held.take_in(&object);
-            let answer = held.text().ok().map(answer);
+            let answer = held.text().ok().map(look);
             (held, state, answer)
         };
         let (back, state, answer) = asked.busy_work(read).await?;
         held = back;
         match state {
-            TextState::Open => {
-                let answer = answer.ok_or_else(DoorFailure::not_found)?;
-                return Ok(Json(DocumentAnswer { stale, ..answer }));
-            }
+            TextState::Open => return Ok((answer.ok_or_else(DoorFailure::not_found)?, stale)),
             TextState::Absent if stale => return Err(DoorFailure::not_found_stale()),
             TextState::Absent => return Err(DoorFailure::not_found()),
             TextState::OtherKind(kind) => return Err(other_kind(kind)),
@@ -110,8 +130,16 @@ pub(super) async fn post(asked: KeyRequest, Whole(body): Whole) -> Result<Respon
     }
 }
 
+pub(super) async fn patch(asked: KeyRequest, Whole(body): Whole) -> Result<Response, DoorFailure> {
+    let edit = Edit {
+        patch: Some(DocumentPatch::parse(&body)?),
+        ..Edit::default()
+    };
+    edit_text(&asked, edit).await
+}
+
 async fn edit_text(asked: &KeyRequest, edit: Edit) -> Result<Response, DoorFailure> {
-    if edit.splices.is_none() && edit.fields.is_empty() {
+    if edit.splices.is_none() && edit.fields.is_empty() && edit.patch.is_none() {
         let message = "the edit is empty: send `splices` for a text, or `fields` for an application's document";
         return Err(DoorFailure::bad("bad_json", message));
     }
@@ -155,7 +183,7 @@ async fn read_for(
     since: CausalContext,
 ) -> Result<Object, DoorFailure> {
     // Positions in an earlier version of the text require that version.
-    let needs_all = edit.heads.is_some() || !edit.fields.is_empty();
+    let needs_all = edit.heads.is_some() || !edit.fields.is_empty() || edit.patch.is_some();
     if since.is_empty() && !needs_all {
         return asked.read_to_add_to().await;
     }
@@ -178,6 +206,7 @@ impl Edit {
     ) -> Result<Option<EditedText>, DoorFailure> {
         match held.take_in(found) {
             TextState::Open => {}
+            TextState::Absent if self.patch.is_some() => return Err(DoorFailure::not_found()),
             TextState::Absent => held.begin(found),
             TextState::OtherKind(kind) => return Err(other_kind(kind)),
             TextState::Outdated => return Ok(None),
@@ -194,6 +223,9 @@ impl Edit {
         }
         for field in &self.fields {
             field.carry_out(text)?;
+        }
+        if let Some(patch) = &self.patch {
+            patch.apply(text.contents_mut())?;
         }
         for marking in &self.marks {
             marking.carry_out(text)?;

@@ -19,7 +19,7 @@ pub(super) enum Gate {
     Apps(BTreeSet<String>),
 }
 
-const METHODS: HeaderValue = HeaderValue::from_static("GET, PUT, POST, DELETE");
+const METHODS: HeaderValue = HeaderValue::from_static("GET, PUT, POST, PATCH, DELETE");
 /// How many seconds a browser may cache the answer to a preflight request.
 const ASKED_AGAIN: HeaderValue = HeaderValue::from_static("600");
 

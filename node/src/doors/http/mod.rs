@@ -15,6 +15,7 @@
 #[cfg(test)]
 mod about;
 mod answer;
+mod batch;
 mod body;
 mod changes;
 mod clients;
@@ -36,6 +37,7 @@ mod headers;
 mod keeping;
 mod keys;
 mod lasting;
+mod logs;
 mod many;
 mod marks;
 mod members;
@@ -49,6 +51,7 @@ mod once;
 #[cfg(test)]
 mod openapi;
 mod ops;
+mod patch;
 #[cfg(feature = "query")]
 mod query;
 mod queues;

@@ -214,7 +214,9 @@ impl From<QueryError> for DoorFailure {
             }
             QueryError::Slow { .. } => Self::late("slow_query", error),
             QueryError::TooLarge => Self::too_large(error),
-            QueryError::NoView { .. } => Self::missing("no_view", error),
+            QueryError::NoView { .. } | QueryError::NotCombined { .. } => {
+                Self::missing("no_view", error)
+            }
             QueryError::Filling { .. } => Self::unavailable("filling", error),
             QueryError::Behind { .. } => Self::unavailable("behind", error),
             QueryError::Stalled { .. } => Self::unavailable("stalled", error),

@@ -13,6 +13,7 @@ use meshwork_sync::{Expires, Found, Key, Level, ReadError, Written};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use super::session::SessionMesh;
 use super::{Door, DoorFailure, routes};
@@ -20,7 +21,7 @@ use crate::doors::failure::FailureClass;
 use crate::limits::{FREE_BYTES, Taken};
 use crate::questions::Question;
 use crate::references::HeldReferences;
-use crate::{Answered, ChangeError, Mesh, Options, RequestError};
+use crate::{Answered, Appended, ChangeError, EventLog, Mesh, Options, RequestError};
 
 /// A key, with the options of its request.
 #[derive(Debug)]
@@ -37,10 +38,22 @@ pub(super) struct KeyRequest {
     /// `raw=1`.
     pub(super) raw: bool,
     pub(super) part: Part,
+    /// The path of a field in a document.
+    pub(super) path: Option<String>,
     /// The memory that the request has reserved for large bodies and answers.
     pub(super) taken: Taken,
     /// The handle on the node, which carries the client's session if there is one.
     pub(super) mesh: Mesh,
+}
+
+/// The options of a request for one or several keys.
+#[derive(Clone, Debug)]
+pub(super) struct KeylessRequest {
+    options: Options,
+    expires: Expires,
+    raw: bool,
+    taken: Taken,
+    mesh: Mesh,
 }
 
 /// The part of a document that a request is about.
@@ -140,6 +153,9 @@ pub(super) struct KeyQuery {
     #[cfg_attr(test, schemars(with = "Option<crate::doors::forms::ZeroOrOne>"))]
     raw: Option<u8>,
     expires_ms: Option<String>,
+    /// The path of a field as a JSON Pointer, such as `/items/0/title`. The answer then has only its
+    /// `value`.
+    path: Option<String>,
 }
 
 /// Returns the consistency level and time limit that a client requests.
@@ -162,22 +178,62 @@ impl FromRequestParts<Door> for KeyRequest {
     async fn from_request_parts(parts: &mut Parts, door: &Door) -> Result<Self, DoorFailure> {
         let Ok(SessionMesh(mesh)) = SessionMesh::from_request_parts(parts, door).await;
         let path = parts.uri.path();
-        let (path, part) = match path.starts_with("/v1/docs/") && parts.method == Method::POST {
+        let is_document = path.starts_with("/v1/docs/");
+        let (path, part) = match is_document && parts.method == Method::POST {
             true => split_part(path),
             false => (path, Part::Whole),
         };
-        let wishes: KeyQuery = query(&parts.uri)?;
+        let mut wishes: KeyQuery = query(&parts.uri)?;
+        let field = wishes
+            .path
+            .take_if(|_| is_document && parts.method.is_safe());
+        let key = key_of(path)?;
         Ok(Self {
-            key: key_of(path)?,
+            part,
+            path: field,
+            ..KeylessRequest::of(&wishes, parts, mesh)?.into_request(key)
+        })
+    }
+}
+
+impl FromRequestParts<Door> for KeylessRequest {
+    type Rejection = DoorFailure;
+
+    async fn from_request_parts(parts: &mut Parts, door: &Door) -> Result<Self, DoorFailure> {
+        let Ok(SessionMesh(mesh)) = SessionMesh::from_request_parts(parts, door).await;
+        Self::of(&query(&parts.uri)?, parts, mesh)
+    }
+}
+
+impl KeylessRequest {
+    fn of(wishes: &KeyQuery, parts: &Parts, mesh: Mesh) -> Result<Self, DoorFailure> {
+        if wishes.path.is_some() {
+            let message = "`path` selects a field of a document: use it with GET /v1/docs/KEY";
+            return Err(DoorFailure::bad("bad_query", message));
+        }
+        Ok(Self {
             options: options(wishes.level.as_deref(), wishes.timeout_ms)?,
             expires: expires(wishes.expires_ms.as_deref())?,
-            begun: OnceLock::new(),
-            worked_ms: AtomicU64::new(0),
             raw: is_one("raw", wishes.raw)?,
-            part,
             taken: Taken::by(&parts.extensions),
             mesh,
         })
+    }
+
+    /// Returns the request for a key. Its time begins with its first use.
+    pub(super) fn into_request(self, key: Key) -> KeyRequest {
+        KeyRequest {
+            key,
+            options: self.options,
+            expires: self.expires,
+            begun: OnceLock::new(),
+            worked_ms: AtomicU64::new(0),
+            raw: self.raw,
+            part: Part::Whole,
+            path: None,
+            taken: self.taken,
+            mesh: self.mesh,
+        }
     }
 }
 
@@ -229,6 +285,13 @@ impl KeyRequest {
         let (expires, options) = (self.expires, self.options());
         let write = self.mesh.write_until(&self.key, op, expires, options);
         Ok(self.in_time(write).await??)
+    }
+
+    /// Appends an entry to the stream with the name of the key.
+    pub(super) async fn append(&self, value: Box<RawValue>) -> Result<Appended, DoorFailure> {
+        let log = EventLog::new(self.mesh.clone(), &self.key)?;
+        let log = log.with(self.options()).expiring(self.expires);
+        Ok(self.in_time(log.append(value)).await??)
     }
 
     /// Adds the references of files that the next change of the key writes.

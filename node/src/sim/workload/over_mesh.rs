@@ -108,6 +108,7 @@ fn failed(error: WriteError) -> Failure {
         | WriteError::Leaving
         | WriteError::Strong { .. }
         | WriteError::Reserved { .. }
+        | WriteError::WrittenOnce
         | WriteError::Lasting { .. }
         | WriteError::NoClock
         | WriteError::NotAllowed { .. }

@@ -3,22 +3,23 @@
 use meshwork_sync::Right::{Admin, Read, Write};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere, Key, Namespace, Prefix};
-#[cfg(test)]
-use super::super::{changes::Asked, request::KeyQuery};
 use super::super::{
-    documents, file_list, files, keeping, keys, many, names, namespaces, receipts, topics,
-    versions, watch,
+    batch, documents, file_list, files, keeping, keys, logs, many, names, namespaces, receipts,
+    topics, versions, watch,
 };
+#[cfg(test)]
+use super::super::{changes::Asked, patch::DocumentPatch, request::KeyQuery};
 #[cfg(test)]
 use super::About;
 use super::routes;
 #[cfg(test)]
 use crate::doors::answers::{
     Done,
-    documents::{DocumentAnswer, DocumentEdited},
+    documents::{DocumentAnswer, DocumentEdited, DocumentField},
     files::{FileWritten, FilesPage, UploadState},
     history::{DeletedPage, PurgedVersions, RestoredVersion, VersionsPage},
-    keys::{Acknowledged, FoundKeys, KeyAnswer, NamesPage, OperationAnswers},
+    keys::{Acknowledged, ChangedKeys, FoundKeys, KeyAnswer, NamesPage, OperationAnswers},
+    logs::{AppendedEntry, EntriesPage},
     members::{DeliveryStatus, KeyPlaces},
     namespaces::{MirrorEnded, MirroredNamespaces, NamespaceAnswer},
 };
@@ -28,7 +29,7 @@ routes! {
     ///
     /// For a strong key, the answer is the latest value at every consistency level.
     GET "/v1/keys/{namespace}/{name}" => keys::get, Keys, Key(Read), About::default()
-        .query::<KeyQuery>().without(&["expires_ms"]).session()
+        .query::<KeyQuery>().without(&["path", "expires_ms"]).session()
         .answer::<KeyAnswer<'_>>("The values of the key: usually one, or several if nodes created \
             the key with different kinds at the same time.")
         .or_bytes().fails(&[404, 409, 504]);
@@ -37,7 +38,7 @@ routes! {
     ///
     /// A value has at most 16 MiB (16777216 bytes). Longer data is a file: `PUT /v1/files`.
     PUT "/v1/keys/{namespace}/{name}" => keys::put, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["raw"]).session()
+        .query::<KeyQuery>().without(&["path", "raw"]).session()
         .bytes("").at_most(16 << 20)
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[504, 507]);
@@ -58,7 +59,7 @@ routes! {
     /// write, which may still take effect; read the key before you write again. For strong keys use
     /// `/v1/strong/txn`.
     POST "/v1/keys/{namespace}/{name}" => keys::change, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["raw"]).session().body::<Asked>()
+        .query::<KeyQuery>().without(&["path", "raw"]).session().body::<Asked>()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it. \
             For a list of operations, and for a single `take`, it also has the answer of each \
             operation.")
@@ -66,7 +67,7 @@ routes! {
 
     /// Delete a key of any kind
     DELETE "/v1/keys/{namespace}/{name}" => keys::delete, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["raw", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["path", "raw", "expires_ms"]).session()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[413, 504, 507]);
 
@@ -77,6 +78,29 @@ routes! {
     POST "/v1/keys" => many::read, Keys, AnyToken, About::default()
         .session().body::<many::WantedKeys>().optional()
         .answer::<FoundKeys>("The keys, in the order of the request.");
+
+    /// Change several keys
+    ///
+    /// At most 1,000 changes. Each succeeds or fails by itself, and needs the right to write its
+    /// key. `timeout_ms` applies to each change.
+    POST "/v1/changes" => batch::change, Keys, AnyToken, About::default()
+        .query::<KeyQuery>().without(&["path", "raw"]).session().body::<batch::WantedChanges>()
+        .answer::<ChangedKeys>("The answer to each change.");
+
+    /// Append an entry to an event log
+    ///
+    /// The key names the stream. The body is any JSON of up to 64 KiB.
+    POST "/v1/logs/{namespace}/{name}" => logs::append, Keys, Key(Write), About::default()
+        .query::<KeyQuery>().without(&["path", "raw"]).session().body::<serde_json::Value>()
+        .answer::<AppendedEntry>("The entry is written.").fails(&[504, 507]);
+
+    /// Read the entries of an event log
+    ///
+    /// The answer has the entries after the cursor, and those before it that have arrived since. To
+    /// wait for further entries, watch the prefix `KEY/@`.
+    GET "/v1/logs/{namespace}/{name}" => logs::read, Keys, Key(Read), About::default()
+        .query::<logs::EntriesQuery>().session()
+        .answer::<EntriesPage>("One page of entries.").fails(&[504]);
 
     /// Read a file
     ///
@@ -135,27 +159,39 @@ routes! {
     /// MiB. If the name of the document itself ends in `/chunks` or `/missing`, write that slash as
     /// `%2F`.
     POST "/v1/docs/{namespace}/{name}/chunks" => documents::post, Docs, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["raw"]).session()
+        .query::<KeyQuery>().without(&["path", "raw"]).session()
         .bytes("")
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[504, 507]);
 
     /// Fetch the changes that the caller lacks
     POST "/v1/docs/{namespace}/{name}/missing" => documents::post, Docs, Key(Read), About::default()
-        .query::<KeyQuery>().without(&["raw", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["path", "raw", "expires_ms"]).session()
         .bytes("The encoded version that the caller has; empty if it has none.").optional()
         .answer_bytes("An encoded object; empty if the caller lacks nothing.").fails(&[504]);
 
-    /// Read a text document
+    /// Read a document, or one of its fields
+    ///
+    /// 404 `no_field`: the document has no field at `path`.
     GET "/v1/docs/{namespace}/{name}" => documents::get, Docs, Key(Read), About::default()
         .query::<KeyQuery>().without(&["raw", "expires_ms"]).session()
-        .answer::<DocumentAnswer>("The text.").fails(&[404, 409, 504]);
+        .answer::<DocumentAnswer>("The document, or the value at `path`.").or::<DocumentField>()
+        .fails(&[404, 409, 504]);
+
+    /// Change fields of a document
+    ///
+    /// The body is a JSON Merge Patch (RFC 7396) or a JSON Patch (RFC 6902) of up to 500 steps. The
+    /// node applies all of it as one change, or nothing. 409 `no_field`: a path does not exist. 409
+    /// `not_as_expected`: a step `test` has failed.
+    PATCH "/v1/docs/{namespace}/{name}" => documents::patch, Docs, Key(Write), About::default()
+        .query::<KeyQuery>().without(&["path", "raw"]).session().body::<DocumentPatch>()
+        .answer::<DocumentEdited>("The patch is written.").fails(&[404, 504, 507]);
 
     /// Create or edit a document
     ///
     /// An edit has at most 16 MiB, and a document with its history 32 MiB.
     POST "/v1/docs/{namespace}/{name}" => documents::post, Docs, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["raw"]).session().body::<documents::Edit>()
+        .query::<KeyQuery>().without(&["path", "raw"]).session().body::<documents::Edit>()
         .answer::<DocumentEdited>("The edit is written.").fails(&[504, 507]);
 
     /// List keys in the order of their names, or the namespaces

@@ -17,7 +17,8 @@ routes! {
     /// Query a namespace with SQL
     ///
     /// The token must permit to read the whole namespace. If this node has no view of it, another
-    /// member answers. Errors: 400 `bad_sql` with the place of the mistake, `only_reads`,
+    /// member answers. If no member has one, the replicas answer aggregates and `ORDER BY` with
+    /// `LIMIT` together. Errors: 400 `bad_sql` with the place of the mistake, `only_reads`,
     /// `bad_parameters`. 404 `no_view`: no reachable member has a view. 503 `filling`, `behind`,
     /// `stalled`: the view lacks changes. 504 `slow_query`: the query took longer than `timeout_ms`.
     POST "/v1/query" => query::once, Keys, AnyToken, About::default()

@@ -1,4 +1,4 @@
-//! Mistakes and crashes that the tests of this module plant, to prove that they would notice them.
+//! Mistakes and crashes that the tests of views and event logs plant, to prove that they would notice them.
 //!
 //! Without tests, nothing is planted, and the compiler removes the checks.
 
@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 /// A mistake that a change could introduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ViewBug {
+pub(crate) enum NodeBug {
     /// The cursor is committed before the rows.
     CursorFirst,
     /// Keys that were deleted while the node was down stay in the view.
@@ -16,34 +16,42 @@ pub(super) enum ViewBug {
     ExpiredStay,
     /// A live query does not notice changes that are committed while it runs.
     ChangeUnnoticed,
+    /// A combined query counts the rows of the members instead of adding their counts.
+    CountsCounted,
+    /// A projection does not look for entries before its last one.
+    LateEntriesIgnored,
+    /// A projection trusts its stored snapshots.
+    SnapshotsUnchecked,
+    /// A projection is computed again without the entries that have expired.
+    ExpiredEntriesLost,
 }
 
 #[cfg(test)]
 thread_local! {
-    static PLANTED: Cell<Option<ViewBug>> = const { Cell::new(None) };
+    static PLANTED: Cell<Option<NodeBug>> = const { Cell::new(None) };
     static POINTS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Whether a mistake is planted on this thread.
 #[cfg(not(test))]
-pub(super) const fn planted(_: ViewBug) -> bool {
+pub(crate) const fn planted(_: NodeBug) -> bool {
     false
 }
 
 /// Marks a place at which a test can crash the writer of a view.
-#[cfg(not(test))]
-pub(super) const fn crash_point() -> rusqlite::Result<()> {
+#[cfg(all(not(test), feature = "query"))]
+pub(crate) const fn crash_point() -> rusqlite::Result<()> {
     Ok(())
 }
 
 #[cfg(test)]
-pub(super) fn planted(bug: ViewBug) -> bool {
+pub(crate) fn planted(bug: NodeBug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
 /// Runs a function on this thread with a planted mistake.
 #[cfg(test)]
-pub(super) fn with<T>(bug: Option<ViewBug>, run: impl FnOnce() -> T) -> T {
+pub(crate) fn with<T>(bug: Option<NodeBug>, run: impl FnOnce() -> T) -> T {
     PLANTED.set(bug);
     let result = run();
     PLANTED.set(None);
@@ -53,12 +61,12 @@ pub(super) fn with<T>(bug: Option<ViewBug>, run: impl FnOnce() -> T) -> T {
 /// Crashes the writer on this thread after it has passed this many crash points. `None` cancels
 /// this.
 #[cfg(test)]
-pub(super) fn crash_after(points: Option<u32>) {
+pub(crate) fn crash_after(points: Option<u32>) {
     POINTS_LEFT.set(points);
 }
 
-#[cfg(test)]
-pub(super) fn crash_point() -> rusqlite::Result<()> {
+#[cfg(all(test, feature = "query"))]
+pub(crate) fn crash_point() -> rusqlite::Result<()> {
     match POINTS_LEFT.get() {
         Some(0) => Err(rusqlite::Error::UnwindingPanic),
         Some(left) => {

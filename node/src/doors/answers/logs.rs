@@ -1,0 +1,60 @@
+//! Event logs.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::is_zero;
+
+/// The answer after an entry was appended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AppendedEntry {
+    /// The id of the entry.
+    pub id: String,
+    /// As in the answer to a write.
+    pub acknowledged: usize,
+}
+
+/// Some entries of a stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct EntriesPage {
+    /// The entries in the order of their ids.
+    pub entries: Vec<ShownEntry>,
+    /// The place behind these entries, from which the next request continues.
+    pub cursor: String,
+    /// True if the next request may return further entries at once. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub more: bool,
+    /// The reason why the node cannot tell which entries have arrived late since the cursor. A
+    /// client that needs all of them reads from the start again, and skips the ids that it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_unknown: Option<String>,
+    /// The number of partitions, of 4,096, that no reachable replica has completely. Their entries
+    /// may be missing.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub missing: usize,
+    /// True if the entries may be outdated, because too few replicas are reachable. Otherwise
+    /// absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub stale: bool,
+}
+
+/// An entry of a stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LogEntry"))]
+pub struct ShownEntry {
+    /// The id. Entries have the order of these texts.
+    pub id: String,
+    /// The time of the append in milliseconds since 1970, by the clock of its node.
+    pub at_ms: u64,
+    /// True if the entry belongs before one that an earlier answer had. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub late: bool,
+    /// When the entry expires, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
+    /// The value, as it was appended.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub value: Box<RawValue>,
+}
