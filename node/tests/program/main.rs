@@ -21,6 +21,7 @@ mod gathered;
 mod generated_client;
 mod held;
 mod history;
+mod javascript;
 mod keep;
 mod kinds;
 mod logs;

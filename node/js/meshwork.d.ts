@@ -1,0 +1,705 @@
+// Written by `npm run types` from the comments of meshwork.js.
+/**
+ * Parses JSON. Integers beyond 2^53 become `bigint`s, which `JSON.parse` would round.
+ */
+export function fromJson(text: string): any;
+/**
+ * Writes JSON, with a `bigint` as an integer and a `Uint8Array` as `{"base64": …}`.
+ */
+export function toJson(value: unknown): string;
+/**
+ * Returns the bytes of a name or value.
+ */
+export function bytesOf(data: Input): Uint8Array;
+/**
+ * Returns a name or value in percent-encoding.
+ */
+export function percentEncoded(data: Input): string;
+/**
+ * Returns a key in the form that the path of a route ends with.
+ */
+export function keyPath(key: Input): string;
+/** A refusal by the node, or a failure to reach it. */
+export class MeshworkError extends Error {
+    constructor(code: string, message: string, { status, retryAfterMs, answer, cause }?: {
+        status?: number;
+        retryAfterMs?: number;
+        answer?: any;
+        cause?: unknown;
+    });
+    /** The stable code of the node, such as `not_granted`, or of the client, such as `unreachable`. */
+    code: string;
+    /** The HTTP status, or 0 without an answer. */
+    status: number;
+    /** The pause that the node asks for before a retry. */
+    retryAfterMs: number;
+    /** The whole answer. After a `timeout` it contains the `answers` of the operations. */
+    answer: any;
+}
+/**
+ * A value that changes. Each change replaces `current`, as React, Svelte and Vue expect of a store.
+ */
+export class Store<T> {
+    constructor(current: T);
+    current: T;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (current: T) => void) => () => void;
+    #private;
+}
+/**
+ * A change on its way to the node. Awaiting it returns the node's answer, or throws a
+ * `MeshworkError` unless the change is saved.
+ */
+export class Change<T = Written> extends Store<{
+    state: ChangeState;
+    answer?: T | undefined;
+    error?: MeshworkError | undefined;
+}> {
+    protected constructor();
+    /** Whether the storage has the change, so that it survives a reload. A full storage has not. */
+    stored: boolean;
+    /** The idempotency key. */
+    get id(): string;
+    /** The changed key, if the change has exactly one. */
+    get key(): Data | undefined;
+    /** The operations on the key. A `put` and a `delete` are one operation each. */
+    get operations(): Operation[] | undefined;
+    get state(): ChangeState;
+    get answer(): T | undefined;
+    /** The reason why the change is not saved. A pending change has that of its latest attempt. */
+    get error(): MeshworkError | undefined;
+    /** Whether `undo()` can withdraw or revert this change. */
+    get canUndo(): boolean;
+    /**
+     * Withdraws the change if it was not sent yet, and otherwise reverts it by a new change. The node
+     * refuses to revert a `put` or a `delete` if the key was written again in the meantime.
+     */
+    undo(): Change;
+    /**
+     * Sends a refused or unknown change again, as a new change. An unknown one may then be made twice.
+     */
+    retry(): Change<T>;
+    /** Removes a refused or unknown change from the client's `changes`, and from the storage. */
+    dismiss(): void;
+    then<A = T, B = never>(saved?: ((answer: T) => A | PromiseLike<A>) | null, failed?: ((error: any) => B | PromiseLike<B>) | null): Promise<A | B>;
+    catch<B>(failed: (error: MeshworkError) => B | PromiseLike<B>): Promise<T | B>;
+    #private;
+}
+/**
+ * An event stream that reconnects until it is closed, or until the node refuses it for good.
+ */
+export class Stream<T = {}> extends Store<StreamState & T> {
+    protected constructor();
+    /** Ends the stream, and frees its connection. */
+    close(): void;
+    #private;
+}
+/**
+ * A stream of the changes below a prefix.
+ */
+export class Watch extends Stream<{}> {
+    protected constructor();
+    /** The place after the latest event, from which a later watch can continue. */
+    cursor: string;
+    /** Whether the namespace has turned out to be strong. Its events have no values. */
+    strong: boolean;
+}
+/**
+ * The keys below a prefix, with the pending writes and deletions of this client applied to them.
+ * `ready` is `true` once the node has sent all keys.
+ */
+export class LiveKeys<T = any> extends Stream<{
+    entries: ReadonlyMap<string, LiveEntry<T>>;
+    ready: boolean;
+    missing: number;
+}> {
+    protected constructor();
+    /**
+     * Returns the state of a key, including one that is not in `entries`, or `undefined` before the
+     * node has reported it.
+     */
+    stateOf(key: string): KeyState | undefined;
+    #private;
+}
+/**
+ * The connection of automerge-repo to a node. Its own adapter reports neither the reason of a
+ * refusal nor the deletion of an open document.
+ */
+export class AutomergeLink<Adapter> extends Store<{
+    connected: boolean;
+    refusal?: string | undefined;
+}> {
+    protected constructor();
+    /** The adapter for the option `network` of a `Repo`. */
+    adapter: Adapter;
+    /**
+     * Returns the state of a document on the node. It changes with this link, and with the events
+     * `change` and `remote-heads` of the handle.
+     */
+    stateOf(handle: DocumentHandle): "refused" | "offline" | "deleted" | "pending" | "saved";
+    #private;
+}
+/**
+ * A client of one node. `current` has the state of the connection, and the changes that are
+ * pending, refused or unknown.
+ */
+export class Meshwork extends Store<ClientState> {
+    constructor(options: ClientOptions);
+    set session(session: string | false);
+    /** The session, which a client of another node can continue. Set it to `new` to begin another. */
+    get session(): string | false;
+    /** Retries pending changes and interrupted streams now, for example after a user has signed in. */
+    reconnect(): void;
+    /** Ends all requests and streams. The storage keeps pending changes for the next client. */
+    close(): void;
+    /**
+     * Reads a key, or returns `undefined` if it has no value. Pending changes are not part of the answer.
+     */
+    get<T = any>(key: Input, options?: ReadOptions): Promise<Entry<T> | undefined>;
+    /**
+     * Reads a register that contains JSON, or returns `undefined` if the key has no value.
+     */
+    getJson<T = any>(key: Input, options?: ReadOptions): Promise<T | undefined>;
+    /**
+     * Reads any number of keys, and returns their entries in the same order.
+     */
+    getMany(keys: Input[], options?: {
+        signal?: AbortSignal;
+    }): Promise<Entry[]>;
+    /**
+     * Lists the keys below a prefix in the order of their names, and fetches pages as needed. An
+     * entry is `stale` if its page may lack keys.
+     */
+    list(prefix: string, { values, after, ...options }?: ReadOptions & {
+        values?: boolean;
+        after?: Input;
+    }): AsyncGenerator<Entry, void>;
+    /**
+     * Writes text or bytes to a register.
+     */
+    put(key: Input, value: Input, options?: ChangeOptions): Change;
+    /**
+     * Writes a value to a register as JSON, so that queries can read its fields.
+     */
+    putJson(key: Input, value: unknown, options?: ChangeOptions): Change<Written>;
+    delete(key: Input, options?: Omit<ChangeOptions, "expiresMs">): Change;
+    /**
+     * Changes a counter, set, list, map or other value by an operation, or by several as one change.
+     */
+    apply(key: Input, operations: Operation | Operation[], options?: ChangeOptions): Change;
+    /**
+     * Changes up to 1,000 keys in one request. The node may refuse some and make the others, so each
+     * of the `answers` of a saved batch can have an `error`.
+     */
+    batch(changes: ({
+        key: Input;
+    } & ({
+        put: Input;
+    } | {
+        delete: true;
+    } | {
+        ops: Operation[];
+    }))[], options?: ChangeOptions): Change<{
+        answers?: {
+            key: Data;
+            acknowledged?: number;
+            error?: Reason;
+        }[];
+    }>;
+    /**
+     * Lists the earlier values of a key, the latest first. `before_ms` continues the list.
+     */
+    history(key: Input, { beforeMs, version, ...options }?: Omit<ReadOptions, "level"> & {
+        beforeMs?: number;
+        version?: string;
+    }): Promise<{
+        versions: Version[];
+        before_ms?: number;
+        silent: Member[];
+    }>;
+    /**
+     * Lists a page of the deleted keys that can be restored. `next` is the `after` of the next page.
+     */
+    deleted(prefix: string, { after, ...options }?: Omit<ReadOptions, "level"> & {
+        after?: Input;
+    }): Promise<{
+        deleted: {
+            key: Data;
+            at_ms: number;
+        }[];
+        next?: Data;
+        silent: Member[];
+    }>;
+    /**
+     * Restores an earlier value: by default the latest, and only if the key has no value.
+     */
+    restore(key: Input, { version, atMs, replace, ...options }?: Omit<ChangeOptions, "expiresMs"> & {
+        version?: string;
+        atMs?: number;
+        replace?: boolean;
+    }): Change<{
+        acknowledged?: number;
+        version?: string;
+        until_ms?: number;
+    }>;
+    /**
+     * Waits until the writes of the node below a prefix are durable on a majority of their replicas.
+     * `synced` is `false` if the time has run out.
+     */
+    synced(prefix: string, options?: Omit<ReadOptions, "level">): Promise<{
+        synced: boolean;
+        keys: number;
+        waits_for: Member[];
+    }>;
+    /**
+     * Reads a document, or returns `undefined` if there is none.
+     */
+    getDocument(key: Input, options?: ReadOptions): Promise<{
+        text: string;
+        heads: string[];
+        contents?: Record<string, any>;
+        stale?: boolean;
+    } | undefined>;
+    /**
+     * Reads the part of a document at a JSON Pointer, such as `/items/0/title`.
+     */
+    getField<T = any>(key: Input, pointer: string, options?: ReadOptions): Promise<T>;
+    /**
+     * Edits the text or the fields of a document. Positions count code points in the version `heads`.
+     * @param {{ splices?: { at: number, delete?: number, insert?: string }[], heads?: string[] | undefined,
+     *   fields?: { path: (string | number)[], value: unknown }[], marks?: object[] }} edit
+     */
+    editDocument(key: Input, edit: {
+        splices?: {
+            at: number;
+            delete?: number;
+            insert?: string;
+        }[];
+        heads?: string[] | undefined;
+        fields?: {
+            path: (string | number)[];
+            value: unknown;
+        }[];
+        marks?: object[];
+    }, options?: ChangeOptions): Change<{
+        acknowledged?: number;
+        heads?: string[];
+    }>;
+    /**
+     * Changes a document by a JSON Merge Patch (an object) or a JSON Patch (an array).
+     */
+    patchDocument(key: Input, patch: object, options?: ChangeOptions): Change<{
+        acknowledged?: number;
+        heads?: string[];
+    }>;
+    /**
+     * Appends a value to a log, which is named like a key.
+     */
+    append(log: Input, value: unknown, options?: ChangeOptions): Change<{
+        id?: string;
+        acknowledged?: number;
+    }>;
+    /**
+     * Reads a page of a log. `next` is the `from` of the next page.
+     */
+    readLog<T = any>(log: Input, { from, limit, ...options }?: ReadOptions & {
+        from?: string;
+        limit?: number;
+    }): Promise<{
+        entries: {
+            id: string;
+            at_ms: number;
+            value: T;
+        }[];
+        next?: string;
+    }>;
+    /**
+     * Runs a `SELECT` on the view of a namespace.
+     * @param {unknown[]} [parameters] The values for the question marks.
+     */
+    query<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, ...options }?: Omit<ReadOptions, "level">): Promise<Rows<Row>>;
+    /**
+     * Keeps the rows of a `SELECT` up to date. Unchanged rows keep their identity while the stream is
+     * open. `ready` is `true` from the first answer on, and `error` tells why the rows are outdated.
+     */
+    liveQuery<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, signal }?: Omit<ReadOptions, "level">): Stream<Rows<Row> & {
+        ready: boolean;
+    }>;
+    /**
+     * Keeps the keys below a prefix up to date, each with the state of its latest change. With `json`,
+     * values that are JSON are parsed.
+     */
+    liveKeys<T = any>(prefix: string, options?: {
+        json?: boolean;
+        signal?: AbortSignal;
+    }): LiveKeys<T>;
+    /**
+     * Reports the changes below a prefix. After an interruption it continues from its cursor.
+     */
+    watch(prefix: string, listener: (event: WatchEvent) => void, options?: WatchOptions): Watch;
+    /**
+     * Sends a message to the clients that listen now. The message is neither stored nor repeated.
+     */
+    publish(topic: Input, message: Input): Promise<void>;
+    /**
+     * Reports the messages on the topics below a prefix.
+     */
+    listen(prefix: string, listener: (message: {
+        topic: Data;
+        message: Data;
+        from: string;
+    }) => void, { signal }?: {
+        signal?: AbortSignal;
+    }): Stream;
+    /**
+     * Connects automerge-repo to the node. The application passes the library in, because the client
+     * has no dependencies.
+     */
+    automerge<Adapter>(library: {
+        WebSocketClientAdapter: new (url: string) => Adapter;
+        cbor: {
+            decode(bytes: Uint8Array): any;
+        };
+    }, { namespace }?: {
+        namespace?: string;
+    }): AutomergeLink<Adapter>;
+    /**
+     * Sends a change to any route below `/v1/` through the outbox.
+     * @param {unknown} [body] A value that is sent as JSON.
+     */
+    change<T = any>(method: string, path: string, body?: unknown, options?: ChangeOptions): Change<T>;
+    /**
+     * Sends one request to any route below `/v1/`, and returns the answer. It bypasses the outbox.
+     * @param {unknown} [body] A value that is sent as JSON.
+     */
+    call<T = any>(method: string, path: string, body?: unknown, options?: Omit<RequestOptions, "body">): Promise<T>;
+    /**
+     * Sends one request with any body, such as a file, and returns the successful response unread.
+     * @param {RequestOptions} [options] There is no time limit by default.
+     */
+    request(method: string, path: string, options?: RequestOptions): Promise<Response>;
+    #private;
+}
+/** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
+export class SignIn {
+    constructor(options: SignInOptions);
+    /**
+     * The claims of the signed-in user, such as `sub`, or `undefined`.
+     */
+    get user(): Record<string, any> | undefined;
+    /**
+     * Begins a sign-in, and returns the address of the provider's page for it.
+     */
+    begin(): Promise<string>;
+    /**
+     * Completes a sign-in if the address has the provider's answer, and removes that answer from the
+     * address of the page. Returns whether a user is signed in.
+     * @param {string | URL} [address] By default the address of the page.
+     */
+    finish(address?: string | URL): Promise<boolean>;
+    /**
+     * The option `token` of a client. It renews a token that expires soon or that the node has refused.
+     */
+    token: ({ rejected }?: {
+        rejected?: string;
+    }) => Promise<string | undefined>;
+    /** Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. */
+    signOut(): Promise<void>;
+    #private;
+}
+/**
+ * A name or value: text, or bytes that are not UTF-8.
+ */
+export type Data = string | {
+    base64: string;
+};
+/**
+ * A name or value to send.
+ */
+export type Input = Data | Uint8Array;
+/**
+ * An integer. It is a `bigint` only beyond 2^53.
+ */
+export type Integer = number | bigint;
+/**
+ * A consistency level.
+ */
+export type Level = "any" | "local" | "one" | "quorum" | "all";
+/**
+ * Such as `{ op: 'add', amount: 1 }`.
+ */
+export type Operation = {
+    op: string;
+    [field: string]: unknown;
+};
+/**
+ * A value of one kind.
+ */
+export type Value = {
+    kind: string;
+    value?: any;
+    siblings?: Data[];
+    [field: string]: any;
+};
+/**
+ * The reason for which a part of a request failed.
+ */
+export type Reason = {
+    code: string;
+    message: string;
+};
+export type Written = {
+    acknowledged?: number;
+    answers?: any[];
+    element?: string;
+    revision?: Integer;
+};
+export type Version = {
+    version: string;
+    until_ms: number;
+    deleted: boolean;
+    bytes: number;
+    values?: Value[];
+};
+export type Member = {
+    id: string;
+    name: string;
+};
+export type TextStorage = Pick<Storage, "getItem" | "setItem" | "removeItem" | "key" | "length">;
+/**
+ * A key with its value. The fields other than `value` are those of the HTTP API.
+ */
+export type Entry<T = any> = {
+    key: Data;
+    /**
+     * The content of the first of `values`.
+     */
+    value?: T;
+    /**
+     * One value of each kind, with the concurrent values of a register.
+     */
+    values?: Value[];
+    /**
+     * Whether the key has no value.
+     */
+    deleted?: boolean;
+    /**
+     * The size of a value that is too long for a list or an event. `get` reads it.
+     */
+    bytes?: number;
+    /**
+     * The reason for which the node could not read the key.
+     */
+    error?: Reason;
+    /**
+     * Whether the node reaches too few replicas to know of later changes.
+     */
+    stale?: boolean;
+    expires_at_ms?: number;
+};
+/**
+ * Returns the token, or `undefined` while no user is signed in. The client calls it before each
+ * request. If the node refuses a token, the client calls it again with this token as `rejected`.
+ */
+export type TokenSource = (hint: {
+    rejected?: string;
+}) => string | undefined | Promise<string | undefined>;
+export type ClientOptions = {
+    /**
+     * The address of the node. By default the origin of the page.
+     */
+    url?: string | URL;
+    token: string | TokenSource;
+    /**
+     * Keeps unsaved changes across reloads, such as `localStorage`.
+     */
+    storage?: TextStorage;
+    /**
+     * Separates the changes of several users in one storage.
+     */
+    user?: string;
+    /**
+     * `mesh` if the address leads to several nodes. By default `node`.
+     */
+    once?: "node" | "mesh";
+    /**
+     * A session to continue, or `false` for none.
+     */
+    session?: string | false;
+    /**
+     * The default of this option of changes.
+     */
+    undo?: boolean;
+    /**
+     * The default of this option of changes.
+     */
+    patienceMs?: number;
+    /**
+     * The pauses between retries: 250 ms to 15 s by default.
+     */
+    backoff?: {
+        minMs: number;
+        maxMs: number;
+    };
+    fetch?: typeof fetch;
+};
+export type ReadOptions = {
+    level?: Level;
+    timeoutMs?: number;
+    signal?: AbortSignal;
+};
+export type ChangeOptions = {
+    level?: Level;
+    /**
+     * How long the node waits for replicas.
+     */
+    timeoutMs?: number;
+    /**
+     * The lifetime of the key.
+     */
+    expiresMs?: number | "never";
+    /**
+     * `false` saves the read before the change, which `undo()` needs.
+     */
+    undo?: boolean;
+    /**
+     * How long the change may stay pending. By default there is no limit.
+     */
+    patienceMs?: number;
+};
+export type RequestOptions = {
+    body?: BodyInit;
+    headers?: Record<string, string>;
+    signal?: AbortSignal;
+    /**
+     * How long the node may send nothing before it counts as unreachable.
+     */
+    silenceMs?: number;
+};
+/**
+ * The result of the latest request.
+ */
+export type Connection = "connecting" | "online" | "offline" | "unauthorized";
+export type ClientState = {
+    connection: Connection;
+    changes: readonly Change<any>[];
+};
+/**
+ * - `pending`: the change waits in the outbox, or for its answer.
+ * - `saved`: the change is durable at the requested consistency level.
+ * - `refused`: the change was not made.
+ * - `unknown`: the change may have been made. Read the key to find out.
+ * - `withdrawn`: the change has left the outbox unsent, because it was undone or another tab has handled it.
+ */
+export type ChangeState = "pending" | "saved" | "refused" | "unknown" | "withdrawn";
+/**
+ * `state` is `open` while events arrive, `connecting` before and during an interruption, and
+ * `closed` or `failed` at the end. `error` has the reason of an interruption or a failure.
+ */
+export type StreamState = {
+    state: "connecting" | "open" | "closed" | "failed";
+    error?: MeshworkError | undefined;
+};
+/**
+ * - `changed`: a key was written or deleted.
+ * - `snapshot`: all keys follow, up to `up_to_date`. Keys that are not among them were deleted.
+ * - `up_to_date`: all earlier changes were reported, except those of `missing` partitions.
+ * - `missed`: changes may be lacking, so read the keys again. Only without snapshots.
+ */
+export type WatchEvent = ({
+    type: "changed";
+} & Entry) | {
+    type: "snapshot";
+    why?: string;
+} | {
+    type: "up_to_date";
+    missing: number;
+} | {
+    type: "missed";
+};
+export type WatchOptions = {
+    /**
+     * `now` (the default), `start` for all existing keys, or a cursor.
+     */
+    from?: string;
+    /**
+     * `false` reports only the keys.
+     */
+    values?: boolean;
+    /**
+     * `false` reports `missed` instead of all keys if the cursor is lost.
+     */
+    snapshots?: boolean;
+    signal?: AbortSignal;
+};
+/**
+ * `deleted`: the key has no value.
+ */
+export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
+/**
+ * A key as the user should see it. `change` is its latest change that is not saved.
+ */
+export type LiveEntry<T = any> = Entry<T> & {
+    state: KeyState;
+    change?: Change<any>;
+};
+export type Rows<Row = Record<string, any>> = {
+    columns: string[];
+    rows: Row[];
+    /**
+     * Whether the query has more rows than an answer can hold.
+     */
+    more?: boolean;
+    /**
+     * Whether the node reaches too few replicas to know of later changes.
+     */
+    stale?: boolean;
+    /**
+     * The number of partitions that the view lacks.
+     */
+    missing?: number;
+};
+/**
+ * The parts of a `DocHandle` of automerge-repo that the client reads.
+ */
+export type DocumentHandle = {
+    documentId: string;
+    heads: () => readonly string[];
+    getSyncInfo: (store: any) => {
+        lastHeads: readonly string[];
+    } | undefined;
+};
+export type SignInOptions = {
+    /**
+     * The address of the identity provider, as in the claim `iss`.
+     */
+    issuer: string;
+    /**
+     * The id of a public client, which has no secret.
+     */
+    clientId: string;
+    /**
+     * By default the address of the page, without its query.
+     */
+    redirectUri?: string;
+    /**
+     * By default `openid offline_access`.
+     */
+    scope?: string;
+    /**
+     * Further parameters for the provider, such as `audience`.
+     */
+    parameters?: Record<string, string>;
+    /**
+     * The token for the node, which must be a JWT. By default the access token.
+     */
+    use?: "access_token" | "id_token";
+    /**
+     * By default `sessionStorage`, or else memory.
+     */
+    storage?: Pick<Storage, "getItem" | "setItem" | "removeItem">;
+    fetch?: typeof fetch;
+};
+export {};

@@ -1,0 +1,125 @@
+// Runs real nodes on loopback for the tests.
+//
+// MESHWORK_PROGRAM  the program `meshwork`; by default the one on the PATH
+
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as pause } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { Meshwork } from '../meshwork.js';
+
+const PROGRAM = process.env.MESHWORK_PROGRAM ?? 'meshwork';
+const PATIENCE_MS = 20_000;
+/** The options of a test. A test that succeeds does not wait for this time. */
+export const LIMIT = { timeout: 3 * PATIENCE_MS };
+
+/** Polls a condition until it holds, and returns its value. */
+export async function until(condition) {
+  for (const deadline = Date.now() + PATIENCE_MS; ; await pause(5)) {
+    const value = await condition();
+    if (value) return value;
+    assert.ok(Date.now() < deadline, `never true: ${condition}`);
+  }
+}
+
+/** A `Storage` in memory. */
+export class MemoryStorage {
+  items = new Map();
+  get length() { return this.items.size; }
+  key(at) { return [...this.items.keys()][at] ?? null; }
+  getItem(name) { return this.items.get(name) ?? null; }
+  setItem(name, text) { this.items.set(name, text); }
+  removeItem(name) { this.items.delete(name); }
+}
+
+/** A `fetch` that records requests, and can fail before or after it has sent them. */
+export class Network {
+  sent = [];
+  isCut = false;
+  /** The number of changes for which the node's answer gets lost. */
+  answersToLose = 0;
+  /** Whether the network is cut after a lost answer. */
+  staysCut = false;
+
+  fetch = async (url, request) => {
+    if (this.isCut) throw new TypeError('fetch failed');
+    this.sent.push({ url, ...request });
+    const response = await fetch(url, request);
+    if (!request.headers.has('Idempotency-Key') || this.answersToLose === 0) return response;
+    await response.text();
+    this.answersToLose -= 1;
+    this.isCut = this.staysCut;
+    throw new TypeError('fetch failed');
+  };
+
+  get changes() {
+    return this.sent.filter(({ headers }) => headers.has('Idempotency-Key'));
+  }
+}
+
+/** The only node of a new mesh. */
+export class TestNode {
+  folder = mkdtempSync(join(tmpdir(), 'meshwork-js-'));
+  #environment = { ...process.env, MESHWORK_DIR: this.folder };
+  #process;
+
+  static async start(...options) {
+    const node = Object.assign(new TestNode(), { options });
+    process.once('exit', () => {
+      node.#process?.kill('SIGKILL');
+      rmSync(node.folder, { recursive: true, force: true, maxRetries: 5 });
+    });
+    const init = ['init', '--mesh', 'home', '--name', 'one', '--voter', '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'];
+    await promisify(execFile)(PROGRAM, init, { env: node.#environment });
+    const settings = join(node.folder, 'settings.toml');
+    const others = readFileSync(settings, 'utf8').replace(/^(nearby|port_mapping) =.*$/gm, '');
+    writeFileSync(settings, `nearby = false\nport_mapping = false\n${others}`);
+    await node.up();
+    node.token = await node.admin(admin => admin.call('POST', 'tokens', { name: 'tests', admin: true, valid_ms: null })).then(made => made.token);
+    return node;
+  }
+
+  /** Starts the node, after a restart at the same address. */
+  async up() {
+    const address = this.url ? new URL(this.url).host : '127.0.0.1:0';
+    const command = ['up', '--log', 'error', '--apps', address, ...this.options];
+    this.#process = spawn(PROGRAM, command, { env: this.#environment, stdio: ['ignore', 'pipe', 'inherit'] });
+    for await (const line of createInterface(this.#process.stdout)) {
+      if (!line.includes('Ctrl-C')) continue;
+      this.url = readFileSync(join(this.folder, 'apps.addr'), 'utf8').trim();
+      return;
+    }
+    assert.fail('the node ended before it had started');
+  }
+
+  async stop(signal = 'SIGKILL') {
+    if (this.#process.kill(signal)) await once(this.#process, 'exit');
+  }
+
+  /** Runs a function with a client that has the node's own token. */
+  async admin(use) {
+    const client = new Meshwork({ url: this.url, token: readFileSync(join(this.folder, 'door.token'), 'utf8') });
+    try {
+      return await use(client);
+    } finally {
+      client.close();
+    }
+  }
+
+  /** Creates a token that may write the keys below a prefix. */
+  tokenFor(prefix) {
+    return this.admin(admin => admin.call('POST', 'tokens', { name: prefix.replace(/\W/g, ''), write: [prefix], valid_ms: null }));
+  }
+
+  /** Returns a client that retries quickly, and is closed with the test. */
+  client(test, options) {
+    const client = new Meshwork({ url: this.url, token: this.token, backoff: { minMs: 10, maxMs: 50 }, ...options });
+    test.after(() => client.close());
+    return client;
+  }
+}

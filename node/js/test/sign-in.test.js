@@ -1,0 +1,125 @@
+// Signs in at `oidc-provider`, a certified implementation of OpenID Connect.
+//
+// MESHWORK_SIGN_IN_MODULES  the folder in which `npm install oidc-provider` was run
+
+import assert from 'node:assert/strict';
+import { generateKeyPairSync } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { createRequire } from 'node:module';
+import { join, resolve } from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { SignIn } from '../meshwork.js';
+import { LIMIT, MemoryStorage, TestNode, until } from './node.js';
+
+const MODULES = process.env.MESHWORK_SIGN_IN_MODULES;
+/** No server listens here: the test stops at this redirect. */
+const PAGE = 'http://127.0.0.1/app';
+
+async function startProvider(t) {
+  const { Provider } = await import(pathToFileURL(createRequire(join(resolve(MODULES), 'from-here.js')).resolve('oidc-provider')));
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const issuer = `http://127.0.0.1:${server.address().port}`;
+  const key = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({ format: 'jwk' });
+  const provider = new Provider(issuer, {
+    clients: [{
+      client_id: 'todo',
+      token_endpoint_auth_method: 'none',
+      id_token_signed_response_alg: 'ES256',
+      grant_types: ['authorization_code', 'refresh_token'],
+      redirect_uris: [PAGE],
+    }],
+    jwks: { keys: [{ ...key, use: 'sig', alg: 'ES256', kid: 'key' }] },
+    features: {
+      revocation: { enabled: true },
+      resourceIndicators: {
+        enabled: true,
+        getResourceServerInfo: () => ({ scope: 'notes', audience: 'todo', accessTokenFormat: 'jwt', jwt: { sign: { alg: 'ES256' } } }),
+      },
+    },
+  });
+  server.on('request', provider.callback());
+  return issuer;
+}
+
+/** Fills in the forms of the provider as a user would, and returns the address to which it redirects. */
+async function visit(address, login) {
+  const cookies = new Map();
+  for (let body, steps = 0; !address.startsWith(PAGE); steps += 1) {
+    assert.ok(steps < 12, 'the provider does not redirect to the page');
+    const headers = { Cookie: [...cookies.values()].join('; ') };
+    const response = await fetch(address, { method: body ? 'POST' : 'GET', body, headers, redirect: 'manual' });
+    for (const cookie of response.headers.getSetCookie()) cookies.set(cookie.split('=')[0], cookie.split(';')[0]);
+    const prompt = (await response.text()).match(/name="prompt" value="(\w+)"/)?.[1];
+    body = prompt && new URLSearchParams({ prompt, login, password: 'any' });
+    address = new URL(response.headers.get('Location') ?? address, address).href;
+  }
+  return address;
+}
+
+test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODULES && 'MESHWORK_SIGN_IN_MODULES is not set' }, async t => {
+  const issuer = await startProvider(t);
+  const node = await TestNode.start('--sign-in-with', issuer, '--audience', 'todo', '--grant', 'write users/{sub}/');
+  t.after(() => node.stop());
+  const grants = [];
+  let isCut = false;
+  const storage = new MemoryStorage();
+  const options = {
+    issuer,
+    clientId: 'todo',
+    redirectUri: PAGE,
+    scope: 'openid offline_access notes',
+    parameters: { resource: 'urn:todo' },
+    storage,
+    async fetch(address, request) {
+      if (isCut) throw new TypeError('fetch failed');
+      if (request.body?.has('grant_type')) grants.push(request.body.get('grant_type'));
+      return fetch(address, request);
+    },
+  };
+  const signIn = new SignIn(options);
+  const alter = fields => storage.items.forEach((text, name) => storage.setItem(name, JSON.stringify({ ...JSON.parse(text), ...fields })));
+  const mesh = node.client(t, { token: signIn.token });
+  const early = mesh.put('users/ann/diary', 'before the sign-in');
+  assert.equal((await until(() => early.error)).code, 'signed_out');
+  assert.equal(await signIn.finish(PAGE), false);
+
+  const denied = new URL(await signIn.begin()).searchParams.get('state');
+  await assert.rejects(signIn.finish(`${PAGE}?state=${denied}&error=access_denied`), { code: 'access_denied' });
+  const answer = await visit(await signIn.begin(), 'ann');
+  await assert.rejects(signIn.finish(answer.replace('state=', 'state=0')), { code: 'sign_in' });
+  // The redirect loads the page anew.
+  assert.equal(await new SignIn(options).finish(answer), true);
+  assert.equal(signIn.user.sub, 'ann');
+  await early;
+  await assert.rejects(async () => mesh.put('users/ben/diary', 'x'), { code: 'not_granted' });
+
+  const read = () => mesh.get('users/ann/diary');
+  for (const fields of [{ renewAt: 0 }, { token: 'refused' }]) {
+    alter(fields);
+    await Promise.all([read(), read(), read()]);
+  }
+  assert.deepEqual(grants, ['authorization_code', 'refresh_token', 'refresh_token']);
+
+  isCut = true;
+  alter({ renewAt: 0 });
+  await read();
+  alter({ expiresAt: 0 });
+  await assert.rejects(read(), { code: 'signed_out' });
+  isCut = false;
+  await read();
+
+  const kept = new Map(storage.items);
+  await signIn.signOut();
+  await assert.rejects(read(), { code: 'signed_out' });
+  storage.items = kept;
+  alter({ renewAt: 0 });
+  assert.deepEqual([await signIn.token(), signIn.user], [undefined, undefined], 'the refresh token is revoked');
+
+  const byIdToken = new SignIn({ ...options, use: 'id_token' });
+  await byIdToken.finish(await visit(await byIdToken.begin(), 'ben'));
+  await node.client(t, { token: byIdToken.token }).put('users/ben/diary', 'x');
+});
