@@ -1,11 +1,13 @@
 // Uses the dashboard of a running node in Chromium, as a user would. `node dashboard.mjs WORD` runs
 // only the checks with this word in their names.
 //
-// MESHWORK_URL              where the page is, such as http://localhost:7119/
+// MESHWORK_URL              where the page is, such as http://localhost:7119/; the node runs with `--origin '*'`
 // MESHWORK_TOKEN            a token of the node that may do everything
 // MESHWORK_BROWSER_MODULES  the folder in which `npm install playwright-core` was run
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { launch, setting } from './chromium.mjs';
 import { MARKUP, PIXEL, meshOf } from './mesh.mjs';
 
@@ -141,6 +143,30 @@ const checks = {
     await page.click('#deleted summary');
     await page.getByRole('button', { name: 'Restore key' }).click();
     await page.waitForFunction(() => document.querySelector('#value textarea')?.value === '<b>first</b>');
+  },
+
+  async 'a page of another origin imports the client, and keeps a change across a reload'(page) {
+    const site = createServer((_request, response) => response.setHeader('Content-Type', 'text/html').end()).listen(0, '127.0.0.1').unref();
+    await once(site, 'listening');
+    const key = `${space}/from-a-page`;
+    const connect = () => page.evaluate(async ({ url, token, space }) => {
+      const { Meshwork } = await import(new URL('/meshwork.js', url));
+      window.mesh = new Meshwork({ url, token, storage: localStorage });
+      window.live = mesh.liveKeys(`${space}/`);
+    }, { url: url.href, token, space });
+    const hasState = state => page.waitForFunction(([key, state]) => live.stateOf(key) === state, [key, state]);
+    await page.goto(`http://127.0.0.1:${site.address().port}/`);
+    await page.route(/\/v1\//, route => route.abort());
+    await connect();
+    await page.evaluate(key => { mesh.put(key, 'written offline'); }, key);
+    await hasState('pending');
+    await page.reload();
+    await page.unroute(/\/v1\//);
+    await connect();
+    await hasState('saved');
+    assert.equal((await api('GET', `keys/${key}`)).values[0].value, 'written offline');
+    await api('DELETE', `keys/${key}`);
+    await hasState('deleted');
   },
 
   async 'a value of each kind is created and changed'(page) {

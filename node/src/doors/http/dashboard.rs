@@ -1,4 +1,4 @@
-//! The dashboard, and the placement that it draws.
+//! The dashboard, the placement that it draws, and the JavaScript client that it imports.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,10 @@ const PAGE: &str = concat!(
     include_str!("dashboard/start.js"),
     "</script>\n</body>\n</html>\n",
 );
+/// The JavaScript client, which is also the package `meshwork` for npm.
+const CLIENT: &str = include_str!("../../../js/meshwork.js");
 /// The page loads nothing from other servers, and no other page may embed it.
-const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
 pub(super) async fn page() -> Response {
     let headers: [(HeaderName, HeaderValue); 4] = [
@@ -62,6 +64,17 @@ pub(super) async fn page() -> Response {
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     (headers, PAGE).into_response()
+}
+
+pub(super) async fn client() -> Response {
+    let headers: [(HeaderName, HeaderValue); 2] = [
+        (
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("text/javascript; charset=utf-8"),
+        ),
+        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+    ];
+    (headers, CLIENT).into_response()
 }
 
 pub(super) async fn placement(door: Door) -> JsonResult<PlacementAnswer> {

@@ -1,14 +1,9 @@
 // ---- JSON, bytes and keys ----
-// Counters may exceed the integers that a JavaScript number holds exactly.
-const fromJson = text => JSON.parse(text, (_name, value, context) =>
-  typeof value === 'number' && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value);
-const toJson = value => JSON.stringify(value, (_name, inner) =>
-  typeof inner !== 'bigint' ? inner : JSON.rawJSON ? JSON.rawJSON(String(inner)) : Number(inner));
+// `start.js` imports these from `/meshwork.js`.
+let Meshwork, fromJson, toJson, bytesOf, encoded, address;
 
 // Names and values are strings, or `{base64}` where the bytes are not UTF-8.
-const bytesOf = data => Uint8Array.from(atob(data.base64), char => char.charCodeAt(0));
 const hex = byte => byte.toString(16).padStart(2, '0');
-const encoded = data => typeof data === 'string' ? encodeURIComponent(data) : [...bytesOf(data)].map(byte => `%${hex(byte)}`).join('');
 const identity = data => typeof data === 'string' ? `t${data}` : `b${data?.base64}`;
 /** Returns a text on one line, with escapes for invisible characters and for bytes that are not UTF-8. */
 function oneLine(data) {
@@ -18,48 +13,35 @@ function oneLine(data) {
 
 const namespaceOf = key => oneLine(key).split('/')[0];
 const nameOf = key => oneLine(key).slice(namespaceOf(key).length + 1);
-/** Returns a key in the form that an address of the API ends with. */
-function address(key) {
-  if (!/^[\w.-]{1,64}\/./.test(oneLine(key))) throw new Error('A key has a namespace of letters, digits and - _ . and then a name, such as notes/today.');
-  const name = encoded(key).replace(/^[^%]*%2f/i, '');
-  if (/^\.\.?$/.test(name)) throw new Error('Browsers read this name as a folder: use the command line for this key.');
-  return `${namespaceOf(key)}/${name}`;
-}
 
 // ---- Requests to the node ----
 let token = null;
+let client = null;
 let lostAt = null;
 
-/** Sends a request. A refusal is thrown with its `status` and `code`; without an answer, the status is 0. */
-async function ask(method, path, body, signal = AbortSignal.timeout(15000)) {
-  const shown = token;
-  // A blob has a type of its own.
-  const [sent, type] = body instanceof Blob ? [body, {}] : [toJson(body), { 'Content-Type': 'application/json' }];
-  const headers = { Authorization: `Bearer ${shown}`, ...type };
-  const response = await fetch(`/v1/${path}`, { method, headers, body: sent, signal, cache: 'no-store' })
-    .catch(error => { throw error.name === 'AbortError' ? error : unreached(); });
-  reached();
-  if (response.ok) return response;
-  const { code, message } = await response.json().then(answer => answer.error, () => ({ message: `The node answered with status ${response.status}.` }));
-  if (response.status === 401 && shown === token) askForToken('The node does not accept this token. It may have expired.');
-  throw Object.assign(new Error(message), { status: response.status, code });
+/** Creates the client for the present token. A change fails after 15 s, because the user waits for its result. */
+function connect() {
+  client?.close();
+  client = new Meshwork({ token, session: false, undo: false, patienceMs: 15000, backoff: { minMs: 1000, maxMs: 4000 } });
+  client.subscribe(({ connection }) => {
+    if (connection === 'offline') unreached();
+    if (connection === 'unauthorized') askForToken('The node does not accept this token. It may have expired.');
+    if (connection === 'online' || connection === 'unauthorized') reached();
+  });
 }
-async function call(method, path, body) {
-  const response = await ask(method, path, body);
-  return fromJson(await response.text().catch(() => { throw unreached(); }));
-}
+/** Sends one request. A refusal is thrown with its `status` and `code`; without an answer, the status is 0. */
+const call = (method, path, body) => client.call(method, path, body);
 
 function unreached() {
   lostAt ??= Date.now();
   setText($('lost'), `The node has not answered since ${clock(lostAt)}. This page shows the state of that moment, and tries again by itself.`);
-  return Object.assign(new Error('The node did not answer.'), { status: 0 });
 }
 function reached() {
   if (lostAt === null) return;
   lostAt = null;
   setText($('lost'), '');
   tell('this node answers again');
-  resume();
+  if (token) resume();
 }
 
 // ---- Sections that are refreshed while the page is visible ----

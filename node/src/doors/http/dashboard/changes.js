@@ -1,82 +1,46 @@
 // ---- Live changes ----
-const stream = { space: null, cursor: null, control: null, behind: false, fresh: new Map(), touched: null, timer: null, listing: null };
+const stream = { space: null, watch: null, fresh: new Map(), touched: null, timer: null, listing: null };
 /** Follows a namespace, from the last event that this page received. */
 function follow(space) {
-  if (space === stream.space && stream.control && !stream.control.signal.aborted) return;
-  stream.control?.abort();
+  if (space === stream.space && ['connecting', 'open'].includes(stream.watch?.current.state)) return;
+  stream.watch?.close();
   if (space !== stream.space) {
-    Object.assign(stream, { space, cursor: null });
+    Object.assign(stream, { space, watch: null });
     $('changes').querySelector('ol').replaceChildren();
     setText($('followed'), `${space}/`);
   }
   $('changes').hidden = !space;
   if (!space || !token || document.hidden) return;
-  stream.control = new AbortController();
-  listen(stream.control.signal);
+  const within = may('read') ? `${space}/` : grants.find(grant => grant.startsWith(`${space}/`)) ?? `${space}/`;
+  // The page reads only the part of a namespace that it shows, so it takes no snapshots.
+  const watch = stream.watch = client.watch(within, hear, { from: stream.watch?.cursor, snapshots: false });
+  let wasOpen = false;
+  watch.subscribe(({ state, error }) => {
+    if (watch.strong) strongSpaces.add(space);
+    wasOpen ||= state === 'open';
+    if (state === 'open') setText($('follow-said'), $('changes').querySelector('li') ? '' : 'No changes yet.');
+    else if (state !== 'closed' && (wasOpen || error)) setText($('follow-said'), error?.status ? error.message : 'Interrupted; missed changes follow.');
+    if (state === 'failed') setTimeout(() => follow(stream.space), 10000);
+  });
 }
 
-async function listen(signal) {
-  while (!signal.aborted) {
-    let [said, wait] = ['Interrupted; missed changes follow.', 2000];
-    try {
-      const strong = strongSpaces.has(stream.space);
-      const from = stream.cursor ? `&${strong ? 'after' : 'from'}=${stream.cursor}` : '';
-      const within = may('read') ? `${stream.space}/` : grants.find(grant => grant.startsWith(`${stream.space}/`)) ?? `${stream.space}/`;
-      const response = await ask('GET', `${strong ? 'strong/watch?' : 'watch?values=1&'}prefix=${encodeURIComponent(within)}${from}`, undefined, signal);
-      setText($('follow-said'), $('changes').querySelector('li') ? '' : 'No changes yet.');
-      for await (const event of events(response.body)) if (!hear(event)) break;
-    } catch (error) {
-      if (error.code === 'strong_namespace') strongSpaces.add(stream.space);
-      else if (error.status) [said, wait] = [error.message, 10000];
-    }
-    if (signal.aborted) return;
-    setText($('follow-said'), said);
-    await new Promise(resume => setTimeout(resume, wait));
-  }
-}
-
-/** Parses server-sent events. The `EventSource` of browsers cannot be used, because it cannot send a token. */
-async function* events(body) {
-  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-  try {
-    for (let text = '', part = await reader.read(); !part.done; part = await reader.read()) {
-      const blocks = (text + part.value).split('\n\n');
-      text = blocks.pop();
-      for (const block of blocks) yield Object.fromEntries(block.split('\n').map(line => line.match(/^(\w*): ?(.*)$/)?.slice(1) ?? ['', '']));
-    }
-  } finally {
-    reader.cancel().catch(() => {});
-  }
-}
-
-/** Handles an event. Returns false if the node would send the whole namespace, because the page reads only the part that it shows. */
-function hear({ id, event, data }) {
-  if (id) stream.cursor = id;
-  if (event === 'snapshot') {
-    Object.assign(stream, { cursor: null, behind: true });
-    return false;
-  }
-  if (event === 'missed' || stream.behind && event === 'up_to_date') {
-    stream.behind = false;
+function hear({ type, ...one }) {
+  if (type === 'missed') {
     shelf.previews = new Map();
     list();
     reread();
   }
-  if (event !== 'changed') return true;
-  const change = fromJson(data);
-  for (const one of change.keys?.map(key => ({ key })) ?? [change]) {
-    const name = identity(one.key);
-    stream.fresh.delete(name);
-    stream.fresh.set(name, { ...one, at: Date.now() });
-    if (stream.fresh.size > 40) stream.fresh.delete(stream.fresh.keys().next().value);
-    if (name === identity(pane.key)) stream.touched = one;
-    if (one.values || one.deleted) shelf.previews.set(name, shorten(brief(one), 120));
-    else shelf.previews.delete(name);
-    const isListed = shelf.names.some(shown => identity(shown) === name);
-    if (Boolean(one.deleted) === isListed && oneLine(one.key).startsWith(shelf.find)) stream.listing ??= setTimeout(() => { stream.listing = null; list(); }, 2000);
-  }
+  if (type !== 'changed') return;
+  const name = identity(one.key);
+  stream.fresh.delete(name);
+  stream.fresh.set(name, { ...one, at: Date.now() });
+  if (stream.fresh.size > 40) stream.fresh.delete(stream.fresh.keys().next().value);
+  if (name === identity(pane.key)) stream.touched = one;
+  if (one.values || one.deleted) shelf.previews.set(name, shorten(brief(one), 120));
+  else shelf.previews.delete(name);
+  const isListed = shelf.names.some(shown => identity(shown) === name);
+  if (Boolean(one.deleted) === isListed && oneLine(one.key).startsWith(shelf.find)) stream.listing ??= setTimeout(() => { stream.listing = null; list(); }, 2000);
   stream.timer ??= setTimeout(showChanges, 200);
-  return true;
 }
 
 function showChanges() {

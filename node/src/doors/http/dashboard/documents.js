@@ -12,16 +12,16 @@ function field(value, path, save, at) {
 /** A text is edited from the version on the screen, so that it merges with concurrent edits. */
 function showDocument({ value }, _change, at) {
   if (typeof value !== 'string') {
-    const save = (path, one, typed) => act(() => call('POST', `docs/${address(pane.key)}`, { fields: [{ path, value: one }] }), typed);
+    const save = (path, one, typed) => act(() => client.editDocument(pane.key, { fields: [{ path, value: one }] }), typed);
     return [tree(value, (one, path) => field(one, path, at === 'document' ? save : null, at))];
   }
   const read = el('pre', {}, value);
   if (at !== 'document') return [read];
   const { key, base = pane.told ? null : { text: '' } } = pane;
-  const begin = () => call('GET', `docs/${address(key)}`).then(found => { pane.base = found; showKey(pane.told); }, error => say(error.message, 'bad'));
+  const begin = () => client.getDocument(key).then(found => { pane.base = found; showKey(pane.told); }, error => say(error.message, 'bad'));
   if (!base) return [read, el('div', {}, button('Edit', begin, { name: 'edit' }))];
   const save = (text, typed) => act(async () => {
-    const answer = await call('POST', `docs/${address(key)}`, { splices: [splice(base.text, text)], heads: base.heads });
+    const answer = await client.editDocument(key, { splices: [splice(base.text, text)], heads: base.heads });
     pane.base = undefined;
     return answer;
   }, typed);

@@ -31,7 +31,7 @@ function showFile(value) {
   const name = nameOf(key).split('/').at(-1);
   const load = async use => {
     try {
-      const response = await ask('GET', `files/${address(key)}?hash=${hash}`, undefined, null);
+      const response = await client.request('GET', `files/${address(key)}?hash=${hash}`);
       use(URL.createObjectURL(await response.blob()));
     } catch (error) {
       setText(said, `${describeFile(value)}: ${error.message}`);
@@ -49,4 +49,4 @@ function showFile(value) {
 }
 
 /** Writes a file of the user as the value of the open key. */
-const sendFile = file => ask('PUT', `files/${address(pane.key)}?modified_ms=${file.lastModified}`, file, null).then(answer => answer.json());
+const sendFile = file => client.request('PUT', `files/${address(pane.key)}?modified_ms=${file.lastModified}`, { body: file }).then(answer => answer.json());

@@ -47,7 +47,7 @@ async function reread() {
   const turn = ++pane.turn;
   if (key === null) return;
   try {
-    const now = await call('GET', `keys/${address(key)}`).catch(error => { if (error.code !== 'not_found') throw error; return null; });
+    const now = await client.get(key) ?? null;
     if (turn === pane.turn) showKey(now);
   } catch (error) {
     if (turn === pane.turn && !pane.told) say(error.message, 'bad');
@@ -111,7 +111,7 @@ async function act(run, typing) {
       : acknowledged ? `Saved on ${many(acknowledged, 'replica')}.`
         : acknowledged === 0 ? 'Saved on this node. Other members get it as soon as one is online.' : 'There was nothing to change.');
   } catch (error) {
-    say(error.status === 0 ? 'The node did not answer, so it is unknown whether the change was saved.' : error.message, 'bad');
+    say(error.code === 'unreachable' ? 'The node did not answer, so it is unknown whether the change was saved.' : error.message, 'bad');
   }
   pane.busy -= 1;
   if (!pane.busy) await reread();
@@ -120,16 +120,16 @@ async function act(run, typing) {
 
 async function remove() {
   const { key } = pane;
-  const done = await act(() => write(key, { op: 'delete' }, pane.told));
-  if (done && !isStrong(key)) say('Deleted. ', '', button('Undo', () => restore(key), { className: 'plain' }));
+  const deletion = client.delete(key, { undo: !isStrong(key) });
+  const undo = () => act(() => deletion.undo()).then(list);
+  if (await act(() => deletion) && deletion.canUndo) say('Deleted. ', '', button('Undo', undo, { className: 'plain' }));
 }
 
 /** Carries out an operation. A register is replaced only if it still holds the value on the screen. */
 async function write(key, op, told) {
   const value = told?.values.find(value => value.kind === 'register')?.value ?? null;
-  if (op.op === 'delete') return call('DELETE', `keys/${address(key)}`);
-  if (!isStrong(key)) return call('POST', `keys/${address(key)}`, op.op === 'put' ? [{ op: 'expect', value }, op] : op);
-  const answer = await call('POST', 'strong/txn', { if: [{ key, value }], then: [{ put: key, value: op.value }] });
+  if (!isStrong(key)) return client.apply(key, op.op === 'put' ? [{ op: 'expect', value }, op] : op);
+  const answer = await client.change('POST', 'strong/txn', { if: [{ key, value }], then: [{ put: key, value: op.value }] });
   if (!answer.succeeded) throw new Error('Nothing was saved, because another client changed the key first.');
   return answer;
 }

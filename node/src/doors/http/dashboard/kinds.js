@@ -78,7 +78,7 @@ function showRegister({ value, siblings = [], written = [] }, change, at) {
   const found = typeof value === 'string' ? parsed(value) : undefined;
   // An application may read the bytes of this value, so they stay bytes.
   const isBytes = value && !isFile(value);
-  const upload = ({ target: { files: [file] } }) => act(() => isBytes ? call('PUT', `keys/${address(pane.key)}`, file) : sendFile(file));
+  const upload = ({ target: { files: [file] } }) => act(() => isBytes ? client.request('PUT', `keys/${address(pane.key)}`, { body: file }).then(answer => answer.json()) : sendFile(file));
   const file = value && typeof value === 'string' || at !== 'register' || isStrong(pane.key) ? null : el('label', {}, value ? 'Replace it with a file ' : 'Or store a file ', el('input', { type: 'file', name: 'file', change: upload }));
   return found === undefined ? [editor(at, value ?? '', save), file] : [tree(found), el('details', { open: pane.raw, toggle: ({ target }) => { pane.raw = target.open; } }, el('summary', {}, 'Edit as text'), editor(at, value, save))];
 }

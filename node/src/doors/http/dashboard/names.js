@@ -40,7 +40,7 @@ async function preview(turn) {
   const names = shelf.names.slice(0, 50).filter(name => !shelf.previews.has(identity(name)));
   if (!names.length || !shelf.find.includes('/') && !may('read')) return;
   const found = shelf.find.includes('/')
-    ? await call('POST', 'keys', { keys: names }).then(answer => answer.found.map(one => one.error && !one.values ? '' : brief(one)))
+    ? await client.getMany(names).then(found => found.map(one => one.error && !one.values ? '' : brief(one)))
     : await Promise.all(names.slice(0, 16).map(space => call('GET', `names?limit=6&prefix=${space}/`).then(inner => inner.names.map(nameOf).join(', '))));
   if (turn !== shelf.turn) return;
   names.forEach((name, at) => shelf.previews.set(identity(name), shorten(found[at] ?? '', 120)));

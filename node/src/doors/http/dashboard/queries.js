@@ -1,6 +1,6 @@
 // ---- Queries in SQL ----
 const SHOWN_ROWS_MAX = 1000;
-const query = { control: null, columns: [], rows: [] };
+const query = { control: null };
 
 /** Proposes a query for the namespace that is open. */
 function proposeQuery() {
@@ -18,29 +18,23 @@ async function runQuery(event) {
   const control = query.control = new AbortController();
   const [space, sql] = [$('query-space').value.replace(/\/$/, ''), $('query-text').value];
   const tell = (text, ...more) => control.signal.aborted || $('query-said').replaceChildren(text, ...more);
-  tell('The query runs…');
-  try {
-    if (!$('query-live').checked) return tell(showRows(await call('POST', 'query', { namespace: space, sql })));
-    const response = await ask('GET', `query/${encodeURIComponent(space)}?sql=${encodeURIComponent(sql)}`, undefined, control.signal);
-    for await (const { event: name, data } of events(response.body)) {
-      if (control.signal.aborted) return;
-      if (!name) continue;
-      const news = fromJson(data);
-      if (news.error) tell(news.error.message);
-      else tell(showRows(news));
-    }
-    tell('The node has ended the query.');
-  } catch (error) {
+  const fail = error => {
     if (error.code !== 'no_view' || !may('admin')) return tell(error.message);
     const create = () => call('PUT', `views/${space}`, {}).then(() => runQuery(), refused => tell(refused.message));
     tell(`No node keeps ${space}/ as a table yet. `, button('Keep it on this node', create));
-  }
+  };
+  tell('The query runs…');
+  const { signal } = control;
+  if (!$('query-live').checked) return client.query(space, sql, [], { signal }).then(answer => tell(showRows(answer)), fail);
+  client.liveQuery(space, sql, [], { signal }).subscribe(live => {
+    if (live.error) fail(live.error);
+    else if (live.state === 'closed') tell('The query has ended.');
+    else if (live.ready) tell(live.state === 'open' ? showRows(live) : 'Interrupted; the query runs again when the node answers.');
+  });
 }
 
-/** Shows an answer, or the differences from the last one. Returns a text about it. */
-function showRows({ columns = query.columns, rows = query.rows, splices = [], more, missing, stale }) {
-  for (const { at, removed, rows: fresh } of splices) rows.splice(at, removed, ...fresh);
-  Object.assign(query, { columns, rows });
+/** Shows an answer, and returns a text about it. */
+function showRows({ columns, rows, more, missing, stale }) {
   const cell = value => {
     const text = value === null ? '' : typeof value === 'string' ? oneLine(value) : toJson(value);
     return el('td', typeof value === 'number' || typeof value === 'bigint' ? { className: 'number' } : {}, shorten(text, 300));

@@ -10,7 +10,8 @@ function showSignIn(hidden) {
 function askForToken(why) {
   token = null;
   tab.token = '';
-  stream.control?.abort();
+  client?.close();
+  stream.watch?.close();
   showSignIn(false);
   setText($('token-said'), why);
   $('token').focus();
@@ -20,6 +21,8 @@ async function open(shown) {
   if (!/^[!-~]+$/.test(shown)) return askForToken('A token consists of letters, digits and underscores.');
   token = shown;
   tab.token = token;
+  stream.watch?.close();
+  connect();
   $('sign-in').reset();
   setText($('token-said'), '');
   while (token === shown) {
@@ -76,7 +79,7 @@ function start() {
   on('back', 'click', () => browse(shelf.find, shelf.afters.slice(0, -1)));
   on('on', 'click', () => browse(shelf.find, [...shelf.afters, shelf.next]));
   on('names', 'keydown', walkNames);
-  document.addEventListener('visibilitychange', () => document.hidden ? stream.control?.abort() : token && resume());
+  document.addEventListener('visibilitychange', () => document.hidden ? stream.watch?.close() : token && resume());
   window.addEventListener('hashchange', takeToken);
   let width = 0;
   new ResizeObserver(([{ contentRect }]) => {
@@ -89,4 +92,7 @@ function start() {
   if (!takeToken()) tab.token ? open(tab.token) : askForToken('');
 }
 
-start();
+import('/meshwork.js').then(module => {
+  ({ Meshwork, fromJson, toJson, bytesOf, percentEncoded: encoded, keyPath: address } = module);
+  start();
+}, () => setText($('lost'), 'The node has not sent all of this page. Load it again.'));

@@ -10,6 +10,9 @@ routes! {
     /// Open the dashboard
     GET "/" => dashboard::page, Page, AnyToken, About::default();
 
+    /// Load the JavaScript client
+    GET "/meshwork.js" => dashboard::client, Page, AnyToken, About::default();
+
     /// Open the documents of clients of automerge-repo
     GET "/automerge" => sockets::automerge, Socket, AnyToken, About::default();
 
