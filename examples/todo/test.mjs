@@ -51,8 +51,8 @@ class Cable {
     })
   }
 
-  async address(node) {
-    return `ws://127.0.0.1:${await listen(this.#server)}${node.pathname}`
+  async address() {
+    return `http://127.0.0.1:${await listen(this.#server)}`
   }
 
   cut() {
@@ -76,10 +76,10 @@ let anna
 let ben
 
 await check("a list made on one node opens on the other", async () => {
-  anna = await visit("Anna", page, await cable.address(nodes[0]), nodes[0])
+  anna = await visit("Anna", page, await cable.address(), nodes[0])
   await add(anna, "Milk")
   await saved(anna)
-  ben = await visit("Ben", anna.url(), `ws://${nodes[1].host}${nodes[1].pathname}`, nodes[1])
+  ben = await visit("Ben", anna.url(), `http://${nodes[1].host}`, nodes[1])
   await item(ben, "Milk").waitFor()
 })
 
@@ -183,6 +183,17 @@ await check(`one client opens ${DOCUMENTS} documents that another made`, async (
   const { contents, took } = await ben.evaluate(openDocuments, { node: nodes[1].href, urls: made.urls })
   assert.deepEqual(contents, Array.from({ length: DOCUMENTS }, (_, number) => ({ number })))
   console.log(`  ${DOCUMENTS} documents: saved after ${made.took.toFixed(0)} ms, opened on the other node in ${took.toFixed(0)} ms`)
+})
+
+await check("the page reports a deleted list and a refused token", async () => {
+  const id = new URL(ben.url()).hash.split(":")[1]
+  const headers = { Authorization: `Bearer ${nodes[1].searchParams.get("token")}` }
+  assert.ok((await fetch(`http://${nodes[1].host}/v1/keys/automerge/${id}`, { method: "DELETE", headers })).ok)
+  await ben.getByText("This list was deleted").waitFor()
+  await ben.getByText("Node …").click()
+  await ben.getByLabel("Its token").fill("wrong")
+  await ben.getByText("Connect", { exact: true }).click()
+  await ben.getByText("The node refuses: the token").waitFor()
 })
 
 await browser.close()

@@ -62,7 +62,7 @@ fn two_browsers_on_two_nodes_work_on_one_list_also_while_apart() {
     let Some(modules) = modules() else {
         return;
     };
-    if !todo.join("vendor/automerge-repo.js").exists() {
+    if !todo.join("vendor/meshwork.js").exists() {
         return println!("SKIPPED: examples/todo/vendor.sh brings what the list needs");
     }
     let mut first = Site::founded("one");
