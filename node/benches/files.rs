@@ -1,0 +1,250 @@
+//! Measures synced folders beside Syncthing and rsync: many small files, one large file, and a
+//! renamed folder.
+//!
+//! Run it with `cargo bench -p meshwork --bench files`. Optional arguments after `--` change the
+//! sizes, for example `files=100000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0 leaves its
+//! measurement out. All processes run in a network namespace of their own, on loopback.
+#![expect(
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a program that prints a table, and stops where it cannot go on"
+)]
+
+#[path = "files/products.rs"]
+mod products;
+#[path = "files/usage.rs"]
+mod usage;
+
+use std::fs::{self, File};
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use products::{Pair, Product};
+
+/// The environment variable that is set for the process inside the namespace.
+const INSIDE: &str = "MESHWORK_BENCH_INSIDE";
+const MIB: u64 = 1 << 20;
+const FILES_PER_FOLDER: u64 = 100;
+/// The number of files in the renamed folder.
+const RENAMED_FILES: u64 = 16;
+/// Each transfer is also measured at this fraction of its size, to show how memory grows.
+const SMALLER_BY: u64 = 10;
+/// The time after which a product counts as stuck.
+const WAITS_MAX: Duration = Duration::from_hours(1);
+/// The time before and after a rename in which the products finish their work.
+const SETTLES: Duration = Duration::from_secs(1);
+
+/// The arguments.
+struct Sizes {
+    files: u64,
+    mib: u64,
+    renamed_mib: u64,
+    rounds: u64,
+}
+
+/// Files that cannot be compressed, in a temporary folder.
+struct Tree {
+    scratch: PathBuf,
+    /// The paths within the tree, with their lengths.
+    files: Vec<(PathBuf, u64)>,
+}
+
+/// The change that a product has to carry to the receiver.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    NewFiles,
+    Rename,
+}
+
+/// The cost of one change.
+#[derive(Clone, Copy)]
+struct Cost {
+    seconds: f64,
+    /// Of the sender and the receiver together.
+    processor_seconds: f64,
+    sent_bytes: f64,
+    /// Of the largest process.
+    peak_bytes: f64,
+}
+
+fn main() {
+    if std::env::var_os(INSIDE).is_none() {
+        return run_in_namespace();
+    }
+    products::run(Command::new("ip").args(["link", "set", "lo", "up"]));
+    let sizes = Sizes::from_arguments();
+    let products = Product::installed();
+    let compare = |title: String, lengths: Vec<u64>, change| {
+        if lengths.iter().sum::<u64>() > 0 {
+            let tree = Tree::write(&lengths);
+            let round = |_| {
+                products
+                    .iter()
+                    .map(|it| tree.measure(*it, change))
+                    .collect()
+            };
+            let rounds: Vec<Vec<Cost>> = (0..sizes.rounds).map(round).collect();
+            print(&title, &products, &rounds, lengths.iter().sum());
+        }
+    };
+    for count in [sizes.files / SMALLER_BY, sizes.files] {
+        let lengths = (0..count).map(|number| 1_024 + number * 7_919 % 6_144);
+        let title = format!("{count} files of 1 to 7 KiB");
+        compare(title, lengths.collect(), Change::NewFiles);
+    }
+    for mib in [sizes.mib / SMALLER_BY, sizes.mib] {
+        let title = format!("one file of {mib} MiB");
+        compare(title, vec![mib * MIB], Change::NewFiles);
+    }
+    let lengths = (0..RENAMED_FILES).map(|_| sizes.renamed_mib * MIB / RENAMED_FILES);
+    let title = format!("a renamed folder of {} MiB", sizes.renamed_mib);
+    compare(title, lengths.collect(), Change::Rename);
+}
+
+/// Starts this program again in a network namespace, where only its own bytes cross loopback.
+fn run_in_namespace() {
+    let probe = Command::new("unshare").args(["-n", "true"]).output();
+    if !probe.is_ok_and(|probe| probe.status.success()) {
+        return println!("SKIPPED: this needs network namespaces, so Linux, and root");
+    }
+    let mut inside = Command::new("unshare");
+    inside.arg("-n").arg(std::env::current_exe().unwrap());
+    inside.args(std::env::args().skip(1)).env(INSIDE, "1");
+    assert!(inside.status().unwrap().success());
+}
+
+impl Sizes {
+    fn from_arguments() -> Self {
+        let mut sizes = Self {
+            files: 10_000,
+            mib: 1_000,
+            renamed_mib: 256,
+            rounds: 3,
+        };
+        // Cargo adds `--bench`.
+        for argument in std::env::args().skip(1).filter(|it| it != "--bench") {
+            let (size, number) = match argument.split_once('=') {
+                Some(("files", number)) => (&mut sizes.files, number),
+                Some(("mib", number)) => (&mut sizes.mib, number),
+                Some(("renamed_mib", number)) => (&mut sizes.renamed_mib, number),
+                Some(("rounds", number)) => (&mut sizes.rounds, number),
+                _ => panic!("{argument}: use files=N, mib=N, renamed_mib=N or rounds=N"),
+            };
+            *size = number.parse().unwrap();
+        }
+        assert!(sizes.rounds > 0, "at least one round is needed");
+        sizes
+    }
+}
+
+impl Tree {
+    fn write(lengths: &[u64]) -> Self {
+        let name = format!("meshwork-files-{}", std::process::id());
+        let mut tree = Self {
+            scratch: std::env::temp_dir().join(name),
+            files: Vec::new(),
+        };
+        fs::create_dir(&tree.scratch).unwrap();
+        let mut random = 0x9e37_79b9_7f4a_7c15_u64;
+        for (number, length) in (0..).zip(lengths) {
+            let path = PathBuf::from(format!("{}/{number}.bin", number / FILES_PER_FOLDER));
+            let place = tree.scratch.join("tree").join(&path);
+            fs::create_dir_all(place.parent().unwrap()).unwrap();
+            let mut file = BufWriter::new(File::create(place).unwrap());
+            for _ in 0..length.div_ceil(8) {
+                random ^= random << 13;
+                random ^= random >> 7;
+                random ^= random << 17;
+                file.write_all(&random.to_le_bytes()).unwrap();
+            }
+            file.into_inner().unwrap().set_len(*length).unwrap();
+            tree.files.push((path, *length));
+        }
+        tree
+    }
+
+    /// Starts a new sender and a new receiver with empty folders, and measures one change.
+    fn measure(&self, product: Product, change: Change) -> Cost {
+        let (tree, home) = (self.scratch.join("tree"), self.scratch.join("pair"));
+        let mut pair = Pair::start(product, &home);
+        let mut name = "new";
+        let mut cost = self.carry(&mut pair, &tree, name, Duration::ZERO);
+        if change == Change::Rename {
+            sleep(SETTLES);
+            let old = pair.sender.join(name);
+            name = "renamed";
+            cost = self.carry(&mut pair, &old, name, SETTLES);
+        }
+        let (sent, received) = (pair.sender.join(name), pair.receiver.join(name));
+        drop(pair);
+        products::run(Command::new("diff").arg("-rq").args([&sent, &received]));
+        fs::rename(sent, tree).unwrap();
+        fs::remove_dir_all(home).unwrap();
+        cost
+    }
+
+    /// Moves the tree to a name in the folder of the sender, and waits until the receiver has all
+    /// files there. Traffic counts for `linger` longer.
+    fn carry(&self, pair: &mut Pair, tree: &Path, name: &str, linger: Duration) -> Cost {
+        products::run(Command::new("sync").arg("-f").arg(&self.scratch));
+        let processor_before = usage::processor_seconds(&pair.processes());
+        let (sent_before, begun) = (usage::sent_bytes(), Instant::now());
+        fs::rename(tree, pair.sender.join(name)).unwrap();
+        pair.announce_change();
+        let mut peak_bytes = 0.0_f64;
+        for (path, length) in &self.files {
+            let path = pair.receiver.join(name).join(path);
+            while !fs::metadata(&path).is_ok_and(|found| found.len() == *length) {
+                assert!(begun.elapsed() < WAITS_MAX, "{path:?} has not arrived");
+                pair.check();
+                peak_bytes = peak_bytes.max(usage::peak_bytes(&pair.processes()));
+                sleep(Duration::from_millis(10));
+            }
+        }
+        let seconds = begun.elapsed().as_secs_f64();
+        peak_bytes = peak_bytes.max(usage::peak_bytes(&pair.processes()));
+        pair.finish_change();
+        sleep(linger);
+        Cost {
+            seconds,
+            processor_seconds: usage::processor_seconds(&pair.processes()) - processor_before,
+            sent_bytes: usage::sent_bytes() - sent_before,
+            peak_bytes,
+        }
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.scratch));
+    }
+}
+
+/// Prints the medians of the rounds. Meshwork is the first product of each round.
+fn print(title: &str, products: &[Product], rounds: &[Vec<Cost>], bytes: u64) {
+    let median = |figure: &dyn Fn(&[Cost]) -> f64| {
+        let mut figures: Vec<f64> = rounds.iter().map(|round| figure(round)).collect();
+        figures.sort_by(f64::total_cmp);
+        figures[figures.len() / 2]
+    };
+    let mib = |bytes: f64| bytes / MIB as f64;
+    println!("{title}");
+    println!("               seconds  × Meshwork     CPU s  CPU s/GiB   sent MiB  peak MiB");
+    for (at, product) in products.iter().enumerate() {
+        let processor_seconds = median(&|round| round[at].processor_seconds);
+        println!(
+            "  {:<10} {:>9.2} {:>11.2} {:>9.2} {:>10.1} {:>10.2} {:>9.0}",
+            format!("{product:?}"),
+            median(&|round| round[at].seconds),
+            median(&|round| round[at].seconds / round[0].seconds),
+            processor_seconds,
+            processor_seconds * 1_024.0 / mib(bytes as f64),
+            mib(median(&|round| round[at].sent_bytes)),
+            mib(median(&|round| round[at].peak_bytes)),
+        );
+    }
+}
