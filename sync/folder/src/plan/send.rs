@@ -16,7 +16,8 @@ impl<'a> Planner<'a> {
         let changed: BTreeSet<&FolderPath> = changes.iter().map(|change| &change.name).collect();
         // A change of one version replaces all others that the folder has shown, also deleted ones.
         let gone = mem::take(&mut self.gone);
-        let gone = gone
+        let gone = self
+            .without_moved(gone)
             .into_iter()
             .filter(|file| !changed.contains(&file.name));
         let mut gone_by_content: BTreeMap<Content, Vec<&'a AgreedFile>> = BTreeMap::new();
@@ -43,6 +44,33 @@ impl<'a> Planner<'a> {
         }
         let deleted: Vec<&AgreedFile> = gone_by_content.into_values().flatten().collect();
         self.delete(deleted);
+    }
+
+    /// Returns the absent files whose versions the folder does not show in another place.
+    ///
+    /// A user may rename a file without changing its name in the mesh, for example by removing the
+    /// ending of a placeholder. Deleting the versions of the old place would delete the file
+    /// itself. The old record is therefore only dropped, once the new one exists.
+    fn without_moved(&mut self, mut gone: Vec<&'a AgreedFile>) -> Vec<&'a AgreedFile> {
+        if gone.is_empty() {
+            return gone;
+        }
+        let mut adopted = BTreeSet::new();
+        for step in &self.plan.steps {
+            if let Step::Agree(file) = step {
+                adopted.insert((file.name.clone(), file.content));
+            }
+        }
+        gone.retain(|file| {
+            let is_recorded = self.shown(&file.name).iter().any(|(slot, other)| {
+                other.content == file.content && self.view.disk.files.contains_key(*slot)
+            });
+            if is_recorded {
+                self.plan.steps.push(Step::Forget(file.path.clone()));
+            }
+            !is_recorded && !adopted.contains(&(file.name.clone(), file.content))
+        });
+        gone
     }
 
     /// Whether the new version is a program. Where the disk cannot tell, the earlier version does.
@@ -73,5 +101,81 @@ impl<'a> Planner<'a> {
         }
         let steps = deleted.into_iter().map(|file| Step::Delete(file.clone()));
         self.plan.steps.extend(steps);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        DiskFile, DiskTree, FileFacts, FileVersion, FolderRecord, FolderRecords, FolderRules,
+        FolderView, MeshTree, VersionId,
+    };
+
+    #[test]
+    fn removing_the_ending_of_a_placeholder_deletes_nothing() {
+        let path = |text: &str| FolderPath::new(text.as_bytes()).unwrap();
+        let version = FileVersion {
+            id: VersionId {
+                writer: [1; 8],
+                number: 1,
+            },
+            content: Content {
+                hash: [7; 32],
+                bytes: 1 << 20,
+            },
+            modified_ms: 0,
+            executable: false,
+        };
+        let rules = FolderRules {
+            on_demand_above: Some(0),
+            ..FolderRules::default()
+        };
+        let (name, placeholder) = (path("film.mp4"), path("film.mp4.meshwork"));
+        let mesh = MeshTree::from([(name.clone(), vec![version])]);
+        let renamed = DiskFile {
+            path: name.clone(),
+            facts: FileFacts::default(),
+            form: FileForm::Placeholder,
+            content: Some(version.content),
+            is_settled: true,
+        };
+        let mut disk = DiskTree::default();
+        disk.files.insert(name.clone(), renamed);
+        let old = AgreedFile {
+            path: placeholder.clone(),
+            name: name.clone(),
+            versions: vec![version.id],
+            content: version.content,
+            facts: FileFacts::default(),
+            form: FileForm::Placeholder,
+            wish: None,
+            is_leaving: false,
+            is_fresh: false,
+        };
+        let writers = BTreeMap::new();
+        let mut records = FolderRecords::default();
+        let mut plan_after = |record| {
+            records.apply(record, &rules.disk);
+            let view = FolderView {
+                rules: &rules,
+                mesh: &mesh,
+                is_mesh_complete: true,
+                disk: &disk,
+                records: &records,
+                writers: &writers,
+                deleted_lately: 0,
+                is_deletion_confirmed: false,
+            };
+            view.plan().steps
+        };
+        let mut new = old.clone();
+        new.path = name;
+        let steps = plan_after(FolderRecord::Agreed(old));
+        assert_eq!(steps, [Step::Agree(new.clone())]);
+        let steps = plan_after(FolderRecord::Agreed(new));
+        assert_eq!(steps, [Step::Forget(placeholder.clone())]);
+        let steps = plan_after(FolderRecord::Gone(placeholder));
+        assert!(matches!(&steps[..], [Step::Show(file)] if file.form == FileForm::Whole));
     }
 }
