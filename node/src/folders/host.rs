@@ -45,6 +45,8 @@ impl FolderHost for OpenFolder {
     fn look(&self, path: &FolderPath) -> Result<Option<DiskFile>, SyncFailure> {
         self.go_on()?;
         let found = self.folder.entry(path)?;
+        // A user may have replaced a file by a folder with the same name.
+        let found = found.filter(|entry| entry.kind != FileType::Directory);
         Ok(found.map(|entry| self.files().describe(path.clone(), &entry)))
     }
 

@@ -129,6 +129,16 @@ fn changes_go_both_ways() {
 }
 
 #[test]
+fn a_folder_can_take_the_name_of_a_file() {
+    let desks = Desk::two();
+    desks[0].write("notes", "one");
+    until_equal("the other folder has the file", &desks, &["notes"]);
+    fs::remove_file(desks[0].album.join("notes")).unwrap();
+    desks[0].write("notes/first", "two");
+    until_equal("only the folder is left", &desks, &["notes/first"]);
+}
+
+#[test]
 fn concurrent_changes_stay_until_one_is_saved() {
     let desks = Desk::two();
     let [one, two] = &desks;
