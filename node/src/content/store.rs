@@ -660,6 +660,21 @@ mod tests {
     }
 
     #[test]
+    fn a_content_is_copied_while_a_flush_renames_its_file() {
+        let (from, to) = (Disk::new(), Disk::new());
+        let bytes = content(200_000);
+        let id = from.upload(&bytes);
+        let source = from.store.find(id).unwrap().unwrap();
+        let fetched = to.store.find_or_create(id).unwrap();
+        fetch(&source, &fetched, 0..id.shape().groups());
+        let paths = to.store.paths(id);
+        fs::rename(paths.part, paths.whole).unwrap();
+        let path = to.folder.path().join("film");
+        fetched.copy_to(&fs::File::create(&path).unwrap()).unwrap();
+        assert!(fs::read(&path).unwrap() == bytes);
+    }
+
+    #[test]
     fn a_full_disk_refuses_before_a_byte_is_written() {
         let folder = tempfile::tempdir().unwrap();
         let store = ContentStore {

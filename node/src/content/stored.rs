@@ -162,11 +162,16 @@ impl StoredContent {
     pub(crate) fn copy_to(&self, target: &File) -> Result<(), ReadContent> {
         let OpenContent { disk, paths, .. } = &self.files;
         // Several threads may copy the same content. Each of them needs a position of its own.
-        let opened = match self.is_whole() {
-            true => disk.open(&paths.whole),
-            false => disk.open(&paths.part),
+        let partial = match self.is_whole() {
+            true => None,
+            false => disk.open(&paths.part)?,
         };
-        let from = opened?.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let opened = match partial {
+            Some(partial) => Some(partial),
+            // A flush may give the file its final name at this moment.
+            None => disk.open(&paths.whole)?,
+        };
+        let from = opened.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
         let mut next = 0;
         while next < self.shape.groups() {
             let groups = next..self.shape.groups().min(next + COPIED_GROUPS);
