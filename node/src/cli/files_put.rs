@@ -206,7 +206,8 @@ impl LocalFile {
             bar.inc(from);
         }
         let left = bytes - from;
-        let body = bar.wrap_read(WholeFile { file, left });
+        let facts = self.facts;
+        let body = bar.wrap_read(WholeFile { file, left, facts });
         let sent: Result<FileWritten, Failure> =
             door.put_content(path, content_type_of(&self.path), (body, left));
         let shown = self.path.display();
@@ -235,10 +236,14 @@ impl LocalFile {
     }
 }
 
-/// A file that must have the announced length.
+/// A file that must not change while it is read.
+///
+/// After a change, the last read fails. The node then gets an incomplete body, and keeps the
+/// earlier version instead of a mixture of two.
 struct WholeFile {
     file: File,
     left: u64,
+    facts: FileFacts,
 }
 
 impl Read for WholeFile {
@@ -255,6 +260,10 @@ impl Read for WholeFile {
             ));
         }
         self.left -= count as u64;
+        let is_last = count > 0 && self.left == 0;
+        if is_last && FileFacts::of_disk(&self.file.metadata()?) != self.facts {
+            return Err(io::Error::other("the file changed while it was read"));
+        }
         Ok(count)
     }
 }
@@ -313,11 +322,27 @@ mod tests {
         let read = |left| {
             let file = File::open(&path).unwrap();
             let mut bytes = Vec::new();
-            let read = WholeFile { file, left }.read_to_end(&mut bytes);
+            let facts = FileFacts::of_disk(&file.metadata().unwrap());
+            let read = WholeFile { file, left, facts }.read_to_end(&mut bytes);
             read.is_ok().then_some(bytes)
         };
         assert_eq!(read(5), Some(b"12345".to_vec()));
         assert_eq!(read(3), Some(b"123".to_vec()));
         assert_eq!(read(6), None);
+    }
+
+    #[test]
+    fn the_end_of_a_changed_file_is_not_sent() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a");
+        fs::write(&path, "12345").unwrap();
+        let file = File::open(&path).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        let facts = FileFacts::of_disk(&file.metadata().unwrap());
+        let left = facts.bytes;
+        let mut body = WholeFile { file, left, facts };
+        body.read_exact(&mut [0; 3]).unwrap();
+        fs::write(&path, "abcde").unwrap();
+        assert!(body.read_exact(&mut [0; 2]).is_err());
     }
 }
