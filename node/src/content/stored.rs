@@ -183,7 +183,7 @@ impl StoredContent {
         Ok(())
     }
 
-    /// Reads groups for a peer, which verifies them itself.
+    /// Reads groups without verifying them.
     pub(crate) fn read_unverified(&self, groups: &Range<u64>) -> io::Result<Vec<u8>> {
         let length = usize::try_from(self.shape.bytes_of(groups)).map_err(io::Error::other)?;
         let mut bytes = vec![0; length];

@@ -14,7 +14,7 @@ use super::figures::ContentFigures;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
 use super::pace::SendPace;
 use super::{blocking, held_here};
-use crate::content::{ContentId, ContentStore, StoredContent};
+use crate::content::{ContentId, ContentStore, ReadContent, StoredContent};
 use crate::net::{ContentSender, ContentStream};
 
 /// Answers the requests on one stream.
@@ -143,9 +143,15 @@ impl ContentServer {
             let Some(content) = content else {
                 return sender.send(&ContentAnswer::Lacks.encode()).await;
             };
-            // The receiver verifies the bytes, so this node need not do the same.
-            let read = move || content.read_unverified(&piece);
-            let bytes = self.read(read).await??;
+            // The receiver verifies the bytes, too. But only this check makes a holder notice that
+            // its copy is damaged, so that it stops counting as a copy and is repaired.
+            let bytes = match self.read(move || content.read(piece)).await? {
+                Ok(bytes) => bytes,
+                Err(ReadContent::Missing | ReadContent::Damaged) => {
+                    return sender.send(&ContentAnswer::Lacks.encode()).await;
+                }
+                Err(ReadContent::Io(error)) => return Err(error),
+            };
             self.served.pace.wait_for(bytes.len()).await;
             sender.give_way().await;
             self.served.figures.note_sent(bytes.len() as u64);

@@ -241,6 +241,29 @@ async fn a_member_with_damaged_content_does_not_spoil_a_copy() {
 }
 
 #[tokio::test]
+async fn a_holder_notices_damage_when_it_serves_a_member() {
+    let home = Home::open().await;
+    let film = film(200_000);
+    home.put("/v1/files/films/a", &film).await;
+    let hash = blake3::hash(&film).to_hex();
+    let name = format!("content/{}/{hash}-{}", &hash[..2], film.len());
+    let path = home.folder.path().join(name);
+    let mut stored = std::fs::read(&path).unwrap();
+    stored[0] ^= 1;
+    std::fs::write(&path, stored).unwrap();
+    let other = home.joined().await;
+    assert!(other.mesh.connected().await);
+    let is_noticed = async || other.get("/v1/files/films/a").await.body != film && !path.exists();
+    until("the damaged copy counts as complete", is_noticed).await;
+    // A new upload of the same content repairs the copy.
+    home.put("/v1/files/films/a", &film).await;
+    assert!(home.get("/v1/files/films/a").await.body == film);
+    for home in [home, other] {
+        home.close().await;
+    }
+}
+
+#[tokio::test]
 async fn content_that_no_member_has_is_reported() {
     let home = Home::open().await;
     home.put("/v1/files/films/a", film(1_000_000)).await;
