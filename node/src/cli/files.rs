@@ -136,12 +136,16 @@ impl FileSearch<'_> {
 
     /// Returns the file with this name, if it exists.
     pub(super) fn one(self, name: &[u8]) -> Result<Option<ListedFile>, Failure> {
+        Ok(self.first(name)?.filter(|file| file.key.0.as_ref() == name))
+    }
+
+    /// Returns the first file under a prefix.
+    pub(super) fn first(self, prefix: &[u8]) -> Result<Option<ListedFile>, Failure> {
         let path = ApiPath::from("files")
-            .with("prefix", name)
+            .with("prefix", prefix)
             .with("limit", "1");
         let page: FilesPage = self.door.get(self.reach.on(path))?;
-        let mut files = page.files.into_iter();
-        Ok(files.find(|file| file.key.0.as_ref() == name))
+        Ok(page.files.into_iter().next())
     }
 }
 

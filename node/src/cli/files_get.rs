@@ -114,15 +114,23 @@ impl FilesGetArgs {
         };
         let (place, last) = (prefix_bytes(from), last_part(from));
         if is_folder(from) {
-            return search.each(&place, |file| {
+            let mut is_found = false;
+            search.each(&place, |file| {
                 let rest = file.key.0.strip_prefix(&*place).unwrap_or_default();
                 let below = local_path(&[&*last, b"/", rest].concat());
                 take(file, below);
+                is_found = true;
                 Ok(())
+            })?;
+            return is_found.then_some(()).ok_or_else(|| {
+                Failure::new(Exit::NotFound, format!("there is no file below {from}"))
             });
         }
         let Some(file) = search.one(&place)? else {
             let missing = Failure::new(Exit::NotFound, format!("there is no file {from}"));
+            if search.first(&[&*place, b"/"].concat())?.is_some() {
+                return Err(missing.hint(format!("to copy the folder, add a slash: {from}/")));
+            }
             return Err(match key::of_bytes(&Bytes(place.into())) {
                 Some(key) => with_nearest(door, &key, missing),
                 None => missing,
@@ -138,7 +146,8 @@ impl FilesGetArgs {
 
     /// Whether the output is the new name of a single file.
     fn names_one_file(&self) -> bool {
-        self.from.len() == 1 && !self.output.is_dir()
+        let has_slash = self.output.as_os_str().as_bytes().ends_with(b"/");
+        self.from.len() == 1 && !has_slash && !self.output.is_dir()
     }
 }
 
@@ -233,7 +242,9 @@ fn name(file: &ListedFile) -> String {
 
 /// The failure if the node cannot get the rest of a content.
 fn cut_off(error: &io::Error) -> Failure {
-    let message = format!("the node could not read all of the content: {error}");
+    let message = format!(
+        "the content ended early, because no reachable member has the rest or the node has stopped ({error})"
+    );
     Failure::new(Exit::Unavailable, message)
 }
 

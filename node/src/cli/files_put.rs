@@ -163,8 +163,11 @@ impl GatheredFiles {
     fn add_file(&mut self, path: PathBuf, namespace: &str, name: &[u8], found: &Metadata) {
         let shown = path.display();
         if !found.is_file() {
-            self.problems
-                .push(format!("{shown}: neither a file nor a folder"));
+            let reason = match found.is_symlink() {
+                true => "a symbolic link, which is left out",
+                false => "neither a file nor a folder",
+            };
+            self.problems.push(format!("{shown}: {reason}"));
             return;
         }
         match Key::new(namespace, name) {

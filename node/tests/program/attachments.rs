@@ -82,6 +82,18 @@ fn a_single_file_gets_any_name() {
         "slash",
     );
     site.refuses(&["files", "get", "photos/dog.jpg"], 4, "photos/dog.jpg");
+    site.refuses(&["files", "get", "photos/dogs/"], 4, "photos/dogs/");
+    site.ok(&["files", "put", "photos/cats/", photo]);
+    site.refuses(&["files", "get", "photos/cats"], 4, "add a slash");
+    let new = site.root.path().join("new/");
+    site.ok(&[
+        "files",
+        "get",
+        "photos/cat.jpg",
+        "-o",
+        new.to_str().unwrap(),
+    ]);
+    assert!(new.join("cat.jpg").is_file());
     site.ok(&["put", "notes/tea", "green"]);
     site.refuses(&["files", "rm", "notes/tea"], 6, "not a file");
 }
