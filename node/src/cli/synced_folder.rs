@@ -1,5 +1,7 @@
 //! `meshwork folder`: folders that stay in sync with files in the mesh.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,6 +10,7 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use meshwork::ByteSize;
 use meshwork::internals::doors::answers::folders::{FolderStatus, SyncState, SyncedFolderList};
+use meshwork_folder::{FolderPath, placeholder_of};
 use serde_json::{Value, json};
 
 use super::client::{NodeClient, WithJson};
@@ -195,6 +198,10 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
             let message = format!("{} is in no synced folder", file.display());
             return Err(Failure::new(Exit::NotFound, message).hint("see `meshwork folder ls`"));
         };
+        if !is_shown(&file) {
+            let message = format!("there is no file {}", file.display());
+            return Err(Failure::new(Exit::NotFound, message));
+        }
         let body = json!({"folder": folder, "files": [text(rest)?]});
         door.post::<Value>(format!("folders/{change}"), &body)?;
         if !changed.contains(&folder) {
@@ -207,6 +214,19 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
             .try_for_each(|folder| wait_for(door, folder, wait)),
         None => Ok(()),
     }
+}
+
+/// Whether a file exists, or its placeholder. The node may have rights that this user lacks, so an
+/// unreadable file counts as present.
+fn is_shown(file: &Path) -> bool {
+    let exists = |path: &Path| path.try_exists().unwrap_or(true);
+    let name = file.file_name().map(OsStrExt::as_bytes);
+    let name = name.and_then(|name| FolderPath::new(name).ok());
+    exists(file)
+        || name.is_some_and(|name| {
+            let placeholder = placeholder_of(&name);
+            exists(&file.with_file_name(OsStr::from_bytes(placeholder.as_bytes())))
+        })
 }
 
 fn list(door: &NodeClient, args: &FolderLsArgs) -> Result<(), Failure> {
@@ -256,7 +276,10 @@ fn folders(door: &NodeClient) -> Result<Vec<WithJson<FolderStatus>>, Failure> {
 /// Describes a folder in one line.
 fn summary(folder: &FolderStatus) -> String {
     let state = match folder.state {
-        SyncState::Synced => "in sync".to_owned(),
+        SyncState::Synced => match folder.problem_count {
+            0 => "in sync".to_owned(),
+            count => format!("{} not in sync", counted(count, "file")),
+        },
         SyncState::Working => {
             let left = counted(folder.left, "file");
             format!("{left} left, {}", HumanBytes(folder.left_bytes))
@@ -324,7 +347,7 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
             return match folder.problem_count {
                 0 => Ok(()),
                 count => {
-                    let message = format!("{} of {path} are not in sync", counted(count, "file"));
+                    let message = format!("{path} has {} not in sync", counted(count, "file"));
                     Err(Failure::new(Exit::Incomplete, message)
                         .hint("see `meshwork folder status`"))
                 }
@@ -387,6 +410,9 @@ mod tests {
             summary(&folder),
             "/home/ann/Album  photos/  asks about deleted files"
         );
+        let mut idle = folder.clone();
+        idle.state = SyncState::Synced;
+        assert!(summary(&idle).ends_with("  3 files not in sync"));
         let details = details(&folder);
         assert_eq!(details[0], "  10 files, 2.00 KiB, 1 placeholder");
         assert_eq!(

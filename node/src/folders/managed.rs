@@ -13,7 +13,7 @@ use super::list::ListedFolder;
 use super::open::{FolderPlace, OpenFolder};
 use super::problem::FolderFailure;
 use super::runner::{FolderRequests, FolderRunner, SyncOptions};
-use super::status::FolderStatus;
+use super::status::{FolderStatus, SyncState};
 use crate::locked::Locked;
 use crate::mesh::Mesh;
 
@@ -77,10 +77,15 @@ impl ManagedFolder {
             // After a pause, the last steps may not have ended yet.
             (status, state.open.clone().filter(|_| !listed.paused))
         };
-        Some(match open {
+        let has_requests = self.requests.are_open();
+        let mut status = match open {
             Some(open) => status.with(&open),
             None => status,
-        })
+        };
+        if has_requests && status.state == SyncState::Synced {
+            status.state = SyncState::Working;
+        }
+        Some(status)
     }
 
     /// Keeps the folder in sync until it leaves the list or the node stops.

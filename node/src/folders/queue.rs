@@ -20,6 +20,9 @@ pub(super) struct StepQueue {
     last_number: u64,
     /// The bytes of the steps that have not ended.
     left_bytes: u64,
+    /// The number of steps of the latest plan that were left out, because their file has just
+    /// changed.
+    postponed: usize,
 }
 
 #[derive(Debug)]
@@ -39,6 +42,7 @@ struct RunningStep {
 struct RestingFile {
     until: Instant,
     failures: u32,
+    result: StepResult,
 }
 
 /// The result of a step, as far as it decides when to try again.
@@ -67,15 +71,15 @@ impl StepQueue {
     pub(super) fn refill(&mut self, steps: Vec<Step>, rules: &DiskRules, now: Instant) {
         self.quick.clear();
         self.long.clear();
+        self.postponed = 0;
         self.left_bytes = self.running.values().map(|step| step.bytes).sum();
         for step in steps {
             let paths = step.places().into_iter().chain(step.names());
             let claims: BTreeSet<FolderPath> = paths.map(|path| rules.slot(path)).collect();
-            let rests = |claim: &FolderPath| {
-                let resting = self.resting.get(claim);
-                resting.is_some_and(|resting| resting.until > now)
-            };
-            if self.is_in_use(&claims) || claims.iter().any(rests) {
+            let mut resting = claims.iter().filter_map(|claim| self.resting.get(claim));
+            let rests_after = resting.find(|it| it.until > now).map(|it| it.result);
+            self.postponed += usize::from(rests_after == Some(StepResult::Changed));
+            if self.is_in_use(&claims) || rests_after.is_some() {
                 continue;
             }
             let steps = match step.bytes() >= LONG_BYTES {
@@ -126,7 +130,14 @@ impl StepQueue {
             };
             let failures = failures.saturating_add(1).min(16);
             let until = now + rest;
-            self.resting.insert(claim, RestingFile { until, failures });
+            self.resting.insert(
+                claim,
+                RestingFile {
+                    until,
+                    failures,
+                    result,
+                },
+            );
         }
     }
 
@@ -138,7 +149,7 @@ impl StepQueue {
     /// Returns the number of steps that have not ended, and the bytes that they read or fetch.
     pub(super) fn left(&self) -> (usize, u64) {
         let steps = self.running.len() + self.quick.len() + self.long.len();
-        (steps, self.left_bytes)
+        (steps + self.postponed, self.left_bytes)
     }
 
     /// Whether all steps of the latest plan have begun.
@@ -207,6 +218,18 @@ mod tests {
         let begun: Vec<Step> = std::iter::from_fn(|| queue.next().map(|(_, step)| step)).collect();
         let long = begun.iter().filter(|step| step.bytes() > 1).count();
         assert_eq!((begun.len(), long), (STEPS_MAX, LONG_STEPS_MAX));
+    }
+
+    #[test]
+    fn a_changed_file_is_left_to_do_while_it_rests() {
+        let (mut queue, now) = (StepQueue::default(), Instant::now());
+        let begun = refill(&mut queue, &["changed", "failed"], now);
+        queue.end(begun[0], StepResult::Changed, now);
+        queue.end(begun[1], StepResult::Failed, now);
+        assert!(refill(&mut queue, &["changed", "failed"], now).is_empty());
+        assert_eq!(queue.left().0, 1);
+        refill(&mut queue, &[], now);
+        assert_eq!(queue.left().0, 0);
     }
 
     #[test]

@@ -119,6 +119,11 @@ impl FolderRequests {
         self.open.lock().push(request);
         self.news.notify_one();
     }
+
+    /// Whether the runner has not taken over all requests yet.
+    pub(super) fn are_open(&self) -> bool {
+        !self.open.lock().is_empty()
+    }
 }
 
 impl FolderRunner {
@@ -407,6 +412,10 @@ impl FolderRunner {
 
     /// Carries out the requests of users.
     fn take_requests(&mut self) -> Result<(), FolderFailure> {
+        if self.requests.are_open() {
+            // The status must not show a folder in sync between a request and its plan.
+            self.folder.state.lock().progress.is_at_rest = false;
+        }
         let requests = std::mem::take(&mut *self.requests.open.lock());
         for request in requests {
             match request {

@@ -235,6 +235,9 @@ fn placeholders_stand_for_files_of_other_machines() {
     });
     let film_path = two.album.join("film.mp4");
     let film_path = film_path.to_str().unwrap();
+    let mistyped = format!("{film_path}4");
+    two.site
+        .refuses(&["folder", "fetch", &mistyped], 4, "no file");
     two.site.ok(&["folder", "fetch", film_path]);
     eventually("the film is there", || {
         (names(&two) == ["film.mp4", "notes.txt"]).then_some(())
