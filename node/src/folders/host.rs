@@ -15,7 +15,7 @@ use meshwork_folder::{
 };
 use rustix::fs::FileType;
 
-use super::beneath::{DiskEntry, disk_time, is_absent, set_executable, set_permissions};
+use super::beneath::{Beneath, DiskEntry, disk_time, is_absent, set_executable, set_permissions};
 use super::control;
 use super::open::{OpenFolder, dot_of, id_of_dot};
 use super::placeholder::text_of;
@@ -31,10 +31,28 @@ use crate::file_value::{FileValue, INLINE_BYTES_MAX};
 /// A file that lies ready outside of the places of the folder.
 #[derive(Debug)]
 pub(super) struct StagedFile {
-    place: FolderPath,
+    temporary: TemporaryFile,
     facts: FileFacts,
     form: FileForm,
     is_settled: bool,
+}
+
+/// A file in the hidden folder. It is removed with this value, unless it has got its place.
+#[derive(Debug)]
+struct TemporaryFile {
+    folder: Arc<Beneath>,
+    place: FolderPath,
+    has_moved: bool,
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if !self.has_moved
+            && let Err(error) = self.folder.remove_file(&self.place)
+        {
+            tracing::debug!(place = %self.place, %error, "a temporary file was not removed");
+        }
+    }
 }
 
 impl FolderHost for OpenFolder {
@@ -79,18 +97,18 @@ impl FolderHost for OpenFolder {
         self.go_on()?;
         let place = self.new_place()?;
         let file = self.folder.create_anew(&place)?;
-        let staged = self.fill(&file, new).and_then(|()| {
-            Ok(StagedFile {
-                facts: self.disk.facts(&DiskEntry::of_file(&file)?),
-                form: new.form,
-                is_settled: self.is_settled(&file)?,
-                place: place.clone(),
-            })
-        });
-        if staged.is_err() {
-            self.discard(&place);
-        }
-        staged
+        let temporary = TemporaryFile {
+            folder: Arc::clone(&self.folder),
+            place,
+            has_moved: false,
+        };
+        self.fill(&file, new)?;
+        Ok(StagedFile {
+            facts: self.disk.facts(&DiskEntry::of_file(&file)?),
+            form: new.form,
+            is_settled: self.is_settled(&file)?,
+            temporary,
+        })
     }
 
     fn staged(&self, staged: &StagedFile, to: &FolderPath) -> DiskFile {
@@ -103,17 +121,18 @@ impl FolderHost for OpenFolder {
         }
     }
 
-    fn place(&self, staged: StagedFile, to: &FolderPath) -> Result<(), SyncFailure> {
-        self.move_new(&staged.place, to).inspect_err(|_| {
-            self.discard(&staged.place);
-        })
+    fn place(&self, mut staged: StagedFile, to: &FolderPath) -> Result<(), SyncFailure> {
+        self.move_new(&staged.temporary.place, to)?;
+        staged.temporary.has_moved = true;
+        Ok(())
     }
 
-    fn replace(&self, staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
+    fn replace(&self, mut staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
         self.go_on()?;
         let find_place = || trash::place_for(&self.folder, &over.path);
         let trashed = find_place()?;
-        self.folder.rename_new(&staged.place, &trashed)?;
+        self.folder.rename_new(&staged.temporary.place, &trashed)?;
+        staged.temporary.has_moved = true;
         // From here on, the old file is in its place or in the trash.
         let replaced = self
             .folder
@@ -605,3 +624,23 @@ fn is_short(bytes: u64) -> bool {
 
 /// The number of bytes that are read at once.
 const PIECE_BYTES: u64 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_file_that_gets_no_place_is_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Arc::new(Beneath::open(root.path()).unwrap());
+        let place = control::staged(1);
+        folder.create_parents(&place).unwrap();
+        folder.create_file(&place).unwrap();
+        drop(TemporaryFile {
+            folder: Arc::clone(&folder),
+            place: place.clone(),
+            has_moved: false,
+        });
+        assert_eq!(folder.entry(&place).unwrap(), None);
+    }
+}

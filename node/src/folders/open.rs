@@ -37,7 +37,7 @@ pub(super) struct OpenFolder {
     pub(super) mesh: Mesh,
     /// The files in the mesh. The name is empty, or ends with a slash.
     pub(super) target: Prefix,
-    pub(super) folder: Beneath,
+    pub(super) folder: Arc<Beneath>,
     pub(super) disk: ProbedDisk,
     pub(super) state: Locked<FolderState>,
     pub(super) records: RecordFile,
@@ -81,7 +81,7 @@ impl OpenFolder {
             // Each read shows at least the versions that earlier ones have shown.
             mesh: mesh.with_new_session(),
             target,
-            folder,
+            folder: Arc::new(folder),
             disk,
             state: Locked::new(FolderState {
                 records: restored,
@@ -129,7 +129,7 @@ impl OpenFolder {
         Ok(())
     }
 
-    pub(super) const fn files(&self) -> FolderFiles<'_> {
+    pub(super) fn files(&self) -> FolderFiles<'_> {
         FolderFiles {
             folder: &self.folder,
             disk: &self.disk,
