@@ -88,8 +88,10 @@ impl Beneath {
 
     /// Opens a folder, or the whole one. It must be on the same disk.
     pub(super) fn folder(&self, path: Option<&FolderPath>) -> io::Result<OwnedFd> {
-        let mut folder = rustix::fs::openat(&self.root, c".", FOLDER, Mode::empty())?;
-        for part in path.into_iter().flat_map(FolderPath::parts) {
+        let mut parts = path.into_iter().flat_map(FolderPath::parts);
+        let first = parts.next().unwrap_or(b".");
+        let mut folder = rustix::fs::openat(&self.root, first, FOLDER, Mode::empty())?;
+        for part in parts {
             folder = rustix::fs::openat(&folder, part, FOLDER, Mode::empty())?;
         }
         match rustix::fs::fstat(&folder)?.st_dev == self.device.st_dev {
@@ -315,6 +317,9 @@ pub(super) fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {
         }
         FileMode::Plain => found - EXECUTABLE,
     };
+    if mode == found {
+        return Ok(());
+    }
     Ok(rustix::fs::fchmod(file, mode)?)
 }
 

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct UserDeletions {
     absences: BTreeMap<FolderPath, Absence>,
+    /// When the next absent file has to be looked for. The runner asks after each step.
+    due_at: Option<Instant>,
     /// Deletions that the user has confirmed, because they concern a large part of the folder.
     confirmed: BTreeSet<FolderPath>,
     /// The times of the latest ones without a question, which add up to one.
@@ -46,6 +48,7 @@ impl UserDeletions {
                 is_sure: false,
             });
         }
+        self.due_at = self.first_due();
         let is_sure = |path: &FolderPath| {
             let absence = self.absences.get(path);
             absence.is_some_and(|absence| absence.is_sure)
@@ -57,14 +60,19 @@ impl UserDeletions {
     }
 
     /// Returns when the next absent file has to be looked for.
-    pub(super) fn due_at(&self) -> Option<Instant> {
+    pub(super) const fn due_at(&self) -> Option<Instant> {
+        self.due_at
+    }
+
+    fn first_due(&self) -> Option<Instant> {
         let open = self.absences.values().filter(|absence| !absence.is_sure);
         open.map(|absence| absence.since + ABSENT_FOR).min()
     }
 
     /// Returns the absent files to look for.
     pub(super) fn due(&self, now: Instant) -> impl Iterator<Item = &FolderPath> {
-        let absences = self.absences.iter();
+        let is_any_due = self.due_at.is_some_and(|due| due <= now);
+        let absences = self.absences.iter().take_while(move |_| is_any_due);
         let due = absences.filter(move |(_, absence)| absence.is_due(now));
         due.map(|(path, _)| path)
     }
@@ -74,6 +82,7 @@ impl UserDeletions {
         for absence in self.absences.values_mut() {
             absence.is_sure |= absence.is_due(begun);
         }
+        self.due_at = self.first_due();
     }
 
     /// Notes that a user wants these deletions.

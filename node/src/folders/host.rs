@@ -95,8 +95,12 @@ impl FolderHost for OpenFolder {
 
     fn stage(&self, new: &NewFile) -> Result<StagedFile, SyncFailure> {
         self.go_on()?;
-        let place = self.new_place()?;
-        let file = self.folder.create_anew(&place)?;
+        let place = control::staged(self.staged.fetch_add(1, Ordering::Relaxed));
+        // Usually, the folder exists and the place is free.
+        let file = self.folder.create_file(&place).or_else(|_unusual| {
+            self.folder.create_parents(&place)?;
+            self.folder.create_anew(&place)
+        })?;
         let temporary = TemporaryFile {
             folder: Arc::clone(&self.folder),
             place,
@@ -318,15 +322,14 @@ impl OpenFolder {
     /// Moves a file to a free place in the folder, and creates the folders above it.
     fn move_new(&self, from: &FolderPath, to: &FolderPath) -> Result<(), SyncFailure> {
         self.go_on()?;
-        self.folder.create_parents(to)?;
-        let moved = match self.folder.rename_new(from, to) {
-            // Another step may have removed the folder, because it was empty.
-            Err(error) if is_absent(&error) => {
+        let mut moved = self.folder.rename_new(from, to);
+        // Another step may remove the new folder again, because it is empty.
+        for _ in 0..2 {
+            if moved.as_ref().is_err_and(is_absent) {
                 self.folder.create_parents(to)?;
-                self.folder.rename_new(from, to)
+                moved = self.folder.rename_new(from, to);
             }
-            moved => moved,
-        };
+        }
         moved?;
         Ok(self.folder.sync_name(to)?)
     }

@@ -216,16 +216,22 @@ impl FolderRunner {
             true => times.plan,
             false => times.plan_early,
         };
+        let scan = [times.look, self.deletions.due_at(), self.hints.due_at()];
+        let scan = scan.into_iter().flatten().min();
         let due = [
             times.is_outdated.then_some(plan),
             self.waits_until().map(|until| until.max(plan)),
-            times.look,
-            self.deletions.due_at(),
-            self.hints.due_at(),
+            scan.map(|scan| self.scans_from().map_or(scan, |from| scan.max(from))),
         ];
         let due = due.into_iter().flatten();
         let due = due.chain([times.upkeep]).min();
         due.map_or(times.scan, |due| due.min(times.scan))
+    }
+
+    /// Returns the earliest time for a scan of hinted parts while steps are left. Each of these
+    /// steps may cause hints, no step begins during a scan, and only the next plan needs its result.
+    fn scans_from(&self) -> Option<Instant> {
+        (!self.queue.is_empty()).then_some(self.times.plan_early)
     }
 
     /// Returns when a file that the last plan has left out can be planned for.
@@ -250,6 +256,7 @@ impl FolderRunner {
         }
         let part = match is_whole {
             true => ScannedPart::all(),
+            false if self.scans_from().is_some_and(|from| from > now) => return Ok(()),
             false => self.part_to_scan(now),
         };
         if part.is_empty() {
