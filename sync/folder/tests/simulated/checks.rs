@@ -74,7 +74,7 @@ impl Machine {
                 continue;
             }
             let file = places
-                .get(name)
+                .get(&self.disk.rules.slot(name))
                 .unwrap_or_else(|| panic!("{name} is not shown"));
             assert_eq!(file.content, latest.content, "{name} in folder {number}");
             let has_mode = self.disk.rules.has_modes && file.form == FileForm::Whole;

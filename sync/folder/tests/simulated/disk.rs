@@ -42,6 +42,10 @@ pub(crate) fn content(number: u64) -> Content {
     Content { hash, bytes }
 }
 
+pub(crate) fn number_of(content: &Content) -> u64 {
+    u64::from_be_bytes(*content.hash.first_chunk().unwrap())
+}
+
 impl SimFile {
     pub(crate) fn facts(&self) -> FileFacts {
         FileFacts {

@@ -1,7 +1,8 @@
 //! One machine as the host of its folder. Before and after each action, the node may be killed, or
 //! a user may do something.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FileVersion, FolderHost,
@@ -14,6 +15,8 @@ use crate::world::{Machine, Planted, World, count};
 pub(crate) struct SimHost<'w> {
     pub(crate) world: &'w RefCell<World>,
     pub(crate) number: usize,
+    /// A killed node does nothing more, although its step sees only an error.
+    pub(crate) is_killed: Cell<bool>,
 }
 
 /// The reason why an action was not carried out.
@@ -34,7 +37,8 @@ impl SimHost<'_> {
             world.act();
         }
         let kills = world.machines[self.number].disk.kills;
-        if world.random.chance(kills) {
+        if self.is_killed.get() || world.random.chance(kills) {
+            self.is_killed.set(true);
             return Err(SimError::Killed);
         }
         let is_checked = world.planted != Some(Planted::UnmountedIsEmpty);
@@ -152,6 +156,7 @@ impl FolderHost for SimHost<'_> {
                 return Err(SimError::Refused("taken"));
             }
             let path = to.clone();
+            machine.tally.shown.insert(staged.content);
             machine.disk.put(SimFile { path, ..staged });
             Ok(())
         })?;
@@ -163,6 +168,7 @@ impl FolderHost for SimHost<'_> {
         let old = self.take(over)?;
         self.with(|machine| {
             let path = over.path.clone();
+            machine.tally.shown.insert(staged.content);
             machine.disk.put(SimFile { path, ..staged });
             if old.form == FileForm::Whole {
                 machine.disk.trash.push(old.clone());
@@ -282,11 +288,13 @@ impl FolderHost for SimHost<'_> {
         self.with(|machine| {
             let id = machine.next_write(self.number);
             let register = machine.keys.entry(name.clone()).or_default();
-            for version in versions.iter().filter_map(|id| register.live.get(id)) {
+            // Versions with the same content are one file in the folder.
+            let live = versions.iter().filter_map(|id| register.live.get(id));
+            for content in live.map(|it| it.content).collect::<BTreeSet<_>>() {
                 let tally = &mut machine.tally;
-                count(&mut tally.deleted, version.content);
-                let removed = tally.removed.get(&version.content).copied();
-                let is_asked = tally.deleted[&version.content] <= removed.unwrap_or_default();
+                count(&mut tally.deleted, content);
+                let removed = tally.removed.get(&content).copied();
+                let is_asked = tally.deleted[&content] <= removed.unwrap_or_default();
                 assert!(is_asked, "{name} is deleted, and not by a user");
             }
             register.remove(versions);

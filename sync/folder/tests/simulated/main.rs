@@ -6,6 +6,7 @@
 //! the mesh or in a trash, unless a user has discarded it. During a run, no folder sends or deletes
 //! more than its users have asked for. So no step is carried out twice, and no deletion comes back.
 #![expect(
+    clippy::print_stdout,
     clippy::unwrap_used,
     clippy::indexing_slicing,
     reason = "a test that cannot go on fails"
@@ -18,7 +19,7 @@ mod random;
 mod users;
 mod world;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
@@ -35,8 +36,8 @@ const ROUNDS: usize = 400;
 const KILLED_ROUNDS: usize = 25;
 
 /// Runs a seed to its end, and checks the result.
-fn run(seed: u64, planted: Option<Planted>) {
-    let world = RefCell::new(World::new(seed, planted));
+fn run(world: World) {
+    let world = RefCell::new(world);
     let count = world.borrow().machines.len();
     for _ in 0..EVENTS {
         let (event, on) = {
@@ -89,7 +90,11 @@ fn come_to_rest(world: &RefCell<World>) {
 /// Lets a node scan its folder, plan, and carry out some of the steps in any order. Returns whether
 /// there was anything to do.
 fn round(world: &RefCell<World>, on: usize) -> bool {
-    let host = SimHost { world, number: on };
+    let host = SimHost {
+        world,
+        number: on,
+        is_killed: Cell::new(false),
+    };
     let Some(mut steps) = plan(world, on) else {
         return !world.borrow().is_quiet;
     };
@@ -103,8 +108,13 @@ fn round(world: &RefCell<World>, on: usize) -> bool {
         if is_skipped {
             continue;
         }
+        let shown = world.borrow().is_told.then(|| described(&step));
+        world
+            .borrow()
+            .tell(on, || format!("{} …", shown.as_deref().unwrap_or_default()));
         let done = step.carry_out(&host);
         let mut world = world.borrow_mut();
+        world.tell(on, || format!("=> {done:?}"));
         match done {
             Ok(()) => {}
             // The next scan shows the reason.
@@ -117,6 +127,13 @@ fn round(world: &RefCell<World>, on: usize) -> bool {
         }
     }
     had_steps
+}
+
+/// Returns the kind of a step, and its places and names.
+fn described(step: &Step) -> String {
+    let text = format!("{step:?}");
+    let kind = text.split('(').next().unwrap();
+    format!("{kind} at {:?} of {:?}", step.places(), step.names())
 }
 
 /// Returns the next steps, or `None` if the node is down or its disk is not mounted.
@@ -192,13 +209,18 @@ impl Machine {
 
 /// Whether a run keeps all promises.
 fn succeeds(seed: u64, planted: Option<Planted>) -> bool {
-    catch_unwind(|| run(seed, planted)).is_ok()
+    catch_unwind(|| run(World::new(seed, planted))).is_ok()
 }
 
 #[test]
 fn folders_agree_at_rest_and_lose_nothing() {
-    for seed in 0..2_000 {
-        assert!(succeeds(seed, None), "seed {seed} fails, see above");
+    if let Some(seed) = (0..4_000).find(|seed| !succeeds(*seed, None)) {
+        println!("seed {seed} fails after these events:");
+        run(World {
+            is_told: true,
+            ..World::new(seed, None)
+        });
+        panic!("seed {seed} has another result the second time");
     }
 }
 
@@ -212,7 +234,8 @@ fn planted_mistakes_are_found() {
         Planted::ClockBelieved,
         Planted::UnmountedIsEmpty,
     ] {
-        let is_found = (0..20_000).any(|seed| !succeeds(seed, Some(planted)));
+        let is_found =
+            (0..20_000).any(|seed| !succeeds(seed, Some(planted)) && succeeds(seed, None));
         assert!(is_found, "{planted:?} is not noticed");
     }
 }

@@ -48,6 +48,7 @@ impl World {
             }
             _ => self.wish(on, &files),
         }
+        self.tell(on, || "a user acts".into());
     }
 
     fn create(&mut self, on: usize) {
@@ -216,7 +217,9 @@ impl World {
     /// Lets something fail, or ends a failure.
     pub(crate) fn fail(&mut self) {
         let on = self.random.below(self.machines.len());
-        match self.random.below(6) {
+        let fault = self.random.below(6);
+        self.tell(on, || format!("fault {fault}"));
+        match fault {
             0 => {
                 self.machines[on].disk.is_mounted ^= true;
                 self.machines[on].restart();
@@ -241,6 +244,7 @@ impl World {
         if self.random.chance(700) {
             return;
         }
+        self.tell(on, || "the records are lost".into());
         let machine = &mut self.machines[on];
         machine.records = Default::default();
         machine.restart();

@@ -7,7 +7,7 @@ use meshwork_folder::{
     FolderRules, FolderView, MeshTree, VersionId,
 };
 
-use crate::disk::{SimDisk, SimFile};
+use crate::disk::{SimDisk, SimFile, number_of};
 use crate::random::Random;
 
 /// A mistake of the host. Each breaks a rule of the steps, and the checks have to notice it.
@@ -52,7 +52,7 @@ impl Register {
     }
 
     pub(crate) fn remove(&mut self, ids: &[VersionId]) {
-        ids.iter().for_each(|id| drop(self.live.remove(id)));
+        self.live.retain(|id, _| !ids.contains(id));
         self.seen.extend(ids);
     }
 }
@@ -107,7 +107,8 @@ pub(crate) struct World {
     /// Contents that users have written, and those that a user has removed or overwritten.
     pub(crate) typed: BTreeSet<Content>,
     pub(crate) discarded: BTreeSet<Content>,
-    pub(crate) log: Vec<String>,
+    /// Whether each event is printed.
+    pub(crate) is_told: bool,
 }
 
 impl World {
@@ -128,8 +129,27 @@ impl World {
             inodes: 0,
             typed: BTreeSet::new(),
             discarded: BTreeSet::new(),
-            log: Vec::new(),
+            is_told: false,
         }
+    }
+
+    /// Prints an event, and the files of its machine afterwards.
+    pub(crate) fn tell(&self, on: usize, event: impl FnOnce() -> String) {
+        if !self.is_told {
+            return;
+        }
+        let files = self.machines[on].disk.files.values().map(|file| {
+            let is_whole = file.form == FileForm::Whole;
+            let form = if is_whole { "" } else { " placeholder" };
+            let mode = if file.executable { "*" } else { "" };
+            format!("{}={}{mode}{form}", file.path, number_of(&file.content))
+        });
+        println!(
+            "{:3} m{on} {}\n       {:?}",
+            self.now,
+            event(),
+            files.collect::<Vec<_>>()
+        );
     }
 
     pub(crate) fn reaches(&self, one: usize, other: usize) -> bool {
