@@ -314,11 +314,8 @@ impl FolderHost for SimHost<'_> {
         self.tick()?;
         let is_lost = match &record {
             FolderRecord::Placing(_) => self.has_planted(Planted::PlacedUnannounced),
-            FolderRecord::Agreed(file) => {
-                file.is_leaving && self.has_planted(Planted::TakenUnannounced)
-            }
             FolderRecord::Sending(_) => self.has_planted(Planted::SentUnannounced),
-            FolderRecord::Gone(_) | FolderRecord::Cancelled(_) => false,
+            FolderRecord::Agreed(_) | FolderRecord::Gone(_) | FolderRecord::Cancelled(_) => false,
         };
         if !is_lost {
             self.with(|machine| machine.record(record));

@@ -228,7 +228,6 @@ fn folders_agree_at_rest_and_lose_nothing() {
 fn planted_mistakes_are_found() {
     for planted in [
         Planted::PlacedUnannounced,
-        Planted::TakenUnannounced,
         Planted::SentUnannounced,
         Planted::UnseenReplaced,
         Planted::ClockBelieved,

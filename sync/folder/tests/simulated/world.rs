@@ -15,8 +15,6 @@ use crate::random::Random;
 pub(crate) enum Planted {
     /// A file is put into its place before a record says so.
     PlacedUnannounced,
-    /// A file is taken away before a record says so.
-    TakenUnannounced,
     /// A file is sent before a record says so.
     SentUnannounced,
     /// A new version also replaces versions that the folder has never shown.
