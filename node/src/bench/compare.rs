@@ -141,6 +141,7 @@ impl Comparison<'_> {
                     clients: usize::from(*clients),
                     keys,
                     lasts: self.load.seconds,
+                    round: 0,
                 };
                 report.rounds(load, &self.take_turns(&entrants, load).await?);
             }
@@ -160,13 +161,18 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    async fn take_turns(&self, entrants: &[Entrant], load: Load) -> Result<Rounds, BenchFailed> {
+    async fn take_turns(
+        &self,
+        entrants: &[Entrant],
+        mut load: Load,
+    ) -> Result<Rounds, BenchFailed> {
         let mut rounds = Rounds::new();
         for number in 1..=self.load.rounds {
             let (clients, all) = (output::counted(load.clients, "client"), self.load.rounds);
             self.stage
                 .tell(format_args!("{clients}, round {number} of {all}"));
             for what in [What::Puts, What::Reads] {
+                load.round += 1;
                 for entrant in entrants {
                     let round = load::round(entrant, what, load).await?;
                     rounds.entry((what, entrant.way)).or_default().push(round);

@@ -120,13 +120,15 @@ pub(super) struct Load {
     /// The number of keys in the store. It is not less than the number of clients.
     pub(super) keys: usize,
     pub(super) lasts: Duration,
+    /// Each round draws other keys, which earlier rounds have not brought into the caches.
+    pub(super) round: u64,
 }
 
 impl Load {
     /// The names of a client's keys in random order, without an end. Each key belongs to one
     /// client, so that no two writes conflict.
     fn names(self, client: usize) -> impl Iterator<Item = String> {
-        let mut random = ChaCha8Rng::seed_from_u64(client as u64);
+        let mut random = ChaCha8Rng::seed_from_u64(self.round << 32 | client as u64);
         let own = (self.keys / self.clients).max(1);
         iter::repeat_with(move || key_name(client + self.clients * random.random_range(0..own)))
     }

@@ -279,6 +279,7 @@ mod tests {
                 clients: 4096,
                 keys,
                 lasts: Duration::ZERO,
+                round: 0,
             };
             report.rounds(load, &rounds);
         }
