@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -129,13 +130,16 @@ impl Driver {
         report: watch::Sender<Option<Ended>>,
     ) {
         let stop = self.running.stop.clone();
+        // Both futures are used in every turn, and registering them anew would take locks.
+        let mut stopped = pin!(stop.cancelled());
+        let mut timer = pin!(tokio::time::sleep_until(self.wake_at().into()));
         self.advertise();
         while self.ended.is_none() {
             self.act().await;
-            let wake = self.wake_at();
+            timer.as_mut().reset(self.wake_at().into());
             tokio::select! {
                 biased;
-                () = stop.cancelled() => self.ended = Some(Ended::Stopped),
+                () = &mut stopped => self.ended = Some(Ended::Stopped),
                 outcome = outcomes.recv() => match outcome {
                     Some(outcome) => self.handle_outcome(outcome),
                     None => self.ended = Some(Ended::Store("the storage thread has ended".into())),
@@ -148,7 +152,7 @@ impl Driver {
                     Some(command) => self.handle_command(command),
                     None => self.ended = Some(Ended::Stopped),
                 },
-                () = tokio::time::sleep_until(wake.into()) => self.handle_timeout(),
+                () = &mut timer => self.handle_timeout(),
             }
             // Events that are ready by this time go into the same batch.
             for _ in 0..BURST {

@@ -139,10 +139,8 @@ impl Outbox {
             let record = value.and_then(|value| records::decode::<OutboxRecord>(&value).ok());
             match (seq, record) {
                 (Ok(seq), Some(record)) => {
-                    let (key, object) = (record.key, record.delta);
                     self.next_seq = self.next_seq.max(seq.saturating_add(1));
-                    let waiting = record.waiting.into_iter().collect();
-                    self.insert(seq, Item { key, object }, waiting, 0);
+                    self.insert(seq, record, 0);
                 }
                 _ => damaged += 1,
             }
@@ -161,23 +159,26 @@ impl Outbox {
         let seq = self.next_seq;
         self.next_seq += 1;
         let record = OutboxRecord {
-            key: item.key.clone(),
-            delta: item.object.clone(),
-            waiting: waiting.iter().copied().collect(),
+            key: item.key,
+            delta: item.object,
+            waiting: waiting.into_iter().collect(),
         };
         let batch = journal.put(
             Space::Outbox,
             seq.to_be_bytes().to_vec(),
             records::encode(&record),
         );
-        self.insert(seq, item, waiting, batch);
+        self.insert(seq, record, batch);
         seq
     }
 
-    fn insert(&mut self, seq: u64, item: Item, waiting: BTreeSet<NodeId>, batch: u64) {
+    fn insert(&mut self, seq: u64, record: OutboxRecord, batch: u64) {
+        let (key, object, mut waiting) = (record.key, record.delta, record.waiting);
+        waiting.sort_unstable();
+        waiting.dedup();
+        let item = Item { key, object };
         let position = item.key.position();
         let bytes = item_bytes(&item);
-        let waiting: Vec<NodeId> = waiting.into_iter().collect();
         for peer in &waiting {
             self.queues.entry(*peer).or_default().add(seq, bytes);
         }

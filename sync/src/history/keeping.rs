@@ -38,6 +38,9 @@ pub(crate) struct History {
     walks: bool,
     /// The last record that the walk has examined.
     reached: Option<Vec<u8>>,
+    /// The last record that was collected for lack of space. The next scan begins behind it, because
+    /// the store would have to skip all deletions before it.
+    shrunk: Option<Vec<u8>>,
     /// The size of the records that the walk has counted so far, in bytes.
     counted: u64,
     /// When the next walk begins.
@@ -200,7 +203,7 @@ fn last_kept(store: &dyn Store, position: &Position) -> Option<u64> {
 impl History {
     fn begin_walk(&mut self) {
         self.walks = true;
-        self.reached = None;
+        (self.reached, self.shrunk) = (None, None);
         self.counted = 0;
     }
 
@@ -311,17 +314,16 @@ impl History {
             bytes,
         };
         journal.put(Space::Meta, at.past_key(), records::encode(&past));
-        journal.put(
-            Space::Meta,
-            at.aged_key(deleted.into()),
-            records::encode(&aged),
-        );
+        let aged_key = at.aged_key(deleted.into());
+        let is_passed = self.has_passed(&aged_key);
+        self.shrunk.take_if(|shrunk| aged_key <= *shrunk);
+        journal.put(Space::Meta, aged_key, records::encode(&aged));
         if deleted {
             let gone = gone_key(key.namespace(), key.name());
             journal.put(Space::Meta, gone, at.until_ms.to_be_bytes().to_vec());
         }
         self.bytes += u64::from(bytes);
-        if self.has_passed(&at.aged_key(deleted.into())) {
+        if is_passed {
             self.counted += u64::from(bytes);
         }
         if self.bytes > io.config.history_bytes_max {
@@ -398,11 +400,12 @@ impl History {
         if self.bytes <= bytes_max || !io.journal.is_durable(self.batch) {
             return Ok(());
         }
-        for (_, aged) in aged(None, io)? {
+        for (record, aged) in aged(self.shrunk.take().as_deref(), io)? {
             if self.bytes <= bytes_max {
                 break;
             }
             aged.iter().for_each(|aged| self.drop_past(aged, io));
+            self.shrunk = Some(record);
         }
         Ok(())
     }
@@ -420,10 +423,13 @@ impl History {
             self.counted = self.counted.saturating_sub(bytes);
         }
         self.bytes = self.bytes.saturating_sub(bytes);
+        if !deleted {
+            return;
+        }
         // The record of a later deletion of the key stays.
         let gone = gone_key(aged.key.namespace(), aged.key.name());
         let said = io.store().get(Space::Meta, &gone).ok().flatten();
-        if deleted && said.as_deref() == Some(&at.until_ms.to_be_bytes()) {
+        if said.as_deref() == Some(&at.until_ms.to_be_bytes()) {
             io.delete_meta(gone);
         }
     }

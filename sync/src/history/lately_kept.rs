@@ -32,12 +32,17 @@ struct RecentKeys {
     /// The number of the present period.
     period: u32,
     present: Vec<u64>,
+    /// The number of keys that were added in the present period.
+    added: u32,
     before: Vec<u64>,
 }
 
-/// The number of bits of a filter, of which each key sets two. With 50,000 keys in a period, it
-/// takes one key in a hundred for another one.
+/// The number of bits of a new filter, of which each key sets two.
 const BITS: u32 = 1 << 20;
+/// After so many keys in a period, a filter grows by a factor. With a million keys, it then takes
+/// three keys in a hundred for other ones.
+const GROWS_AFTER: u32 = 1 << 15;
+const GROWS_BY: usize = 16;
 
 const WORD_BITS: u32 = u64::BITS;
 
@@ -85,16 +90,23 @@ impl RecentKeys {
             return;
         }
         core::mem::swap(&mut self.present, &mut self.before);
-        self.present.clear();
+        (self.present, self.added) = (Vec::new(), 0);
         if period != self.period.saturating_add(1) {
-            self.before.clear();
+            self.before = Vec::new();
         }
         self.period = period;
     }
 
     fn insert(&mut self, position: &Position) {
-        self.present.resize(words(BITS), 0);
-        for (word, bit) in bits_of(position) {
+        if self.present.is_empty() {
+            self.present.resize(words(BITS), 0);
+        }
+        self.added = self.added.saturating_add(1);
+        if self.added == GROWS_AFTER {
+            // The bits of each key are in one of the copies.
+            self.present = self.present.repeat(GROWS_BY);
+        }
+        for (word, bit) in bits_of(position, self.present.len()) {
             if let Some(word) = self.present.get_mut(word) {
                 *word |= bit;
             }
@@ -103,7 +115,7 @@ impl RecentKeys {
 
     fn may_contain(&self, position: &Position) -> bool {
         let has = |filter: &Vec<u64>| {
-            let mut bits = bits_of(position).into_iter();
+            let mut bits = bits_of(position, filter.len()).into_iter();
             bits.all(|(word, bit)| filter.get(word).is_some_and(|word| word & bit != 0))
         };
         has(&self.present) || has(&self.before)
@@ -114,18 +126,29 @@ fn words(bits: u32) -> usize {
     usize::try_from(bits / WORD_BITS).expect("a filter fits into memory")
 }
 
-/// The two bits of a key, each with its word. Positions are hashes, so any part of them will do.
-fn bits_of(position: &Position) -> [(usize, u64); 2] {
+/// The two bits of a key in a filter of this length, each with its word. Positions are hashes, so
+/// any part of them will do.
+fn bits_of(position: &Position, length: usize) -> [(usize, u64); 2] {
     let [.., a, b, c, d, e, f, g, h] = *position.as_bytes();
     [[a, b, c, d], [e, f, g, h]].map(|part| {
-        let bit = u32::from_be_bytes(part) % BITS;
-        (words(bit), 1 << (bit % WORD_BITS))
+        let bit = u32::from_be_bytes(part);
+        (words(bit) % length.max(1), 1 << (bit % WORD_BITS))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_with_half_a_million_keys_has_all_of_them_and_few_others() {
+        let at = |number: u32| Position::from_bytes(blake3::hash(&number.to_be_bytes()).into());
+        let mut keys = RecentKeys::default();
+        (0..500_000).for_each(|number| keys.insert(&at(number)));
+        assert!((0..500_000).step_by(97).all(|it| keys.may_contain(&at(it))));
+        let others = (500_000..510_000).filter(|it| keys.may_contain(&at(*it)));
+        assert!(others.count() < 300);
+    }
 
     #[test]
     fn what_was_kept_within_the_pause_is_known_and_hardly_anything_else() {

@@ -57,12 +57,12 @@ impl Io {
     /// After the disk has refused a batch, no change is accepted until this batch is stored,
     /// because later batches build on it.
     pub(crate) fn check_room(&self, bytes: usize) -> Result<(), StoreFailure> {
-        if let Some(failure) = self.store_failure() {
+        if let Some(failure) = self.journal.failure() {
             return Err(failure.clone());
         }
         let pending = self.journal.pending_bytes().saturating_add(bytes);
         let needed = u64::try_from(pending.saturating_mul(BYTES_FACTOR)).unwrap_or(u64::MAX);
-        match needed > self.store.bytes_free() {
+        match self.journal.is_stuck() || needed.max(1) > self.store.bytes_free() {
             true => Err(StoreFailure::Full),
             false => Ok(()),
         }

@@ -65,13 +65,24 @@ impl Storage {
     /// The positions of the objects with these ids. Ids of versions that no longer exist are
     /// omitted.
     pub(crate) fn positions_of(&self, ids: &[ShortId], io: &mut Io) -> Vec<Position> {
-        let ids: BTreeSet<ShortId> = ids.iter().copied().collect();
-        let partitions: Partitions = ids.iter().map(|id| id.partition()).collect();
-        self.ids_after(&partitions, None, usize::MAX, io)
-            .into_iter()
-            .filter(|(_, id)| ids.contains(id))
-            .map(|(position, _)| position)
-            .collect()
+        let mut ids: BTreeSet<ShortId> = ids.iter().copied().collect();
+        let partitions = |ids: &BTreeSet<ShortId>| -> Partitions {
+            ids.iter().map(|id| id.partition()).collect()
+        };
+        // Under load, most differences are writes in transit, and their objects are in memory.
+        let mut found = Vec::new();
+        for partition in &partitions(&ids) {
+            let cached = self
+                .objects
+                .in_memory(before(partition), Some(partition.last()));
+            let meant = cached.filter(|(at, digest)| ids.remove(&self.index.id(at, digest)));
+            found.extend(meant.map(|(position, _)| position));
+        }
+        let stored = self.ids_after(&partitions(&ids), None, usize::MAX, io);
+        let meant = stored.into_iter().filter(|(_, id)| ids.contains(id));
+        found.extend(meant.map(|(position, _)| position));
+        found.sort_unstable();
+        found
     }
 
     /// Builds the sketch of a partition again after a part of it was found damaged. A lost object
