@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use meshwork::internals::doors::answers::bytes::Bytes;
-use meshwork::internals::doors::answers::keys::{CHANGES_MAX, ChangedKeys, NamesPage};
+use meshwork::internals::doors::answers::keys::{CHANGES_MAX, ChangeOutcomes, NamesPage};
 use meshwork_sync::{Key, Prefix};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -164,7 +164,7 @@ impl<'a> ChangeSender<'a> {
         self.batch_bytes = 0;
         let body = json!({ "changes": changes });
         let answers = self.door.post(self.path.clone(), &body);
-        let ChangedKeys::<Json> { answers } = answers.map_err(|failure| self.ended(failure))?;
+        let ChangeOutcomes::<Json> { answers } = answers.map_err(|failure| self.ended(failure))?;
         let done_before = self.done;
         for answer in &answers {
             if self.answer.json {

@@ -55,7 +55,7 @@ fn every_route_is_in_the_reference() {
     let description: serde_json::Value = serde_json::from_str(&description).unwrap();
     let mut routes = BTreeSet::new();
     for (path, methods) in description["paths"].as_object().unwrap() {
-        for method in ["get", "put", "post", "delete"] {
+        for method in ["get", "put", "post", "patch", "delete"] {
             if methods.get(method).is_some() {
                 let path = path.replace("{namespace}/{name}", "KEY");
                 routes.insert(format!("{} {path}", method.to_uppercase()));

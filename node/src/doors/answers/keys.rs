@@ -191,16 +191,20 @@ pub const CHANGES_MAX: usize = 1_000;
 
 /// The answers to the changes of several keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedKeys"))]
-pub struct ChangedKeys<A = Json> {
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ChangeOutcomes")
+)]
+pub struct ChangeOutcomes<A = Json> {
     /// The answers, in the order of the request.
-    pub answers: Vec<ChangedKey<A>>,
+    pub answers: Vec<ChangeOutcome<A>>,
 }
 
 /// The answer to the change of one of several keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangedKey"))]
-pub struct ChangedKey<A = Json> {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ChangeOutcome"))]
+pub struct ChangeOutcome<A = Json> {
     /// The key: `namespace/name`.
     pub key: Bytes<'static>,
     /// As in the answer to a single write. Absent after an error, and if there was nothing to change.
@@ -218,7 +222,7 @@ pub struct ChangedKey<A = Json> {
     pub error: Option<FailureReason>,
 }
 
-impl<A> Default for ChangedKey<A> {
+impl<A> Default for ChangeOutcome<A> {
     fn default() -> Self {
         Self {
             key: Bytes::default(),

@@ -16,7 +16,7 @@ use super::strong_txn::parse;
 use super::{DoorFailure, Json, JsonResult, Parsed};
 use crate::doors::access::{Access, with_key};
 use crate::doors::answers::bytes::Bytes;
-use crate::doors::answers::keys::{CHANGES_MAX, ChangedKey, ChangedKeys};
+use crate::doors::answers::keys::{CHANGES_MAX, ChangeOutcome, ChangeOutcomes};
 use crate::questions::Question;
 
 /// The changes of several keys.
@@ -54,7 +54,7 @@ pub(super) async fn change(
     asked: KeylessRequest,
     Extension(access): Extension<Access>,
     Parsed(WantedChanges { changes }): Parsed<WantedChanges>,
-) -> JsonResult<ChangedKeys<ShownAnswer>> {
+) -> JsonResult<ChangeOutcomes<ShownAnswer>> {
     if changes.len() > CHANGES_MAX {
         let message = format!("a request can have at most {CHANGES_MAX} changes: send several");
         return Err(DoorFailure::too_large(message));
@@ -68,15 +68,15 @@ pub(super) async fn change(
                 Ok(key) => carry_out(&asked.clone().into_request(key), change).await,
                 Err(failure) => Err(failure),
             };
-            let answer = done.unwrap_or_else(|failure| ChangedKey {
+            let answer = done.unwrap_or_else(|failure| ChangeOutcome {
                 error: Some(failure.reason()),
-                ..ChangedKey::default()
+                ..ChangeOutcome::default()
             });
-            ChangedKey { key, ..answer }
+            ChangeOutcome { key, ..answer }
         });
         answers.extend(round.buffered(AT_ONCE).collect::<Vec<_>>().await);
     }
-    Ok(Json(ChangedKeys { answers }))
+    Ok(Json(ChangeOutcomes { answers }))
 }
 
 /// Splits the changes before each key that is repeated, because concurrent changes have no order.
@@ -108,7 +108,7 @@ fn admit(change: &WantedChange, access: &Access, begun: Instant) -> Result<Key, 
 async fn carry_out(
     asked: &KeyRequest,
     change: WantedChange,
-) -> Result<ChangedKey<ShownAnswer>, DoorFailure> {
+) -> Result<ChangeOutcome<ShownAnswer>, DoorFailure> {
     let op = match (change.put, change.delete, change.ops) {
         (Some(Data(value)), false, None) => Op::Put(value),
         (None, true, None) => Op::Delete,
@@ -119,21 +119,21 @@ async fn carry_out(
             return Err(DoorFailure::bad("bad_json", message));
         }
     };
-    Ok(ChangedKey {
+    Ok(ChangeOutcome {
         acknowledged: Some(asked.write(op).await?.acknowledged),
-        ..ChangedKey::default()
+        ..ChangeOutcome::default()
     })
 }
 
 async fn listed(
     asked: &KeyRequest,
     questions: Vec<Question>,
-) -> Result<ChangedKey<ShownAnswer>, DoorFailure> {
+) -> Result<ChangeOutcome<ShownAnswer>, DoorFailure> {
     let (list, unacknowledged) = apply_list(asked, questions).await?;
-    Ok(ChangedKey {
+    Ok(ChangeOutcome {
         acknowledged: list.acknowledged,
         answers: Some(list.answers),
         error: unacknowledged.as_ref().map(DoorFailure::reason),
-        ..ChangedKey::default()
+        ..ChangeOutcome::default()
     })
 }

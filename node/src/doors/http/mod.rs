@@ -6,7 +6,7 @@
 //! any DNS server may point to this machine, before any other check. So a web page can do nothing
 //! there, even in a browser on this machine. The second address is for web pages of allowed origins
 //! and for other machines, with the tokens of the mesh. It also has the dashboard, WebSockets and
-//! [WebDAV](webdav).
+//! WebDAV.
 //!
 //! Every resource that clients can use up has a limit: connections, open requests, streams, heads,
 //! bodies, and the time for each. Most limits lead to status 413, 429 or 408. Connections beyond

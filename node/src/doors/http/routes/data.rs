@@ -18,7 +18,7 @@ use crate::doors::answers::{
     documents::{DocumentAnswer, DocumentEdited, DocumentField},
     files::{FileWritten, FilesPage, UploadState},
     history::{DeletedPage, PurgedVersions, RestoredVersion, VersionsPage},
-    keys::{Acknowledged, ChangedKeys, FoundKeys, KeyAnswer, NamesPage, OperationAnswers},
+    keys::{Acknowledged, ChangeOutcomes, FoundKeys, KeyAnswer, NamesPage, OperationAnswers},
     logs::{AppendedEntry, EntriesPage},
     members::{DeliveryStatus, KeyPlaces},
     namespaces::{MirrorEnded, MirroredNamespaces, NamespaceAnswer},
@@ -85,7 +85,7 @@ routes! {
     /// key. `timeout_ms` applies to each change.
     POST "/v1/changes" => batch::change, Keys, AnyToken, About::default()
         .query::<KeyQuery>().without(&["path", "raw"]).session().body::<batch::WantedChanges>()
-        .answer::<ChangedKeys>("The answer to each change.");
+        .answer::<ChangeOutcomes>("The answer to each change.");
 
     /// Append an entry to an event log
     ///
