@@ -114,6 +114,18 @@ impl FileReader {
         }
     }
 
+    /// Refuses a content that this node cannot store completely.
+    pub(crate) fn check_room(&self) -> impl Future<Output = Result<(), FileError>> {
+        // The future must not contain the reader, which only one thread can use at a time.
+        let source = &self.source;
+        async move {
+            match source {
+                FileSource::Inline(_) => Ok(()),
+                FileSource::Stored(content) => Ok(content.check_room().await?),
+            }
+        }
+    }
+
     /// Appends the whole content to a file. Call [`fetch`](Self::fetch) before.
     pub(crate) async fn copy_to(&self, mut target: File) -> Result<(), FileError> {
         match &self.source {

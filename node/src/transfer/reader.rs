@@ -99,6 +99,15 @@ impl ContentReader {
         }
     }
 
+    /// Refuses a content for whose missing parts the disk has no room.
+    pub(crate) async fn check_room(&self) -> Result<(), FetchContent> {
+        let here = *self.content.progress().borrow();
+        match self.content.shape().groups().saturating_sub(here) {
+            0 => Ok(()),
+            missing => Ok(self.contents.check_room(missing * GROUP_BYTES).await?),
+        }
+    }
+
     /// Fetches everything that this node lacks, and reports the number of bytes here after each
     /// change.
     pub(crate) async fn fetch_all(

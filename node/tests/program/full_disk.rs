@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::site::Site;
+use crate::site::{Site, eventually};
 
 const FOLDER: &str = "MESHWORK_TEST_SMALL_DISK";
 const LOG: &str = "MESHWORK_TEST_LOG";
@@ -17,11 +17,21 @@ const NO_MOUNT: i32 = 77;
 
 #[test]
 fn a_full_disk_refuses_writes_says_so_and_takes_them_again() {
+    run_on_small_disk("child_fills_the_disk", 96);
+}
+
+#[test]
+fn a_file_without_room_is_refused_before_it_is_fetched() {
+    run_on_small_disk("child_gets_a_large_file", 256);
+}
+
+/// Runs a test of this module with all temporary folders on a disk of this size.
+fn run_on_small_disk(child: &str, mib: u32) {
     let folder = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let script = format!(
-        "mount -t tmpfs -o size=96m none \"${FOLDER}\" || exit {NO_MOUNT}\n\
-         exec \"$0\" --exact --nocapture full_disk::child_fills_the_disk"
+        "mount -t tmpfs -o size={mib}m none \"${FOLDER}\" || exit {NO_MOUNT}\n\
+         exec \"$0\" --exact --nocapture full_disk::{child}"
     );
     let ran = Command::new("unshare")
         .args(["-m", "sh", "-c", &script])
@@ -39,7 +49,28 @@ fn a_full_disk_refuses_writes_says_so_and_takes_them_again() {
     }
 }
 
-/// Not a test by itself. The test above runs it with all temporary folders on the small disk.
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_gets_a_large_file() {
+    if std::env::var_os(FOLDER).is_none() {
+        return;
+    }
+    let elsewhere = PathBuf::from(std::env::var(LOG).unwrap());
+    let film = elsewhere.with_file_name("film");
+    // Contents can take 128 MiB of the disk, which has room for one copy and not for two.
+    std::fs::write(&film, vec![7; 70 << 20]).unwrap();
+    let one = Site::founded("one");
+    one.ok(&["files", "put", "films/", film.to_str().unwrap()]);
+    let two = Site::joined("two", &one.invite());
+    eventually("the second node knows the file", || {
+        let list = two.run(&["files", "ls", "films/"]);
+        (!list.stdout.is_empty()).then_some(())
+    });
+    let (_, said) = two.fails(&["files", "get", "films/film", "-o", "-"]);
+    assert!(said.contains("has room for"), "{said}");
+}
+
+/// Not a test by itself: it needs the small disk.
 #[test]
 fn child_fills_the_disk() {
     let Ok(folder) = std::env::var(FOLDER) else {

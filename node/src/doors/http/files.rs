@@ -155,7 +155,14 @@ pub(super) async fn send(
         let length = range.end - range.start;
         let body = match *method == Method::HEAD {
             true => Body::empty(),
-            false => content_of(reader.await?, &range).await?,
+            false => {
+                let reader = reader.await?;
+                // A player asks for a range up to the end, and may need only its beginning.
+                if status == StatusCode::OK {
+                    reader.check_room().await?;
+                }
+                content_of(reader, &range).await?
+            }
         };
         let mut response = (status, body).into_response();
         describe(info, response.headers_mut());
