@@ -269,8 +269,8 @@ fn status(door: &NodeClient, args: &FolderStatusArgs) -> Result<(), Failure> {
 
 fn folders(door: &NodeClient) -> Result<Vec<WithJson<FolderStatus>>, Failure> {
     let mut answer: Value = door.get("folders")?;
-    let folders = answer["folders"].take();
-    Ok(serde_json::from_value(folders)?)
+    let folders = answer.get_mut("folders").map(Value::take);
+    Ok(serde_json::from_value(folders.unwrap_or_default())?)
 }
 
 /// Describes a folder in one line.
