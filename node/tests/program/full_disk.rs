@@ -14,19 +14,25 @@ const FOLDER: &str = "MESHWORK_TEST_SMALL_DISK";
 const LOG: &str = "MESHWORK_TEST_LOG";
 /// The exit code of the shell if the disk cannot be created.
 const NO_MOUNT: i32 = 77;
+const SKIPPED: &str = "SKIPPED: making a small disk is not permitted here";
 
 #[test]
 fn a_full_disk_refuses_writes_says_so_and_takes_them_again() {
-    run_on_small_disk("child_fills_the_disk", 96);
+    if !run_on_small_disk("child_fills_the_disk", 96) {
+        eprintln!("{SKIPPED}");
+    }
 }
 
 #[test]
 fn a_file_without_room_is_refused_before_it_is_fetched() {
-    run_on_small_disk("child_gets_a_large_file", 256);
+    if !run_on_small_disk("child_gets_a_large_file", 224) {
+        eprintln!("{SKIPPED}");
+    }
 }
 
-/// Runs a test of this module with all temporary folders on a disk of this size.
-fn run_on_small_disk(child: &str, mib: u32) {
+/// Runs a test of this module with all temporary folders on a disk of this size. Returns `false`
+/// if the disk cannot be created.
+fn run_on_small_disk(child: &str, mib: u32) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let script = format!(
@@ -44,8 +50,9 @@ fn run_on_small_disk(child: &str, mib: u32) {
     match (ran, may_mount) {
         (Ok(ran), Ok(may)) if may.success() && ran.code() != Some(NO_MOUNT) => {
             assert!(ran.success());
+            true
         }
-        _ => eprintln!("SKIPPED: making a small disk is not permitted here"),
+        _ => false,
     }
 }
 
@@ -57,8 +64,8 @@ fn child_gets_a_large_file() {
     }
     let elsewhere = PathBuf::from(std::env::var(LOG).unwrap());
     let film = elsewhere.with_file_name("film");
-    // Contents can take 128 MiB of the disk, which has room for one copy and not for two.
-    std::fs::write(&film, vec![7; 70 << 20]).unwrap();
+    // Contents can take 96 MiB of the disk, which has room for one copy and not for two.
+    std::fs::write(&film, vec![7; 56 << 20]).unwrap();
     let one = Site::founded("one");
     one.ok(&["files", "put", "films/", film.to_str().unwrap()]);
     let two = Site::joined("two", &one.invite());
