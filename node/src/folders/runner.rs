@@ -229,7 +229,7 @@ impl FolderRunner {
     }
 
     /// Returns the earliest time for a scan of hinted parts while steps are left. Each of these
-    /// steps may cause hints, no step begins during a scan, and only the next plan needs its result.
+    /// steps may cause hints, no step begins during a scan, and only the next plan needs the scan.
     fn scans_from(&self) -> Option<Instant> {
         (!self.queue.is_empty()).then_some(self.times.plan_early)
     }
