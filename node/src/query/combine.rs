@@ -40,15 +40,7 @@ const ASKED_AT_ONCE: usize = 16;
 /// Runs a query on the replicas of all partitions.
 pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet, QueryError> {
     let namespace = asked.query.namespace.clone();
-    let no_view = || QueryError::NoView {
-        namespace: namespace.clone(),
-    };
-    let policy = mesh.policy(&namespace).await.ok_or(QueryError::Stopped)?;
-    if policy.is_strong() || is_own(&namespace) || mesh.namespace(&namespace).is_err() {
-        return Err(no_view());
-    }
-    check_right(mesh, mesh.id(), &namespace).await?;
-    let defined = policy.view().and_then(ViewDefinition::decode);
+    let defined = definition_of(mesh, &namespace).await?;
     let (cancelled, definition) = (
         CancellationToken::new(),
         defined.clone().unwrap_or_default(),
@@ -61,7 +53,9 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
     ));
     let (split, columns) = match on(&tables, ScratchTables::split).await {
         // The query may name the columns of a view that the user has yet to create.
-        Err(QueryError::Sql { .. }) if defined.is_none() => return Err(no_view()),
+        Err(QueryError::Sql { .. }) if defined.is_none() => {
+            return Err(QueryError::NoView { namespace });
+        }
         split => split?,
     };
     let partial = split.partial.clone();
@@ -114,6 +108,17 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
         },
         ..answer
     })
+}
+
+/// Returns the definition of a namespace's view, after a check that this node may scan its keys.
+async fn definition_of(mesh: &Mesh, namespace: &str) -> Result<Option<ViewDefinition>, QueryError> {
+    let policy = mesh.policy(namespace).await.ok_or(QueryError::Stopped)?;
+    if policy.is_strong() || is_own(namespace) || mesh.namespace(namespace).is_err() {
+        let namespace = namespace.to_owned();
+        return Err(QueryError::NoView { namespace });
+    }
+    check_right(mesh, mesh.id(), namespace).await?;
+    Ok(policy.view().and_then(ViewDefinition::decode))
 }
 
 /// Runs SQLite on a thread of its own.

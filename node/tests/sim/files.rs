@@ -25,9 +25,6 @@ fn files_keep_their_content_under_faults() {
     for number in 0..3 {
         let plan = plan(number);
         let outcome = plan.run(None, Keep::Timeline);
-        for line in &outcome.timeline {
-            println!("{line}");
-        }
         assert_eq!(outcome.violation, None, "seed {}", plan.seed);
     }
 }
@@ -42,11 +39,7 @@ mod planted {
     fn assert_found(bug: Bug) {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let found = hunt(bug, 0..60, threads, plan);
-        let caught = found.caught.expect("a seed finds the bug");
-        println!(
-            "{bug:?} is found by number {}: {}",
-            caught.seed, caught.violation
-        );
+        assert!(found.caught.is_some(), "no seed finds {bug:?}");
     }
 
     #[test]
