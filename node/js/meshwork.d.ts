@@ -302,7 +302,7 @@ export class Meshwork extends Store<ClientState> {
         acknowledged?: number;
     }>;
     /**
-     * Reads a page of a log. `next` is the `from` of the next page.
+     * Reads a page of a log. `cursor` is the `from` of the next read, and `more` says that a page waits.
      */
     readLog<T = any>(log: Input, { from, limit, ...options }?: ReadOptions & {
         from?: string;
@@ -312,8 +312,14 @@ export class Meshwork extends Store<ClientState> {
             id: string;
             at_ms: number;
             value: T;
+            late?: boolean;
+            expires_at_ms?: number;
         }[];
-        next?: string;
+        cursor: string;
+        more?: boolean;
+        late_unknown?: string;
+        missing?: number;
+        stale?: boolean;
     }>;
     /**
      * Runs a `SELECT` on the view of a namespace.

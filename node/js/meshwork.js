@@ -1703,11 +1703,11 @@ export class Meshwork extends Store {
   }
 
   /**
-   * Reads a page of a log. `next` is the `from` of the next page.
+   * Reads a page of a log. `cursor` is the `from` of the next read, and `more` says that a page waits.
    * @template [T=any]
    * @param {Input} log
    * @param {ReadOptions & { from?: string, limit?: number }} [options]
-   * @returns {Promise<{ entries: { id: string, at_ms: number, value: T }[], next?: string }>}
+   * @returns {Promise<{ entries: { id: string, at_ms: number, value: T, late?: boolean, expires_at_ms?: number }[], cursor: string, more?: boolean, late_unknown?: string, missing?: number, stale?: boolean }>}
    */
   async readLog(log, { from, limit, ...options } = {}) {
     return this.#read(withQuery(`logs/${keyPath(log)}`, { from, limit }), options);

@@ -315,27 +315,29 @@ test('documents, files and messages', LIMIT, async t => {
   assert.deepEqual(await until(() => messages[0]), ['more/here', 'Ann']);
 });
 
-test('patches, batches and logs have the requests of their routes', LIMIT, async t => {
-  const sent = [];
-  const record = async (url, { method, headers, body }) => {
-    sent.push([method, url.slice(node.url.length), headers.get('Content-Type'), body && new TextDecoder().decode(body)].join(' ').trim());
-    return Response.json({ value: 5 });
-  };
-  const mesh = node.client(t, { fetch: record });
-  assert.equal(await mesh.getField('a/b', '/c/0'), 5);
-  await mesh.patchDocument('a/b', { c: null });
-  await mesh.patchDocument('a/b', [{ op: 'remove', path: '/c' }]);
-  await mesh.batch([{ key: 'a/b', delete: true }]);
-  await mesh.append('a/log', 'line');
-  await mesh.readLog('a/log', { from: '7', limit: 2 });
-  assert.deepEqual(sent, [
-    'GET /v1/docs/a/b?path=%2Fc%2F0',
-    'PATCH /v1/docs/a/b application/merge-patch+json {"c":null}',
-    'PATCH /v1/docs/a/b application/json-patch+json [{"op":"remove","path":"/c"}]',
-    'POST /v1/changes application/json {"changes":[{"key":"a/b","delete":true}]}',
-    'POST /v1/logs/a/log application/json "line"',
-    'GET /v1/logs/a/log?from=7&limit=2',
-  ]);
+test('patches change the fields of a document', LIMIT, async t => {
+  const mesh = node.client(t);
+  await mesh.editDocument('patched/form', { splices: [{ at: 0, insert: 'tea' }] });
+  await mesh.patchDocument('patched/form', { sizes: [5, 6], draft: true });
+  await mesh.patchDocument('patched/form', { draft: null, owner: 'ann' });
+  await mesh.patchDocument('patched/form', [{ op: 'remove', path: '/sizes/0' }]);
+  assert.deepEqual(await mesh.getField('patched/form', ''), { owner: 'ann', sizes: [6], text: 'tea' });
+  assert.equal(await mesh.getField('patched/form', '/sizes/0'), 6);
+});
+
+test('a batch has an answer for each change', LIMIT, async t => {
+  const mesh = node.client(t);
+  const { answers } = await mesh.batch([{ key: 'batch/a', put: 'tea' }, { key: 'batch/a', ops: [{ op: 'add', amount: 1 }] }]);
+  assert.deepEqual(answers.map(({ key, error }) => [key, error?.code]), [['batch/a', undefined], ['batch/a', 'wrong_kind']]);
+});
+
+test('a log is read page by page', LIMIT, async t => {
+  const mesh = node.client(t);
+  for (const paid of [1, 2, 3]) await mesh.append('logged/7', { paid });
+  const first = await mesh.readLog('logged/7', { limit: 2 });
+  const second = await mesh.readLog('logged/7', { from: first.cursor });
+  const pages = [first, second].map(({ entries, more }) => [entries.map(({ value }) => value.paid), more]);
+  assert.deepEqual(pages, [[[1, 2], true], [[3], undefined]]);
 });
 
 test('a revoked token ends streams and refuses changes, unless a callback has another', LIMIT, async t => {
