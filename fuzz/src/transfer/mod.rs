@@ -94,6 +94,7 @@ pub fn seeds() -> [Vec<Vec<u8>>; 2] {
             modified_ms: -5,
             executable: true,
             content_type: "image/png".into(),
+            properties: Vec::new(),
             body,
         };
         postcard::to_allocvec(&file).expect("all parts have known lengths")
