@@ -279,6 +279,7 @@ pub(crate) fn told(FailureReason { code, message }: FailureReason, otherwise: Ex
         "no_strong_group" | "held" | "busy" => (Exit::Unavailable, None),
         "store_unknown" => (Exit::Unknown, None),
         "filling" | "stalled" => (Exit::Unavailable, Some(SEE_VIEWS)),
+        "slow_query" | "behind" => (Exit::Unavailable, Some(WAIT_LONGER)),
         "strong_unavailable" | "no_majority" | "unknown_outcome" => {
             (Exit::Unavailable, Some(SEE_GROUP))
         }
@@ -293,6 +294,7 @@ pub(crate) fn told(FailureReason { code, message }: FailureReason, otherwise: Ex
 }
 
 const SEE_VIEWS: &str = "see the state of the view: `meshwork view ls`";
+const WAIT_LONGER: &str = "to wait longer, add `--timeout 60s`";
 const SEE_GROUP: &str = "see which voters answer: `meshwork strong status`";
 
 /// The exit code for an HTTP status.
@@ -431,6 +433,15 @@ mod tests {
         assert!(answer.stays);
         let json = serde_json::to_string(&answer).unwrap();
         assert_eq!(json, r#"{"later":[1],"stays":true}"#);
+    }
+
+    #[test]
+    fn the_hint_for_a_query_names_no_consistency_level() {
+        for (status, code) in [(504, "slow_query"), (503, "behind"), (503, "filling")] {
+            let body = format!(r#"{{"error":{{"code":"{code}","message":"late"}}}}"#);
+            let hint = refusal(status, body.as_bytes()).hint.unwrap();
+            assert!(!hint.contains("--level"), "{hint}");
+        }
     }
 
     #[test]
