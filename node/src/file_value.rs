@@ -92,6 +92,11 @@ impl FileValue {
     ///
     /// Later releases of the same version may add data at the end.
     pub(crate) fn decode(key: &Key, value: &[u8]) -> Option<Self> {
+        Self::decode_with_rest(key, value).map(|(file, _)| file)
+    }
+
+    /// Returns the file, and the bytes behind its fixed fields: properties and data of later releases.
+    fn decode_with_rest<'a>(key: &Key, value: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (version, rest) = value.strip_prefix(&MARK)?.split_first()?;
         let (found, body) = rest.split_first_chunk::<SEAL_BYTES>()?;
         if *version != VERSION || *found != seal(key, body) {
@@ -104,7 +109,7 @@ impl FileValue {
             FileBody::Inline(content) => content.len() as u64 == file.bytes,
             FileBody::Stored(_) => file.content_id().is_valid(),
         };
-        (fits && is_content_type(&file.content_type)).then_some(file)
+        (fits && is_content_type(&file.content_type)).then_some((file, rest))
     }
 
     /// Whether a value looks like a file that only a later release can read.
@@ -120,11 +125,11 @@ impl FileValue {
         value: &[u8],
         id: ReferenceId,
     ) -> Option<(FileReference, Vec<u8>)> {
-        let mut file = Self::decode(key, value)?;
+        let (mut file, rest) = Self::decode_with_rest(key, value)?;
         let FileReference { root, .. } = file.reference()?;
-        let later = value.get(file.encode(key).len()..)?;
         file.body = FileBody::Stored(id);
-        let body = [file.body().as_slice(), later].concat();
+        file.properties.clear();
+        let body = [file.body().as_slice(), rest].concat();
         Some((FileReference { root, id }, sealed(key, &body)))
     }
 
@@ -264,6 +269,21 @@ mod tests {
         // Earlier releases read the part of the value that they know.
         let begin = MARK.len() + 1 + SEAL_BYTES;
         assert!(value[begin..].starts_with(&plain.encode(&key)[begin..]));
+    }
+
+    #[test]
+    fn a_new_reference_keeps_the_rest_of_a_value_with_a_padded_number() {
+        let key = Key::parse("photos/a.png").unwrap();
+        let long = FileValue {
+            bytes: 100_000,
+            ..file(FileBody::Stored(ReferenceId([0; 16])))
+        };
+        // The length has three bytes behind the hash. `postcard` also reads it from four.
+        let mut body = long.body();
+        body[34] |= 0x80;
+        body.insert(35, 0);
+        let renewed = FileValue::renewed(&key, &sealed(&key, &body), ReferenceId([0; 16]));
+        assert_eq!(renewed.unwrap().1, long.encode(&key));
     }
 
     #[test]
