@@ -335,8 +335,11 @@ fn prepare(
 /// Ends the sync of a folder that is not in the list, for example of a copy of a synced one.
 fn stop_unlisted(path: &Path) -> Result<FolderStatus, FolderFailure> {
     let unknown = || FolderFailure::Unknown(path.to_path_buf());
-    let marker = SyncMarker::read(&open_beneath(path)?)?.ok_or_else(unknown)?;
-    forget(path)?;
+    let folder = open_beneath(path)?;
+    let marker = SyncMarker::read(&folder)?.ok_or_else(unknown)?;
+    // Another node of this machine may sync the folder.
+    let _lock = control::lock(&folder)?;
+    SyncMarker::remove(&folder)?;
     let listed = ListedFolder {
         target: marker.target,
         on_demand: false,

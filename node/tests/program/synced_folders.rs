@@ -329,6 +329,8 @@ fn a_folder_without_its_marker_deletes_nothing() {
     fs::rename(&away, &one.album).unwrap();
     two.write("3", "3");
     until_equal("the sync continues", &desks, &["1", "2", "3"]);
+    let (_, refusal) = two.site.fails(&["folder", "stop", one.path()]);
+    assert!(refusal.contains("another node"), "{refusal}");
     one.folder("stop");
     assert_eq!(one.site.ok(&["folder", "ls"]), "");
     assert_eq!(one.tree().len(), 3);
