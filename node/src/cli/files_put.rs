@@ -11,6 +11,7 @@ use indicatif::ProgressBar;
 use meshwork::internals::doors::answers::files::{FileWritten, UploadState};
 use meshwork::internals::store::explained;
 use meshwork::internals::{content_type_of, is_of_desktop};
+use meshwork_folder::FolderPath;
 use meshwork_sync::{Key, Prefix};
 
 use super::api_path::ApiPath;
@@ -170,6 +171,12 @@ impl GatheredFiles {
             self.problems.push(format!("{shown}: {reason}"));
             return;
         }
+        // Synced folders and `files get` could not store a file with such a name.
+        if let Err(error) = FolderPath::new(name) {
+            let name = String::from_utf8_lossy(name);
+            self.problems.push(format!("{shown}, as {name}: {error}"));
+            return;
+        }
         match Key::new(namespace, name) {
             Ok(key) => self.files.push(LocalFile {
                 path,
@@ -315,6 +322,15 @@ mod tests {
         let single = place_of("photos/c.png").unwrap();
         let refused = GatheredFiles::default().add(&album, &single, 1, &data);
         assert_eq!(refused.unwrap_err().exit, Exit::Usage);
+    }
+
+    #[test]
+    fn names_that_no_folder_can_store_are_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for to in ["photos/../a", "photos//", "photos/a//b", "photos/./"] {
+            let found = gathered(file.path(), to, Path::new("/none"));
+            assert_eq!(found, (Vec::new(), 1), "{to}");
+        }
     }
 
     #[test]
