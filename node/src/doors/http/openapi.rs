@@ -358,8 +358,12 @@ fn polish(value: &mut Value) {
                 *text = paragraphs(text);
             }
             // `openapi-python-client` does not know the short form of a schema without conditions.
-            if fields.get("items") == Some(&Value::Bool(true)) {
-                fields.insert("items".into(), json!({}));
+            for (name, field) in fields.iter_mut() {
+                match (name.as_str(), field) {
+                    ("items" | "schema", schema) => spell_out(schema),
+                    ("properties", Value::Object(all)) => all.values_mut().for_each(spell_out),
+                    _ => {}
+                }
             }
             let nothing = [Value::Null, json!([]), json!({})];
             let says_nothing = |default: &Value| nothing.contains(default);
@@ -369,6 +373,13 @@ fn polish(value: &mut Value) {
             fields.remove(MAY_BE_NULL);
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+/// Replaces the schema `true`, which allows any value, by the equal `{}`.
+fn spell_out(schema: &mut Value) {
+    if *schema == Value::Bool(true) {
+        *schema = json!({});
     }
 }
 
