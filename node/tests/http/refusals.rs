@@ -220,7 +220,8 @@ async fn every_route_is_described_and_nothing_else_is() {
             // The parts of a document have routes only for POST. Other methods take such a path for
             // the name of a document.
             let is_part = path.ends_with("/chunks") || path.ends_with("/missing");
-            let wanted = methods.get(method.to_lowercase()).is_some() || is_part && method == "GET";
+            let is_name = is_part && matches!(method, "GET" | "PATCH");
+            let wanted = methods.get(method.to_lowercase()).is_some() || is_name;
             assert_eq!(known, wanted, "{method} {path}");
         }
     }
