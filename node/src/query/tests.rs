@@ -6,14 +6,15 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::poll;
 use meshwork_crdt::{CausalContext, Op};
 use meshwork_sync::{Cursor, Expires, Key, Lifetime, Prefix};
 use rusqlite::Connection;
-use tokio::task::yield_now;
 use tokio_util::sync::CancellationToken;
 
 use super::cell::{Cell as SqlCell, CellContent};
@@ -378,64 +379,64 @@ fn a_crash_between_two_steps_neither_repeats_nor_skips_a_change() {
     assert!(!survives_each_step(Some(NodeBug::CursorFirst)));
 }
 
-/// Adds a row after each change, at a moment when a live query is about to run or runs.
-async fn disturb(mesh: Mesh, view: Arc<LocalView>, seed: u64) {
-    let mut progress = view.progress();
-    for number in seed.. {
-        if progress.changed().await.is_err() {
-            return;
-        }
-        mesh.call(|_, _| ()).await;
-        for _ in 0..number % 3 {
-            yield_now().await;
-        }
-        let change = RowChange {
-            name: format!("other {number}").into(),
-            row: Some(ViewRow::of_json(&document(number))),
-        };
-        let write = view.change(move |file, _| {
-            let rows = file.apply(&[change], file.cursor())?;
-            Ok(ViewChanged { stage: None, rows })
-        });
-        write.await.unwrap();
-        progress.mark_unchanged();
-    }
+/// Adds a row to the view. Unlike a write to the mesh, this has its effect before it first waits.
+async fn add_row(view: &Arc<LocalView>, number: u64) {
+    let change = RowChange {
+        name: format!("other {number}").into(),
+        row: Some(ViewRow::of_json(&document(number))),
+    };
+    let write = view.change(move |file, _| {
+        let rows = file.apply(&[change], file.cursor())?;
+        Ok(ViewChanged { stage: None, rows })
+    });
+    write.await.unwrap();
 }
 
-/// Whether the last answer of a live query is that of a new one.
+/// Whether the last answer of a live query is that of a new one, also if a row is added at any of
+/// the points where the query waits.
+///
+/// The test polls the query itself. With two tasks, their order would differ between runs, because
+/// `tokio::sync::watch` wakes its receivers in random order.
 fn is_live(seed: u64, bug: Option<NodeBug>) -> bool {
+    const SQL: &str = "SELECT owner, count(*), sum(due) FROM notes GROUP BY owner";
+    /// More than the polls of two runs of the query.
+    const POLLS: u64 = 8;
     simulate((seed, 1), bug, move |viewer| async move {
-        const SQL: &str = "SELECT owner, count(*), sum(due) FROM notes GROUP BY owner";
         viewer.begin();
         viewer.world.sleep(secs(1)).await;
         let mut live = LiveView::new(&viewer.mesh(0), viewer.view(), query(SQL), Awaited::None);
-        viewer
-            .world
-            .spawn(disturb(viewer.mesh(0), viewer.view(), seed));
-        let last = Rc::new(RefCell::new(Vec::new()));
-        let shown = Rc::clone(&last);
-        viewer.world.spawn(async move {
+        let last = RefCell::new(Vec::new());
+        let mut answers = pin!(async {
             while let Ok(answer) = live.next().await {
-                shown.replace(answer.rows.clone());
+                last.replace(answer.rows.clone());
             }
         });
-        for _ in 0..8 {
+        for disturbed in 0..POLLS {
             viewer.change(3).await;
             viewer.world.sleep(secs(1)).await;
+            for number in 0..2 * POLLS {
+                if number == disturbed {
+                    add_row(&viewer.view(), number).await;
+                }
+                assert!(poll!(&mut answers).is_pending());
+                viewer.world.sleep(Duration::from_millis(10)).await;
+            }
+            let fresh = viewer.answer(SQL).await;
+            if *last.borrow() != fresh {
+                return false;
+            }
         }
-        let fresh = viewer.answer(SQL).await;
-        let last = last.borrow();
-        *last == fresh
+        true
     })
 }
 
 #[test]
 fn the_last_answer_of_a_live_query_is_that_of_a_new_one() {
-    for seed in 1..=10 {
+    for seed in 1..=4 {
         assert!(is_live(seed, None), "seed {seed}");
+        let bug = Some(NodeBug::ChangeUnnoticed);
+        assert!(!is_live(seed, bug), "seed {seed}");
     }
-    let unnoticed = |seed| !is_live(seed, Some(NodeBug::ChangeUnnoticed));
-    assert!((1..=10).any(unnoticed));
 }
 
 /// Whether an expired key is in no answer, although the view has not heard of its end yet.
