@@ -12,6 +12,13 @@ pub(crate) enum Consent {
     Open,
 }
 
+impl From<bool> for Consent {
+    /// Converts the flag `--yes`.
+    fn from(is_given: bool) -> Self {
+        if is_given { Self::Given } else { Self::Open }
+    }
+}
+
 /// Asks the user, and fails unless the answer is yes. Without a terminal it fails at once, and
 /// suggests `--yes`.
 pub(crate) fn ask(question: impl Display) -> Result<(), Failure> {

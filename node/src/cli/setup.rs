@@ -125,10 +125,7 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
         keep: args.keep.clone(),
         ..args.node.options()
     };
-    let consent = match args.yes {
-        true => Consent::Given,
-        false => Consent::Open,
-    };
+    let consent = Consent::from(args.yes);
     let has_stopped = unfounded::leave(folder, &ticket, consent)?;
     let joining = setup::join(folder, &ticket, &options, args.timeout);
     let member = thread_runtime()?.block_on(joining).map_err(failure)?;

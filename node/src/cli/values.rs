@@ -257,10 +257,7 @@ fn delete_all(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
             )));
         }
     };
-    let consent = match args.yes {
-        true => Consent::Given,
-        false => Consent::Open,
-    };
+    let consent = Consent::from(args.yes);
     let (door, path) = (NodeClient::open(folder)?, args.reach.on("changes"));
     ChangeSender::new(&door, path, args.reach, args.answer).delete_all(&prefix, consent)
 }

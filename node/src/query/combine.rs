@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use super::answer::{RowSet, ViewAge, distinct};
 use super::definition::ViewDefinition;
 use super::error::QueryError;
-use super::local::blocking;
 use super::message::AskedQuery;
 use super::node_views::NodeViews;
 use super::remote::ask_share;
@@ -51,7 +50,7 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
         definition,
         cancelled,
     ));
-    let (split, columns) = match on(&tables, ScratchTables::split).await {
+    let (split, columns) = match tables.run(ScratchTables::split).await {
         // The query may name the columns of a view that the user has yet to create.
         Err(QueryError::Sql { .. }) if defined.is_none() => {
             return Err(QueryError::NoView { namespace });
@@ -59,7 +58,9 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
         split => split?,
     };
     let partial = split.partial.clone();
-    let mut merged = on(&tables, move |tables| tables.of_keys(&partial, &[])).await?;
+    let mut merged = tables
+        .run(move |tables| tables.of_keys(&partial, &[]))
+        .await?;
     asked.query.sql = split.partial;
     let (mut cover, mut stale) = (ShareCover::new(), false);
     loop {
@@ -84,20 +85,18 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
             };
             stale |= rows.age.stale;
             let merge = split.merge.clone();
-            merged = on(&tables, move |tables| {
-                tables.of_parts(&merge, &[merged, rows])
-            })
-            .await?;
+            merged = tables
+                .run(move |tables| tables.of_parts(&merge, &[merged, rows]))
+                .await?;
         }
     }
     let mut awaited = asked.seen.iter().filter_map(partition_of);
     if awaited.any(|partition| cover.open.contains(partition)) {
         return Err(QueryError::Behind { namespace });
     }
-    let answer = on(&tables, move |tables| {
-        tables.of_parts(&split.last, &[merged])
-    })
-    .await?;
+    let answer = tables
+        .run(move |tables| tables.of_parts(&split.last, &[merged]))
+        .await?;
     Ok(RowSet {
         columns: distinct(columns.into_iter()),
         age: ViewAge {
@@ -121,16 +120,6 @@ async fn definition_of(mesh: &Mesh, namespace: &str) -> Result<Option<ViewDefini
     Ok(policy.view().and_then(ViewDefinition::decode))
 }
 
-/// Runs SQLite on a thread of its own.
-async fn on<T: Send + 'static>(
-    tables: &Arc<ScratchTables>,
-    work: impl FnOnce(&ScratchTables) -> Result<T, QueryError> + Send + 'static,
-) -> Result<T, QueryError> {
-    let tables = Arc::clone(tables);
-    let done = blocking(move || work(&tables)).await;
-    done.ok_or(QueryError::Stopped)?
-}
-
 async fn ask(
     mesh: &Mesh,
     member: NodeId,
@@ -139,9 +128,11 @@ async fn ask(
 ) -> Result<ScannedShare, QueryError> {
     if member == mesh.id() {
         let (views, seen) = (NodeViews::of(mesh), asked.seen.as_slice().into());
-        let scanner = views.scanner().ok_or(QueryError::Disconnected)?;
         let mesh = mesh.in_background();
-        return scanner.scan(&mesh, &asked.query, &share, seen).await;
+        return views
+            .scanner()?
+            .scan(&mesh, &asked.query, &share, seen)
+            .await;
     }
     let asked = AskedQuery {
         share: Some(share),

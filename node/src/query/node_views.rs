@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::copies::ShowValues;
 use super::definition::ViewDefinition;
+use super::error::QueryError;
 use super::file::{is_view, remove};
 use super::follow::ViewFeed;
 use super::local::LocalView;
@@ -58,8 +59,8 @@ impl NodeViews {
     }
 
     /// Returns the scans of this node. A simulated node has none.
-    pub(super) fn scanner(&self) -> Option<&Scanner> {
-        self.scanner.get()
+    pub(super) fn scanner(&self) -> Result<&Scanner, QueryError> {
+        self.scanner.get().ok_or(QueryError::Disconnected)
     }
 
     pub(super) fn find(&self, namespace: &str) -> Option<Arc<LocalView>> {

@@ -17,7 +17,7 @@ use super::copies::{ReadCopies, ShowValues, read_copies, rows_of};
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::RowChange;
-use super::local::{blocking, until};
+use super::local::until;
 use super::reader::ViewQuery;
 use super::row::ViewRow;
 use super::scratch::ScratchTables;
@@ -177,9 +177,10 @@ impl RunningScan<'_> {
 
     /// Adds the rows of some keys to the batch.
     async fn add(&mut self, copies: Vec<(Key, Object)>) -> Result<(), QueryError> {
-        let (mesh, show, tables) = (self.mesh.clone(), self.show, Arc::clone(&self.tables));
-        let rows = blocking(move || rows_of(&mesh, show, &copies, tables.definition()));
-        for change in rows.await.ok_or(QueryError::Stopped)? {
+        let (mesh, show) = (self.mesh.clone(), self.show);
+        let rows =
+            move |tables: &ScratchTables| Ok(rows_of(&mesh, show, &copies, tables.definition()));
+        for change in self.tables.run(rows).await? {
             let row = change.row.iter();
             let siblings = |row: &ViewRow| row.siblings.as_ref().map_or(0, String::len);
             self.batch_bytes += row.map(|it| it.value.bytes() + siblings(it)).sum::<usize>();
@@ -193,16 +194,16 @@ impl RunningScan<'_> {
 
     /// Runs the partial statement on the batch, and merges its result with the earlier ones.
     async fn reduce(&mut self) -> Result<(), QueryError> {
-        let (tables, statements) = (Arc::clone(&self.tables), Arc::clone(&self.statements));
+        let statements = Arc::clone(&self.statements);
         let (batch, merged) = (std::mem::take(&mut self.batch), self.merged.take());
         self.batch_bytes = 0;
-        let reduced = blocking(move || {
+        let reduced = self.tables.run(move |tables| {
             let (partial, merge) = &*statements;
             let rows = tables.of_keys(partial, &batch)?;
             let parts: Vec<RowSet> = merged.into_iter().chain([rows]).collect();
             tables.of_parts(merge, &parts)
         });
-        self.merged = Some(reduced.await.ok_or(QueryError::Stopped)??);
+        self.merged = Some(reduced.await?);
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Each statement gets a new database with some rows, and the same restrictions as any query.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
@@ -13,6 +14,7 @@ use super::cell::Cell;
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::{RowChange, insert_all};
+use super::local::blocking;
 use super::reader::{ViewQuery, ViewReader};
 use super::schema::{ViewTables, quoted};
 use super::split::{QueryNames, SplitQuery, part, split};
@@ -52,6 +54,16 @@ impl ScratchTables {
     pub(super) fn left(&self) -> Result<Duration, QueryError> {
         let left = self.until.checked_duration_since(Instant::now());
         left.ok_or_else(|| QueryError::slow(self.query.timeout))
+    }
+
+    /// Runs work with the tables on a thread of its own.
+    pub(super) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, QueryError> {
+        let tables = Arc::clone(self);
+        let done = blocking(move || work(&tables)).await;
+        done.ok_or(QueryError::Stopped)?
     }
 
     /// Checks the query and splits it. Also returns the names of its columns.

@@ -145,8 +145,7 @@ async fn scan_for(
 ) -> Result<ScannedShare, QueryError> {
     check_right(mesh, peer, &query.namespace).await?;
     let views = NodeViews::of(mesh);
-    let scanner = views.scanner().ok_or(QueryError::Disconnected)?;
-    scanner.scan(mesh, query, share, seen).await
+    views.scanner()?.scan(mesh, query, share, seen).await
 }
 
 /// Refuses a member that may not read all keys of a namespace.
