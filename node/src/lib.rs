@@ -201,6 +201,7 @@ pub use settings::{
 #[doc(hidden)]
 pub use text::{DecodeText, decode_text};
 pub use tokens::{AccessToken, CreateToken};
+pub use transfer::NetworkCost;
 pub use views::{
     Answered, BoundedCounter, ChangeError, Counter, CustomValue, DwFlag, Fenced, Flag, GCounter,
     GSet, Map, Max, Min, Namespace, Register, RwSet, Sequence, Set, TextDocument, ValueBytes,

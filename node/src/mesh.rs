@@ -23,7 +23,7 @@ use crate::net::{Address, FailContact, Net, NetStats};
 use crate::protocol::{Battery, Clock, Node, Status};
 use crate::session::{ClientSession, RefuseSession};
 use crate::spans;
-use crate::transfer::Contents;
+use crate::transfer::{Contents, NetworkCost};
 
 /// A running node, with all that an application can do with it.
 ///
@@ -544,6 +544,17 @@ impl Mesh {
     pub async fn set_battery(&self, battery: Battery) {
         let set = self.call(move |node, clock| node.set_battery(clock.now, battery));
         set.await.unwrap_or_default();
+    }
+
+    /// Sets whether the network of this machine is metered.
+    ///
+    /// An application calls this when the machine changes between Wi-Fi and a mobile network. Keys
+    /// are in sync on both. The content of [files](Self::files) waits for an unmetered network,
+    /// unless it is read on this node. The initial value comes from `settings.toml`.
+    pub fn set_network_cost(&self, cost: NetworkCost) {
+        if let Some(contents) = &self.running.contents {
+            contents.traffic().set_cost(cost);
+        }
     }
 
     /// Stops the node, and waits until its writes, connections and store are closed.

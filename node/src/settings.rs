@@ -89,6 +89,16 @@ pub struct Settings {
     /// unlimited by default. A value below 64 can make a member ask others instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_kib_per_second: Option<NonZeroU32>,
+    /// The same for the content that this node fetches from other members; unlimited by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_fetch_kib_per_second: Option<NonZeroU32>,
+    /// Whether the network of the machine is [metered](crate::NetworkCost::Metered); false by
+    /// default.
+    ///
+    /// Applications change this while the node runs with
+    /// [`Mesh::set_network_cost`](crate::Mesh::set_network_cost).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub metered: bool,
     /// The space on this machine for the content of files that the mesh stores here, such as `2T`.
     /// By default, it is a quarter of the free space, and nothing on battery or with weight 0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -285,6 +295,8 @@ impl Default for Settings {
             store: StoreEngine::default(),
             cache_mib: 16,
             files_kib_per_second: None,
+            files_fetch_kib_per_second: None,
+            metered: false,
             room: None,
             files_cache: None,
             apps: None,

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::TryFutureExt;
 use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
 
 use super::error::FileError;
@@ -126,11 +127,27 @@ impl FileReader {
         }
     }
 
-    /// Appends the whole content to a file. Call [`fetch`](Self::fetch) before.
-    pub(crate) async fn copy_to(&self, mut target: File) -> Result<(), FileError> {
+    /// Whether this node has the whole content.
+    pub(crate) fn is_here(&self) -> bool {
+        match &self.source {
+            FileSource::Inline(_) => true,
+            FileSource::Stored(content) => content.is_here(),
+        }
+    }
+
+    /// Like [`fetch`](Self::fetch), and appends the content to a file while it arrives. Errors of
+    /// the copy are converted from [`io::Error`], so that the caller can tell a full disk.
+    pub(crate) async fn fetch_into<E: From<FileError> + From<io::Error>>(
+        &self,
+        mut target: &File,
+        report: impl FnMut(FileProgress),
+    ) -> Result<(), E> {
         match &self.source {
             FileSource::Inline(content) => Ok(target.write_all(content)?),
-            FileSource::Stored(content) => Ok(content.copy_to(target).await?),
+            FileSource::Stored(content) => {
+                let fetch = self.fetch(report).err_into();
+                tokio::try_join!(fetch, content.copy_to(target).err_into()).map(drop)
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::files::{explained, read_at, rename_durably, write_at, write_atomically};
+use crate::files::{explained, read_at, rename_durably, uncache, write_at, write_atomically};
 
 /// The operations on files that contents need.
 ///
@@ -50,6 +50,9 @@ pub(crate) trait ContentFile: fmt::Debug + Send + Sync {
 
     /// Makes everything durable that was written before the call.
     fn sync(&self) -> io::Result<()>;
+
+    /// Says that the first bytes will not be read soon, so that they need not stay in memory.
+    fn uncache(&self, _bytes: u64) {}
 
     fn length(&self) -> io::Result<u64>;
 
@@ -153,6 +156,10 @@ impl ContentFile for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    fn uncache(&self, bytes: u64) {
+        uncache(self, bytes);
     }
 
     fn length(&self) -> io::Result<u64> {

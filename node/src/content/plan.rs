@@ -20,7 +20,7 @@ use meshwork_membership::{NodeId, Time};
 
 use super::part::ContentPart;
 use super::ranges::GroupRanges;
-use super::tree::{PAGE_HASHES, PageId, TreeShape};
+use super::tree::{GROUP_BYTES, PAGE_HASHES, PageId, TreeShape};
 
 /// The state of fetching one content.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ pub(crate) struct FetchPlan {
     outputs: VecDeque<FetchOutput>,
     /// When the requests were last distributed.
     looked_at: Time,
+    /// The size of the largest request.
+    groups_max: u64,
 }
 
 /// An action for the user of the plan.
@@ -73,6 +75,8 @@ const REQUESTS_MAX: usize = 2;
 /// The size of the first request to a holder, and the limits: 64 KiB, and 2 MiB.
 const GROUPS_MIN: u64 = 4;
 const GROUPS_MAX: u64 = 128;
+/// The number of requests into which a limit of the speed is divided.
+const REQUESTS_PER_SECOND: u64 = 4;
 /// Requests that are answered sooner grow, and those that take longer shrink.
 const FAST: Duration = Duration::from_millis(100);
 const SLOW: Duration = Duration::from_millis(400);
@@ -93,7 +97,15 @@ impl FetchPlan {
             holders: BTreeMap::new(),
             outputs: VecDeque::new(),
             looked_at: Time::ZERO,
+            groups_max: GROUPS_MAX,
         }
+    }
+
+    /// Keeps the requests so small that they suit a limit in bytes a second.
+    pub(crate) fn limited_to(self, bytes_per_second: u64) -> Self {
+        let groups = bytes_per_second / REQUESTS_PER_SECOND / GROUP_BYTES;
+        let groups_max = groups.clamp(GROUPS_MIN, GROUPS_MAX);
+        Self { groups_max, ..self }
     }
 
     /// Adds the groups of a range that are not present.
@@ -169,6 +181,7 @@ impl FetchPlan {
         self.wanted.remove(groups.clone());
         if let Some(holder) = self.holders.get_mut(&holder) {
             holder.hear_groups(now, groups);
+            holder.groups_at_once = holder.groups_at_once.min(self.groups_max);
         }
         self.ask_more(now);
     }
@@ -345,7 +358,7 @@ impl PlannedHolder {
         let took = now.since(self.turn);
         self.turn = now;
         if took < FAST {
-            self.groups_at_once = (self.groups_at_once * 2).min(GROUPS_MAX);
+            self.groups_at_once *= 2;
         } else if took > SLOW {
             self.groups_at_once = (self.groups_at_once / 2).max(GROUPS_MIN);
         }

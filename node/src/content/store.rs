@@ -310,6 +310,16 @@ impl ContentStore {
         }
     }
 
+    /// Returns the note on the progress of the verification, or `None` if there is none.
+    pub(crate) fn read_verified(&self) -> io::Result<Option<Vec<u8>>> {
+        self.disk.read(&self.folder.join(VERIFIED))
+    }
+
+    /// Replaces this note. It fails if the node has never had a content.
+    pub(crate) fn write_verified(&self, note: &[u8]) -> io::Result<()> {
+        self.disk.write(&self.folder.join(VERIFIED), note)
+    }
+
     /// Makes a synced file the one of a complete content. Present users keep the partial file.
     pub(super) fn take_in(&self, id: ContentId, file: &Path) -> io::Result<()> {
         self.disk.rename(file, &self.paths(id).whole)?;
@@ -419,6 +429,8 @@ fn listed(path: &Path) -> Option<ListedContent> {
 
 /// The folder with unfinished uploads.
 const NEW: &str = "new";
+/// The file that says which contents are verified next.
+const VERIFIED: &str = "verified";
 /// The free space that contents leave to the records of the node. It is more than the store needs
 /// to accept writes, so that a full disk refuses files first.
 const RESERVE_BYTES: u64 = 128 << 20;
@@ -478,7 +490,7 @@ mod tests {
         for page in pages {
             to.add_page(page, &from.read_page(page).unwrap()).unwrap();
         }
-        let bytes = from.read_unverified(&groups).unwrap();
+        let bytes = from.read(groups.clone()).unwrap();
         to.add_groups(groups.start, &bytes).unwrap();
     }
 
@@ -556,7 +568,7 @@ mod tests {
             Err(AddContent::Wrong)
         ));
         copy.add_page(top, &page).unwrap();
-        let mut bytes = source.read_unverified(&(0..4)).unwrap();
+        let mut bytes = source.read(0..4).unwrap();
         bytes[2 * usize::try_from(GROUP_BYTES).unwrap()] ^= 1;
         assert!(matches!(copy.add_groups(0, &bytes), Err(AddContent::Wrong)));
         assert_eq!(copy.present(), crate::content::GroupRanges::of(0..2));
@@ -583,6 +595,20 @@ mod tests {
         fetch(&from.store.find(id).unwrap().unwrap(), &copy, 6..7);
         copy.flush().unwrap();
         assert!(path.exists() && copy.read(0..groups).unwrap() == bytes);
+    }
+
+    #[test]
+    fn the_same_upload_again_replaces_a_damaged_content() {
+        let disk = Disk::new();
+        let bytes = content(300_000);
+        let id = disk.upload(&bytes);
+        let path = disk.store.paths(id).whole;
+        let mut file = fs::read(&path).unwrap();
+        file[100_000] ^= 1;
+        fs::write(&path, file).unwrap();
+        assert_eq!(disk.upload(&bytes), id);
+        let stored = disk.store.find(id).unwrap().unwrap();
+        assert!(stored.read(0..id.shape().groups()).unwrap() == bytes);
     }
 
     #[test]
@@ -655,7 +681,9 @@ mod tests {
         assert_eq!(id.root, *blake3::hash(&whole).as_bytes());
         let copy = fs::File::create(&path).unwrap();
         let stored = disk.store.find(id).unwrap().unwrap();
-        stored.copy_to(&copy).unwrap();
+        for groups in [0..7, 7..id.shape().groups()] {
+            stored.copy_to(&copy, groups).unwrap();
+        }
         assert!(fs::read(&path).unwrap() == whole);
     }
 
@@ -670,7 +698,8 @@ mod tests {
         let paths = to.store.paths(id);
         fs::rename(paths.part, paths.whole).unwrap();
         let path = to.folder.path().join("film");
-        fetched.copy_to(&fs::File::create(&path).unwrap()).unwrap();
+        let copy = fs::File::create(&path).unwrap();
+        fetched.copy_to(&copy, 0..id.shape().groups()).unwrap();
         assert!(fs::read(&path).unwrap() == bytes);
     }
 

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::disk::{ContentDisk, ContentFile};
 use super::id::ContentId;
 use super::ranges::GroupRanges;
-use super::tree::{GROUP_BYTES, HashPage, PageId, TreeShape, group_hash};
+use super::tree::{GROUP_BYTES, HASHED_GROUPS, HashPage, PageId, TreeShape, group_hash};
 use crate::locked::Locked;
 
 /// A content that this node has completely or in part.
@@ -86,8 +86,6 @@ pub(crate) enum AddContent {
 
 /// The number of verified pages in memory for each open content: 32 KiB each.
 const PAGES_MAX: usize = 8;
-/// The number of groups that are copied to a file at once: 8 MiB.
-const COPIED_GROUPS: u64 = 512;
 
 impl StoredContent {
     /// Takes over an open file. `present` are the groups that it has, or `None` if it is complete.
@@ -157,9 +155,21 @@ impl StoredContent {
         Err(ReadContent::Damaged)
     }
 
-    /// Appends the whole content to a file, after verifying each part. The copy takes no space if
-    /// both files are on the same disk, and its file system can share it.
-    pub(crate) fn copy_to(&self, target: &File) -> Result<(), ReadContent> {
+    /// Verifies groups on the disk. Like a [read](Self::read), this ends at the first damage.
+    pub(crate) fn verify(&self, groups: Range<u64>) -> Result<(), ReadContent> {
+        let mut next = groups.start;
+        while next < groups.end {
+            let piece = next..groups.end.min(next + HASHED_GROUPS);
+            next = piece.end;
+            self.read(piece)?;
+        }
+        Ok(())
+    }
+
+    /// Verifies groups, and appends them to a file. The copy takes no space if both files are on the
+    /// same disk, and its file system can share it.
+    pub(crate) fn copy_to(&self, target: &File, groups: Range<u64>) -> Result<(), ReadContent> {
+        self.verify(groups.clone())?;
         let OpenContent { disk, paths, .. } = &self.files;
         // Several threads may copy the same content. Each of them needs a position of its own.
         let partial = match self.is_whole() {
@@ -172,19 +182,17 @@ impl StoredContent {
             None => disk.open(&paths.whole)?,
         };
         let from = opened.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        let mut next = 0;
-        while next < self.shape.groups() {
-            let groups = next..self.shape.groups().min(next + COPIED_GROUPS);
-            next = groups.end;
-            let position = groups.start * GROUP_BYTES;
-            let bytes = self.read(groups)?.len() as u64;
-            from.copy_to(target, position, bytes)?;
-        }
-        Ok(())
+        let (position, bytes) = (groups.start * GROUP_BYTES, self.shape.bytes_of(&groups));
+        Ok(from.copy_to(target, position, bytes)?)
+    }
+
+    /// Says that the first bytes will not be read soon, so that they need not stay in memory.
+    pub(crate) fn uncache(&self, bytes: u64) {
+        self.files.file.uncache(bytes);
     }
 
     /// Reads groups without verifying them.
-    pub(crate) fn read_unverified(&self, groups: &Range<u64>) -> io::Result<Vec<u8>> {
+    fn read_unverified(&self, groups: &Range<u64>) -> io::Result<Vec<u8>> {
         let length = usize::try_from(self.shape.bytes_of(groups)).map_err(io::Error::other)?;
         let mut bytes = vec![0; length];
         let position = groups.start * GROUP_BYTES;

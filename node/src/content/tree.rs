@@ -19,6 +19,9 @@ use serde::{Deserialize, Serialize};
 
 /// The number of bytes that are verified together.
 pub(crate) const GROUP_BYTES: u64 = 16 << 10;
+/// The number of groups that are read and hashed together: 256 KiB, which stay in the cache of the
+/// processor in between.
+pub(crate) const HASHED_GROUPS: u64 = 16;
 /// The number of hashes in a full page.
 pub(crate) const PAGE_HASHES: u64 = 1_024;
 /// The number of bytes in a hash.

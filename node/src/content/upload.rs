@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use super::disk::{ContentDisk, ContentFile};
 use super::id::{CONTENT_BYTES_MAX, ContentId};
 use super::store::{ContentStore, PinnedContent, StoreContent};
-use super::tree::{GROUP_BYTES, HASH_BYTES, TreeBuilder, group_hash};
+use super::tree::{GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, TreeBuilder, group_hash};
 use crate::admission::{NoEntropy, random};
 
 /// A content that is being uploaded. All methods block.
@@ -135,9 +135,13 @@ impl NewContent {
             return Err(StoreContent::TooLarge);
         }
         // The copy is read, and not the file, which a program may change at any time.
-        let mut bytes = vec![0; usize::try_from(copied).map_err(io::Error::other)?];
-        self.data.read_at(&mut bytes, self.bytes)?;
-        self.add(&bytes)?;
+        let (end, mut bytes) = (self.bytes + copied, Vec::new());
+        while self.bytes < end {
+            let length = (end - self.bytes).min(HASHED_GROUPS * GROUP_BYTES);
+            bytes.resize(usize::try_from(length).map_err(io::Error::other)?, 0);
+            self.data.read_at(&mut bytes, self.bytes)?;
+            self.add(&bytes)?;
+        }
         Ok(copied)
     }
 
@@ -188,7 +192,8 @@ impl NewContent {
         };
         let content = self.store.pin(id);
         let known = self.store.find(id)?;
-        if known.is_none_or(|known| !known.has_all()) {
+        // A user may upload a file again because the disk has damaged its content.
+        if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
             self.append_hashes(hashes_bytes)?;
             let above = self.bytes + hashes_bytes;
             self.data.write_at(&tree.above, above)?;

@@ -179,9 +179,13 @@ impl Beneath {
         self.create_file(path)
     }
 
-    /// Makes the name of a file durable, or its absence.
+    /// Makes the name of a file durable, or its absence. If another step or a user has removed the
+    /// folder of the file meanwhile, this makes the absence of the folder durable.
     pub(super) fn sync_name(&self, path: &FolderPath) -> io::Result<()> {
-        Ok(rustix::fs::fsync(self.parent(path)?)?)
+        match (self.parent(path), path.parent()) {
+            (Err(error), Some(folder)) if is_absent(&error) => self.sync_name(&folder),
+            (opened, _) => Ok(rustix::fs::fsync(opened?)?),
+        }
     }
 
     /// Creates the folders above a path that do not exist yet.
@@ -444,6 +448,13 @@ mod tests {
         assert!(folder.create_file(&path("two")).is_err());
         let names = folder.names(folder.folder(None).unwrap()).unwrap();
         assert_eq!(names.len(), 2);
+    }
+
+    #[test]
+    fn the_absence_of_a_file_is_flushed_without_its_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Beneath::open(root.path()).unwrap();
+        folder.sync_name(&path("removed/folders/file")).unwrap();
     }
 
     #[test]

@@ -11,7 +11,7 @@ use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Wa
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::control::is_control;
+use super::control::{CONTROL, is_control};
 use super::state::ScannedPart;
 use crate::locked::Locked;
 
@@ -58,6 +58,10 @@ impl ChangeHints {
         let take_in = move |event: notify::Result<Event>| hints.take_in(event);
         let mut watcher = RecommendedWatcher::new(take_in, config)?;
         watcher.watch(&self.path, RecursiveMode::Recursive)?;
+        // The sync itself changes the hidden folder several times for each file.
+        if let Err(error) = watcher.unwatch(&self.path.join(CONTROL)) {
+            tracing::trace!(%error, "the system also reports changes in the hidden folder");
+        }
         Ok(watcher)
     }
 

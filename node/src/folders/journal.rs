@@ -51,21 +51,22 @@ impl RecordFile {
         Ok((opened, records))
     }
 
-    /// Appends a record, and applies it while no other one can be appended.
+    /// Appends all of some records or none, and applies them while no other one can be appended.
     pub(super) fn append(
         &self,
-        record: FolderRecord,
-        apply: impl FnOnce(FolderRecord),
+        records: Vec<FolderRecord>,
+        apply: impl FnOnce(Vec<FolderRecord>),
     ) -> io::Result<()> {
-        let is_intent = match &record {
+        let is_intent = records.iter().any(|record| match record {
             FolderRecord::Agreed(file) => file.is_leaving,
             FolderRecord::Placing(_) | FolderRecord::Sending(_) => true,
             FolderRecord::Gone(_) | FolderRecord::Cancelled(_) => false,
-        };
+        });
+        let encoded: Vec<Vec<u8>> = records.iter().map(FolderRecord::encode).collect();
         let number = {
             let mut file = self.file.lock();
-            file.append(&record.encode())?;
-            apply(record);
+            file.append(&encoded)?;
+            apply(records);
             file.appended
         };
         // The other records only save work after a crash.
@@ -149,14 +150,15 @@ impl AppendedFile {
         })
     }
 
-    fn append(&mut self, record: &[u8]) -> io::Result<()> {
-        if let Err(error) = self.file.write_all(record) {
+    fn append(&mut self, records: &[Vec<u8>]) -> io::Result<()> {
+        let bytes = records.concat();
+        if let Err(error) = self.file.write_all(&bytes) {
             self.cut()?;
             return Err(error);
         }
-        self.bytes += record.len() as u64;
-        self.appended += 1;
-        self.records += 1;
+        self.bytes += bytes.len() as u64;
+        self.appended += records.len() as u64;
+        self.records += records.len();
         Ok(())
     }
 }
@@ -176,13 +178,16 @@ mod tests {
         assert_eq!(records, FolderRecords::default());
         let path = |number: u32| FolderPath::new(number.to_string().as_bytes()).unwrap();
         let records = Locked::new(records);
-        let append = |file: &RecordFile, record| {
-            let apply = |record| records.lock().apply(record, &rules);
-            file.append(record, apply).unwrap();
+        let append = |file: &RecordFile, new| {
+            let apply = |new: Vec<FolderRecord>| {
+                for record in new {
+                    records.lock().apply(record, &rules);
+                }
+            };
+            file.append(new, apply).unwrap();
         };
-        for number in 0..3 {
-            append(&file, FolderRecord::Placing(agreed(path(number))));
-        }
+        let placing = (0..3).map(|number| FolderRecord::Placing(agreed(path(number))));
+        append(&file, placing.collect());
         drop(file);
         let stored = root.path().join(".meshwork/records");
         let mut bytes = std::fs::read(&stored).unwrap();
@@ -191,7 +196,7 @@ mod tests {
         let (file, restored) = RecordFile::open(&folder, &rules).unwrap();
         assert_eq!(restored.placing.len(), 3);
         assert_eq!(restored, *records.lock());
-        append(&file, FolderRecord::Cancelled(path(1)));
+        append(&file, vec![FolderRecord::Cancelled(path(1))]);
         let (_, restored) = RecordFile::open(&folder, &rules).unwrap();
         assert_eq!(restored, *records.lock());
     }

@@ -14,6 +14,7 @@
 //! * In each synced folder, the hidden folder [`.meshwork`](control) has a marker, the records and
 //!   the [trash]. Without the marker, nothing in the folder is changed, and nothing counts as
 //!   deleted.
+//! * Many steps with short files run in [batches](queue), which share a [flush] of the disk.
 //! * All access to the folder is [beneath] it: no link is followed, and no path leads out.
 //! * The loop runs in the node, so that it continues after a restart, and with the rights of the
 //!   node's user.
@@ -22,6 +23,7 @@ mod beneath;
 mod control;
 mod copies;
 mod deletions;
+mod flush;
 mod follow;
 mod hints;
 mod host;
@@ -36,6 +38,8 @@ mod queue;
 mod quota;
 mod runner;
 mod scan;
+mod send;
+mod stage;
 mod state;
 mod status;
 mod trash;

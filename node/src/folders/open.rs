@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use data_encoding::HEXLOWER;
+use futures::{StreamExt, stream};
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_folder::{
     AgreedFile, Content, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX, IGNORE_FILE,
@@ -61,6 +62,9 @@ pub(super) struct FolderPlace {
     pub(super) path: PathBuf,
     pub(super) target: Prefix,
 }
+
+/// The number of requests to the mesh that a batch of steps makes at the same time.
+const REQUESTS_AT_ONCE: usize = 16;
 
 impl OpenFolder {
     /// Opens a folder, and restores its records. This blocks.
@@ -187,38 +191,54 @@ impl OpenFolder {
         Ok(contents.ok_or(FileError::Simulated)?)
     }
 
-    /// Runs a request, unless the folder is paused or the node stops.
-    pub(super) fn wait<T>(
+    /// Runs a request on this thread, unless the folder is paused or the node stops.
+    pub(super) fn wait<T, E: Into<SyncFailure>>(
         &self,
-        request: impl Future<Output = Result<T, FileError>>,
+        request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, SyncFailure> {
-        self.runtime.block_on(async {
-            tokio::select! {
-                () = self.stop.cancelled() => Err(SyncFailure::Interrupted),
-                result = request => Ok(result?),
+        self.runtime.block_on(self.unless_stopped(request))
+    }
+
+    /// Runs several requests at the same time, and returns their results in their order. They may
+    /// also wait for the disk, because this thread belongs to their batch.
+    pub(super) fn wait_all<T>(
+        &self,
+        requests: impl Iterator<Item = impl Future<Output = Result<T, SyncFailure>>>,
+    ) -> Vec<Result<T, SyncFailure>> {
+        let requests = stream::iter(requests).map(|request| self.unless_stopped(request));
+        let results = requests.buffered(REQUESTS_AT_ONCE).collect();
+        self.runtime.block_on(results)
+    }
+
+    async fn unless_stopped<T, E: Into<SyncFailure>>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, SyncFailure> {
+        let result = self.stop.run_until_cancelled(request).await;
+        result.ok_or(SyncFailure::Interrupted)?.map_err(Into::into)
+    }
+
+    /// Records changes durably, and applies them.
+    pub(super) fn append(&self, records: Vec<FolderRecord>) -> io::Result<()> {
+        self.records.append(records, |records| {
+            let mut state = self.state.lock();
+            for record in records {
+                state.apply(record, &self.disk.rules);
             }
         })
     }
 
-    /// Records a change durably, and applies it.
-    pub(super) fn append(&self, record: FolderRecord) -> io::Result<()> {
-        let rules = &self.disk.rules;
-        let apply = |record| self.state.lock().apply(record, rules);
-        self.records.append(record, apply)
-    }
-
     /// Returns the dots of all writes to a file that this node knows.
-    pub(super) fn writes_to(&self, name: &FolderPath) -> Result<CausalContext, SyncFailure> {
-        let entry = self.entry(name)?;
-        match self.wait(entry.versions()) {
+    pub(super) async fn writes_to(&self, name: &FolderPath) -> Result<CausalContext, SyncFailure> {
+        match self.entry(name)?.versions().await {
             Ok((_, seen)) => Ok(seen),
             // Without a network, a new name is unknown. The folder shows no other values.
-            Err(SyncFailure::File(
+            Err(
                 FileError::NotAFile
                 | FileError::LaterRelease
                 | FileError::Read(RequestError::Refused(ReadError::NotHere)),
-            )) => Ok(CausalContext::new()),
-            Err(error) => Err(error),
+            ) => Ok(CausalContext::new()),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -233,17 +253,14 @@ impl OpenFolder {
         };
         let own = self.mesh.replica();
         let settled = records.settle(|name, after| {
-            let number = self.writes_to(name)?.max_of(own);
+            let number = self.wait(self.writes_to(name))?.max_of(own);
             let version = VersionId {
                 writer: own.to_bytes(),
                 number,
             };
             Ok::<_, SyncFailure>(Some(version).filter(|_| number > after))
         });
-        for record in settled? {
-            self.append(record)?;
-        }
-        Ok(())
+        Ok(self.append(settled?)?)
     }
 
     /// Takes over the records of another store, because the folder was moved to this node, or the
@@ -270,9 +287,9 @@ impl OpenFolder {
             agreed.filter(is_replaced).cloned().collect()
         };
         for file in replaced {
-            let seen = self.writes_to(&file.name)?;
+            let seen = self.wait(self.writes_to(&file.name))?;
             if !file.versions.iter().any(|id| seen.contains(dot_of(id))) {
-                self.append(FolderRecord::Gone(file.path))?;
+                self.append(vec![FolderRecord::Gone(file.path)])?;
             }
         }
         marker.replica = own;

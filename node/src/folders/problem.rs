@@ -48,7 +48,7 @@ pub(crate) enum FolderFailure {
     NoQuestion,
     /// The folder has no placeholders.
     #[error(
-        "this folder has the content of all files: run `meshwork folder sync` with --on-demand to change this"
+        "this folder has no placeholders, because it syncs the content of all files: run `meshwork folder sync` with --on-demand to change this"
     )]
     HasAllFiles,
     /// No synced folder has this path.
@@ -75,6 +75,8 @@ impl From<SyncFailure> for FolderFailure {
             SyncFailure::Interrupted => Self::Stopped,
             SyncFailure::Changed
             | SyncFailure::NoContent
+            | SyncFailure::Metered
+            | SyncFailure::Unflushed(_)
             | SyncFailure::File(_)
             | SyncFailure::Io(_) => Self::Io(error.to_string()),
         }
@@ -99,12 +101,20 @@ pub(crate) enum SyncFailure {
     /// The content for which a placeholder stands is unknown.
     #[error("no file in the mesh has the content of this placeholder any more")]
     NoContent,
+    /// The content is on other machines, and the network is metered.
+    #[error(
+        "the content is fetched when the network is not metered any more, or by `meshwork files get`"
+    )]
+    Metered,
     /// The folder is not mounted any more.
     #[error("the folder is not mounted")]
     NotMounted,
     /// The file could not be read from the mesh, or written to it.
     #[error(transparent)]
     File(#[from] FileError),
+    /// The file has moved, but the disk may lose this in a power failure.
+    #[error("the disk has failed to store the name of the file: {0}")]
+    Unflushed(String),
     /// The error of the system.
     #[error("{0}")]
     Io(String),
@@ -127,6 +137,11 @@ impl From<io::Error> for SyncFailure {
 }
 
 impl SyncFailure {
+    /// Whether a version may have reached the mesh although its write has failed.
+    pub(super) const fn leaves_open(&self) -> bool {
+        matches!(self, Self::File(FileError::Write(_)) | Self::Interrupted)
+    }
+
     /// Whether the failure needs no report, because the next plan takes it into account.
     pub(super) const fn is_passing(&self) -> bool {
         matches!(self, Self::Changed | Self::Interrupted | Self::NotMounted)

@@ -6,18 +6,27 @@ use std::time::Duration;
 use meshwork_folder::{DiskRules, FolderPath, Step};
 use tokio::time::Instant;
 
+use super::host::is_short;
+
 /// The steps of the latest plan.
 ///
-/// Steps for the same file never run at the same time. Some permits are reserved for quick steps,
-/// so that a small change does not wait for a long file. After a failure, the files of a step rest
+/// Steps for the same file never run at the same time. Many steps with short files run in
+/// batches, which share their flushes. Some permits are reserved for quick steps,
+/// so that a small change does not wait for the content of other files. After a failure, the files of a step rest
 /// for some time.
 #[derive(Debug, Default)]
 pub(super) struct StepQueue {
     quick: VecDeque<DueStep>,
+    /// Steps that read or fetch a content that is neither short nor long.
+    medium: VecDeque<DueStep>,
     long: VecDeque<DueStep>,
-    running: BTreeMap<u64, RunningStep>,
+    running: BTreeMap<u64, RunningBatch>,
+    /// The number of running steps that touch each slot or name.
+    claimed: BTreeMap<FolderPath, usize>,
     resting: BTreeMap<FolderPath, RestingFile>,
     last_number: u64,
+    /// The number of steps in a batch of the latest plan.
+    batch_steps: usize,
     /// The bytes of the steps that have not ended.
     left_bytes: u64,
     /// The number of steps of the latest plan that were left out, because their file has just
@@ -33,9 +42,19 @@ struct DueStep {
 }
 
 #[derive(Debug)]
-struct RunningStep {
-    claims: BTreeSet<FolderPath>,
+struct RunningBatch {
+    /// The claims of each step.
+    claims: Vec<BTreeSet<FolderPath>>,
     bytes: u64,
+    size: StepSize,
+}
+
+/// The amount of content that a step reads or fetches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum StepSize {
+    Quick,
+    Medium,
+    Long,
 }
 
 #[derive(Debug)]
@@ -54,9 +73,13 @@ pub(super) enum StepResult {
     Failed,
 }
 
-/// Maximum number of steps at the same time, and of those with long files.
-const STEPS_MAX: usize = 16;
-const LONG_STEPS_MAX: usize = 4;
+/// Maximum number of batches at the same time, of those that are not quick, and of those with a long
+/// file.
+const BATCHES_MAX: usize = 16;
+const SLOW_BATCHES_MAX: usize = 12;
+const LONG_BATCHES_MAX: usize = 4;
+/// Maximum number of steps in a batch.
+const BATCH_STEPS_MAX: usize = 256;
 /// The length from which a file is long.
 const LONG_BYTES: u64 = 4 << 20;
 /// The time for which a file rests after a failure. It doubles up to the maximum.
@@ -70,75 +93,97 @@ impl StepQueue {
     /// use or rest are left out.
     pub(super) fn refill(&mut self, steps: Vec<Step>, rules: &DiskRules, now: Instant) {
         self.quick.clear();
+        self.medium.clear();
         self.long.clear();
         self.postponed = 0;
-        self.left_bytes = self.running.values().map(|step| step.bytes).sum();
+        self.left_bytes = self.running.values().map(|batch| batch.bytes).sum();
         for step in steps {
             let paths = step.places().into_iter().chain(step.names());
             let claims: BTreeSet<FolderPath> = paths.map(|path| rules.slot(path)).collect();
             let mut resting = claims.iter().filter_map(|claim| self.resting.get(claim));
             let rests_after = resting.find(|it| it.until > now).map(|it| it.result);
             self.postponed += usize::from(rests_after == Some(StepResult::Changed));
-            if self.is_in_use(&claims) || rests_after.is_some() {
+            if claims.iter().any(|claim| self.uses(claim)) || rests_after.is_some() {
                 continue;
             }
-            let steps = match step.bytes() >= LONG_BYTES {
-                true => &mut self.long,
-                false => &mut self.quick,
+            let steps = match step.bytes() {
+                LONG_BYTES.. => &mut self.long,
+                bytes if is_short(bytes) => &mut self.quick,
+                _ => &mut self.medium,
             };
             self.left_bytes += step.bytes();
             steps.push_back(DueStep { step, claims });
         }
+        // Few steps are faster side by side.
+        self.batch_steps = (self.quick.len() / BATCHES_MAX).min(BATCH_STEPS_MAX);
     }
 
-    /// Returns the next step to carry out, with its number.
-    pub(super) fn next(&mut self) -> Option<(u64, Step)> {
-        if self.running.len() >= STEPS_MAX {
+    /// Returns the next batch of steps to carry out, with its number.
+    pub(super) fn next(&mut self) -> Option<(u64, Vec<Step>)> {
+        if self.running.len() >= BATCHES_MAX {
             return None;
         }
-        let long = self
-            .running
-            .values()
-            .filter(|step| step.bytes >= LONG_BYTES)
-            .count();
-        let due = match long < LONG_STEPS_MAX {
-            true => self.long.pop_front().or_else(|| self.quick.pop_front()),
-            false => self.quick.pop_front(),
-        }?;
+        let running = |least| self.running.values().filter(|it| it.size >= least).count();
+        let may_be_slow = running(StepSize::Medium) < SLOW_BATCHES_MAX;
+        let may_be_long = may_be_slow && running(StepSize::Long) < LONG_BATCHES_MAX;
+        let (size, due) = if may_be_long && !self.long.is_empty() {
+            (StepSize::Long, self.long.drain(..1))
+        } else if may_be_slow && !self.medium.is_empty() {
+            (StepSize::Medium, self.medium.drain(..1))
+        } else {
+            let first = self.quick.iter().take(self.batch_steps);
+            let count = first.take_while(|due| suits_batch(&due.step)).count();
+            let count = count.max(1).min(self.quick.len());
+            (StepSize::Quick, self.quick.drain(..count))
+        };
+        let (steps, claims): (Vec<Step>, Vec<_>) = due.map(|due| (due.step, due.claims)).unzip();
+        if steps.is_empty() {
+            return None;
+        }
+        for claim in claims.iter().flatten() {
+            *self.claimed.entry(claim.clone()).or_default() += 1;
+        }
         self.last_number += 1;
-        let running = RunningStep {
-            claims: due.claims,
-            bytes: due.step.bytes(),
+        let running = RunningBatch {
+            claims,
+            bytes: steps.iter().map(Step::bytes).sum(),
+            size,
         };
         self.running.insert(self.last_number, running);
-        Some((self.last_number, due.step))
+        Some((self.last_number, steps))
     }
 
-    /// Ends a step.
-    pub(super) fn end(&mut self, number: u64, result: StepResult, now: Instant) {
+    /// Ends a batch with the results of its steps.
+    pub(super) fn end(&mut self, number: u64, results: &[StepResult], now: Instant) {
         let Some(ended) = self.running.remove(&number) else {
             return;
         };
         self.left_bytes -= ended.bytes;
-        for claim in ended.claims {
-            let before = self.resting.remove(&claim);
-            let failures = before.map_or(0, |before| before.failures);
-            let rest = match result {
-                StepResult::Done => continue,
-                StepResult::Changed => REST_CHANGED,
-                StepResult::Failed => (REST_FIRST * 2_u32.saturating_pow(failures)).min(REST_MAX),
-            };
-            let failures = failures.saturating_add(1).min(16);
-            let until = now + rest;
-            self.resting.insert(
-                claim,
-                RestingFile {
-                    until,
-                    failures,
-                    result,
-                },
-            );
+        for (claims, result) in ended.claims.into_iter().zip(results) {
+            for claim in claims {
+                self.release(claim, *result, now);
+            }
         }
+    }
+
+    /// Ends the claim of a step, and lets its file rest unless the step has succeeded.
+    fn release(&mut self, claim: FolderPath, result: StepResult, now: Instant) {
+        if let Some(others @ 1..) = self.claimed.remove(&claim).map(|steps| steps - 1) {
+            self.claimed.insert(claim.clone(), others);
+        }
+        let before = self.resting.remove(&claim);
+        let failures = before.map_or(0, |before| before.failures);
+        let rest = match result {
+            StepResult::Done => return,
+            StepResult::Changed => REST_CHANGED,
+            StepResult::Failed => (REST_FIRST * 2_u32.saturating_pow(failures)).min(REST_MAX),
+        };
+        let resting = RestingFile {
+            until: now + rest,
+            failures: failures.saturating_add(1).min(16),
+            result,
+        };
+        self.resting.insert(claim, resting);
     }
 
     /// Tries everything again at once.
@@ -148,13 +193,14 @@ impl StepQueue {
 
     /// Returns the number of steps that have not ended, and the bytes that they read or fetch.
     pub(super) fn left(&self) -> (usize, u64) {
-        let steps = self.running.len() + self.quick.len() + self.long.len();
+        let running: usize = self.running.values().map(|batch| batch.claims.len()).sum();
+        let steps = running + self.quick.len() + self.medium.len() + self.long.len();
         (steps + self.postponed, self.left_bytes)
     }
 
-    /// Whether all steps of the latest plan have begun.
-    pub(super) fn is_empty(&self) -> bool {
-        self.quick.is_empty() && self.long.is_empty()
+    /// Returns the number of quick steps that have not begun.
+    pub(super) fn quick_steps(&self) -> usize {
+        self.quick.len()
     }
 
     /// Whether no step is being carried out.
@@ -164,8 +210,7 @@ impl StepQueue {
 
     /// Whether a file is in use by a step.
     pub(super) fn uses(&self, slot: &FolderPath) -> bool {
-        let mut running = self.running.values();
-        running.any(|step| step.claims.contains(slot))
+        self.claimed.contains_key(slot)
     }
 
     /// Returns the first time after another one at which a file has rested.
@@ -173,16 +218,22 @@ impl StepQueue {
         let ends = self.resting.values().map(|resting| resting.until);
         ends.filter(|until| *until > after).min()
     }
+}
 
-    fn is_in_use(&self, claims: &BTreeSet<FolderPath>) -> bool {
-        let mut running = self.running.values();
-        running.any(|step| !step.claims.is_disjoint(claims))
+/// Whether a quick step has no flushes of its own, for which the other steps of a batch would have to
+/// wait.
+const fn suits_batch(step: &Step) -> bool {
+    match step {
+        Step::Agree(_) | Step::Forget(_) | Step::Read(_) => true,
+        Step::Show(new) => new.over.is_none(),
+        Step::Send(new) => new.instead_of.is_none(),
+        Step::Delete(_) | Step::Move(_) | Step::SetMode(_) | Step::Remove(..) => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meshwork_folder::{DiskFile, FileFacts, FileForm};
+    use meshwork_folder::{DiskFile, FileFacts, FileForm, Removal};
 
     use super::*;
 
@@ -209,23 +260,44 @@ mod tests {
     fn small_files_do_not_wait_for_long_ones() {
         let mut queue = StepQueue::default();
         let long = (0..10).map(|number| read(&format!("long-{number}"), 1 << 30));
+        let medium = (0..20).map(|number| read(&format!("medium-{number}"), 1 << 20));
         let quick = (0..20).map(|number| read(&format!("quick-{number}"), 1));
-        queue.refill(
-            long.chain(quick).collect(),
-            &DiskRules::default(),
-            Instant::now(),
-        );
-        let begun: Vec<Step> = std::iter::from_fn(|| queue.next().map(|(_, step)| step)).collect();
-        let long = begun.iter().filter(|step| step.bytes() > 1).count();
-        assert_eq!((begun.len(), long), (STEPS_MAX, LONG_STEPS_MAX));
+        let steps = long.chain(medium).chain(quick).collect();
+        queue.refill(steps, &DiskRules::default(), Instant::now());
+        let begun = std::iter::from_fn(|| queue.next());
+        let begun: Vec<Step> = begun.flat_map(|(_, steps)| steps).collect();
+        let count = |bytes| begun.iter().filter(|step| step.bytes() == bytes).count();
+        assert_eq!([1, 1 << 20, 1 << 30].map(count), [4, 8, 4]);
+    }
+
+    #[test]
+    fn many_short_files_run_in_batches_and_fail_one_by_one() {
+        let (mut queue, now) = (StepQueue::default(), Instant::now());
+        let plan = || {
+            (0..10_000).map(|number| match (number, read(&number.to_string(), 1)) {
+                (300, Step::Read(file)) => Step::Remove(file, Removal::Trash),
+                (_, step) => step,
+            })
+        };
+        queue.refill(plan().collect(), &DiskRules::default(), now);
+        let begun: Vec<(u64, Vec<Step>)> = (0..4).filter_map(|_| queue.next()).collect();
+        let sizes: Vec<usize> = begun.iter().map(|(_, steps)| steps.len()).collect();
+        assert_eq!(sizes, [256, 44, 1, 256]);
+        assert_eq!(queue.left().0, 10_000);
+        let mut results = [StepResult::Done; 44];
+        results[7] = StepResult::Failed;
+        queue.end(begun[1].0, &results, now);
+        queue.refill(plan().take(557).collect(), &DiskRules::default(), now);
+        assert_eq!(queue.left().0, 556, "only the failed file rests");
+        assert_eq!(queue.quick_steps(), 43, "the other files are in use");
     }
 
     #[test]
     fn a_changed_file_is_left_to_do_while_it_rests() {
         let (mut queue, now) = (StepQueue::default(), Instant::now());
         let begun = refill(&mut queue, &["changed", "failed"], now);
-        queue.end(begun[0], StepResult::Changed, now);
-        queue.end(begun[1], StepResult::Failed, now);
+        queue.end(begun[0], &[StepResult::Changed], now);
+        queue.end(begun[1], &[StepResult::Failed], now);
         assert!(refill(&mut queue, &["changed", "failed"], now).is_empty());
         assert_eq!(queue.left().0, 1);
         refill(&mut queue, &[], now);
@@ -241,15 +313,15 @@ mod tests {
         let [other] = refill(&mut queue, &["a", "b"], now)[..] else {
             panic!("only the other file is free");
         };
-        queue.end(other, StepResult::Done, now);
-        queue.end(first, StepResult::Failed, now);
+        queue.end(other, &[StepResult::Done], now);
+        queue.end(first, &[StepResult::Failed], now);
         assert!(refill(&mut queue, &["a"], now).is_empty());
         let later = queue.rests_until(now).unwrap();
         assert_eq!(later, now + REST_FIRST);
         let [again] = refill(&mut queue, &["a"], later)[..] else {
             panic!("the file has rested");
         };
-        queue.end(again, StepResult::Failed, later);
+        queue.end(again, &[StepResult::Failed], later);
         assert_eq!(queue.rests_until(later), Some(later + 2 * REST_FIRST));
         queue.retry();
         assert_eq!(refill(&mut queue, &["a"], later).len(), 1);

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use meshwork_crdt::ReplicaId;
 use meshwork_folder::{
-    DeletionQuestion, FileForm, FolderPath, FolderPlan, FolderRecord, FolderRules, FolderView,
-    Step, placeholder_of,
+    AgreedFile, DeletionQuestion, FileForm, FolderPath, FolderPlan, FolderRecord, FolderRules,
+    FolderView, Step, carry_out, placeholder_of,
 };
 use notify::RecommendedWatcher;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
@@ -37,7 +38,7 @@ pub(super) struct FolderRunner {
     watcher: Option<RecommendedWatcher>,
     follower: JoinHandle<()>,
     queue: StepQueue,
-    steps: JoinSet<EndedStep>,
+    steps: JoinSet<EndedBatch>,
     deletions: UserDeletions,
     renames: PossibleRenames,
     /// The names of nodes by replica id.
@@ -84,7 +85,7 @@ struct RunnerTimes {
     /// Whether something has changed since the last plan.
     is_outdated: bool,
     planned: Instant,
-    /// The earliest time for the next plan, and the same while steps of the last one are left.
+    /// The earliest time for the next plan, and the same while quick steps of the last one are left.
     plan: Instant,
     plan_early: Instant,
     upkeep: Instant,
@@ -92,9 +93,16 @@ struct RunnerTimes {
 }
 
 #[derive(Debug)]
-struct EndedStep {
+struct EndedBatch {
     number: u64,
+    steps: Vec<EndedStep>,
+}
+
+#[derive(Debug)]
+struct EndedStep {
+    /// The first place of the step, and the others.
     path: FolderPath,
+    others: Vec<FolderPath>,
     is_deletion: bool,
     result: Result<(), SyncFailure>,
 }
@@ -105,11 +113,14 @@ const SCAN_EVERY: Duration = Duration::from_hours(1);
 const SCAN_EVERY_UNWATCHED: Duration = Duration::from_mins(1);
 /// The pause after a scan, in proportion to its duration.
 const SCAN_PAUSES: u32 = 20;
-/// The pause between two plans, and the same while steps of the last one are left.
+/// The pause between two plans, and the same while quick steps of the last one are left.
 const PLAN_PAUSE: Duration = Duration::from_millis(200);
 const PLAN_PAUSE_EARLY: Duration = Duration::from_secs(10);
 /// The least pause after a plan, in proportion to its duration.
 const PLAN_PAUSES: u32 = 10;
+/// The time by which each quick step of a plan shortens this pause. The pause only has to limit the
+/// processor time for plans that find little to do.
+const STEP_SHORTENS: Duration = Duration::from_micros(200);
 /// The interval at which the quota and the records are looked at, and the same for the trash.
 const UPKEEP_EVERY: Duration = Duration::from_mins(5);
 const EXPIRY_EVERY: Duration = Duration::from_hours(24);
@@ -161,6 +172,8 @@ impl FolderRunner {
 
     /// Runs until the folder is paused, or cannot be synced for a reason that concerns all files.
     pub(super) async fn run(mut self) -> FolderFailure {
+        let contents = self.folder.contents();
+        let mut cost = contents.map(|it| it.traffic().follow_cost()).ok();
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -170,6 +183,10 @@ impl FolderRunner {
                 () = self.folder.stop.cancelled() => break FolderFailure::Stopped,
                 () = self.requests.news.notified() => self.times.is_outdated = true,
                 () = self.hints.added() => {}
+                Some(Ok(())) = OptionFuture::from(cost.as_mut().map(watch::Receiver::changed)) => {
+                    self.queue.retry();
+                    self.times.is_outdated = true;
+                }
                 Some(ended) = self.steps.join_next() => match ended {
                     Ok(ended) => self.end(ended),
                     Err(error) => break FolderFailure::Io(error.to_string()),
@@ -191,10 +208,10 @@ impl FolderRunner {
         self.take_requests()?;
         self.scan().await?;
         self.plan().await?;
-        while let Some((number, step)) = self.queue.next() {
+        while let Some((number, steps)) = self.queue.next() {
             let folder = Arc::clone(&self.folder);
             self.steps
-                .spawn_blocking(move || carry_out(&folder, number, step));
+                .spawn_blocking(move || run_batch(&folder, number, steps));
         }
         let looks_again = [
             self.times.look,
@@ -212,10 +229,7 @@ impl FolderRunner {
     /// Returns when something is due without news.
     fn due_at(&self) -> Instant {
         let times = &self.times;
-        let plan = match self.queue.is_empty() {
-            true => times.plan,
-            false => times.plan_early,
-        };
+        let plan = self.plans_from();
         let scan = [times.look, self.deletions.due_at(), self.hints.due_at()];
         let scan = scan.into_iter().flatten().min();
         let due = [
@@ -228,10 +242,15 @@ impl FolderRunner {
         due.map_or(times.scan, |due| due.min(times.scan))
     }
 
-    /// Returns the earliest time for a scan of hinted parts while steps are left. Each of these
+    /// Returns the earliest time for a scan of hinted parts while quick steps are left. Each of these
     /// steps may cause hints, no step begins during a scan, and only the next plan needs the scan.
     fn scans_from(&self) -> Option<Instant> {
-        (!self.queue.is_empty()).then_some(self.times.plan_early)
+        (self.queue.quick_steps() > 0).then_some(self.times.plan_early)
+    }
+
+    /// Returns the earliest time for the next plan.
+    fn plans_from(&self) -> Instant {
+        self.scans_from().unwrap_or(self.times.plan)
     }
 
     /// Returns when a file that the last plan has left out can be planned for.
@@ -329,12 +348,8 @@ impl FolderRunner {
     async fn plan(&mut self) -> Result<(), FolderFailure> {
         let now = Instant::now();
         let has_waited = self.waits_until().is_some_and(|until| until <= now);
-        let times = &mut self.times;
+        let (due, times) = (self.plans_from(), &mut self.times);
         times.is_outdated |= has_waited;
-        let due = match self.queue.is_empty() {
-            true => times.plan,
-            false => times.plan_early,
-        };
         if !times.is_outdated || due > now {
             return Ok(());
         }
@@ -351,9 +366,7 @@ impl FolderRunner {
             confirmed: self.deletions.confirmed().clone(),
         };
         let (mut plan, copies) = off_runtime(move || Ok(planning.run())).await?;
-        let pause = PLAN_PAUSES * now.elapsed();
-        self.times.plan = Instant::now() + pause.max(PLAN_PAUSE);
-        self.times.plan_early = Instant::now() + pause.max(PLAN_PAUSE_EARLY);
+        let took = now.elapsed();
         if plan.looks_again {
             let tick = Duration::from_nanos(self.folder.disk.tick_ns.unsigned_abs());
             self.times.look = Some(Instant::now() + 2 * tick);
@@ -361,6 +374,10 @@ impl FolderRunner {
         self.deletions.hold_back(&mut plan, now);
         self.renames.hold_back(&mut plan.steps, &copies, now);
         self.take_in(plan, now);
+        let steps = u32::try_from(self.queue.quick_steps()).unwrap_or(u32::MAX);
+        let pause = (PLAN_PAUSES * took).saturating_sub(STEP_SHORTENS * steps);
+        self.times.plan = Instant::now() + pause.max(PLAN_PAUSE);
+        self.times.plan_early = Instant::now() + pause.max(PLAN_PAUSE_EARLY);
         Ok(())
     }
 
@@ -391,14 +408,22 @@ impl FolderRunner {
         self.queue.refill(plan.steps, rules, now);
     }
 
-    /// Ends a step.
-    fn end(&mut self, ended: EndedStep) {
+    /// Ends a batch of steps.
+    fn end(&mut self, ended: EndedBatch) {
         let now = Instant::now();
         self.times.is_outdated = true;
+        let steps = ended.steps.into_iter();
+        let results: Vec<StepResult> = steps.map(|step| self.end_step(step, now)).collect();
+        self.queue.end(ended.number, &results, now);
+    }
+
+    fn end_step(&mut self, ended: EndedStep, now: Instant) -> StepResult {
         if ended.result.is_err() {
-            self.hints.add_file(&ended.path);
+            for path in ended.others.iter().chain([&ended.path]) {
+                self.hints.add_file(path);
+            }
         }
-        let result = match ended.result {
+        match ended.result {
             Ok(()) => {
                 self.folder.state.lock().failed.remove(&ended.path);
                 if ended.is_deletion {
@@ -413,8 +438,7 @@ impl FolderRunner {
                 state.failed.insert(ended.path, failure.to_string());
                 StepResult::Failed
             }
-        };
-        self.queue.end(ended.number, result, now);
+        }
     }
 
     /// Carries out the requests of users.
@@ -435,11 +459,11 @@ impl FolderRunner {
                     let question = self.folder.state.lock().question.take();
                     let deleted = question.map(|question| question.deleted);
                     // Without their records, the files are new ones of the mesh.
-                    for path in deleted.into_iter().flatten() {
-                        self.folder.append(FolderRecord::Gone(path))?;
-                    }
+                    let gone = deleted.into_iter().flatten().map(FolderRecord::Gone);
+                    self.folder.append(gone.collect())?;
                 }
                 FolderRequest::Show(path, form) => {
+                    self.queue.retry();
                     if !self.wish(path.as_ref(), form)? {
                         // Steps are using some of the files.
                         let again = FolderRequest::Show(path, form);
@@ -472,14 +496,12 @@ impl FolderRunner {
                 if is_meant && self.queue.uses(slot) {
                     is_done = false;
                 } else if is_meant && file.wish != Some(form) {
-                    wishes.push(file.clone());
+                    let (wish, file) = (Some(form), file.clone());
+                    wishes.push(FolderRecord::Agreed(AgreedFile { wish, ..file }));
                 }
             }
         }
-        for mut file in wishes {
-            file.wish = Some(form);
-            self.folder.append(FolderRecord::Agreed(file))?;
-        }
+        self.folder.append(wishes)?;
         Ok(is_done)
     }
 
@@ -583,12 +605,20 @@ async fn off_runtime<T: Send + 'static>(
     done.map_err(|error| FolderFailure::Io(error.to_string()))?
 }
 
-fn carry_out(folder: &OpenFolder, number: u64, step: Step) -> EndedStep {
-    let path = step.places().first().map(|path| (*path).clone());
-    EndedStep {
-        number,
-        path: path.expect("each step has a place"),
-        is_deletion: matches!(step, Step::Delete(_)),
-        result: step.carry_out(folder),
-    }
+fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {
+    let begun = steps.iter().map(|step| {
+        let mut places = step.places().into_iter().cloned();
+        EndedStep {
+            path: places.next().expect("each step has a place"),
+            others: places.collect(),
+            is_deletion: matches!(step, Step::Delete(_)),
+            result: Ok(()),
+        }
+    });
+    let begun: Vec<EndedStep> = begun.collect();
+    let ended = begun.into_iter().zip(carry_out(steps, folder));
+    let steps = ended
+        .map(|(step, result)| EndedStep { result, ..step })
+        .collect();
+    EndedBatch { number, steps }
 }

@@ -183,7 +183,11 @@ async fn fetch_file(tools: &HolderTools, key: &Key) -> Result<(), FileError> {
     // A long transfer must not keep the node running.
     drop(entry);
     for reader in readers {
-        reader.fetch(|_| ()).await?;
+        if !reader.is_here() {
+            let traffic = tools.contents.traffic();
+            let fetched = traffic.unless_metered(reader.fetch(|_| ())).await;
+            fetched.ok_or(FileError::Unreachable)??;
+        }
     }
     Ok(())
 }

@@ -22,6 +22,7 @@
 //! * once an hour in any case, to find contents that files do not need any more.
 //!
 //! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
+//! Each content is [verified](verify) once a month, so that a damaged copy is noticed and repaired.
 
 mod count;
 mod map;
@@ -32,6 +33,7 @@ mod schedule;
 mod service;
 mod space;
 mod tasks;
+mod verify;
 
 #[cfg(feature = "sim")]
 pub(crate) use {
@@ -57,6 +59,7 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         mesh: mesh.downgrade(),
         contents,
     };
+    tokio::spawn(verify::verify_all(tools.clone()));
     tokio::spawn(mirror::mirror_all(tools.clone()));
     tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands));
 }

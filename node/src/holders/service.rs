@@ -19,7 +19,7 @@ use super::tasks::{AskedMember, HolderTools, KeepQuestion, KeepRequest, ServiceE
 use crate::content::{ContentId, ListedContent};
 use crate::driver::reply;
 use crate::protocol::{MemberRoom, RoomSurvey};
-use crate::transfer::{ContentTotals, HolderErrand};
+use crate::transfer::{ContentTotals, HolderErrand, KeepWish};
 
 /// The part of a node that looks after its contents.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl HolderService {
     /// Runs until the node stops.
     pub(super) async fn run(mut self, mut errands: mpsc::Receiver<HolderErrand>) {
         let contents = self.tools.contents.clone();
-        let stop = contents.stopping();
+        let (stop, mut cost) = (contents.stopping(), contents.traffic().follow_cost());
         loop {
             self.begin_due();
             self.carry_out();
@@ -120,6 +120,7 @@ impl HolderService {
                     Some(errand) => self.handle_errand(errand),
                     None => return,
                 },
+                Ok(()) = cost.changed() => self.schedule.retry(Instant::now()),
                 () = contents.members_changed() => self.survey_soon(),
                 Some(ended) = self.tasks.join_next() => match ended {
                     Ok(event) => self.handle_event(event),
@@ -284,7 +285,12 @@ impl HolderService {
             ..
         } = request;
         let asked = wishes.into_iter().zip(held);
-        let answers = asked.map(|((id, wish), held)| self.plan.answer(from, (id, held), wish));
+        // On a metered network, this node takes nothing, so that the member asks another one.
+        let is_metered = self.tools.contents.traffic().is_metered();
+        let answers = asked.map(|((id, wish), held)| {
+            let wish = if is_metered { KeepWish::Tell } else { wish };
+            self.plan.answer(from, (id, held), wish)
+        });
         reply(answer, answers.collect());
     }
 

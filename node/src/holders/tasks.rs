@@ -152,7 +152,7 @@ impl HolderTools {
     pub(super) async fn take(self, id: ContentId, from: NodeId) -> ServiceEvent {
         let fetched = match self.need(id).await {
             Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) => {
-                self.fetch(id, from).await
+                self.fetch(id, vec![from]).await
             }
             Some(ContentNeed::Unknown | ContentNeed::Unused) | None => Ok(0),
         };
@@ -163,10 +163,20 @@ impl HolderTools {
         ServiceEvent::Taken(id, stored_bytes)
     }
 
-    async fn fetch(&self, id: ContentId, from: NodeId) -> Result<u64, FetchContent> {
-        let reader = self.contents.open(id).await?.expected_at(vec![from]);
-        reader.fetch_all(|_| ()).await?;
-        Ok(id.bytes)
+    /// Fetches the missing parts of a content, unless the network is metered. Returns the number of
+    /// bytes of a complete content, or 0.
+    pub(super) async fn fetch(
+        &self,
+        id: ContentId,
+        from: Vec<NodeId>,
+    ) -> Result<u64, FetchContent> {
+        let fetch = async {
+            let reader = self.contents.open(id).await?.expected_at(from);
+            reader.fetch_all(|_| ()).await?;
+            Ok(id.bytes)
+        };
+        let fetched = self.contents.traffic().unless_metered(fetch).await;
+        fetched.unwrap_or(Ok(0))
     }
 
     /// Deletes a content. This blocks.

@@ -55,6 +55,7 @@ pub(super) struct Fetch {
     contents: Contents,
     content: Arc<StoredContent>,
     plan: FetchPlan,
+    /// The time 0 of the plan.
     began: Instant,
     /// When a reader last had a new wish, or a holder was lost.
     since: Instant,
@@ -121,8 +122,9 @@ impl Fetch {
         let (state, told) = watch::channel(FetchState::default());
         let (reports, events) = mpsc::channel(EVENTS_MAX);
         let now = Instant::now();
+        let limit = contents.traffic().fetched.bytes_per_second();
         let fetch = Self {
-            plan: FetchPlan::new(content.shape()),
+            plan: FetchPlan::new(content.shape()).limited_to(limit.unwrap_or(u64::MAX)),
             contents,
             content,
             began: now,
@@ -152,7 +154,9 @@ impl Fetch {
             () = stop.cancelled() => return,
         };
         loop {
-            self.carry_out();
+            if stop.run_until_cancelled(self.carry_out()).await.is_none() {
+                break;
+            }
             self.flush_if_due();
             self.tell();
             let due = self.plan.poll_timeout();
@@ -280,10 +284,11 @@ impl Fetch {
     }
 
     /// Carries out the outputs of the plan.
-    fn carry_out(&mut self) {
+    async fn carry_out(&mut self) {
         while let Some(output) = self.plan.poll_output() {
             match output {
                 FetchOutput::Ask { holder, part } => {
+                    self.keep_pace(part).await;
                     let parts = self.asked.get(&holder).and_then(Option::as_ref);
                     // If the task has ended, its end is reported next.
                     if parts.is_none_or(|parts| parts.try_send(part).is_err()) {
@@ -297,6 +302,17 @@ impl Fetch {
                     self.asked.insert(holder, None);
                 }
             }
+        }
+    }
+
+    /// Waits until the limit of this node allows a request. The clock of the plan stands still
+    /// meanwhile, because the delay is not the fault of a holder.
+    async fn keep_pace(&mut self, part: ContentPart) {
+        if let ContentPart::Groups { first, count } = part {
+            let bytes = self.content.shape().bytes_of(&(first..first + count));
+            let before = Instant::now();
+            self.contents.traffic().fetched.wait_for(bytes).await;
+            self.began += before.elapsed();
         }
     }
 

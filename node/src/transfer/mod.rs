@@ -13,7 +13,7 @@
 //!
 //! **Limits.** A node fetches eight contents at the same time, each from up to eight members, and
 //! asks each of them for at most 4 MiB in advance. It reads eight pieces for others at the same time.
-//! Content gives way to all other traffic of its link.
+//! Content gives way to all other traffic of its link, and users can [limit it](traffic) further.
 
 mod asking;
 mod errand;
@@ -21,9 +21,9 @@ mod fetch;
 mod figures;
 mod holder;
 mod message;
-mod pace;
 mod reader;
 mod serve;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,9 +51,10 @@ use figures::ContentFigures;
 pub(crate) use figures::{ContentTotals, DeletedContent};
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
-use pace::SendPace;
 pub(crate) use reader::{ContentReader, FetchContent};
 use serve::{ContentServer, ServedContents};
+use traffic::ContentTraffic;
+pub use traffic::NetworkCost;
 
 /// The contents of a node, and the members from which it fetches others.
 ///
@@ -75,6 +76,7 @@ struct ContentsState {
     /// Cancels the handover of a node that is about to leave the mesh.
     leaving: Locked<Option<CancellationToken>>,
     figures: Arc<ContentFigures>,
+    traffic: Arc<ContentTraffic>,
     /// The namespaces whose files are all stored on this node.
     kept: KeptNamespaces,
     /// Notified when the node has received news about a member.
@@ -107,12 +109,13 @@ impl Contents {
         store.clean_uploads();
         let (errands, new_errands) = mpsc::channel(ERRANDS_MAX);
         let figures = Arc::new(ContentFigures::default());
+        let traffic = Arc::new(ContentTraffic::new(settings));
         if let Some(requests) = net.take_content_requests() {
             let server = ContentServer::new(ServedContents {
                 store: Arc::clone(&store),
                 errands: errands.clone(),
                 figures: Arc::clone(&figures),
-                pace: SendPace::new(settings.files_kib_per_second),
+                traffic: Arc::clone(&traffic),
             });
             tokio::spawn(serve_all(server, requests, stop.clone()));
         }
@@ -125,6 +128,7 @@ impl Contents {
             new_errands: Locked::new(Some(new_errands)),
             leaving: Locked::default(),
             figures,
+            traffic,
             kept: KeptNamespaces::read(data_folder),
             members_changed: Notify::new(),
             stop,
@@ -142,6 +146,10 @@ impl Contents {
 
     pub(crate) fn figures(&self) -> &ContentFigures {
         &self.0.figures
+    }
+
+    pub(crate) fn traffic(&self) -> &ContentTraffic {
+        &self.0.traffic
     }
 
     /// Returns the namespaces whose files are all stored on this node.

@@ -10,6 +10,7 @@ use meshwork_membership::NodeId;
 use super::fetch::{FetchHandle, FetchProblem};
 use super::{Contents, blocking};
 use crate::content::{GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency};
+use crate::files::uncache;
 
 /// A reader of one content.
 ///
@@ -45,6 +46,9 @@ pub(crate) enum FetchContent {
 const READ_GROUPS: u64 = 64;
 /// The number of groups that are fetched ahead of a reader: 16 MiB.
 const AHEAD_GROUPS: u64 = 1_024;
+/// The number of groups that are copied to a file at once, and between its flushes: 8 and 64 MiB.
+const COPIED_GROUPS: u64 = 512;
+const FLUSHED_GROUPS: u64 = 8 * COPIED_GROUPS;
 
 impl ContentReader {
     pub(super) fn new(contents: Contents, content: Arc<StoredContent>) -> Self {
@@ -148,16 +152,38 @@ impl ContentReader {
         }
     }
 
-    /// Appends the whole content to a file. Call [`fetch_all`](Self::fetch_all) before.
-    pub(crate) async fn copy_to(&self, target: File) -> Result<(), FetchContent> {
-        let content = Arc::clone(&self.content);
-        match blocking(move || content.copy_to(&target)).await? {
-            Ok(()) => Ok(()),
-            Err(ReadContent::Io(error)) => Err(error.into()),
-            Err(error @ (ReadContent::Missing | ReadContent::Damaged)) => {
-                Err(io::Error::other(error).into())
+    /// Appends the whole content to a file, each part as soon as it has arrived. Call
+    /// [`fetch_all`](Self::fetch_all) at the same time.
+    pub(crate) async fn copy_to(&self, target: &File) -> io::Result<()> {
+        let (target, mut progress) = (Arc::new(target.try_clone()?), self.content.progress());
+        let (mut next, end) = (0, self.content.shape().groups());
+        while next < end {
+            let groups = next..end.min(next + COPIED_GROUPS);
+            next = groups.end;
+            while !self.content.has(&groups) {
+                progress.changed().await.map_err(io::Error::other)?;
+            }
+            let (content, target) = (Arc::clone(&self.content), Arc::clone(&target));
+            let copy = blocking(move || {
+                content.copy_to(&target, groups)?;
+                if next % FLUSHED_GROUPS == 0 {
+                    // The disk writes while the next parts arrive, and not only after the last one.
+                    target.sync_data()?;
+                    // Two copies of a long file would displace all other files from the cache.
+                    uncache(&target, next * GROUP_BYTES);
+                    content.uncache(next * GROUP_BYTES);
+                }
+                Ok(())
+            });
+            match copy.await? {
+                Ok(()) => {}
+                Err(ReadContent::Io(error)) => return Err(error),
+                Err(error @ (ReadContent::Missing | ReadContent::Damaged)) => {
+                    return Err(io::Error::other(error));
+                }
             }
         }
+        Ok(())
     }
 
     /// Waits until this node has a group, and fetches those behind it as well.

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use super::errand::{HolderErrand, run_errand};
 use super::figures::ContentFigures;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
-use super::pace::SendPace;
+use super::traffic::ContentTraffic;
 use super::{blocking, held_here};
-use crate::content::{ContentId, ContentStore, ReadContent, StoredContent};
+use crate::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
 use crate::net::{ContentSender, ContentStream};
 
 /// Answers the requests on one stream.
@@ -33,7 +33,7 @@ pub(super) struct ServedContents {
     pub(super) store: Arc<ContentStore>,
     pub(super) errands: mpsc::Sender<HolderErrand>,
     pub(super) figures: Arc<ContentFigures>,
-    pub(super) pace: SendPace,
+    pub(super) traffic: Arc<ContentTraffic>,
 }
 
 /// Maximum number of pieces that are read for other members at the same time. It leaves the disk to
@@ -83,7 +83,10 @@ impl ContentServer {
         match request {
             ContentRequest::Held(contents) => {
                 let store = Arc::clone(self.store());
-                let held = self.read(move || held_here(&store, &contents)).await?;
+                let held = match self.served.traffic.is_metered() {
+                    true => vec![GroupRanges::default(); contents.len()],
+                    false => self.read(move || held_here(&store, &contents)).await?,
+                };
                 let answer = ContentAnswer::held(held.iter()).encode();
                 sender.send(&answer).await
             }
@@ -152,7 +155,7 @@ impl ContentServer {
                 }
                 Err(ReadContent::Io(error)) => return Err(error),
             };
-            self.served.pace.wait_for(bytes.len()).await;
+            self.served.traffic.sent.wait_for(bytes.len() as u64).await;
             sender.give_way().await;
             self.served.figures.note_sent(bytes.len() as u64);
             let answer = ContentAnswer::Groups(bytes.into()).encode();
@@ -173,8 +176,11 @@ impl ContentServer {
         sender.send(&answer.encode()).await
     }
 
-    /// Returns a content if this node has any of it.
+    /// Returns a content if this node has any of it, and may send it.
     async fn find(&mut self, id: ContentId) -> io::Result<Option<Arc<StoredContent>>> {
+        if self.served.traffic.is_metered() {
+            return Ok(None);
+        }
         if self.last.as_ref().is_none_or(|last| last.id() != id) {
             let store = Arc::clone(self.store());
             self.last = self.read(move || store.find(id)).await??;

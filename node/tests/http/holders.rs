@@ -1,9 +1,10 @@
 //! The members that hold the content of files.
 
-use std::time::Duration;
+use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
 
 use meshwork::setup::{self, SetupOptions};
-use meshwork::{ByteSize, Settings};
+use meshwork::{ByteSize, NetworkCost, Settings};
 use meshwork_crdt::Merges;
 use meshwork_sync::{Grant, Prefix, Right};
 use serde_json::{Value, json};
@@ -69,6 +70,55 @@ async fn two_plain_nodes_protect_a_file() {
     one.close().await;
     assert!(two.get(FILE).await.body == film());
     two.close().await;
+}
+
+#[tokio::test]
+async fn a_node_on_a_metered_network_transfers_only_what_its_user_reads() {
+    let server = node(None, offer).await;
+    let phone = node(Some(&server), |settings| {
+        offer(settings);
+        settings.metered = true;
+    });
+    let phone = phone.await;
+    let files = async |node: &Home| node.read("/v1/status").await["status"]["files"].clone();
+    let other: Vec<u8> = film().into_iter().rev().collect();
+    phone.put(FILE, film()).await;
+    server.put("/v1/files/films/b", &other).await;
+    for node in [&server, &phone] {
+        let is_short = async || files(node).await["short"] == 1;
+        until("the node does not try to copy its content", is_short).await;
+    }
+    let is_known = async || server.get(FILE).await.status == 503;
+    until("the key of the file does not arrive", is_known).await;
+    assert_eq!(server.places().await, [0, 0]);
+    assert_eq!(phone.contents(), 1);
+    assert!(phone.get("/v1/files/films/b").await.body == other);
+
+    phone.mesh.set_network_cost(NetworkCost::Unmetered);
+    let is_copied = async || server.places().await == [BYTES as u64, 1];
+    until("the content stays on the phone", is_copied).await;
+    for node in [server, phone] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_fetches_no_faster_than_its_limit() {
+    let one = node(None, |_| {}).await;
+    let limited = |settings: &mut Settings| {
+        settings.files_fetch_kib_per_second = NonZeroU32::new(400);
+    };
+    let two = node(Some(&one), limited).await;
+    one.put(FILE, film()).await;
+    let is_known = async || two.places().await == [0, 1];
+    until("the key of the file does not arrive", is_known).await;
+    let begun = Instant::now();
+    assert!(two.get(FILE).await.body == film());
+    // The last request, of at most 100 KiB, is sent after the time for all others.
+    assert!(begun.elapsed() > Duration::from_secs(2));
+    for node in [one, two] {
+        node.close().await;
+    }
 }
 
 #[tokio::test]

@@ -129,6 +129,73 @@ fn changes_go_both_ways() {
 }
 
 #[test]
+fn many_files_arrive_in_batches_although_one_cannot() {
+    let desks = Desk::two();
+    let [one, two] = &desks;
+    desks.iter().for_each(|desk| desk.folder("pause"));
+    for number in 0..600 {
+        one.write(&format!("{}/{number}", number % 7), number.to_string());
+    }
+    // The sync neither follows nor replaces a link.
+    fs::create_dir(two.album.join("3")).unwrap();
+    symlink("nothing", two.album.join("3/10")).unwrap();
+    one.folder("resume");
+    eventually("the second node knows all files", || {
+        let listed = two.site.ok(&["files", "ls", "photos/"]);
+        (listed.lines().count() == 600).then_some(())
+    });
+    two.folder("resume");
+    let mut expected = one.tree();
+    expected.remove(Path::new("3/10"));
+    eventually("all other files arrive", || {
+        (two.tree() == expected).then_some(())
+    });
+    assert_eq!(one.tree().len(), 600);
+}
+
+#[test]
+fn on_a_metered_network_only_short_files_arrive() {
+    let mut desks = Desk::two();
+    let settings = desks[1].site.folder().join("settings.toml");
+    let chosen = fs::read_to_string(&settings).unwrap();
+    let restart = |desk: &mut Desk, first_line: &str| {
+        desk.site.stop();
+        fs::write(&settings, format!("{first_line}\n{chosen}")).unwrap();
+        desk.site.up();
+    };
+    restart(&mut desks[1], "metered = true");
+    desks[0].write("film.mp4", vec![7; 1_000_000]);
+    desks[0].write("note", "short");
+    eventually("the status names the reason", || {
+        let is_named = desks[1].status().to_string().contains("not metered");
+        (is_named && desks[1].tree().keys().eq(["note"])).then_some(())
+    });
+    restart(&mut desks[1], "");
+    until_equal("the film arrives", &desks, &["film.mp4", "note"]);
+}
+
+#[test]
+fn a_machine_without_a_user_brings_no_renamed_file_back() {
+    let desks = Desk::two();
+    let [one, two] = &desks;
+    for number in 0..240 {
+        one.write(&format!("old/{}/{number}", number / 4), number.to_string());
+    }
+    let has_all = |name: &str| (tree(&two.album.join(name)).len() == 240).then_some(());
+    eventually("the files arrive", || has_all("old"));
+    fs::rename(one.album.join("old"), one.album.join("new")).unwrap();
+    eventually("the folder has its new name", || has_all("new"));
+    for path in one.tree().keys() {
+        fs::write(one.album.join(path), "edited").unwrap();
+    }
+    eventually("only the edited files are left", || {
+        let trees = [one.tree(), two.tree()];
+        let is_edited = trees[1].values().all(|content| content == b"edited");
+        (is_edited && trees[1].len() == 240 && trees[0] == trees[1]).then_some(())
+    });
+}
+
+#[test]
 fn a_folder_can_take_the_name_of_a_file() {
     let desks = Desk::two();
     desks[0].write("notes", "one");

@@ -4,6 +4,9 @@
 //! into its place, a record says so, and before the folder itself takes a file away. After a crash,
 //! neither is taken for a change of the user. A file that is replaced goes to the trash in the same
 //! moment in which the new one takes its place.
+//!
+//! Several steps can form a batch. Each step keeps its order of actions, and the host gets the same
+//! action for all files in one call, so that one flush of the disk serves them all.
 
 use crate::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FolderPath, FolderRecord, MovedFile,
@@ -14,9 +17,10 @@ use crate::{
 ///
 /// The node implements this with its folder and its files. Tests implement it with a simulated disk
 /// that fails, fills up and stops between any two calls. Each method does one thing or nothing.
+/// A method for several files does so for each of them, and returns their results in the same order.
 pub trait FolderHost {
     /// The reason why an action was not carried out.
-    type Error;
+    type Error: Clone;
     /// A file that lies ready outside of the places of the folder.
     type Staged;
     /// A file in the trash.
@@ -37,21 +41,19 @@ pub trait FolderHost {
     /// Remembers the content of a file for the next plan.
     fn learn(&self, file: DiskFile);
 
-    /// Creates a file with a version from the mesh, outside of the places of the folder. It has the
-    /// permissions of the file that it will replace.
+    /// Durably creates files with versions from the mesh, outside of the places of the folder. Each
+    /// has the permissions of the file that it will replace.
     ///
-    /// # Errors
-    /// No reachable member has the content, or the disk is full.
-    fn stage(&self, new: &NewFile) -> Result<Self::Staged, Self::Error>;
+    /// A file fails if no reachable member has its content, or if the disk is full.
+    fn stage(&self, new: &[&NewFile]) -> Vec<Result<Self::Staged, Self::Error>>;
 
     /// Returns a staged file as it will be found in its place.
     fn staged(&self, staged: &Self::Staged, to: &FolderPath) -> DiskFile;
 
-    /// Puts a staged file into a free place.
+    /// Durably puts staged files into free places.
     ///
-    /// # Errors
-    /// There is something in this place, or in that of a folder above it.
-    fn place(&self, staged: Self::Staged, to: &FolderPath) -> Result<(), Self::Error>;
+    /// A file fails if there is something in its place, or in that of a folder above it.
+    fn place(&self, staged: Vec<(Self::Staged, &FolderPath)>) -> Vec<Result<(), Self::Error>>;
 
     /// Puts a staged file into the place of another one, which goes to the trash at the same
     /// moment. A placeholder is removed instead.
@@ -92,17 +94,13 @@ pub trait FolderHost {
     /// The other members cannot be asked.
     fn release(&self, content: &Content) -> Result<bool, Self::Error>;
 
-    /// Returns the number of the last write of this node to a name.
-    ///
-    /// # Errors
-    /// The node has stopped.
-    fn last_write(&self, name: &FolderPath) -> Result<u64, Self::Error>;
+    /// Returns the number of the last write of this node to each name.
+    fn last_writes(&self, names: &[&FolderPath]) -> Vec<Result<u64, Self::Error>>;
 
-    /// Writes a version to the mesh, which replaces exactly the versions that the folder has seen.
+    /// Writes versions to the mesh. Each replaces exactly the versions that the folder has seen.
     ///
-    /// # Errors
-    /// Nothing was written, or the outcome is unknown.
-    fn send(&self, new: &NewVersion) -> Result<VersionId, Self::Error>;
+    /// After an error, the version was not written, or the outcome is unknown.
+    fn send(&self, new: &[&NewVersion]) -> Vec<Result<VersionId, Self::Error>>;
 
     /// Deletes versions of a file in the mesh. Others stay.
     ///
@@ -113,14 +111,27 @@ pub trait FolderHost {
     /// Returns the agreed file at a path.
     fn agreed(&self, path: &FolderPath) -> Option<AgreedFile>;
 
-    /// Records a change durably.
+    /// Records changes durably.
+    ///
+    /// # Errors
+    /// The disk is full or has failed. The last changes, or all of them, are not recorded.
+    fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), Self::Error>;
+
+    /// Records one change durably.
     ///
     /// # Errors
     /// The disk is full or has failed. The change is not recorded.
-    fn record(&self, record: FolderRecord) -> Result<(), Self::Error>;
+    fn record(&self, record: FolderRecord) -> Result<(), Self::Error> {
+        self.record_all(vec![record])
+    }
 
     /// Returns the error for a file that a user has changed meanwhile.
     fn changed(&self, path: &FolderPath) -> Self::Error;
+
+    /// Whether a file has moved although its action has failed, for example because the flush after
+    /// the move has failed. The step then ends as in a crash: its records stay, so that the next
+    /// plan does not take the move for a change of the user.
+    fn has_moved_despite(&self, error: &Self::Error) -> bool;
 }
 
 /// Whether a file is a program.
@@ -132,28 +143,58 @@ pub enum FileMode {
     Plain,
 }
 
-impl Step {
-    /// Carries out the step.
-    ///
-    /// # Errors
-    /// The error of the host. The next plan continues from the state that the step has reached.
-    pub fn carry_out<H: FolderHost>(self, host: &H) -> Result<(), H::Error> {
-        match self {
-            Self::Agree(file) => host.record(FolderRecord::Agreed(file)),
-            Self::Forget(path) => host.record(FolderRecord::Gone(path)),
-            Self::Read(file) => {
-                let content = Some(host.read(&file)?);
-                host.learn(DiskFile { content, ..file });
+/// Carries out steps of one plan as a batch, and returns their results in the same order.
+///
+/// After an error of the host, the next plan continues from the state that the step has reached.
+pub fn carry_out<H: FolderHost>(steps: Vec<Step>, host: &H) -> Vec<Result<(), H::Error>> {
+    let mut results = BatchResults(vec![Ok(()); steps.len()]);
+    let (mut sent, mut shown) = (Vec::new(), Vec::new());
+    for (at, step) in steps.into_iter().enumerate() {
+        let done = match step {
+            Step::Agree(file) => host.record(FolderRecord::Agreed(file)),
+            Step::Forget(path) => host.record(FolderRecord::Gone(path)),
+            Step::Read(file) => read(host, file),
+            Step::Send(new) => expect(host, &new.file).map(|()| sent.push((at, new))),
+            Step::Delete(file) => delete(host, file),
+            Step::Show(new) => {
+                shown.push((at, new));
                 Ok(())
             }
-            Self::Send(new) => send(host, &new),
-            Self::Delete(file) => delete(host, file),
-            Self::Show(new) => show(host, new),
-            Self::Move(moved) => move_file(host, moved),
-            Self::SetMode(file) => set_mode(host, file),
-            Self::Remove(file, removal) => remove(host, &file, removal),
-        }
+            Step::Move(moved) => move_file(host, moved),
+            Step::SetMode(file) => set_mode(host, file),
+            Step::Remove(file, removal) => remove(host, &file, removal),
+        };
+        results.note(at, done);
     }
+    if !sent.is_empty() {
+        send(host, &sent, &mut results);
+    }
+    if !shown.is_empty() {
+        show(host, shown, &mut results);
+    }
+    results.0
+}
+
+/// The results of the steps of a batch, by their positions. A step succeeds unless one of its
+/// actions fails.
+struct BatchResults<E>(Vec<Result<(), E>>);
+
+impl<E: Clone> BatchResults<E> {
+    /// Returns the value of an action, or notes its error as the result of its step.
+    fn note<T>(&mut self, at: usize, action: Result<T, E>) -> Option<T> {
+        let fail = |error| {
+            if let Some(result) = self.0.get_mut(at) {
+                *result = Err(error);
+            }
+        };
+        action.map_err(fail).ok()
+    }
+}
+
+fn read<H: FolderHost>(host: &H, file: DiskFile) -> Result<(), H::Error> {
+    let content = Some(host.read(&file)?);
+    host.learn(DiskFile { content, ..file });
+    Ok(())
 }
 
 /// Checks that a file is still as the plan assumes.
@@ -168,26 +209,49 @@ fn expect<H: FolderHost>(host: &H, file: &DiskFile) -> Result<(), H::Error> {
     }
 }
 
-fn send<H: FolderHost>(host: &H, new: &NewVersion) -> Result<(), H::Error> {
-    expect(host, &new.file)?;
-    let mut file = AgreedFile {
+/// Writes files of the folder to the mesh.
+fn send<H: FolderHost>(
+    host: &H,
+    steps: &[(usize, NewVersion)],
+    results: &mut BatchResults<H::Error>,
+) {
+    let names: Vec<&FolderPath> = steps.iter().map(|(_, new)| &new.name).collect();
+    let (mut ready, mut records) = (Vec::new(), Vec::new());
+    for ((at, new), after) in steps.iter().zip(host.last_writes(&names)) {
+        if let Some(after) = results.note(*at, after) {
+            // If a crash hides the answer, this record tells whether the version was written. It
+            // may have been deleted since, and must not come back.
+            let file = sent_file(new, Vec::new());
+            records.push(FolderRecord::Sending(SentFile { file, after }));
+            ready.push((*at, new));
+        }
+    }
+    let recorded = host.record_all(records);
+    ready.retain(|(at, _)| results.note(*at, recorded.clone()).is_some());
+    let versions: Vec<&NewVersion> = ready.iter().map(|(_, new)| *new).collect();
+    for ((at, new), sent) in ready.into_iter().zip(host.send(&versions)) {
+        results.note(at, sent.and_then(|id| agree_on_sent(host, new, id)));
+    }
+}
+
+/// Returns the record of a file that has these versions in the mesh.
+fn sent_file(new: &NewVersion, versions: Vec<VersionId>) -> AgreedFile {
+    AgreedFile {
         path: new.file.path.clone(),
         name: new.name.clone(),
-        versions: Vec::new(),
+        versions,
         content: new.content,
         facts: new.file.facts,
         form: new.file.form,
         wish: None,
         is_leaving: false,
         is_fresh: new.file.form == FileForm::Whole && !new.file.is_settled,
-    };
-    // If a crash hides the answer, this record tells whether the version was written. It may have
-    // been deleted since, and must not come back.
-    host.record(FolderRecord::Sending(SentFile {
-        file: file.clone(),
-        after: host.last_write(&new.name)?,
-    }))?;
-    file.versions = vec![host.send(new)?];
+    }
+}
+
+/// Records a version that was written, and deletes the old name of a renamed file.
+fn agree_on_sent<H: FolderHost>(host: &H, new: &NewVersion, id: VersionId) -> Result<(), H::Error> {
+    let file = sent_file(new, vec![id]);
     let Some(old) = &new.instead_of else {
         return host.record(FolderRecord::Agreed(file));
     };
@@ -215,49 +279,101 @@ fn delete<H: FolderHost>(host: &H, file: AgreedFile) -> Result<(), H::Error> {
     host.record(FolderRecord::Gone(file.path))
 }
 
-fn show<H: FolderHost>(host: &H, new: NewFile) -> Result<(), H::Error> {
-    let staged = host.stage(&new)?;
-    let found = host.staged(&staged, &new.to);
-    let file = AgreedFile {
-        path: new.to,
-        name: new.name,
-        versions: new.version.ids,
-        content: new.version.content,
-        facts: found.facts,
-        form: new.form,
-        wish: None,
-        is_leaving: false,
-        // The user may change the file within the tick of the clock in which it was last changed.
-        is_fresh: new.form == FileForm::Whole && !found.is_settled,
-    };
-    let Some(over) = &new.over else {
-        host.record(FolderRecord::Placing(file.clone()))?;
-        if let Err(error) = host.place(staged, &file.path) {
-            host.record(FolderRecord::Cancelled(file.path))?;
-            return Err(error);
+/// Puts versions from the mesh into the folder.
+fn show<H: FolderHost>(
+    host: &H,
+    steps: Vec<(usize, NewFile)>,
+    results: &mut BatchResults<H::Error>,
+) {
+    let new: Vec<&NewFile> = steps.iter().map(|(_, new)| new).collect();
+    let staged = host.stage(&new);
+    let mut added = Vec::new();
+    for ((at, new), staged) in steps.into_iter().zip(staged) {
+        let Some(staged) = results.note(at, staged) else {
+            continue;
+        };
+        let found = host.staged(&staged, &new.to);
+        let file = AgreedFile {
+            path: new.to,
+            name: new.name,
+            versions: new.version.ids,
+            content: new.version.content,
+            facts: found.facts,
+            form: new.form,
+            wish: None,
+            is_leaving: false,
+            // The user may change the file within the tick of the clock in which it was last
+            // changed.
+            is_fresh: new.form == FileForm::Whole && !found.is_settled,
+        };
+        match &new.over {
+            Some(over) => drop(results.note(at, replace(host, (staged, file), over, new.aside))),
+            None => added.push((staged, (at, file))),
         }
-        return host.record(FolderRecord::Agreed(file));
-    };
+    }
+    if !added.is_empty() {
+        add(host, added, results);
+    }
+}
+
+/// Puts staged files into free places.
+fn add<H: FolderHost>(
+    host: &H,
+    mut added: Vec<(H::Staged, (usize, AgreedFile))>,
+    results: &mut BatchResults<H::Error>,
+) {
+    let files = added.iter().map(|(_, (_, file))| file.clone());
+    let recorded = host.record_all(files.map(FolderRecord::Placing).collect());
+    added.retain(|(_, (at, _))| results.note(*at, recorded.clone()).is_some());
+    let (staged, files): (Vec<H::Staged>, Vec<(usize, AgreedFile)>) = added.into_iter().unzip();
+    let paths = files.iter().map(|(_, file)| &file.path);
+    let placed = host.place(staged.into_iter().zip(paths).collect());
+    for ((at, file), placed) in files.into_iter().zip(placed) {
+        let cancel = || host.record(FolderRecord::Cancelled(file.path.clone()));
+        let placed = or_undo(host, placed, cancel);
+        results.note(
+            at,
+            placed.and_then(|()| host.record(FolderRecord::Agreed(file))),
+        );
+    }
+}
+
+/// Puts a staged file into the place of another one, which moves aside or goes to the trash.
+fn replace<H: FolderHost>(
+    host: &H,
+    (staged, file): (H::Staged, AgreedFile),
+    over: &DiskFile,
+    aside: Option<FolderPath>,
+) -> Result<(), H::Error> {
     expect(host, over)?;
     let old = leave(host, &over.path)?;
     host.record(FolderRecord::Placing(file.clone()))?;
-    let trashed = match host.replace(staged, over) {
-        Ok(trashed) => trashed,
-        Err(error) => {
-            stay(host, old, &over.path)?;
-            return Err(error);
-        }
-    };
-    if let Some((aside, old)) = new.aside.zip(old) {
+    let replaced = host.replace(staged, over);
+    let trashed = or_undo(host, replaced, || stay(host, old.clone(), &over.path))?;
+    if let Some((aside, old)) = aside.zip(old) {
         let old = AgreedFile { path: aside, ..old };
         host.record(FolderRecord::Placing(old.clone()))?;
         // If the place is taken meanwhile, the next plan finds another one.
         match host.take_back(trashed, &old.path) {
             Ok(()) => host.record(FolderRecord::Agreed(old))?,
+            Err(error) if host.has_moved_despite(&error) => return Err(error),
             Err(_) => host.record(FolderRecord::Cancelled(old.path))?,
         }
     }
     host.record(FolderRecord::Agreed(file))
+}
+
+/// Returns the result of a move. If the file has not moved, `undo` first cancels the records that
+/// have announced the move.
+fn or_undo<H: FolderHost, T>(
+    host: &H,
+    moved: Result<T, H::Error>,
+    undo: impl FnOnce() -> Result<(), H::Error>,
+) -> Result<T, H::Error> {
+    if moved.as_ref().is_err_and(|it| !host.has_moved_despite(it)) {
+        undo()?;
+    }
+    moved
 }
 
 /// Records that the folder itself takes a file away. Returns its record as it was.
@@ -296,11 +412,10 @@ fn move_file<H: FolderHost>(host: &H, moved: MovedFile) -> Result<(), H::Error> 
         ..moved.from
     };
     host.record(FolderRecord::Placing(file.clone()))?;
-    if let Err(error) = host.rename(&from, &file.path) {
-        host.record(FolderRecord::Cancelled(file.path))?;
-        stay(host, old, &from.path)?;
-        return Err(error);
-    }
+    or_undo(host, host.rename(&from, &file.path), || {
+        host.record(FolderRecord::Cancelled(file.path.clone()))?;
+        stay(host, old, &from.path)
+    })?;
     host.record(FolderRecord::Agreed(file))?;
     host.record(FolderRecord::Gone(from.path))
 }
@@ -334,10 +449,8 @@ fn remove<H: FolderHost>(host: &H, file: &DiskFile, removal: Removal) -> Result<
         content,
         ..file.clone()
     };
-    if let Err(error) = host.remove(&file, removal) {
-        stay(host, old, &file.path)?;
-        return Err(error);
-    }
+    let removed = host.remove(&file, removal);
+    or_undo(host, removed, || stay(host, old, &file.path))?;
     host.record(FolderRecord::Gone(file.path))
 }
 

@@ -2,8 +2,9 @@
 //!
 //! A folder stays in sync with the files under a prefix of the mesh. A [`FolderView`] has the three
 //! trees: the files in the mesh, those on the disk, and the versions on which both last agreed. Its
-//! [plan](FolderView::plan) consists of [`Step`]s, which a [`FolderHost`] carries out on a real or
-//! a simulated disk. The host then updates the trees, and plans again until no step is left.
+//! [plan](FolderView::plan) consists of [`Step`]s, which [`carry_out`] applies to a
+//! [`FolderHost`] with a real or a simulated disk. The host then updates the trees, and plans again
+//! until no step is left.
 //!
 //! This crate reads no clock and no file. Its tests run whole meshes of folders on simulated disks,
 //! which stop between any two actions, fill up, lose events and confuse names.
@@ -50,7 +51,7 @@ mod records;
 mod step;
 mod trees;
 
-pub use carry_out::{FileMode, FolderHost};
+pub use carry_out::{FileMode, FolderHost, carry_out};
 pub use ignore::{EntryKind, IGNORE_BYTES_MAX, IGNORE_FILE, IgnoreRules};
 pub use names::{DiskRules, NAME_BYTES_MAX, PLACEHOLDER, placeholder_of, without_placeholder};
 pub use path::{FolderPath, InvalidPath};

@@ -396,7 +396,7 @@ impl World {
                 let copy = store.find_or_create(id).ok()?;
                 let top = id.shape().top();
                 copy.add_page(top, &from.read_page(top)?).ok()?;
-                let bytes = from.read_unverified(&number).ok()?;
+                let bytes = from.read(number.clone()).ok()?;
                 copy.add_groups(number.start, &bytes).ok()?;
                 copy.flush().ok()
             };

@@ -25,6 +25,8 @@ pub(crate) enum SimError {
     /// The node was killed. Only its durable records are left.
     Killed,
     Refused(&'static str),
+    /// A file has moved, and the flush afterwards has failed.
+    Unflushed,
 }
 
 type Done<T> = Result<T, SimError>;
@@ -48,6 +50,16 @@ impl SimHost<'_> {
         }
     }
 
+    /// Ends an action that has moved a file.
+    fn flush(&self) -> Done<()> {
+        self.tick()?;
+        let mut world = self.world.borrow_mut();
+        match !world.is_quiet && world.random.chance(100) {
+            true => Err(SimError::Unflushed),
+            false => Ok(()),
+        }
+    }
+
     fn with<T>(&self, action: impl FnOnce(&mut Machine) -> T) -> T {
         action(&mut self.world.borrow_mut().machines[self.number])
     }
@@ -67,6 +79,104 @@ impl SimHost<'_> {
             let found = is_same.then(|| machine.disk.files.remove(&slot)).flatten();
             found.ok_or(SimError::Refused("changed"))
         })
+    }
+}
+
+/// The actions for one file of a batch.
+impl SimHost<'_> {
+    fn stage_one(&self, new: &NewFile) -> Done<SimFile> {
+        self.tick()?;
+        let (version, form) = (&new.version, new.form);
+        let mut world = self.world.borrow_mut();
+        if world.machines[self.number].disk.is_full {
+            return Err(SimError::Refused("full"));
+        }
+        if form == FileForm::Whole {
+            let holds = |number: &usize| {
+                world.reaches(self.number, *number)
+                    && world.machines[*number].store.contains(&version.content)
+            };
+            if !(0..world.machines.len()).any(|number| holds(&number)) {
+                return Err(SimError::Refused("unreachable"));
+            }
+            world.machines[self.number].store.insert(version.content);
+        }
+        let inode = world.new_inode();
+        let has_modes = world.machines[self.number].disk.rules.has_modes;
+        Ok(SimFile {
+            path: path("staged"),
+            content: version.content,
+            form,
+            modified: version.modified_ms,
+            inode,
+            executable: has_modes && version.executable && form == FileForm::Whole,
+        })
+    }
+
+    fn place_one(&self, staged: SimFile, to: &FolderPath) -> Done<()> {
+        self.tick()?;
+        self.with(|machine| {
+            if !machine.disk.is_free(to) {
+                return Err(SimError::Refused("taken"));
+            }
+            let path = to.clone();
+            machine.tally.shown.insert(staged.content);
+            machine.disk.put(SimFile { path, ..staged });
+            Ok(())
+        })?;
+        self.flush()
+    }
+
+    fn send_one(&self, new: &NewVersion) -> Done<VersionId> {
+        self.tick()?;
+        let id = {
+            let mut world = self.world.borrow_mut();
+            world.written += 1;
+            let (time, planted) = (world.written, world.planted);
+            let machine = &mut world.machines[self.number];
+            let id = machine.next_write(self.number);
+            let register = machine.keys.entry(new.name.clone()).or_default();
+            let all: Vec<VersionId> = register.live.keys().copied().collect();
+            let replaced = match planted == Some(Planted::UnseenReplaced) {
+                true => &all,
+                false => &new.seen,
+            };
+            for version in replaced.iter().filter_map(|id| register.live.get(id)) {
+                let was_shown = machine.tally.shown.contains(&version.content);
+                assert!(was_shown, "{} replaces a hidden version", new.name);
+            }
+            register.remove(replaced);
+            let version = FileVersion {
+                id,
+                content: new.content,
+                modified_ms: new.file.facts.modified_ns,
+                executable: new.executable,
+            };
+            register.live.insert(id, version);
+            register.times.insert(id, time);
+            register.seen.insert(id);
+            let tally = &mut machine.tally;
+            count(&mut tally.sent, new.content);
+            let is_asked = tally.sent[&new.content]
+                <= tally.created.get(&new.content).copied().unwrap_or_default();
+            assert!(is_asked, "{} is sent again", new.name);
+            id
+        };
+        self.tick()?;
+        Ok(id)
+    }
+
+    fn record_one(&self, record: FolderRecord) -> Done<()> {
+        self.tick()?;
+        let is_lost = match &record {
+            FolderRecord::Placing(_) => self.has_planted(Planted::PlacedUnannounced),
+            FolderRecord::Sending(_) => self.has_planted(Planted::SentUnannounced),
+            FolderRecord::Agreed(_) | FolderRecord::Gone(_) | FolderRecord::Cancelled(_) => false,
+        };
+        if !is_lost {
+            self.with(|machine| machine.record(record));
+        }
+        Ok(())
     }
 }
 
@@ -109,33 +219,8 @@ impl FolderHost for SimHost<'_> {
         });
     }
 
-    fn stage(&self, new: &NewFile) -> Done<SimFile> {
-        self.tick()?;
-        let (version, form) = (&new.version, new.form);
-        let mut world = self.world.borrow_mut();
-        if world.machines[self.number].disk.is_full {
-            return Err(SimError::Refused("full"));
-        }
-        if form == FileForm::Whole {
-            let holds = |number: &usize| {
-                world.reaches(self.number, *number)
-                    && world.machines[*number].store.contains(&version.content)
-            };
-            if !(0..world.machines.len()).any(|number| holds(&number)) {
-                return Err(SimError::Refused("unreachable"));
-            }
-            world.machines[self.number].store.insert(version.content);
-        }
-        let inode = world.new_inode();
-        let has_modes = world.machines[self.number].disk.rules.has_modes;
-        Ok(SimFile {
-            path: path("staged"),
-            content: version.content,
-            form,
-            modified: version.modified_ms,
-            inode,
-            executable: has_modes && version.executable && form == FileForm::Whole,
-        })
+    fn stage(&self, new: &[&NewFile]) -> Vec<Done<SimFile>> {
+        new.iter().map(|new| self.stage_one(new)).collect()
     }
 
     fn staged(&self, staged: &SimFile, to: &FolderPath) -> DiskFile {
@@ -149,18 +234,9 @@ impl FolderHost for SimHost<'_> {
         found
     }
 
-    fn place(&self, staged: SimFile, to: &FolderPath) -> Done<()> {
-        self.tick()?;
-        self.with(|machine| {
-            if !machine.disk.is_free(to) {
-                return Err(SimError::Refused("taken"));
-            }
-            let path = to.clone();
-            machine.tally.shown.insert(staged.content);
-            machine.disk.put(SimFile { path, ..staged });
-            Ok(())
-        })?;
-        self.tick()
+    fn place(&self, staged: Vec<(SimFile, &FolderPath)>) -> Vec<Done<()>> {
+        let place = |(staged, to)| self.place_one(staged, to);
+        staged.into_iter().map(place).collect()
     }
 
     fn replace(&self, staged: SimFile, over: &DiskFile) -> Done<SimFile> {
@@ -174,7 +250,7 @@ impl FolderHost for SimHost<'_> {
                 machine.disk.trash.push(old.clone());
             }
         });
-        self.tick()?;
+        self.flush()?;
         Ok(old)
     }
 
@@ -189,7 +265,7 @@ impl FolderHost for SimHost<'_> {
             machine.disk.put(SimFile { path, ..trashed });
             Ok(())
         })?;
-        self.tick()
+        self.flush()
     }
 
     fn rename(&self, file: &DiskFile, to: &FolderPath) -> Done<()> {
@@ -200,7 +276,7 @@ impl FolderHost for SimHost<'_> {
         let found = self.take(file)?;
         let path = to.clone();
         self.with(|machine| machine.disk.put(SimFile { path, ..found }));
-        self.tick()
+        self.flush()
     }
 
     fn remove(&self, file: &DiskFile, removal: Removal) -> Done<()> {
@@ -213,7 +289,7 @@ impl FolderHost for SimHost<'_> {
         if removal == Removal::Trash && found.form == FileForm::Whole {
             self.with(|machine| machine.disk.trash.push(found));
         }
-        self.tick()
+        self.flush()
     }
 
     fn set_mode(&self, file: &DiskFile, mode: FileMode) -> Done<FileFacts> {
@@ -240,47 +316,13 @@ impl FolderHost for SimHost<'_> {
         Ok(is_kept)
     }
 
-    fn last_write(&self, name: &FolderPath) -> Done<u64> {
-        Ok(self.with(|machine| machine.last_write(self.number, name)))
+    fn last_writes(&self, names: &[&FolderPath]) -> Vec<Done<u64>> {
+        let last = |name| Ok(self.with(|machine| machine.last_write(self.number, name)));
+        names.iter().copied().map(last).collect()
     }
 
-    fn send(&self, new: &NewVersion) -> Done<VersionId> {
-        self.tick()?;
-        let id = {
-            let mut world = self.world.borrow_mut();
-            world.written += 1;
-            let (time, planted) = (world.written, world.planted);
-            let machine = &mut world.machines[self.number];
-            let id = machine.next_write(self.number);
-            let register = machine.keys.entry(new.name.clone()).or_default();
-            let all: Vec<VersionId> = register.live.keys().copied().collect();
-            let replaced = match planted == Some(Planted::UnseenReplaced) {
-                true => &all,
-                false => &new.seen,
-            };
-            for version in replaced.iter().filter_map(|id| register.live.get(id)) {
-                let was_shown = machine.tally.shown.contains(&version.content);
-                assert!(was_shown, "{} replaces a hidden version", new.name);
-            }
-            register.remove(replaced);
-            let version = FileVersion {
-                id,
-                content: new.content,
-                modified_ms: new.file.facts.modified_ns,
-                executable: new.executable,
-            };
-            register.live.insert(id, version);
-            register.times.insert(id, time);
-            register.seen.insert(id);
-            let tally = &mut machine.tally;
-            count(&mut tally.sent, new.content);
-            let is_asked = tally.sent[&new.content]
-                <= tally.created.get(&new.content).copied().unwrap_or_default();
-            assert!(is_asked, "{} is sent again", new.name);
-            id
-        };
-        self.tick()?;
-        Ok(id)
+    fn send(&self, new: &[&NewVersion]) -> Vec<Done<VersionId>> {
+        new.iter().map(|new| self.send_one(new)).collect()
     }
 
     fn delete(&self, name: &FolderPath, versions: &[VersionId]) -> Done<()> {
@@ -310,21 +352,17 @@ impl FolderHost for SimHost<'_> {
         })
     }
 
-    fn record(&self, record: FolderRecord) -> Done<()> {
-        self.tick()?;
-        let is_lost = match &record {
-            FolderRecord::Placing(_) => self.has_planted(Planted::PlacedUnannounced),
-            FolderRecord::Sending(_) => self.has_planted(Planted::SentUnannounced),
-            FolderRecord::Agreed(_) | FolderRecord::Gone(_) | FolderRecord::Cancelled(_) => false,
-        };
-        if !is_lost {
-            self.with(|machine| machine.record(record));
-        }
-        Ok(())
+    fn record_all(&self, records: Vec<FolderRecord>) -> Done<()> {
+        let mut records = records.into_iter();
+        records.try_for_each(|record| self.record_one(record))
     }
 
     fn changed(&self, _: &FolderPath) -> SimError {
         SimError::Refused("changed")
+    }
+
+    fn has_moved_despite(&self, error: &SimError) -> bool {
+        *error == SimError::Unflushed && !self.has_planted(Planted::MoveDisowned)
     }
 }
 

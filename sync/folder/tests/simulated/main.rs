@@ -1,5 +1,5 @@
 //! Runs folders on simulated machines: two or three folders on one mesh. Their disks ignore case,
-//! have coarse clocks, fill up and unmount. Their nodes lose reports of changes and are killed
+//! have coarse clocks, fill up, fail to flush and unmount. Their nodes lose reports of changes and are killed
 //! between any two actions, and their users change files all the time.
 //!
 //! At rest, all folders show the same files, and nothing that a user has typed is lost: it is in
@@ -23,9 +23,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
-use meshwork_folder::{AgreedFile, FolderPath, FolderRecord, Step, VersionId};
+use meshwork_folder::{AgreedFile, FolderPath, FolderRecord, Step, VersionId, carry_out};
 
-use crate::host::{SimError, SimHost, writer};
+use crate::host::{SimHost, writer};
 use crate::world::{Machine, Planted, World};
 
 /// The number of events in which everything can fail.
@@ -87,8 +87,8 @@ fn come_to_rest(world: &RefCell<World>) {
     panic!("the folders never come to rest");
 }
 
-/// Lets a node scan its folder, plan, and carry out some of the steps in any order. Returns whether
-/// there was anything to do.
+/// Lets a node scan its folder, plan, and carry out some of the steps in any order and in batches
+/// of any size. Returns whether there was anything to do.
 fn round(world: &RefCell<World>, on: usize) -> bool {
     let host = SimHost {
         world,
@@ -100,30 +100,26 @@ fn round(world: &RefCell<World>, on: usize) -> bool {
     };
     let had_steps = !steps.is_empty();
     world.borrow_mut().random.shuffle(&mut steps);
-    for step in steps {
-        let is_skipped = {
-            let mut world = world.borrow_mut();
-            !world.is_quiet && world.random.chance(50)
-        };
-        if is_skipped {
-            continue;
-        }
-        let shown = world.borrow().is_told.then(|| described(&step));
-        world
-            .borrow()
-            .tell(on, || format!("{} …", shown.as_deref().unwrap_or_default()));
-        let done = step.carry_out(&host);
+    steps.retain(|_| {
+        let mut world = world.borrow_mut();
+        world.is_quiet || !world.random.chance(50)
+    });
+    while !steps.is_empty() {
+        let size = world.borrow_mut().random.pick(&[1, 1, 2, 9]);
+        let batch = steps.split_off(steps.len().saturating_sub(size));
+        let shown = || format!("{:?} …", batch.iter().map(described).collect::<Vec<_>>());
+        world.borrow().tell(on, shown);
+        let done = carry_out(batch, &host);
         let mut world = world.borrow_mut();
         world.tell(on, || format!("=> {done:?}"));
-        match done {
-            Ok(()) => {}
+        if host.is_killed.get() {
+            let down = world.random.pick(&[1, 3, 9]);
+            world.machines[on].down = down;
+            break;
+        }
+        if done.iter().any(Result::is_err) {
             // The next scan shows the reason.
-            Err(SimError::Refused(_)) => world.machines[on].hints = None,
-            Err(SimError::Killed) => {
-                let down = world.random.pick(&[1, 3, 9]);
-                world.machines[on].down = down;
-                break;
-            }
+            world.machines[on].hints = None;
         }
     }
     had_steps
@@ -228,6 +224,7 @@ fn folders_agree_at_rest_and_lose_nothing() {
 fn planted_mistakes_are_found() {
     for planted in [
         Planted::PlacedUnannounced,
+        Planted::MoveDisowned,
         Planted::SentUnannounced,
         Planted::UnseenReplaced,
         Planted::ClockBelieved,

@@ -15,6 +15,8 @@ use crate::random::Random;
 pub(crate) enum Planted {
     /// A file is put into its place before a record says so.
     PlacedUnannounced,
+    /// After a failed flush, the records say that a file has not moved although it has.
+    MoveDisowned,
     /// A file is sent before a record says so.
     SentUnannounced,
     /// A new version also replaces versions that the folder has never shown.

@@ -1,0 +1,214 @@
+//! Creates files with versions from the mesh in the hidden folder, from where they move into their
+//! places.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use meshwork_folder::{
+    DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile, placeholder_of,
+};
+
+use super::beneath::{Beneath, DiskEntry, disk_time, set_executable, set_permissions};
+use super::control;
+use super::flush::FileFlush;
+use super::host::is_of;
+use super::open::OpenFolder;
+use super::placeholder::text_of;
+use super::problem::SyncFailure;
+use crate::attachments::{FileProgress, FileReader, time_of};
+
+/// A file that lies ready outside of the places of the folder.
+#[derive(Debug)]
+pub(super) struct StagedFile {
+    temporary: TemporaryFile,
+    pub(super) facts: FileFacts,
+    form: FileForm,
+    /// The time of the last change, with all the precision of the disk.
+    modified_ns: i64,
+    /// Whether another change of the file would get another time.
+    is_settled: bool,
+}
+
+/// A file in the hidden folder. It is removed with this value, unless it has got its place.
+#[derive(Debug)]
+struct TemporaryFile {
+    folder: Arc<Beneath>,
+    place: FolderPath,
+    has_moved: bool,
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if !self.has_moved
+            && let Err(error) = self.folder.remove_file(&self.place)
+        {
+            tracing::debug!(place = %self.place, %error, "a temporary file was not removed");
+        }
+    }
+}
+
+impl StagedFile {
+    /// Returns the file as a scan will find it in its place.
+    pub(super) fn found_at(&self, to: &FolderPath) -> DiskFile {
+        DiskFile {
+            path: to.clone(),
+            facts: self.facts,
+            form: self.form,
+            content: None,
+            is_settled: self.is_settled,
+        }
+    }
+
+    /// Lets a function move the file out of its temporary place.
+    pub(super) fn move_by(
+        &mut self,
+        rename: impl FnOnce(&FolderPath) -> io::Result<()>,
+    ) -> io::Result<()> {
+        rename(&self.temporary.place)?;
+        self.temporary.has_moved = true;
+        Ok(())
+    }
+}
+
+impl OpenFolder {
+    /// Durably creates files with versions from the mesh.
+    pub(super) fn stage_all(&self, new: &[&NewFile]) -> Vec<Result<StagedFile, SyncFailure>> {
+        if let Err(failure) = self.go_on() {
+            return new.iter().map(|_| Err(failure.clone())).collect();
+        }
+        let flush = FileFlush::begin(&self.folder, new.len());
+        let staged = self.wait_all(new.iter().map(|new| self.stage_one(new, &flush)));
+        let now_ns = flush.end().and_then(|()| disk_time(&self.lock));
+        let now_ns = now_ns.map_err(SyncFailure::from);
+        let durable = staged.into_iter().map(|staged| {
+            let mut staged = staged?;
+            let past_ns = now_ns.clone()?.abs_diff(staged.modified_ns);
+            staged.is_settled = past_ns > self.disk.tick_ns.unsigned_abs();
+            Ok(staged)
+        });
+        durable.collect()
+    }
+
+    /// Returns a place for a temporary file.
+    pub(super) fn new_place(&self) -> FolderPath {
+        control::staged(self.staged.fetch_add(1, Ordering::Relaxed))
+    }
+
+    async fn stage_one(&self, new: &NewFile, flush: &FileFlush) -> Result<StagedFile, SyncFailure> {
+        // The file is opened after this wait, so that a batch has only one short file open.
+        let content = match new.form {
+            FileForm::Whole => Some(self.open_version(new).await?),
+            FileForm::Placeholder => None,
+        };
+        let place = self.new_place();
+        // Usually, the folder exists and the place is free.
+        let mut file = self.folder.create_file(&place).or_else(|_unusual| {
+            self.folder.create_parents(&place)?;
+            self.folder.create_anew(&place)
+        })?;
+        let temporary = TemporaryFile {
+            folder: Arc::clone(&self.folder),
+            place,
+            has_moved: false,
+        };
+        match content {
+            Some(content) => self.fetch(content, &file, new).await?,
+            None => file.write_all(text_of(&new.version.content).as_bytes())?,
+        }
+        self.set_properties(&file, new)?;
+        flush.add(&file)?;
+        let entry = DiskEntry::of_file(&file)?;
+        Ok(StagedFile {
+            temporary,
+            facts: self.disk.facts(&entry),
+            form: new.form,
+            modified_ns: entry.modified_ns,
+            is_settled: false,
+        })
+    }
+
+    /// Opens the content of a version in the mesh.
+    async fn open_version(&self, new: &NewFile) -> Result<FileReader, SyncFailure> {
+        let entry = self.entry(&new.name)?;
+        let (versions, _) = entry.versions().await?;
+        let mut versions = versions.iter().map(|(_, file)| file);
+        let version = versions.find(|file| is_of(file, &new.version.content));
+        Ok(entry.open(version.ok_or(SyncFailure::Changed)?).await?)
+    }
+
+    /// Fetches a content, and writes it to a file.
+    async fn fetch(
+        &self,
+        content: FileReader,
+        file: &File,
+        new: &NewFile,
+    ) -> Result<(), SyncFailure> {
+        let report = |progress: FileProgress| {
+            let mut state = self.state.lock();
+            state.fetched.insert(new.to.clone(), progress.here_bytes);
+        };
+        let copy = content.fetch_into(file, report);
+        if content.is_here() {
+            return copy.await;
+        }
+        let copied = match self.is_wished(new) {
+            true => Some(copy.await),
+            false => self.contents()?.traffic().unless_metered(copy).await,
+        };
+        self.state.lock().fetched.remove(&new.to);
+        copied.ok_or(SyncFailure::Metered)?
+    }
+
+    /// Whether a user has asked for the content of a file, also by renaming its placeholder.
+    fn is_wished(&self, new: &NewFile) -> bool {
+        let places = [new.to.clone(), placeholder_of(&new.to)];
+        let mut known = places.iter().filter_map(|place| self.agreed(place));
+        known.any(|known| {
+            let is_renamed = known.form == FileForm::Placeholder && known.path == new.to;
+            is_renamed || known.wish == Some(FileForm::Whole)
+        })
+    }
+
+    /// Gives a new file the time and the permissions of its version.
+    fn set_properties(&self, file: &File, new: &NewFile) -> io::Result<()> {
+        if let Some(over) = &new.over
+            && let Some(old) = self.folder.entry(&over.path)?
+        {
+            set_permissions(file, old.mode)?;
+        }
+        if self.disk.rules.has_modes && new.form == FileForm::Whole {
+            let mode = match new.version.executable {
+                true => FileMode::Program,
+                false => FileMode::Plain,
+            };
+            set_executable(file, mode)?;
+        }
+        // Some disks cannot store every time, for example one before 1980.
+        if let Err(error) = file.set_modified(time_of(new.version.modified_ms)) {
+            tracing::debug!(path = %new.to, %error, "a file has the time of its arrival");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_file_that_gets_no_place_is_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Arc::new(Beneath::open(root.path()).unwrap());
+        let place = control::staged(1);
+        folder.create_parents(&place).unwrap();
+        folder.create_file(&place).unwrap();
+        drop(TemporaryFile {
+            folder: Arc::clone(&folder),
+            place: place.clone(),
+            has_moved: false,
+        });
+        assert_eq!(folder.entry(&place).unwrap(), None);
+    }
+}
