@@ -25,7 +25,8 @@ use super::output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Files that are in the mesh already with the same size and time are skipped, so the same command \
-continues after an interruption. Symbolic links inside of folders are left out.
+continues after an interruption. A file is copied again if no reachable member has its content. \
+Symbolic links inside of folders are left out.
 
 Examples:
   meshwork files put photos/ holiday.mp4 ./album/      photos/holiday.mp4, photos/album/...
@@ -55,6 +56,8 @@ struct LocalFile {
 struct GatheredFiles {
     files: Vec<LocalFile>,
     problems: Vec<String>,
+    /// The number of symbolic links, which are left out.
+    links: usize,
 }
 
 /// The length from which an interrupted copy continues in the middle of the file.
@@ -69,6 +72,7 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
     let GatheredFiles {
         mut files,
         mut problems,
+        links,
     } = gathered;
     let (total, present) = (files.len(), present(&door, args)?);
     files.retain(|file| present.get(&file.key) != Some(&file.facts));
@@ -85,20 +89,28 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
         "{} copied, {skipped} unchanged",
         output::counted(copied.len(), "file")
     ));
+    if links > 0 {
+        let links = output::counted(links, "symbolic link");
+        output::note(format_args!("# {links} left out"));
+    }
     args.reach.tell(copied.into_iter().min());
     report(&problems, "the same command copies only the rest")
 }
 
-/// Returns the facts of the files that the mesh has in the places of the copies.
+/// Returns the facts of the files that the mesh has in the places of the copies. It leaves out those
+/// whose content is lost, damaged or out of reach.
 fn present(door: &NodeClient, args: &FilesPutArgs) -> Result<BTreeMap<Key, FileFacts>, Failure> {
     let search = FileSearch {
         door,
         reach: &args.reach,
-        with_places: false,
+        with_places: true,
     };
     let mut present = BTreeMap::new();
     search.each(&prefix_bytes(&args.to), |file| {
-        if let Some(key) = key::of_bytes(&file.key) {
+        let is_whole = file.places.is_none_or(|places| {
+            places.in_key || places.members > 0 || places.here_bytes >= file.bytes
+        });
+        if let Some(key) = key::of_bytes(&file.key).filter(|_| is_whole) {
             present.insert(key, FileFacts::listed(&file));
         }
         Ok(())
@@ -163,13 +175,13 @@ impl GatheredFiles {
 
     fn add_file(&mut self, path: PathBuf, namespace: &str, name: &[u8], found: &Metadata) {
         let shown = path.display();
-        if !found.is_file() {
-            let reason = match found.is_symlink() {
-                true => "a symbolic link, which is left out",
-                false => "neither a file nor a folder",
-            };
-            self.problems.push(format!("{shown}: {reason}"));
+        if found.is_symlink() {
+            self.links += 1;
             return;
+        }
+        if !found.is_file() {
+            let problem = format!("{shown}: neither a file nor a folder");
+            return self.problems.push(problem);
         }
         // Synced folders and `files get` could not store a file with such a name.
         if let Err(error) = FolderPath::new(name) {
@@ -314,7 +326,7 @@ mod tests {
         std::os::unix::fs::symlink("/etc", album.join("etc")).unwrap();
         let (keys, problems) = gathered(&album, "photos/", &data);
         assert_eq!(keys, ["photos/album/2 b.png", "photos/album/a/1.png"]);
-        assert_eq!(problems, 2, "the link and the data folder");
+        assert_eq!(problems, 1, "the data folder is one, and the link is none");
         let (keys, _) = gathered(&album.join("a/."), "photos/b/", &data);
         assert_eq!(keys, ["photos/b/a/1.png"]);
         let (keys, _) = gathered(&album.join("2 b.png"), "photos/c.png", &data);

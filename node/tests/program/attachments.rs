@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::site::{Site, eventually};
 
@@ -123,4 +123,56 @@ fn room_and_copies_are_set_on_the_command_line() {
     eventually("all photos are still here", || {
         (site.ok(&["keep"]) == "photos/ with all files\n").then_some(())
     });
+}
+
+/// Changes one byte of the only content of a node, and returns the path of its file.
+fn damage(site: &Site) -> PathBuf {
+    let folders = fs::read_dir(site.folder().join("content")).unwrap();
+    let folders = folders.filter_map(|folder| fs::read_dir(folder.unwrap().path()).ok());
+    let path = folders.flatten().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[50_000] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    path
+}
+
+#[test]
+fn damaged_content_is_repaired_although_no_one_reads_it() {
+    let one = Site::founded("one");
+    let mut two = Site::joined("two", &one.invite());
+    let (photo, content) = (one.root.path().join("cat.jpg"), [7_u8; 100_000]);
+    fs::write(&photo, content).unwrap();
+    one.ok(&["files", "put", "photos/", photo.to_str().unwrap()]);
+    let whole = format!("{}-100000", blake3::hash(&content));
+    let whole = two.folder().join("content").join(&whole[..2]).join(whole);
+    eventually("the content is on both nodes", || {
+        whole.exists().then_some(())
+    });
+    two.stop();
+    assert_eq!(damage(&two), whole);
+    // The node has been switched off for a long time.
+    let note = two.folder().join("content/verified");
+    let first = blake3::hash(&content).as_bytes()[0].wrapping_sub(2);
+    fs::write(note, format!(r#"{{"first":{first},"due_s":0}}"#)).unwrap();
+    two.up();
+    eventually("the content is repaired", || {
+        let stored = fs::read(&whole).ok()?;
+        stored.starts_with(&content).then_some(())
+    });
+}
+
+#[test]
+fn the_same_copy_again_repairs_the_only_content() {
+    let site = Site::founded("one");
+    let album = site.root.path().join("album");
+    fs::create_dir(&album).unwrap();
+    fs::write(album.join("cat.jpg"), [7_u8; 100_000]).unwrap();
+    std::os::unix::fs::symlink("cat.jpg", album.join("link")).unwrap();
+    let put = ["files", "put", "photos/", album.to_str().unwrap()];
+    site.ok(&put);
+    damage(&site);
+    let get = || site.run(&["files", "get", "photos/album/cat.jpg", "-o", "-"]);
+    assert!(!get().status.success());
+    site.ok(&put);
+    assert!(get().stdout == [7_u8; 100_000]);
 }
