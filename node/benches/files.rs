@@ -1,5 +1,5 @@
 //! Measures synced folders beside Syncthing and rsync: many small files, one large file, and a
-//! renamed folder.
+//! renamed folder. The large file is also sent over a plain QUIC stream.
 //!
 //! Run it with `cargo bench -p meshwork --bench files`. Optional arguments after `--` change the
 //! sizes, for example `files=100000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0 leaves its
@@ -13,6 +13,8 @@
 
 #[path = "files/products.rs"]
 mod products;
+#[path = "files/quic.rs"]
+mod quic;
 #[path = "files/usage.rs"]
 mod usage;
 
@@ -67,11 +69,16 @@ struct Cost {
     /// Of the sender and the receiver together.
     processor_seconds: f64,
     sent_bytes: f64,
+    /// The speed on the network, between the first and the last tenth of the bytes.
+    bytes_per_second: f64,
     /// Of the largest process.
     peak_bytes: f64,
 }
 
 fn main() {
+    if quic::run_side() {
+        return;
+    }
     if std::env::var_os(INSIDE).is_none() {
         return run_in_namespace();
     }
@@ -81,6 +88,8 @@ fn main() {
     let compare = |title: String, lengths: Vec<u64>, change| {
         if lengths.iter().sum::<u64>() > 0 {
             let tree = Tree::write(&lengths);
+            let mut products = products.clone();
+            products.extend((lengths.len() == 1).then_some(Product::Quic));
             let round = |_| {
                 products
                     .iter()
@@ -195,13 +204,14 @@ impl Tree {
         let (sent_before, begun) = (usage::sent_bytes(), Instant::now());
         fs::rename(tree, pair.sender.join(name)).unwrap();
         pair.announce_change();
-        let mut peak_bytes = 0.0_f64;
+        let (mut peak_bytes, mut traffic) = (0.0_f64, Vec::new());
         for (path, length) in &self.files {
             let path = pair.receiver.join(name).join(path);
             while !fs::metadata(&path).is_ok_and(|found| found.len() == *length) {
                 assert!(begun.elapsed() < WAITS_MAX, "{path:?} has not arrived");
                 pair.check();
                 peak_bytes = peak_bytes.max(usage::peak_bytes(&pair.processes()));
+                traffic.push((begun.elapsed(), usage::sent_bytes() - sent_before));
                 sleep(Duration::from_millis(10));
             }
         }
@@ -213,6 +223,7 @@ impl Tree {
             seconds,
             processor_seconds: usage::processor_seconds(&pair.processes()) - processor_before,
             sent_bytes: usage::sent_bytes() - sent_before,
+            bytes_per_second: speed(&traffic).unwrap_or_default(),
             peak_bytes,
         }
     }
@@ -224,6 +235,15 @@ impl Drop for Tree {
     }
 }
 
+/// Returns the bytes a second between the first and the last tenth of the traffic, from samples of
+/// the time and the bytes so far.
+fn speed(traffic: &[(Duration, f64)]) -> Option<f64> {
+    let (_, all) = traffic.last()?;
+    let after = |part: f64| traffic.iter().find(|(_, bytes)| *bytes >= part * all);
+    let ((begun, before), (ended, after)) = (after(0.1)?, after(0.9)?);
+    (ended > begun).then(|| (after - before) / (ended.as_secs_f64() - begun.as_secs_f64()))
+}
+
 /// Prints the medians of the rounds. Meshwork is the first product of each round.
 fn print(title: &str, products: &[Product], rounds: &[Vec<Cost>], bytes: u64) {
     let median = |figure: &dyn Fn(&[Cost]) -> f64| {
@@ -233,17 +253,20 @@ fn print(title: &str, products: &[Product], rounds: &[Vec<Cost>], bytes: u64) {
     };
     let mib = |bytes: f64| bytes / MIB as f64;
     println!("{title}");
-    println!("               seconds  × Meshwork     CPU s  CPU s/GiB   sent MiB  peak MiB");
+    println!(
+        "               seconds  × Meshwork     CPU s  CPU s/GiB   sent MiB  sent MiB/s  peak MiB"
+    );
     for (at, product) in products.iter().enumerate() {
         let processor_seconds = median(&|round| round[at].processor_seconds);
         println!(
-            "  {:<10} {:>9.2} {:>11.2} {:>9.2} {:>10.1} {:>10.2} {:>9.0}",
+            "  {:<10} {:>9.2} {:>11.2} {:>9.2} {:>10.1} {:>10.2} {:>11.0} {:>9.0}",
             format!("{product:?}"),
             median(&|round| round[at].seconds),
             median(&|round| round[at].seconds / round[0].seconds),
             processor_seconds,
             processor_seconds * 1_024.0 / mib(bytes as f64),
             mib(median(&|round| round[at].sent_bytes)),
+            mib(median(&|round| round[at].bytes_per_second)),
             mib(median(&|round| round[at].peak_bytes)),
         );
     }

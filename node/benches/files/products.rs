@@ -10,17 +10,23 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::quic;
+
 const PROGRAM: &str = env!("CARGO_BIN_EXE_meshwork");
 const SETTINGS: &str = "nearby = false\nport_mapping = false\nhole_punching = false\n";
 /// The addresses of the sender and the receiver, and those of the two APIs of Syncthing.
 const ADDRESSES: [&str; 2] = ["127.0.0.1:9000", "127.0.0.1:9001"];
 const APIS: [&str; 2] = ["127.0.0.1:9002", "127.0.0.1:9003"];
+/// The time in which a new pair finishes the work of its start.
+const SETTLES: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Product {
     Meshwork,
     Syncthing,
     Rsync,
+    /// A plain stream, for single files.
+    Quic,
 }
 
 /// A running sender and receiver.
@@ -31,7 +37,7 @@ pub(crate) struct Pair {
     pub(crate) sender: PathBuf,
     pub(crate) receiver: PathBuf,
     servers: Vec<Child>,
-    /// The client of rsync, while it copies.
+    /// The client of rsync or QUIC, while it copies.
     client: Option<Child>,
 }
 
@@ -70,8 +76,11 @@ impl Pair {
             Product::Meshwork => pair.start_meshwork(),
             Product::Syncthing => pair.start_syncthing(),
             Product::Rsync => pair.start_rsync(),
+            Product::Quic => pair.start_quic(),
         }
         wait_until("the first file", || pair.receiver.join("first").exists());
+        // New replicas compare their partitions before they answer reads alone.
+        sleep(SETTLES);
         pair
     }
 
@@ -96,10 +105,13 @@ impl Pair {
                 client.arg(format!("rsync://{}/bench/", ADDRESSES[1]));
                 self.client = Some(client.spawn().unwrap());
             }
+            Product::Quic => {
+                self.client = Some(quic::side(quic::SEND, &self.sender).spawn().unwrap());
+            }
         }
     }
 
-    /// Waits until the client of rsync has ended.
+    /// Waits until the client of rsync or QUIC has ended.
     pub(crate) fn finish_change(&mut self) {
         if let Some(mut client) = self.client.take() {
             assert!(client.wait().unwrap().success());
@@ -178,6 +190,13 @@ impl Pair {
                 ask(APIS[side], "GET /rest/system/ping").is_some()
             });
         }
+    }
+
+    /// The client repeats its first packet until the server listens.
+    fn start_quic(&mut self) {
+        self.serve(&mut quic::side(quic::RECEIVE, &self.receiver));
+        self.announce_change();
+        self.finish_change();
     }
 
     fn start_rsync(&mut self) {
