@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use meshwork_sync::Batch;
+use meshwork_sync::{Batch, Change, Space};
 
 use super::committer::{Outcome, StoreFailure};
 use super::engine::{CommitGroup, Engine, EngineLoad, Settled};
@@ -240,9 +240,15 @@ impl Worker {
     /// Collects the batches that have arrived during the last flush, up to the size of a group.
     fn gather(&self, first: QueuedBatch) -> Vec<QueuedBatch> {
         let mut bytes = first.bytes;
+        let mut patience = is_cleanup(&first.batch).then_some(CLEANUP_WAITS);
         let mut round = vec![first];
         while bytes < self.limits.group_bytes && round.len() < self.limits.queue_batches {
-            let Ok(next) = self.waiting.try_recv() else {
+            // Only the second batch is awaited, because a core hands over no third one.
+            let next = match patience.take() {
+                Some(patience) => self.waiting.recv_timeout(patience).ok(),
+                None => self.waiting.try_recv().ok(),
+            };
+            let Some(next) = next else {
                 break;
             };
             bytes = bytes.saturating_add(next.bytes);
@@ -509,6 +515,17 @@ impl Lull {
     }
 }
 
+/// Whether a batch only deletes changes from the outbox that all replicas have acknowledged. No write
+/// waits for it, but with a flush of its own it would delay the next one.
+fn is_cleanup(batch: &Batch) -> bool {
+    let mut changes = batch.changes.iter();
+    let is_delivered = |change: &Change| match change {
+        Change::Delete { space, .. } => *space == Space::Outbox,
+        Change::Put { .. } => false,
+    };
+    !batch.is_empty() && changes.all(is_delivered)
+}
+
 /// Returns the free space that may be enough for an engine which has run out of disk space with
 /// `bytes` free.
 const fn more_than(bytes: u64) -> u64 {
@@ -549,6 +566,8 @@ impl StoreShared {
     }
 }
 
+/// The time for which a [cleanup](is_cleanup) waits for another batch, whose flush it can share.
+const CLEANUP_WAITS: Duration = Duration::from_millis(1);
 /// Maximum temporary disk space for merging tables, in bytes.
 const BACKGROUND_BYTES: u64 = 256 * 1024 * 1024;
 

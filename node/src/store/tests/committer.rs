@@ -57,6 +57,18 @@ fn batches_that_wait_for_a_flush_share_the_next_one() {
 }
 
 #[test]
+fn a_deletion_from_the_outbox_is_stored_although_no_batch_follows() {
+    let (_, opened) = memory();
+    let mut deletion = Batch::default();
+    deletion.delete(Space::Outbox, b"key");
+    for (id, batch) in (0..).zip([put(Space::Outbox, b"key", b"x"), deletion]) {
+        opened.committer.submit(id, batch).unwrap();
+        assert_eq!(opened.next(), Outcome::Stored { id });
+    }
+    assert_eq!(opened.store.get(Space::Outbox, b"key"), Ok(None));
+}
+
+#[test]
 fn a_later_batch_of_a_group_wins() {
     let (memory, opened) = memory();
     memory.inject(Fault::Slow(Duration::from_millis(50)));
