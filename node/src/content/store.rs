@@ -315,7 +315,7 @@ impl ContentStore {
         self.disk.read(&self.folder.join(VERIFIED))
     }
 
-    /// Replaces this note. It fails if the node has never had a content.
+    /// Replaces this note.
     pub(crate) fn write_verified(&self, note: &[u8]) -> io::Result<()> {
         self.disk.write(&self.folder.join(VERIFIED), note)
     }

@@ -10,10 +10,9 @@ use super::host::is_short;
 
 /// The steps of the latest plan.
 ///
-/// Steps for the same file never run at the same time. Many steps with short files run in
-/// batches, which share their flushes. Some permits are reserved for quick steps,
-/// so that a small change does not wait for the content of other files. After a failure, the files of a step rest
-/// for some time.
+/// Steps for the same file never run at the same time. Many steps with short files run in batches,
+/// which share their flushes. Some permits are reserved for quick steps, so that a small change does
+/// not wait for the content of other files. After a failure, the files of a step rest for some time.
 #[derive(Debug, Default)]
 pub(super) struct StepQueue {
     quick: VecDeque<DueStep>,

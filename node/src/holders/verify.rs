@@ -33,6 +33,8 @@ const FIRST_S: u64 = 600;
 const GROUPS_AT_ONCE: u64 = 512;
 /// The pause after these, in proportion to the time for reading them.
 const PAUSES: u32 = 9;
+/// The pauses before the attempts to repair a content.
+const REPAIRS_AFTER_S: [u64; 6] = [0, 1, 2, 4, 8, 16];
 
 impl VerifyTurn {
     /// Restores the turn from its note. The clock may have been set since, in either direction.
@@ -105,12 +107,17 @@ async fn is_intact(store: &Arc<ContentStore>, id: ContentId) -> Option<bool> {
     Some(is_intact)
 }
 
-/// Fetches the damaged groups of a content. If this fails, another holder will find that this node
-/// lacks the content, and ask it to fetch them.
+/// Fetches the damaged groups of a content. This is tried for some time, because a node that has
+/// just started has no links yet. If it fails, another holder will find that this node lacks the
+/// content, and ask it to fetch them.
 async fn repair(tools: &HolderTools, id: ContentId) {
-    let holders = tools.contents.likely_holders(id).await;
-    if let Err(error) = tools.fetch(id, holders).await {
-        tracing::debug!(content = %id, %error, "a damaged content is repaired later");
+    for pause_s in REPAIRS_AFTER_S {
+        sleep(Duration::from_secs(pause_s)).await;
+        let holders = tools.contents.likely_holders(id).await;
+        match tools.fetch(id, holders).await {
+            Ok(_) => return,
+            Err(error) => tracing::debug!(content = %id, %error, "a content is repaired later"),
+        }
     }
 }
 
