@@ -196,7 +196,8 @@ await check("the page reports a deleted list and a refused token", async () => {
   await ben.getByText("The node refuses: the token").waitFor()
 })
 
-await browser.close()
+// Playwright has no time limit for this, and kills what is left on exit.
+await Promise.race([browser.close(), new Promise((done) => setTimeout(done, 10_000))])
 site.close()
 console.log(`${passed} passed, ${failed} failed`)
 process.exit(failed ? 1 : 0)

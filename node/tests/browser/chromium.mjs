@@ -8,6 +8,7 @@ import assert from 'node:assert/strict';
 import { accessSync, constants } from 'node:fs';
 import { createRequire } from 'node:module';
 import { delimiter, join, resolve } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 
 const SWITCHES = ['--disable-background-networking', '--disable-component-update', '--disable-sync', '--disable-quic', '--no-first-run'];
@@ -40,3 +41,6 @@ export async function launch() {
   const asRoot = process.getuid?.() === 0 ? ['--no-sandbox'] : [];
   return chromium.launch({ executablePath: findChromium(), args: [...SWITCHES, ...asRoot] });
 }
+
+/** Closes a browser or a context. Playwright has no time limit for this, and kills what is left on exit. */
+export const close = opened => Promise.race([opened.close(), pause(10_000)]);

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { launch, setting } from './chromium.mjs';
+import { close, launch, setting } from './chromium.mjs';
 import { MARKUP, PIXEL, meshOf } from './mesh.mjs';
 
 const PATIENCE_MS = 20_000;
@@ -451,8 +451,8 @@ for (const [name, check] of chosen) {
     failures.push(name);
     console.error(`${name}\n`, errors[0] ?? error);
   }
-  await context.close();
+  await close(context);
 }
-await browser.close();
+await close(browser);
 console.log(`${chosen.length - failures.length} passed, ${failures.length} failed`);
-process.exitCode = failures.length ? 1 : 0;
+process.exit(failures.length ? 1 : 0);

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::site::{Site, eventually};
+use crate::site::{Site, eventually, run_script};
 
 /// The folder with `playwright-core`, if Node.js and a browser are installed too.
 fn modules() -> Option<PathBuf> {
@@ -33,11 +33,7 @@ pub(crate) fn open_apps(site: &mut Site) -> String {
 fn run(script: &Path, modules: &Path, settings: &[(&str, &str)]) {
     let mut command = Command::new("node");
     command.arg(script).env("MESHWORK_BROWSER_MODULES", modules);
-    let output = command.envs(settings.iter().copied()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    print!("{said}");
-    let failed = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}\n{failed}");
+    print!("{}", run_script(command.envs(settings.iter().copied())));
 }
 
 #[test]

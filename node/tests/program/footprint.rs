@@ -79,6 +79,10 @@ fn holds_to(column: usize, node: &Site, measured: Duration) {
         sleep(measured);
         // A thread that has ended takes its count with it.
         let Some(woken) = wakes(pid).checked_sub(woken) else {
+            assert!(
+                begun.elapsed() < SETTLES,
+                "threads of an idle node keep ending"
+            );
             continue;
         };
         let (woken, seconds) = (woken as f64, at.elapsed().as_secs_f64());

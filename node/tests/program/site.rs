@@ -230,6 +230,27 @@ impl Drop for Site {
     }
 }
 
+/// Runs a script of another language that must succeed within five minutes, and returns its output.
+///
+/// The output goes to a file, because a process that the script leaves behind would keep a pipe open.
+pub(crate) fn run_script(command: &mut Command) -> String {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let [out, notes] = [(); 2].map(|()| log.as_file().try_clone().unwrap());
+    command.stdin(Stdio::null()).stdout(out).stderr(notes);
+    let mut script = command.spawn().unwrap();
+    let deadline = Instant::now() + 15 * PATIENCE;
+    while script.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        sleep(Duration::from_millis(20));
+    }
+    let status = script.try_wait().unwrap();
+    drop(script.kill());
+    drop(script.wait());
+    let said = String::from_utf8_lossy(&std::fs::read(log.path()).unwrap()).into_owned();
+    let status = status.unwrap_or_else(|| panic!("{command:?} does not end:\n{said}"));
+    assert!(status.success(), "{said}");
+    said
+}
+
 /// Sends a signal to a process.
 pub(crate) fn kill(signal: &str, pid: &str) {
     let told = Command::new("kill").args([signal, pid]).status().unwrap();
