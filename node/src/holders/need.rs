@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
-use meshwork_sync::{Key, Level, Prefix, ReadError};
+use meshwork_sync::{Key, Level, ReadError};
 
 use super::map::COPIES;
 use super::plan::ContentNeed;
@@ -129,8 +129,8 @@ async fn read_uses(mesh: &Mesh, root: &[u8; 32]) -> Option<Vec<ContentUse>> {
 }
 
 async fn has_arrived(mesh: &Mesh, key: &Key) -> bool {
-    let prefix = Prefix::from(key);
-    let arrived = mesh.call(move |node, _| node.has_arrived(Some(&prefix)));
+    let key = key.clone();
+    let arrived = mesh.call(move |node, _| node.has_key_arrived(&key));
     arrived.await.unwrap_or_default()
 }
 

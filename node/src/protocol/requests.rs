@@ -113,4 +113,9 @@ impl Node {
     pub fn has_arrived(&self, prefix: Option<&Prefix>) -> bool {
         self.membership.has_list() && self.replication.has_arrived(prefix)
     }
+
+    /// Whether all writes to one key have reached a quorum of its replicas.
+    pub(crate) fn has_key_arrived(&self, key: &Key) -> bool {
+        self.membership.has_list() && self.replication.has_key_arrived(key)
+    }
 }

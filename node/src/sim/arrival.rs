@@ -31,15 +31,22 @@ impl Inner {
         });
     }
 
+    /// Returns the writes that a node reports as delivered, with all others or for their key.
+    fn take_arrived(&mut self, machine: usize) -> Vec<Underway> {
+        let machine = &mut self.machines[machine];
+        let Some(node) = machine.process.as_ref().map(|process| &process.node) else {
+            return Vec::new();
+        };
+        let have_all_arrived = node.has_arrived(None);
+        let has_arrived = |it: &mut Underway| have_all_arrived || node.has_key_arrived(&it.key);
+        machine.underway.extract_if(.., has_arrived).collect()
+    }
+
     /// Asks every running node whether its writes are delivered, and compares the answer with the
     /// disks.
     pub(crate) fn judge_arrivals(&mut self) {
         for machine in 0..self.machines.len() {
-            let process = self.machines[machine].process.as_ref();
-            if !process.is_some_and(|process| process.node.has_arrived(None)) {
-                continue;
-            }
-            for underway in std::mem::take(&mut self.machines[machine].underway) {
+            for underway in self.take_arrived(machine) {
                 let Underway {
                     key, dot, needed, ..
                 } = underway;

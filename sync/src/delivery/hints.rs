@@ -307,10 +307,16 @@ impl Hints {
 
     /// Whether any peer lacks writes of a key.
     pub(super) fn holds(&self, position: &Position) -> bool {
+        self.peers_at(*position).next().is_some()
+    }
+
+    /// The peers that have a hint for a key, or for its partition.
+    pub(super) fn peers_at(&self, position: Position) -> impl Iterator<Item = NodeId> {
         let partition = position.partition();
-        self.peers.values().any(|owed| {
-            owed.keys.contains_key(position) || owed.partitions.contains_key(&partition)
-        })
+        let peers = self.peers.iter().filter(move |(_, owed)| {
+            owed.keys.contains_key(&position) || owed.partitions.contains_key(&partition)
+        });
+        peers.map(|(peer, _)| *peer)
     }
 
     /// The numbers of keys and of partitions with a hint for `peer`.

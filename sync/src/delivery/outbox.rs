@@ -31,7 +31,8 @@ use crate::store::{ReadStore, Space, Store, all_slots};
 pub(super) struct Outbox {
     entries: BTreeMap<u64, OutboxEntry>,
     queues: BTreeMap<NodeId, Queue>,
-    by_position: BTreeMap<Position, u32>,
+    /// The sequence numbers of the entries, ordered by the positions of their keys.
+    by_position: BTreeSet<(Position, u64)>,
     next_seq: u64,
     first_unstored: u64,
     cached_bytes: usize,
@@ -115,7 +116,7 @@ impl Outbox {
         Self {
             entries: BTreeMap::new(),
             queues: BTreeMap::new(),
-            by_position: BTreeMap::new(),
+            by_position: BTreeSet::new(),
             next_seq: 1,
             first_unstored: 1,
             cached_bytes: 0,
@@ -182,7 +183,7 @@ impl Outbox {
         for peer in &waiting {
             self.queues.entry(*peer).or_default().add(seq, bytes);
         }
-        *self.by_position.entry(position).or_default() += 1;
+        self.by_position.insert((position, seq));
         self.bytes += bytes as u64;
         // A delta that is not durable yet can only be sent from memory.
         let cached = batch != 0 || self.cached_bytes + bytes <= self.cache_bytes_max;
@@ -377,13 +378,19 @@ impl Outbox {
 
     /// All deltas that wait for peers.
     pub(super) fn waiting_all(&self) -> impl Iterator<Item = WaitingDelta<'_>> {
-        self.entries.values().map(|entry| WaitingDelta {
-            position: entry.position,
-            key: entry.item.as_ref().map(|item| &item.key),
-            waiting: &entry.waiting,
-            votes: entry.votes,
-            bytes: entry.bytes as u64,
-        })
+        self.entries.values().map(OutboxEntry::as_waiting)
+    }
+
+    /// The deltas of one key that wait for peers.
+    pub(super) fn waiting_at(&self, position: Position) -> impl Iterator<Item = WaitingDelta<'_>> {
+        let entries = self.seqs_at(position);
+        let entries = entries.filter_map(|seq| self.entries.get(&seq));
+        entries.map(OutboxEntry::as_waiting)
+    }
+
+    fn seqs_at(&self, position: Position) -> impl Iterator<Item = u64> {
+        let of_key = self.by_position.range((position, 0)..=(position, u64::MAX));
+        of_key.map(|(_, seq)| *seq)
     }
 
     /// The position of an entry's key.
@@ -477,12 +484,7 @@ impl Outbox {
         if entry.item.is_some() {
             self.cached_bytes -= entry.bytes;
         }
-        if let Some(count) = self.by_position.get_mut(&entry.position) {
-            *count -= 1;
-            if *count == 0 {
-                self.by_position.remove(&entry.position);
-            }
-        }
+        self.by_position.remove(&(entry.position, seq));
     }
 
     /// Whether an entry is durable or no longer in the queue.
@@ -511,7 +513,7 @@ impl Outbox {
 
     /// Whether any peer still lacks changes of the key at `position`.
     pub(super) fn holds(&self, position: &Position) -> bool {
-        self.by_position.contains_key(position) || self.hints.holds(position)
+        self.seqs_at(*position).next().is_some() || self.hints.holds(position)
     }
 
     /// The keys of which `peer` still has to acknowledge changes. It does not include those that
@@ -539,6 +541,18 @@ impl Outbox {
         let queues = self.queues.iter().filter(|(_, queue)| queue.entries > 0);
         let queued = queues.map(|(peer, _)| *peer);
         queued.chain(self.hints.peers()).collect()
+    }
+}
+
+impl OutboxEntry {
+    fn as_waiting(&self) -> WaitingDelta<'_> {
+        WaitingDelta {
+            position: self.position,
+            key: self.item.as_ref().map(|item| &item.key),
+            waiting: &self.waiting,
+            votes: self.votes,
+            bytes: self.bytes as u64,
+        }
     }
 }
 

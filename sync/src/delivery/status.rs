@@ -7,6 +7,7 @@ use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::delivery::Delivery;
+use crate::delivery::outbox::WaitingDelta;
 use crate::io::Io;
 use crate::key::{Key, Prefix};
 use crate::placement::holdings::Holdings;
@@ -101,6 +102,26 @@ impl Delivery {
         self.short(prefix, io, storage, holdings).next().is_none()
     }
 
+    /// Whether all changes of one key have reached a quorum. This looks only at the deltas and hints
+    /// of the key, and reads nothing from the store.
+    pub(crate) fn has_key_arrived(
+        &self,
+        position: Position,
+        io: &Io,
+        storage: &Storage,
+        holdings: &Holdings,
+    ) -> bool {
+        let (partition, replicas) = (position.partition(), holdings.replicas(&position));
+        let mut lack: BTreeSet<NodeId> = self.outbox.hints.peers_at(position).collect();
+        let is_moving = holdings.moving().iter().any(|it| it.contains(partition));
+        if is_moving && storage.index.sketch(partition).is_some() {
+            lack.extend(holdings.uncompared_with(partition));
+        }
+        let mut deltas = self.outbox.waiting_at(position);
+        (lack.is_empty() || Short::of(Some(position), replicas, &lack).is_none())
+            && deltas.all(|delta| has_quorum(&delta, replicas, io))
+    }
+
     fn short(
         &self,
         prefix: Option<&Prefix>,
@@ -145,12 +166,9 @@ impl Delivery {
     ) -> impl Iterator<Item = Short> {
         self.outbox.waiting_all().filter_map(move |delta| {
             let replicas = holdings.replicas(&delta.position);
-            // Planted bug: changes that wait only for offline replicas count as delivered.
-            let is_off = |node: &NodeId| !io.is_connected(node);
-            let forgets = planted(Bug::AwayForgotten) && delta.waiting.iter().all(is_off);
-            let here = usize::from(replicas.contains(&io.me));
-            let has_quorum = here + delta.votes >= Level::Quorum.needed(replicas.len());
-            if has_quorum || forgets || !is_under(prefix, &delta.position, delta.key, io, storage) {
+            if has_quorum(&delta, replicas, io)
+                || !is_under(prefix, &delta.position, delta.key, io, storage)
+            {
                 return None;
             }
             let lack = delta.waiting.iter().copied();
@@ -178,6 +196,15 @@ impl Delivery {
             is_under(prefix, &position, None, io, storage).then_some(short)
         })
     }
+}
+
+/// Whether a quorum of its replicas has a delta.
+fn has_quorum(delta: &WaitingDelta<'_>, replicas: &[NodeId], io: &Io) -> bool {
+    // Planted bug: changes that wait only for offline replicas count as delivered.
+    let is_off = |node: &NodeId| !io.is_connected(node);
+    let forgets = planted(Bug::AwayForgotten) && delta.waiting.iter().all(is_off);
+    let here = usize::from(replicas.contains(&io.me));
+    forgets || here + delta.votes >= Level::Quorum.needed(replicas.len())
 }
 
 /// Whether a key may be under a prefix. This includes damaged keys, because their names are

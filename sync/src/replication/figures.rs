@@ -9,7 +9,7 @@ use meshwork_membership::{NodeId, Spared, Time};
 use crate::counts::Counts;
 use crate::delivery::outbox::Lag;
 use crate::delivery::status::Undelivered;
-use crate::key::Prefix;
+use crate::key::{Key, Prefix};
 use crate::replication::Replication;
 
 impl Replication {
@@ -166,6 +166,20 @@ impl Replication {
     pub fn has_arrived(&self, prefix: Option<&Prefix>) -> bool {
         self.node.delivery.has_arrived(
             prefix,
+            &self.node.io,
+            &self.node.storage,
+            &self.node.holdings,
+        )
+    }
+
+    /// Whether all changes of one key have reached a quorum.
+    ///
+    /// Unlike with [`has_arrived`](Self::has_arrived), neither the answer nor its cost depends on the
+    /// backlog of other keys.
+    #[must_use]
+    pub fn has_key_arrived(&self, key: &Key) -> bool {
+        self.node.delivery.has_key_arrived(
+            key.position(),
             &self.node.io,
             &self.node.storage,
             &self.node.holdings,

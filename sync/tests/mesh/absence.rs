@@ -2,7 +2,7 @@
 
 use meshwork_crdt::Op;
 use meshwork_dht::Partition;
-use meshwork_sync::{Config, Lag, Level, Output, Space};
+use meshwork_sync::{Config, Key, Lag, Level, Output, Prefix, Space};
 
 use crate::chaos::local;
 use crate::claims::{key, put, write};
@@ -319,4 +319,31 @@ fn what_was_written_with_nobody_known_is_handed_over_after_a_restart_although_it
     let held = local(&mut sim, 0, &key(&name));
     let held: Vec<_> = held.as_set().unwrap().iter().cloned().collect();
     assert_eq!(held, [b"alone".to_vec(), b"used".to_vec()]);
+}
+
+#[test]
+fn a_key_counts_as_delivered_whatever_the_backlog_of_others() {
+    const KEYS: u64 = 400;
+    let mut sim = start(2);
+    let mut earlier = (0..20).map(|n| key(&format!("b/{n}")));
+    for n in 0..20 {
+        write(&mut sim, 0, &format!("b/{n}"), Op::Add(1), Level::Local);
+    }
+    sim.run_for(secs(1));
+    sim.crash(1);
+    // The backlog has deltas, hints for keys, and hints for partitions.
+    add(&mut sim, KEYS, KEYS);
+    assert!(sim.core(0).lag(&id(1)).partitions > 0);
+    let later: Vec<Key> = (0..KEYS).map(|n| key(&format!("a/{n}"))).collect();
+    assert!(!later.iter().any(|key| sim.core(0).has_key_arrived(key)));
+    let partition = |key: &Key| key.position().partition();
+    let is_apart = |key: &Key| later.iter().all(|it| partition(it) != partition(key));
+    let earlier = earlier.find(is_apart).unwrap();
+    assert!(sim.core(0).has_key_arrived(&earlier));
+    assert!(!sim.core(0).has_arrived(Some(&Prefix::from(&earlier))));
+
+    sim.start(1);
+    sim.connect_all();
+    sim.run_for(secs(20));
+    assert!(later.iter().all(|key| sim.core(0).has_key_arrived(key)));
 }
