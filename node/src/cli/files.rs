@@ -4,7 +4,6 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
-use jiff::Timestamp;
 use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::files::{FilePlaces, FilesPage, ListedFile};
 use meshwork::internals::doors::answers::keys::Acknowledged;
@@ -163,20 +162,15 @@ fn list(folder: &Path, args: &FilesLsArgs) -> Result<(), Failure> {
             (true, _) => output::json(&file),
             (false, false) => output::line(name),
             (false, true) => {
-                let (size, time) = (HumanBytes(file.bytes).to_string(), time(file.modified_ms));
+                let (size, time) = (
+                    HumanBytes(file.bytes).to_string(),
+                    output::date(file.modified_ms),
+                );
                 let place = place(file.bytes, file.places.unwrap_or_default());
                 output::line(format_args!("{size:>10}  {time}  {place:<20}  {name}"))
             }
         }
     })
-}
-
-/// Formats the time of a file, which may be before 1970, or beyond the calendar.
-fn time(ms: i64) -> String {
-    match Timestamp::from_second(ms.div_euclid(1_000)) {
-        Ok(time) => time.to_string(),
-        Err(_) => format!("{:<20}", "invalid time"),
-    }
 }
 
 /// Describes the place of a content.
@@ -277,13 +271,6 @@ mod tests {
         assert_eq!(told(124, 1), "12 % here, on 1 other");
         assert_eq!(told(0, 3), "on 3 others");
         assert_eq!(told(0, 0), "nowhere reachable");
-    }
-
-    #[test]
-    fn a_file_may_have_any_time() {
-        assert_eq!(time(1_797_541_445_999), "2026-12-17T21:04:05Z");
-        assert_eq!(time(-1), "1969-12-31T23:59:59Z");
-        assert_eq!(time(i64::MAX).trim_end(), "invalid time");
     }
 
     #[test]

@@ -4,10 +4,10 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, UNIX_EPOCH};
 
 use comfy_table::{CellAlignment, Row, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
+use jiff::Timestamp;
 use serde::Serialize;
 
 use super::exit::{Exit, Failure};
@@ -128,10 +128,14 @@ pub(crate) fn spaced(mut table: Table) -> String {
     table.trim_fmt()
 }
 
-/// Formats a time in milliseconds since 1970, such as `2026-12-24T18:00:00Z`.
-pub(crate) fn date(ms: u64) -> String {
-    let at = UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    humantime::format_rfc3339_seconds(at.unwrap_or(UNIX_EPOCH)).to_string()
+/// Formats a time in milliseconds since 1970, such as `2026-12-24T18:00:00Z`. It may be earlier, or
+/// beyond the calendar.
+pub(crate) fn date(ms: impl TryInto<i64>) -> String {
+    let seconds = ms.try_into().ok().map(|ms| ms.div_euclid(1_000));
+    match seconds.and_then(|seconds| Timestamp::from_second(seconds).ok()) {
+        Some(time) => time.to_string(),
+        None => format!("{:<20}", "invalid time"),
+    }
 }
 
 /// Shows a progress bar on standard error, or a spinner if the total is unknown. Without a
@@ -164,6 +168,14 @@ fn write(bytes: &[u8]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_time_has_a_date() {
+        assert_eq!(date(1_797_541_445_999_u64), "2026-12-17T21:04:05Z");
+        assert_eq!(date(-1), "1969-12-31T23:59:59Z");
+        assert_eq!(date(i64::MAX).trim_end(), "invalid time");
+        assert_eq!(date(u64::MAX).trim_end(), "invalid time");
+    }
 
     #[test]
     fn control_characters_never_reach_a_terminal() {

@@ -280,6 +280,7 @@ fn summary(folder: &FolderStatus) -> String {
             0 => "in sync".to_owned(),
             count => format!("{} not in sync", counted(count, "file")),
         },
+        SyncState::Working if folder.left == 0 => "looks for changes".to_owned(),
         SyncState::Working => {
             let left = counted(folder.left, "file");
             format!("{left} left, {}", HumanBytes(folder.left_bytes))
@@ -413,6 +414,8 @@ mod tests {
         let mut idle = folder.clone();
         idle.state = SyncState::Synced;
         assert!(summary(&idle).ends_with("  3 files not in sync"));
+        idle.state = SyncState::Working;
+        assert!(summary(&idle).ends_with("  looks for changes"));
         let details = details(&folder);
         assert_eq!(details[0], "  10 files, 2.00 KiB, 1 placeholder");
         assert_eq!(
