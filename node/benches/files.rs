@@ -1,9 +1,10 @@
-//! Measures synced folders beside Syncthing and rsync: many small files, one large file, and a
-//! renamed folder. The large file is also sent over a plain QUIC stream.
+//! Measures synced folders beside Syncthing and rsync: many small files, photos, one large file,
+//! and a renamed folder. The large file is also sent over a plain QUIC stream.
 //!
 //! Run it with `cargo bench -p meshwork --bench files`. Optional arguments after `--` change the
-//! sizes, for example `files=100000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0 leaves its
-//! measurement out. All processes run in a network namespace of their own, on loopback.
+//! sizes, for example `files=100000 photos=10000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0
+//! leaves its measurement out, and `rivals=0` the other products. All processes run in a network
+//! namespace of their own, on loopback.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -43,9 +44,12 @@ const SETTLES: Duration = Duration::from_secs(1);
 /// The arguments.
 struct Sizes {
     files: u64,
+    photos: u64,
     mib: u64,
     renamed_mib: u64,
     rounds: u64,
+    /// 0 if only Meshwork is measured.
+    rivals: u64,
 }
 
 /// Files that cannot be compressed, in a temporary folder.
@@ -90,6 +94,9 @@ fn main() {
             let tree = Tree::write(&lengths);
             let mut products = products.clone();
             products.extend((lengths.len() == 1).then_some(Product::Quic));
+            if sizes.rivals == 0 {
+                products.truncate(1);
+            }
             let round = |_| {
                 products
                     .iter()
@@ -105,6 +112,9 @@ fn main() {
         let title = format!("{count} files of 1 to 7 KiB");
         compare(title, lengths.collect(), Change::NewFiles);
     }
+    let lengths = (0..sizes.photos).map(|number| MIB / 4 + number * 104_729 % MIB);
+    let title = format!("{} photos of 0.25 to 1.25 MiB", sizes.photos);
+    compare(title, lengths.collect(), Change::NewFiles);
     for mib in [sizes.mib / SMALLER_BY, sizes.mib] {
         let title = format!("one file of {mib} MiB");
         compare(title, vec![mib * MIB], Change::NewFiles);
@@ -130,18 +140,24 @@ impl Sizes {
     fn from_arguments() -> Self {
         let mut sizes = Self {
             files: 10_000,
+            photos: 500,
             mib: 1_000,
             renamed_mib: 256,
             rounds: 3,
+            rivals: 1,
         };
         // Cargo adds `--bench`.
         for argument in std::env::args().skip(1).filter(|it| it != "--bench") {
             let (size, number) = match argument.split_once('=') {
                 Some(("files", number)) => (&mut sizes.files, number),
+                Some(("photos", number)) => (&mut sizes.photos, number),
+                Some(("rivals", number)) => (&mut sizes.rivals, number),
                 Some(("mib", number)) => (&mut sizes.mib, number),
                 Some(("renamed_mib", number)) => (&mut sizes.renamed_mib, number),
                 Some(("rounds", number)) => (&mut sizes.rounds, number),
-                _ => panic!("{argument}: use files=N, mib=N, renamed_mib=N or rounds=N"),
+                _ => panic!(
+                    "{argument}: use files, photos, mib, renamed_mib, rounds or rivals, with =N"
+                ),
             };
             *size = number.parse().unwrap();
         }
