@@ -33,7 +33,7 @@ pub enum FileError {
     /// No reachable member has the missing part of the content. Try again when more members are
     /// online.
     #[error(
-        "no reachable member has the content of this file: try again when more members are online"
+        "no reachable member has the content of this file: try again when more members are online, on a network that is not metered"
     )]
     Unreachable,
     /// The disk of this node has too little room.

@@ -4,12 +4,11 @@ use std::fs::{self, File, FileTimes};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use tokio::task::spawn_blocking;
-
 use super::entry::FileRule;
 use super::error::FileError;
 use super::files::Files;
 use super::info::{FileInfo, NewFile};
+use crate::files::blocking;
 use crate::files::{beside, explained, rename_durably};
 
 const READ_BYTES: usize = 1 << 20;
@@ -29,7 +28,7 @@ impl Files {
         let (entry, path) = (self.entry(name)?, path.as_ref().to_path_buf());
         let content_type = content_type_of(&path);
         let mut file =
-            off_runtime(move || File::open(&path).map_err(|error| explained(&path, error))).await?;
+            blocking(move || File::open(&path).map_err(|error| explained(&path, error))).await??;
         let found = file.metadata()?;
         let properties = NewFile {
             modified: found.modified().ok(),
@@ -38,13 +37,13 @@ impl Files {
         };
         let mut upload = entry.upload()?;
         loop {
-            let read = off_runtime(move || {
+            let read = blocking(move || {
                 let mut bytes = vec![0; READ_BYTES];
                 let count = file.read(&mut bytes)?;
                 bytes.truncate(count);
-                Ok((file, bytes))
+                Ok::<_, io::Error>((file, bytes))
             });
-            let (same, bytes) = read.await?;
+            let (same, bytes) = read.await??;
             file = same;
             if bytes.is_empty() {
                 break;
@@ -75,13 +74,13 @@ impl Files {
         let part = beside(&path);
         let created = part.clone();
         let mut file =
-            off_runtime(move || File::create(&created).map_err(|error| explained(&created, error)))
-                .await?;
+            blocking(move || File::create(&created).map_err(|error| explained(&created, error)))
+                .await??;
         while let Some(bytes) = reader.next().await? {
-            file = off_runtime(move || file.write_all(&bytes).map(|()| file)).await?;
+            file = blocking(move || file.write_all(&bytes).map(|()| file)).await??;
         }
         let properties = info.clone();
-        off_runtime(move || finish(&file, &part, &path, &properties)).await?;
+        blocking(move || finish(&file, &part, &path, &properties)).await??;
         Ok(Some(info))
     }
 }
@@ -94,13 +93,6 @@ fn finish(file: &File, part: &Path, path: &Path, info: &FileInfo) -> io::Result<
     file.set_times(FileTimes::new().set_modified(info.modified))?;
     file.sync_all()?;
     rename_durably(part, path)
-}
-
-/// Runs work that waits for the disk.
-async fn off_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 #[cfg(unix)]

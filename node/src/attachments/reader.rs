@@ -7,12 +7,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures::TryFutureExt;
 use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
 
 use super::error::FileError;
 use super::info::{FileInfo, FileProgress};
-use crate::transfer::ContentReader;
+use crate::transfer::{ContentReader, FetchProgress};
 
 /// The content of a file, for reading from any position.
 ///
@@ -104,13 +103,7 @@ impl FileReader {
             let FileSource::Stored(content) = source else {
                 return Ok(());
             };
-            let fetched = content.fetch_all(|progress| {
-                report(FileProgress {
-                    here_bytes: progress.here_bytes,
-                    bytes,
-                    members: progress.holders,
-                });
-            });
+            let fetched = content.fetch_all(|progress| report(progress_of(progress, bytes)));
             Ok(fetched.await?)
         }
     }
@@ -127,11 +120,19 @@ impl FileReader {
         }
     }
 
-    /// Whether this node has the whole content.
-    pub(crate) fn is_here(&self) -> bool {
-        match &self.source {
-            FileSource::Inline(_) => true,
-            FileSource::Stored(content) => content.is_here(),
+    /// Runs a transfer of this content that no user has asked for. Returns `None` if it needs the
+    /// network, and this is metered or becomes so.
+    pub(crate) fn unless_metered<T>(
+        &self,
+        transfer: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
+        // The future must not contain the reader, which only one thread can use at a time.
+        let source = &self.source;
+        async move {
+            match source {
+                FileSource::Inline(_) => Some(transfer.await),
+                FileSource::Stored(content) => content.unless_metered(transfer).await,
+            }
         }
     }
 
@@ -140,13 +141,14 @@ impl FileReader {
     pub(crate) async fn fetch_into<E: From<FileError> + From<io::Error>>(
         &self,
         mut target: &File,
-        report: impl FnMut(FileProgress),
+        mut report: impl FnMut(FileProgress),
     ) -> Result<(), E> {
         match &self.source {
             FileSource::Inline(content) => Ok(target.write_all(content)?),
             FileSource::Stored(content) => {
-                let fetch = self.fetch(report).err_into();
-                tokio::try_join!(fetch, content.copy_to(target).err_into()).map(drop)
+                let report = |progress| report(progress_of(progress, self.info.bytes));
+                let copied = content.fetch_into(target, report).await;
+                Ok(copied.map_err(FileError::from)??)
             }
         }
     }
@@ -164,6 +166,14 @@ impl FileReader {
         self.position = position;
         self.piece = Bytes::new();
         self.reading = None;
+    }
+}
+
+const fn progress_of(progress: FetchProgress, bytes: u64) -> FileProgress {
+    FileProgress {
+        here_bytes: progress.here_bytes,
+        bytes,
+        members: progress.holders,
     }
 }
 

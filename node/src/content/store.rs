@@ -7,10 +7,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use data_encoding::HEXLOWER;
+use tokio::sync::watch;
 
 use super::disk::{ContentDisk, MachineDisk};
 use super::id::{CONTENT_BYTES_MAX, ContentId};
-use super::stored::{ContentPaths, OpenContent, StoredContent, decode_map};
+use super::stored::{ContentPaths, DamagedContents, OpenContent, StoredContent, decode_map};
 use super::upload::{NewContent, UploadFiles};
 use crate::locked::Locked;
 
@@ -26,6 +27,7 @@ pub(crate) struct ContentStore {
     /// The contents that are in use, so that all users of one share its state.
     open: Locked<BTreeMap<ContentId, Weak<StoredContent>>>,
     pins: Locked<ContentPins>,
+    damaged: DamagedContents,
     measure: MeasureFreeSpace,
 }
 
@@ -96,6 +98,7 @@ impl ContentStore {
             folder: data_folder.join("content"),
             open: Locked::default(),
             pins: Locked::default(),
+            damaged: DamagedContents::default(),
             measure,
         }
     }
@@ -130,6 +133,7 @@ impl ContentStore {
             disk: Arc::clone(&self.disk),
             paths,
             file,
+            damaged: self.damaged.clone(),
         };
         let content = StoredContent::new(id, files, Some(super::GroupRanges::default()));
         let content = Arc::new(content);
@@ -273,6 +277,7 @@ impl ContentStore {
             return Ok(false);
         }
         open.remove(&id);
+        self.forget_damage(id);
         let ContentPaths { whole, part, map } = self.paths(id);
         for path in [&map, &part, &whole] {
             self.disk.remove(path)?;
@@ -290,6 +295,20 @@ impl ContentStore {
         }
     }
 
+    /// Follows the contents in which the disk has damaged groups. After a start, these are all
+    /// partial ones. A content may have been completed since.
+    pub(crate) fn follow_damaged(&self) -> watch::Receiver<BTreeSet<ContentId>> {
+        self.damaged.subscribe()
+    }
+
+    /// Takes a content off this list.
+    pub(crate) fn forget_damage(&self, id: ContentId) {
+        self.damaged.send_if_modified(|all| {
+            all.remove(&id);
+            false
+        });
+    }
+
     /// Removes partial contents that are empty, or complete in another file.
     pub(crate) fn clean_parts(&self) {
         for first in 0..=u8::MAX {
@@ -298,6 +317,8 @@ impl ContentStore {
             for path in files.iter().filter(is_part) {
                 let (map, whole) = (path.with_extension("map"), path.with_extension(""));
                 if files.contains(&map) && !files.contains(&whole) {
+                    let partial = listed(path).map(|content| content.id);
+                    self.damaged.send_modify(|all| all.extend(partial));
                     continue;
                 }
                 // While this is locked, no part is created.
@@ -375,6 +396,7 @@ impl ContentStore {
                 disk: Arc::clone(&self.disk),
                 paths,
                 file,
+                damaged: self.damaged.clone(),
             };
             return Ok(Some(StoredContent::new(id, files, present)));
         }
@@ -595,6 +617,24 @@ mod tests {
         fetch(&from.store.find(id).unwrap().unwrap(), &copy, 6..7);
         copy.flush().unwrap();
         assert!(path.exists() && copy.read(0..groups).unwrap() == bytes);
+    }
+
+    #[test]
+    fn a_verification_finds_all_damage_and_reports_it() {
+        let mut disk = Disk::new();
+        let id = disk.upload(&content(5_000_000));
+        let path = disk.store.paths(id).whole;
+        let mut file = fs::read(&path).unwrap();
+        file[100] ^= 1;
+        file[4_900_000] ^= 1;
+        fs::write(&path, file).unwrap();
+        let (stored, groups) = (disk.store.find(id).unwrap().unwrap(), id.shape().groups());
+        assert!(stored.verify(0..groups).is_err());
+        assert_eq!(stored.progress().borrow().groups, groups - 2);
+        for _ in 0..2 {
+            assert!(disk.store.follow_damaged().borrow().iter().eq([&id]));
+            disk.restart();
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A content on the disk of this node.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -26,9 +27,20 @@ pub(crate) struct StoredContent {
     state: Locked<ContentState>,
     /// Held during a flush, because a later map must not be replaced by an earlier one.
     flushing: Locked<()>,
-    /// The number of present groups, for readers that wait for more.
-    progress: watch::Sender<u64>,
+    progress: watch::Sender<ContentProgress>,
 }
+
+/// The changes of the present groups, for readers that wait for more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ContentProgress {
+    /// The number of present groups.
+    pub(crate) groups: u64,
+    /// The number of times that damaged groups were found since the content was opened.
+    pub(crate) losses: u64,
+}
+
+/// The contents that lack groups although they may once have been complete.
+pub(super) type DamagedContents = watch::Sender<BTreeSet<ContentId>>;
 
 /// The open file of a content, and the disk with its other files.
 #[derive(Debug)]
@@ -36,6 +48,8 @@ pub(super) struct OpenContent {
     pub(super) disk: Arc<dyn ContentDisk>,
     pub(super) paths: ContentPaths,
     pub(super) file: Box<dyn ContentFile>,
+    /// The list of the store, to which the content adds itself after a loss.
+    pub(super) damaged: DamagedContents,
 }
 
 /// The files of a content.
@@ -93,7 +107,10 @@ impl StoredContent {
         let shape = id.shape();
         let is_whole = present.is_none();
         let present = present.unwrap_or_else(|| GroupRanges::of(0..shape.groups()));
-        let (progress, _) = watch::channel(present.count());
+        let progress = watch::Sender::new(ContentProgress {
+            groups: present.count(),
+            losses: 0,
+        });
         Self {
             id,
             shape,
@@ -136,8 +153,8 @@ impl StoredContent {
         self.state.lock().is_whole
     }
 
-    /// Follows the number of present groups.
-    pub(crate) fn progress(&self) -> watch::Receiver<u64> {
+    /// Follows the present groups.
+    pub(crate) fn progress(&self) -> watch::Receiver<ContentProgress> {
         self.progress.subscribe()
     }
 
@@ -155,15 +172,19 @@ impl StoredContent {
         Err(ReadContent::Damaged)
     }
 
-    /// Verifies groups on the disk. Like a [read](Self::read), this ends at the first damage.
+    /// Verifies groups on the disk. This continues after damage, so that one repair covers all of it.
     pub(crate) fn verify(&self, groups: Range<u64>) -> Result<(), ReadContent> {
-        let mut next = groups.start;
+        let (mut next, mut verified) = (groups.start, Ok(()));
         while next < groups.end {
             let piece = next..groups.end.min(next + HASHED_GROUPS);
             next = piece.end;
-            self.read(piece)?;
+            match self.read(piece) {
+                Ok(_) => {}
+                Err(error @ ReadContent::Io(_)) => return Err(error),
+                Err(error @ (ReadContent::Missing | ReadContent::Damaged)) => verified = Err(error),
+            }
         }
-        Ok(())
+        verified
     }
 
     /// Verifies groups, and appends them to a file. The copy takes no space if both files are on the
@@ -233,9 +254,8 @@ impl StoredContent {
             let groups = (right.len() as u64).div_ceil(GROUP_BYTES);
             let mut state = self.state.lock();
             state.present.insert(first..first + groups);
-            let count = state.present.count();
-            drop(state);
-            self.progress.send_replace(count);
+            let groups = state.present.count();
+            self.progress.send_modify(|known| known.groups = groups);
         }
         wrong.map_or(Ok(()), |_| Err(AddContent::Wrong))
     }
@@ -350,6 +370,10 @@ impl StoredContent {
                 state.present.remove(*group..group + 1);
             }
             state.pages.clear();
+            self.progress.send_modify(|known| {
+                known.groups = state.present.count();
+                known.losses += 1;
+            });
             (state.present.clone(), state.is_whole)
         };
         // The map comes first. Without it, a partial file would count as empty after a crash.
@@ -359,6 +383,9 @@ impl StoredContent {
             disk.rename(&paths.whole, &paths.part)?;
             self.state.lock().is_whole = false;
         }
+        self.files
+            .damaged
+            .send_if_modified(|all| all.insert(self.id));
         Ok(())
     }
 }

@@ -234,6 +234,9 @@ impl NewContent {
             return Ok(());
         }
         self.data.sync()?;
+        if self.bytes > CACHED_BYTES {
+            self.data.uncache(self.bytes);
+        }
         let stored = self.groups() * HASH_BYTES - self.fresh.len() as u64;
         self.hashes.write_at(&self.fresh, stored)?;
         self.hashes.sync()?;
@@ -275,6 +278,9 @@ impl NewContent {
     }
 }
 
+/// The length from which an upload does not stay in the cache of the system, where it would displace
+/// all other files.
+const CACHED_BYTES: u64 = 1 << 30;
 /// The number of bytes that are copied in one step.
 const COPIED_BYTES: u64 = 1 << 20;
 /// The same for a file of the user. File systems share only blocks of a few KiB and more.

@@ -1,10 +1,12 @@
 //! File operations for all parts of the node: atomic writes, access by position, and explanations
 //! of denied access.
 
+mod blocking;
 mod denied;
 mod positioned;
 mod write_file;
 
+pub(crate) use blocking::blocking;
 pub use denied::explained;
 pub(crate) use denied::within;
 pub(crate) use positioned::{read_at, uncache, write_at};

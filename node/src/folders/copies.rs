@@ -84,6 +84,7 @@ mod tests {
                 executable: false,
             },
             form: FileForm::Whole,
+            is_fetched: false,
             over: None,
             aside: None,
         })

@@ -16,13 +16,13 @@ use meshwork_folder::{
 use rustix::fs::FileType;
 
 use super::beneath::{DiskEntry, is_absent, set_executable};
+use super::content::{id_of, is_short};
 use super::open::{OpenFolder, dot_of};
 use super::problem::SyncFailure;
 use super::stage::StagedFile;
 use super::trash;
 use crate::attachments::{FileError, FileRule};
-use crate::content::ContentId;
-use crate::file_value::{FileValue, INLINE_BYTES_MAX};
+use crate::content::PinnedContent;
 
 impl FolderHost for OpenFolder {
     type Error = SyncFailure;
@@ -321,21 +321,7 @@ impl OpenFolder {
             }
             source.rewind()?;
         }
-        let store = Arc::clone(self.contents()?.store());
-        store
-            .check_room(file.facts.bytes)
-            .map_err(FileError::from)?;
-        let mut new = store.receive(None).map_err(FileError::from)?;
-        while new.copy_from(source).map_err(FileError::from)? > 0 {
-            self.go_on()?;
-            if new.received() > file.facts.bytes {
-                return Err(SyncFailure::Changed);
-            }
-        }
-        if new.received() != file.facts.bytes {
-            return Err(SyncFailure::Changed);
-        }
-        let pinned = new.finish().map_err(FileError::from)?;
+        let pinned = self.store_copy(source, file.facts.bytes)?;
         let id = pinned.id();
         let content = Content {
             hash: id.root,
@@ -343,6 +329,27 @@ impl OpenFolder {
         };
         self.pinned.lock().insert(content, pinned);
         Ok(content)
+    }
+
+    /// Copies a file of this length into the store of the node.
+    pub(super) fn store_copy(
+        &self,
+        source: &File,
+        bytes: u64,
+    ) -> Result<PinnedContent, SyncFailure> {
+        let store = Arc::clone(self.contents()?.store());
+        store.check_room(bytes).map_err(FileError::from)?;
+        let mut new = store.receive(None).map_err(FileError::from)?;
+        while new.copy_from(source).map_err(FileError::from)? > 0 {
+            self.go_on()?;
+            if new.received() > bytes {
+                return Err(SyncFailure::Changed);
+            }
+        }
+        if new.received() != bytes {
+            return Err(SyncFailure::Changed);
+        }
+        Ok(new.finish().map_err(FileError::from)?)
     }
 
     /// Computes the hash of a file that must not change meanwhile.
@@ -366,23 +373,6 @@ impl OpenFolder {
             false => Err(SyncFailure::Changed),
         }
     }
-}
-
-/// Whether a version in the mesh has this content.
-pub(super) fn is_of(file: &FileValue, content: &Content) -> bool {
-    (file.root, file.bytes) == (content.hash, content.bytes)
-}
-
-fn id_of(content: &Content) -> ContentId {
-    ContentId {
-        root: content.hash,
-        bytes: content.bytes,
-    }
-}
-
-/// Whether a content is part of the value of its key.
-pub(super) fn is_short(bytes: u64) -> bool {
-    bytes <= INLINE_BYTES_MAX as u64
 }
 
 /// The number of bytes that are read at once.

@@ -20,6 +20,7 @@
 //!   node's user.
 
 mod beneath;
+mod content;
 mod control;
 mod copies;
 mod deletions;
@@ -36,6 +37,7 @@ mod probe;
 mod problem;
 mod queue;
 mod quota;
+mod repair;
 mod runner;
 mod scan;
 mod send;
@@ -51,10 +53,11 @@ use std::sync::Arc;
 
 use meshwork_folder::{FileForm, FolderPath};
 use meshwork_sync::Prefix;
-use tokio::sync::{Mutex, Notify};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::sync::{Mutex, Notify, OnceCell};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::files::blocking;
 use crate::locked::Locked;
 use crate::mesh::{Mesh, RequestError};
 use control::SyncMarker;
@@ -70,6 +73,8 @@ pub use trash::{FolderTrash, TrashedFile};
 #[derive(Debug, Default)]
 pub(crate) struct SyncedFolders {
     folders: Locked<BTreeMap<PathBuf, Arc<ManagedFolder>>>,
+    /// Set when the folders of the last run are known.
+    restored: OnceCell<()>,
     /// Notified when a folder was added.
     added: Notify,
     /// Held while the list is changed.
@@ -107,16 +112,7 @@ pub(crate) enum FolderChange {
 pub(crate) async fn sync_all(mesh: Mesh, stop: CancellationToken) {
     let mesh = mesh.without_session();
     let folders = SyncedFolders::of(&mesh);
-    match read_list(&mesh).await {
-        Ok(list) => {
-            let mut known = folders.folders.lock();
-            for (path, listed) in list {
-                let folder = ManagedFolder::new(path.clone(), listed);
-                known.entry(path).or_insert_with(|| Arc::new(folder));
-            }
-        }
-        Err(error) => tracing::error!(%error, "the synced folders of this node are unknown"),
-    }
+    folders.restore(&mesh).await;
     let mut tasks = JoinSet::new();
     let mut running: Vec<Arc<ManagedFolder>> = Vec::new();
     loop {
@@ -146,8 +142,27 @@ impl SyncedFolders {
         mesh.running.extensions.get("")
     }
 
+    /// Reads the list of the last run, once. A request may arrive before the folders are started.
+    async fn restore(&self, mesh: &Mesh) {
+        let restore = || async {
+            match read_list(mesh).await {
+                Ok(list) => {
+                    let folders = list.into_iter().map(|(path, listed)| {
+                        (path.clone(), Arc::new(ManagedFolder::new(path, listed)))
+                    });
+                    self.folders.lock().extend(folders);
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the synced folders of this node are unknown")
+                }
+            }
+        };
+        self.restored.get_or_init(restore).await;
+    }
+
     /// Describes all folders.
-    pub(crate) async fn list(&self) -> Result<Vec<FolderStatus>, FolderFailure> {
+    pub(crate) async fn list(&self, mesh: &Mesh) -> Result<Vec<FolderStatus>, FolderFailure> {
+        self.restore(mesh).await;
         let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
         let list = move || {
             Ok(folders
@@ -164,6 +179,7 @@ impl SyncedFolders {
         mesh: &Mesh,
         new: NewFolder,
     ) -> Result<FolderStatus, FolderFailure> {
+        self.restore(mesh).await;
         let _turn = self.changing.lock().await;
         let target = target_of(&new.target)?;
         match mesh.keep(&target.namespace).await {
@@ -209,6 +225,7 @@ impl SyncedFolders {
         change: FolderChange,
         files: &[String],
     ) -> Result<FolderStatus, FolderFailure> {
+        self.restore(mesh).await;
         let _turn = self.changing.lock().await;
         let path = absolute(path)?;
         let folder = self.folders.lock().get(&path).cloned();
@@ -410,6 +427,5 @@ async fn status_of(folder: Arc<ManagedFolder>) -> Result<FolderStatus, FolderFai
 async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FolderFailure> + Send + 'static,
 ) -> Result<T, FolderFailure> {
-    let done = spawn_blocking(work).await;
-    done.map_err(|error| FolderFailure::Io(error.to_string()))?
+    blocking(work).await?
 }

@@ -138,7 +138,7 @@ impl From<io::Error> for SyncFailure {
 
 impl SyncFailure {
     /// Whether a version may have reached the mesh although its write has failed.
-    pub(super) const fn leaves_open(&self) -> bool {
+    pub(super) const fn may_have_written(&self) -> bool {
         matches!(self, Self::File(FileError::Write(_)) | Self::Interrupted)
     }
 

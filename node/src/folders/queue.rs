@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshwork_folder::{DiskRules, FolderPath, Step};
 use tokio::time::Instant;
 
-use super::host::is_short;
+use super::content::is_short;
 
 /// The steps of the latest plan.
 ///

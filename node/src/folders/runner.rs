@@ -12,7 +12,7 @@ use meshwork_folder::{
 };
 use notify::RecommendedWatcher;
 use tokio::sync::{Notify, watch};
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::copies::{PossibleRenames, copies_in};
@@ -23,7 +23,7 @@ use super::open::OpenFolder;
 use super::problem::{FolderFailure, SyncFailure};
 use super::queue::{StepQueue, StepResult};
 use super::state::ScannedPart;
-use super::{quota, trash};
+use super::{off_runtime, quota, repair, trash};
 use crate::file_value::INLINE_BYTES_MAX;
 use crate::locked::Locked;
 
@@ -172,8 +172,9 @@ impl FolderRunner {
 
     /// Runs until the folder is paused, or cannot be synced for a reason that concerns all files.
     pub(super) async fn run(mut self) -> FolderFailure {
-        let contents = self.folder.contents();
-        let mut cost = contents.map(|it| it.traffic().follow_cost()).ok();
+        let contents = self.folder.contents().ok();
+        let mut cost = contents.as_ref().map(|it| it.traffic().follow_cost());
+        let mut damaged = contents.map(|it| it.store().follow_damaged());
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -186,6 +187,9 @@ impl FolderRunner {
                 Some(Ok(())) = OptionFuture::from(cost.as_mut().map(watch::Receiver::changed)) => {
                     self.queue.retry();
                     self.times.is_outdated = true;
+                }
+                Some(Ok(())) = OptionFuture::from(damaged.as_mut().map(watch::Receiver::changed)) => {
+                    self.times.upkeep = Instant::now();
                 }
                 Some(ended) = self.steps.join_next() => match ended {
                     Ok(ended) => self.end(ended),
@@ -505,7 +509,7 @@ impl FolderRunner {
         Ok(is_done)
     }
 
-    /// Looks after the quota, the trash and the records from time to time.
+    /// Looks after damaged contents, the quota, the trash and the records from time to time.
     async fn look_after(&mut self) -> Result<(), FolderFailure> {
         let now = Instant::now();
         if self.times.upkeep > now {
@@ -527,6 +531,7 @@ impl FolderRunner {
         let folder = Arc::clone(&self.folder);
         let upkeep = off_runtime(move || {
             folder.check()?;
+            repair::repair_contents(&folder)?;
             if expires {
                 trash::expire(&folder.folder)?;
             }
@@ -595,14 +600,6 @@ impl Planning {
 fn follow(folder: &Arc<OpenFolder>, requests: &FolderRequests) -> JoinHandle<()> {
     let follower = MeshFollower::new(Arc::clone(folder), Arc::clone(&requests.news));
     tokio::spawn(follower.run())
-}
-
-/// Runs work that waits for the disk.
-async fn off_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, FolderFailure> + Send + 'static,
-) -> Result<T, FolderFailure> {
-    let done = spawn_blocking(work).await;
-    done.map_err(|error| FolderFailure::Io(error.to_string()))?
 }
 
 fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {

@@ -9,7 +9,7 @@ use meshwork_folder::{
     VersionId,
 };
 
-use super::host::{is_of, is_short};
+use super::content::{is_of, is_short};
 use super::open::{OpenFolder, dot_of, id_of_dot};
 use super::problem::SyncFailure;
 use crate::attachments::{
@@ -26,7 +26,10 @@ impl OpenFolder {
             Err(failure) => vec![Err(failure); new.len()],
         };
         let ended = new.iter().zip(sent).map(|(new, sent)| {
-            if sent.as_ref().is_err_and(|failure| !failure.leaves_open()) {
+            if sent
+                .as_ref()
+                .is_err_and(|failure| !failure.may_have_written())
+            {
                 self.record(FolderRecord::Cancelled(new.file.path.clone()))?;
             }
             sent

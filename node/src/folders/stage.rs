@@ -5,15 +5,15 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use meshwork_folder::{
-    DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile, placeholder_of,
-};
+use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderPath, NewFile};
+use tokio::time::sleep;
 
 use super::beneath::{Beneath, DiskEntry, disk_time, set_executable, set_permissions};
+use super::content::{id_of, is_of, is_short};
 use super::control;
 use super::flush::FileFlush;
-use super::host::is_of;
 use super::open::OpenFolder;
 use super::placeholder::text_of;
 use super::problem::SyncFailure;
@@ -38,6 +38,9 @@ struct TemporaryFile {
     place: FolderPath,
     has_moved: bool,
 }
+
+/// The interval at which a fetch checks that its version is still in the mesh.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
@@ -131,10 +134,18 @@ impl OpenFolder {
 
     /// Opens the content of a version in the mesh.
     async fn open_version(&self, new: &NewFile) -> Result<FileReader, SyncFailure> {
+        let content = &new.version.content;
+        if !is_short(content.bytes) && !new.is_fetched {
+            // Opening a missing content would wake the links to its holders.
+            let contents = self.contents()?;
+            if contents.traffic().is_metered() && !contents.store().has_whole(id_of(content)) {
+                return Err(SyncFailure::Metered);
+            }
+        }
         let entry = self.entry(&new.name)?;
         let (versions, _) = entry.versions().await?;
         let mut versions = versions.iter().map(|(_, file)| file);
-        let version = versions.find(|file| is_of(file, &new.version.content));
+        let version = versions.find(|file| is_of(file, content));
         Ok(entry.open(version.ok_or(SyncFailure::Changed)?).await?)
     }
 
@@ -150,25 +161,48 @@ impl OpenFolder {
             state.fetched.insert(new.to.clone(), progress.here_bytes);
         };
         let copy = content.fetch_into(file, report);
-        if content.is_here() {
+        if is_short(new.version.content.bytes) {
             return copy.await;
         }
-        let copied = match self.is_wished(new) {
-            true => Some(copy.await),
-            false => self.contents()?.traffic().unless_metered(copy).await,
+        let copy = async {
+            match new.is_fetched {
+                true => copy.await,
+                false => content
+                    .unless_metered(copy)
+                    .await
+                    .ok_or(SyncFailure::Metered)?,
+            }
         };
-        self.state.lock().fetched.remove(&new.to);
-        copied.ok_or(SyncFailure::Metered)?
+        let copied = tokio::select! {
+            copied = copy => copied,
+            () = self.overtaken(new) => Err(SyncFailure::Changed),
+        };
+        let mut state = self.state.lock();
+        state.fetched.remove(&new.to);
+        if copied.is_ok() {
+            state.overtaken.remove(&new.name);
+        }
+        copied
     }
 
-    /// Whether a user has asked for the content of a file, also by renaming its placeholder.
-    fn is_wished(&self, new: &NewFile) -> bool {
-        let places = [new.to.clone(), placeholder_of(&new.to)];
-        let mut known = places.iter().filter_map(|place| self.agreed(place));
-        known.any(|known| {
-            let is_renamed = known.form == FileForm::Placeholder && known.path == new.to;
-            is_renamed || known.wish == Some(FileForm::Whole)
-        })
+    /// Returns when a version is not worth fetching any more, because it was deleted or replaced.
+    ///
+    /// This does not happen twice in a row for the same file. One that changes faster than it can be
+    /// fetched would otherwise never arrive.
+    async fn overtaken(&self, new: &NewFile) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let mut state = self.state.lock();
+            let versions = state.mesh.get(&new.name).map_or(&[][..], Vec::as_slice);
+            if versions.is_empty() {
+                state.overtaken.remove(&new.name);
+                return;
+            }
+            let is_replaced = versions.iter().all(|it| it.content != new.version.content);
+            if is_replaced && state.overtaken.insert(new.name.clone()) {
+                return;
+            }
+        }
     }
 
     /// Gives a new file the time and the permissions of its version.

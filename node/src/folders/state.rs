@@ -26,6 +26,8 @@ pub(super) struct FolderState {
     pub(super) failed: BTreeMap<FolderPath, String>,
     /// The number of bytes that have arrived of files that are being fetched.
     pub(super) fetched: BTreeMap<FolderPath, u64>,
+    /// The names of files whose last fetch was given up for a later version.
+    pub(super) overtaken: BTreeSet<FolderPath>,
     pub(super) question: Option<DeletionQuestion>,
     pub(super) progress: SyncProgress,
     /// Whether the system reports changed files.

@@ -183,11 +183,8 @@ async fn fetch_file(tools: &HolderTools, key: &Key) -> Result<(), FileError> {
     // A long transfer must not keep the node running.
     drop(entry);
     for reader in readers {
-        if !reader.is_here() {
-            let traffic = tools.contents.traffic();
-            let fetched = traffic.unless_metered(reader.fetch(|_| ())).await;
-            fetched.ok_or(FileError::Unreachable)??;
-        }
+        let fetched = reader.unless_metered(reader.fetch(|_| ()));
+        fetched.await.ok_or(FileError::Unreachable)??;
     }
     Ok(())
 }

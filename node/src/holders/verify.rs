@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::tasks::HolderTools;
 use crate::content::{ContentId, ContentStore, ReadContent};
+use crate::files::blocking;
 use crate::wall_clock::now_s;
 
 /// The contents that are verified next.
@@ -40,9 +40,19 @@ impl VerifyTurn {
     /// Restores the turn from its note. The clock may have been set since, in either direction.
     fn restore(note: Option<&[u8]>, now_s: u64) -> Self {
         let noted = note.and_then(|note| serde_json::from_slice::<Self>(note).ok());
-        let (first, due_s) = noted.map_or((0, now_s + FIRST_S), |noted| (noted.first, noted.due_s));
-        let due_s = due_s.clamp(now_s.saturating_sub(ROUND_S), now_s + TURN_S);
-        Self { first, due_s }
+        let first = Self {
+            first: 0,
+            due_s: now_s + FIRST_S,
+        };
+        noted.unwrap_or(first).near(now_s)
+    }
+
+    /// Limits the turn to one round before the present time, and to one turn after it.
+    fn near(self, now_s: u64) -> Self {
+        let due_s = self
+            .due_s
+            .clamp(now_s.saturating_sub(ROUND_S), now_s + TURN_S);
+        Self { due_s, ..self }
     }
 
     const fn next(self) -> Self {
@@ -72,8 +82,8 @@ async fn take_turns(tools: &HolderTools) -> Option<()> {
                 repair(tools, content.id).await;
             }
         }
-        let note = serde_json::to_vec(&turn.next()).ok()?;
-        turn = VerifyTurn::restore(Some(&note), now_s());
+        turn = turn.next().near(now_s());
+        let note = serde_json::to_vec(&turn).ok()?;
         if let Err(error) = on_disk(store, move |store| store.write_verified(&note)).await? {
             tracing::trace!(%error, "the progress of the verification was not noted");
         }
@@ -121,13 +131,13 @@ async fn repair(tools: &HolderTools, id: ContentId) {
     }
 }
 
-/// Runs work that waits for the disk. Returns `None` if it panics.
+/// Runs work with the store that waits for the disk. Returns `None` if it panics.
 async fn on_disk<T: Send + 'static>(
     store: &Arc<ContentStore>,
     work: impl FnOnce(&ContentStore) -> T + Send + 'static,
 ) -> Option<T> {
     let store = Arc::clone(store);
-    spawn_blocking(move || work(&store)).await.ok()
+    blocking(move || work(&store)).await.ok()
 }
 
 #[cfg(test)]

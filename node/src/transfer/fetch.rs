@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_membership::{NodeId, Time};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Contents;
 use super::holder::{HolderEnd, HolderEvent, HolderTask};
@@ -55,6 +55,8 @@ pub(super) struct Fetch {
     contents: Contents,
     content: Arc<StoredContent>,
     plan: FetchPlan,
+    /// The permit to fetch, or `None` while the fetch rests.
+    slot: Option<OwnedSemaphorePermit>,
     /// The time 0 of the plan.
     began: Instant,
     /// When a reader last had a new wish, or a holder was lost.
@@ -89,6 +91,8 @@ const WANTS_MAX: usize = 16;
 /// The interval between searches while a link to a holder may still be established, and later.
 const SEARCH_SOON: Duration = Duration::from_secs(1);
 const SEARCH_LATER: Duration = Duration::from_secs(10);
+/// The time without a wanted part after which a fetch [rests](Fetch::rest).
+const RESTS_AFTER: Duration = Duration::from_secs(2);
 /// The time that a resting link may need.
 const WAKES_WITHIN: Duration = Duration::from_secs(5);
 /// The number of groups after which a partial content is flushed: 64 MiB.
@@ -125,6 +129,7 @@ impl Fetch {
         let limit = contents.traffic().fetched.bytes_per_second();
         let fetch = Self {
             plan: FetchPlan::new(content.shape()).limited_to(limit.unwrap_or(u64::MAX)),
+            slot: None,
             contents,
             content,
             began: now,
@@ -148,11 +153,6 @@ impl Fetch {
 
     async fn run(mut self, mut wants: mpsc::Receiver<FetchWant>) {
         let stop = self.contents.0.stop.clone();
-        let slots = Arc::clone(&self.contents.0.slots);
-        let _slot = tokio::select! {
-            slot = slots.acquire_owned() => slot,
-            () = stop.cancelled() => return,
-        };
         loop {
             if stop.run_until_cancelled(self.carry_out()).await.is_none() {
                 break;
@@ -165,7 +165,12 @@ impl Fetch {
                 biased;
                 () = stop.cancelled() => break,
                 want = wants.recv() => match want {
-                    Some(want) => self.handle_want(want),
+                    Some(want) => {
+                        if stop.run_until_cancelled(self.take_slot()).await.is_none() {
+                            break;
+                        }
+                        self.handle_want(want);
+                    }
                     None => break,
                 },
                 Some((peer, event)) = self.events.recv() => self.handle_event(peer, event),
@@ -175,6 +180,7 @@ impl Fetch {
                     self.disk_problem = flushed.err().map(|error| error.to_string());
                 }
                 () = sleep_until(self.search_at), if !self.plan.is_done() => self.search(),
+                () = sleep(RESTS_AFTER), if self.plan.is_done() && self.slot.is_some() => self.rest(),
                 () = sleep_until(due.unwrap_or(self.began)), if due.is_some() => {
                     self.plan.handle_timeout(self.now());
                 }
@@ -185,6 +191,25 @@ impl Fetch {
         if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
             tracing::warn!(%error, "a part of a content was not made durable");
         }
+    }
+
+    async fn take_slot(&mut self) {
+        if self.slot.is_none() {
+            let slots = Arc::clone(&self.contents.0.slots);
+            self.slot = slots.acquire_owned().await.ok();
+        }
+    }
+
+    /// Leaves the permit and the streams to other fetches. A reader may stay open for hours.
+    fn rest(&mut self) {
+        let now = self.now();
+        for (holder, parts) in &mut self.asked {
+            // Without its queue, the task ends.
+            *parts = None;
+            self.plan.remove_holder(now, *holder);
+        }
+        self.holders.clear();
+        self.slot = None;
     }
 
     fn now(&self) -> Time {

@@ -34,13 +34,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use meshwork_membership::NodeId;
 use tokio::sync::{Notify, Semaphore, mpsc};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::content::{
     ContentId, ContentStore, GroupRanges, KeptNamespaces, NewContent, StoreContent,
 };
+use crate::files::blocking;
 use crate::locked::Locked;
 use crate::net::{ContentStream, Net};
 use crate::settings::Settings;
@@ -51,7 +52,7 @@ use figures::ContentFigures;
 pub(crate) use figures::{ContentTotals, DeletedContent};
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
-pub(crate) use reader::{ContentReader, FetchContent};
+pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
 use serve::{ContentServer, ServedContents};
 use traffic::ContentTraffic;
 pub use traffic::NetworkCost;
@@ -324,9 +325,4 @@ fn held_here(store: &ContentStore, contents: &[ContentId]) -> Vec<GroupRanges> {
         found.map_or_else(GroupRanges::default, |found| found.present())
     });
     held.collect()
-}
-
-/// Runs work that waits for the disk.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)
 }

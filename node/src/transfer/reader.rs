@@ -2,15 +2,17 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use meshwork_membership::NodeId;
 
-use super::fetch::{FetchHandle, FetchProblem};
-use super::{Contents, blocking};
+use super::Contents;
+use super::fetch::{FetchHandle, FetchProblem, FetchState};
 use crate::content::{GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency};
-use crate::files::uncache;
+use crate::files::{blocking, uncache};
 
 /// A reader of one content.
 ///
@@ -105,7 +107,7 @@ impl ContentReader {
 
     /// Refuses a content for whose missing parts the disk has no room.
     pub(crate) async fn check_room(&self) -> Result<(), FetchContent> {
-        let here = *self.content.progress().borrow();
+        let here = self.content.progress().borrow().groups;
         match self.content.shape().groups().saturating_sub(here) {
             0 => Ok(()),
             missing => Ok(self.contents.check_room(missing * GROUP_BYTES).await?),
@@ -118,43 +120,50 @@ impl ContentReader {
         &self,
         mut report: impl FnMut(FetchProgress),
     ) -> Result<(), FetchContent> {
-        let (shape, mut progress) = (self.content.shape(), self.content.progress());
-        let count = *progress.borrow_and_update();
-        let missing = shape.groups().saturating_sub(count);
-        if missing == 0 {
+        if self.is_here() {
             return Ok(());
         }
-        self.contents.check_room(missing * GROUP_BYTES).await?;
-        let fetch = self.begin_fetch();
-        let all = 0..shape.groups();
-        fetch.want(all, Urgency::Later, &self.hints).await;
-        let mut state = fetch.state();
+        self.check_room().await?;
+        let all = 0..self.content.shape().groups();
+        self.fetch_until(all.clone(), Urgency::Later, all, &mut report)
+            .await
+    }
+
+    /// Like [`fetch_all`](Self::fetch_all), and appends the content to a file while it arrives. The
+    /// inner result is that of writing the file.
+    pub(crate) async fn fetch_into(
+        &self,
+        target: &File,
+        mut report: impl FnMut(FetchProgress),
+    ) -> Result<io::Result<()>, FetchContent> {
+        let (mut copy, mut progress) = (pin!(self.copy_to(target)), self.content.progress());
+        let all = self.content.shape().groups();
         loop {
-            let (holders, problem) = {
-                let state = state.borrow_and_update();
-                (state.holders, state.problem.clone())
+            let fetch = async {
+                self.fetch_all(&mut report).await?;
+                // Another reader may find damage in a part that has not been copied yet.
+                let lacks = progress.wait_for(|here| here.groups < all).await.map(drop);
+                Ok::<_, FetchContent>(lacks.map_err(io::Error::other)?)
             };
-            let count = *progress.borrow_and_update();
-            report(FetchProgress {
-                here_bytes: shape.bytes().min(count * GROUP_BYTES),
-                holders,
-            });
-            if self.content.has_all() {
-                return Ok(());
-            }
-            if let Some(problem) = problem {
-                return Err(problem.into());
-            }
             tokio::select! {
-                changed = progress.changed() => changed.map_err(io::Error::other)?,
-                changed = state.changed() => changed.map_err(io::Error::other)?,
+                biased;
+                copied = &mut copy => return Ok(copied),
+                fetched = fetch => fetched?,
             }
         }
     }
 
-    /// Appends the whole content to a file, each part as soon as it has arrived. Call
-    /// [`fetch_all`](Self::fetch_all) at the same time.
-    pub(crate) async fn copy_to(&self, target: &File) -> io::Result<()> {
+    /// Runs a transfer of this content that no user has asked for. Returns `None` if it needs the
+    /// network, and this is metered or becomes so.
+    pub(crate) async fn unless_metered<T>(&self, transfer: impl Future<Output = T>) -> Option<T> {
+        match self.is_here() {
+            true => Some(transfer.await),
+            false => self.contents.traffic().unless_metered(transfer).await,
+        }
+    }
+
+    /// Appends the whole content to a file, each part as soon as it has arrived.
+    async fn copy_to(&self, target: &File) -> io::Result<()> {
         let (target, mut progress) = (Arc::new(target.try_clone()?), self.content.progress());
         let (mut next, end) = (0, self.content.shape().groups());
         while next < end {
@@ -190,15 +199,39 @@ impl ContentReader {
     async fn fetch_from(&self, group: u64) -> Result<(), FetchContent> {
         let wanted = group..group + AHEAD_GROUPS;
         self.contents.check_room(READ_GROUPS * GROUP_BYTES).await?;
-        let (fetch, mut progress) = (self.begin_fetch(), self.content.progress());
-        fetch.want(wanted, Urgency::Now, &self.hints).await;
-        let mut state = fetch.state();
+        self.fetch_until(wanted, Urgency::Now, group..group + 1, |_| ())
+            .await
+    }
+
+    /// Asks for the `wanted` groups, and waits until this node has the `needed` ones among them.
+    async fn fetch_until(
+        &self,
+        wanted: Range<u64>,
+        urgency: Urgency,
+        needed: Range<u64>,
+        mut report: impl FnMut(FetchProgress),
+    ) -> Result<(), FetchContent> {
+        let fetch = self.fetch.get_or_init(|| self.contents.fetch(self));
+        let (mut progress, mut state) = (self.content.progress(), fetch.state());
+        let mut known_losses = None;
         loop {
             progress.mark_unchanged();
-            if self.content.has(&(group..group + 1)) {
+            // This comes first, so that the last report counts all needed groups.
+            let is_complete = self.content.has(&needed);
+            let here = *progress.borrow();
+            // The fetch does not know about groups that were lost after the last request.
+            if known_losses.replace(here.losses) != Some(here.losses) {
+                fetch.want(wanted.clone(), urgency, &self.hints).await;
+                continue;
+            }
+            let FetchState { holders, problem } = state.borrow_and_update().clone();
+            report(FetchProgress {
+                here_bytes: self.content.shape().bytes().min(here.groups * GROUP_BYTES),
+                holders,
+            });
+            if is_complete {
                 return Ok(());
             }
-            let problem = state.borrow_and_update().problem.clone();
             if let Some(problem) = problem {
                 return Err(problem.into());
             }
@@ -207,10 +240,6 @@ impl ContentReader {
                 changed = state.changed() => changed.map_err(io::Error::other)?,
             }
         }
-    }
-
-    fn begin_fetch(&self) -> &Arc<FetchHandle> {
-        self.fetch.get_or_init(|| self.contents.fetch(self))
     }
 }
 

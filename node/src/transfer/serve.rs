@@ -11,10 +11,11 @@ use tokio::time::timeout;
 
 use super::errand::{HolderErrand, run_errand};
 use super::figures::ContentFigures;
+use super::held_here;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
 use super::traffic::ContentTraffic;
-use super::{blocking, held_here};
 use crate::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
+use crate::files::blocking;
 use crate::net::{ContentSender, ContentStream};
 
 /// Answers the requests on one stream.

@@ -215,6 +215,30 @@ async fn another_member_fetches_the_parts_that_are_read() {
 }
 
 #[tokio::test]
+async fn readers_that_stay_open_do_not_hold_up_other_fetches() {
+    let home = Home::open().await;
+    let other = home.joined().await;
+    assert!(other.mesh.connected().await);
+    let (films, mut open) = (other.mesh.files("films").unwrap(), Vec::new());
+    // A node fetches eight contents at a time.
+    for bytes in 100_000..100_010 {
+        let name = bytes.to_string();
+        home.put(&format!("/v1/files/films/{name}"), film(bytes))
+            .await;
+        let is_known = async || matches!(films.open(&name).await, Ok(Some(_)));
+        until("the name does not arrive", is_known).await;
+        let mut reader = films.open(&name).await.unwrap().unwrap();
+        let read = tokio::time::timeout(Duration::from_secs(20), reader.read_u8()).await;
+        read.expect("the fetch gets no permit").unwrap();
+        open.push(reader);
+    }
+    drop(open);
+    for home in [home, other] {
+        home.close().await;
+    }
+}
+
+#[tokio::test]
 async fn a_member_with_damaged_content_does_not_spoil_a_copy() {
     let home = Home::open().await;
     let film = film(20_000_000);

@@ -126,7 +126,7 @@ fn room_and_copies_are_set_on_the_command_line() {
 }
 
 /// Changes one byte of the only content of a node, and returns the path of its file.
-fn damage(site: &Site) -> PathBuf {
+pub(crate) fn damage(site: &Site) -> PathBuf {
     let folders = fs::read_dir(site.folder().join("content")).unwrap();
     let folders = folders.filter_map(|folder| fs::read_dir(folder.unwrap().path()).ok());
     let path = folders.flatten().next().unwrap().unwrap().path();

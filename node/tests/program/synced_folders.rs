@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
+use crate::attachments::damage;
 use crate::site::{Site, eventually};
 
 /// The files below a folder by path, without the hidden folder of the sync.
@@ -70,6 +73,21 @@ impl Desk {
 
     fn folder(&self, command: &str) {
         self.site.ok(&["folder", command, self.path()]);
+    }
+
+    /// Restarts the node with a further line in its settings.
+    fn restart_with(&mut self, line: &str) {
+        let settings = self.site.folder().join("settings.toml");
+        let chosen = fs::read_to_string(&settings).unwrap();
+        self.site.stop();
+        fs::write(&settings, format!("{line}\n{chosen}")).unwrap();
+        self.site.up();
+        fs::write(&settings, chosen).unwrap();
+    }
+
+    /// Waits until the folder has exactly one file.
+    fn until_only(&self, what: &str, name: &str) {
+        eventually(what, || self.tree().keys().eq([name]).then_some(()));
     }
 
     fn status(&self) -> serde_json::Value {
@@ -156,22 +174,96 @@ fn many_files_arrive_in_batches_although_one_cannot() {
 #[test]
 fn on_a_metered_network_only_short_files_arrive() {
     let mut desks = Desk::two();
-    let settings = desks[1].site.folder().join("settings.toml");
-    let chosen = fs::read_to_string(&settings).unwrap();
-    let restart = |desk: &mut Desk, first_line: &str| {
-        desk.site.stop();
-        fs::write(&settings, format!("{first_line}\n{chosen}")).unwrap();
-        desk.site.up();
-    };
-    restart(&mut desks[1], "metered = true");
+    desks[1].restart_with("metered = true");
     desks[0].write("film.mp4", vec![7; 1_000_000]);
     desks[0].write("note", "short");
     eventually("the status names the reason", || {
         let is_named = desks[1].status().to_string().contains("not metered");
         (is_named && desks[1].tree().keys().eq(["note"])).then_some(())
     });
-    restart(&mut desks[1], "");
+    assert!(!desks[1].site.folder().join("content").exists());
+    desks[1].restart_with("");
     until_equal("the film arrives", &desks, &["film.mp4", "note"]);
+}
+
+#[test]
+fn on_a_metered_network_a_user_fetches_and_frees_outdated_files() {
+    let one = Desk::new(Site::founded("ann"), &[]);
+    let mut two = Desk::new(Site::joined("bob", &one.site.invite()), &["--on-demand"]);
+    two.restart_with("metered = true");
+    let film = two.album.join("film");
+    let ask = |command| two.site.ok(&["folder", command, film.to_str().unwrap()]);
+    let is_outdated = || {
+        two.status()
+            .to_string()
+            .contains("not metered")
+            .then_some(())
+    };
+    one.write("film", vec![1; 100_000]);
+    two.until_only("a placeholder is there", "film.meshwork");
+    for version in 1..=2 {
+        ask("fetch");
+        eventually("the version is there", || {
+            (fs::read(&film).ok()? == [version; 100_000]).then_some(())
+        });
+        one.write("film", vec![version + 1; 100_000]);
+        eventually("the next version waits", is_outdated);
+    }
+    ask("free");
+    two.until_only("the placeholder has returned", "film.meshwork");
+}
+
+#[test]
+fn a_file_that_is_replaced_during_its_transfer_is_given_up() {
+    let mut desks = Desk::two();
+    // The first version would take ten minutes.
+    desks[1].restart_with("files_fetch_kib_per_second = 16");
+    desks[0].write("film", vec![7; 10_000_000]);
+    eventually("the transfer begins", || {
+        let left = desks[1].status()["left_bytes"].as_u64()?;
+        (1..10_000_000).contains(&left).then_some(())
+    });
+    desks[0].write("film", "short");
+    until_equal("the later version arrives", &desks, &["film"]);
+}
+
+#[test]
+fn a_node_that_has_just_started_knows_its_folders() {
+    let mut desk = Desk::new(Site::founded("ann"), &[]);
+    desk.site.stop();
+    // The node cannot read its list before the test writes it to this pipe.
+    let path = desk.site.folder().join("folders.json");
+    let list = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    assert!(
+        Command::new("mkfifo")
+            .arg(&path)
+            .status()
+            .unwrap()
+            .success()
+    );
+    desk.site.up();
+    let mut status = desk.site.command(&["folder", "status", desk.path()]);
+    let mut status = status.stdout(Stdio::null()).spawn().unwrap();
+    let begun = Instant::now();
+    eventually("the request has had time to arrive", || {
+        assert_eq!(status.try_wait().unwrap(), None, "the answer is too early");
+        (begun.elapsed() > Duration::from_secs(1)).then_some(())
+    });
+    std::thread::spawn(move || fs::write(path, list).unwrap());
+    assert!(eventually("the node answers", || status.try_wait().unwrap()).success());
+}
+
+#[test]
+fn a_folder_repairs_the_only_copy_of_a_content() {
+    let desk = Desk::new(Site::founded("ann"), &[]);
+    desk.write("cat.jpg", [7; 100_000]);
+    let get = ["files", "get", "photos/album/cat.jpg", "-o", "-"];
+    desk.site.until_ok("the file is in the mesh", &get);
+    damage(&desk.site);
+    eventually("the content is repaired", || {
+        (desk.site.run(&get).stdout == [7; 100_000]).then_some(())
+    });
 }
 
 #[test]

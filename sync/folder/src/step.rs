@@ -58,6 +58,8 @@ pub struct NewFile {
     pub version: ShownVersion,
     /// The form.
     pub form: FileForm,
+    /// Whether the user has asked for the content, which is then fetched on any network.
+    pub is_fetched: bool,
     /// The file that is in this place now, and that the new one replaces.
     pub over: Option<DiskFile>,
     /// The new place of the replaced file, if it is a further version that the folder still shows.

@@ -46,7 +46,7 @@ pub(super) const CHANGES: &[&str] = &[
 ];
 
 pub(super) async fn list(door: Door) -> JsonResult<SyncedFolderList> {
-    let folders = folders_of(&door)?.list().await?;
+    let folders = folders_of(&door)?.list(&door.mesh).await?;
     Ok(Json(SyncedFolderList { folders }))
 }
 

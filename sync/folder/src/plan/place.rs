@@ -25,6 +25,8 @@ struct Wanted<'v> {
     name: &'v FolderPath,
     version: &'v ShownVersion,
     form: FileForm,
+    /// Whether the user has asked for the content of the file.
+    is_fetched: bool,
 }
 
 /// The place of a version after the plan.
@@ -113,6 +115,7 @@ impl<'a> Planner<'a> {
                 name,
                 version,
                 form: self.wanted_form(version, &shown),
+                is_fetched: shown.iter().any(|(_, file)| is_fetched(file)),
             };
             let mut fitting = alike.clone();
             fitting.retain(|(_, file)| file.form == wanted.form);
@@ -203,6 +206,7 @@ impl<'a> Planner<'a> {
             name: wanted.name.clone(),
             version: wanted.version.clone(),
             form: wanted.form,
+            is_fetched: wanted.is_fetched,
             over: self.view.disk.files.get(at).cloned(),
             aside,
         }));
@@ -290,14 +294,13 @@ impl<'a> Planner<'a> {
         let alike = shown.clone().filter(|file| file.content == version.content);
         let alike: Vec<&AgreedFile> = alike.collect();
         let stays_whole = match alike.is_empty() {
-            // Files whose content is here are also updated here.
-            true => shown.any(is_whole),
+            // Files whose content is here are also updated here, unless they are about to be freed.
+            true => shown.any(|file| is_whole(file) && !is_freed(file)),
             false => alike.iter().copied().any(is_whole),
         };
-        let is_freed = alike
-            .iter()
-            .any(|file| file.wish == Some(FileForm::Placeholder));
-        match alike.iter().copied().any(is_fetched) || (stays_whole && !is_freed) {
+        match alike.iter().copied().any(is_fetched)
+            || (stays_whole && !alike.iter().copied().any(is_freed))
+        {
             true => FileForm::Whole,
             false => FileForm::Placeholder,
         }
@@ -327,6 +330,7 @@ impl<'a> Planner<'a> {
             name: wanted.name.clone(),
             version: wanted.version.clone(),
             form: wanted.form,
+            is_fetched: wanted.is_fetched,
             over: None,
             aside: None,
         }));
@@ -436,6 +440,11 @@ impl<'a> Planner<'a> {
 
 fn is_whole(file: &AgreedFile) -> bool {
     file.form == FileForm::Whole
+}
+
+/// Whether the user, or the quota, wants a placeholder instead of a file.
+fn is_freed(file: &AgreedFile) -> bool {
+    file.wish == Some(FileForm::Placeholder)
 }
 
 /// Whether the user wants the content of a file. Removing the ending of its placeholder says so,

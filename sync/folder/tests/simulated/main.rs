@@ -1,6 +1,6 @@
 //! Runs folders on simulated machines: two or three folders on one mesh. Their disks ignore case,
-//! have coarse clocks, fill up, fail to flush and unmount. Their nodes lose reports of changes and are killed
-//! between any two actions, and their users change files all the time.
+//! have coarse clocks, fill up, fail to flush and unmount. Their nodes lose reports of changes and
+//! are killed between any two actions, and their users change files all the time.
 //!
 //! At rest, all folders show the same files, and nothing that a user has typed is lost: it is in
 //! the mesh or in a trash, unless a user has discarded it. During a run, no folder sends or deletes
