@@ -213,8 +213,10 @@ impl Peer {
         };
         let bytes = answer.encode();
         let fit = Message::decode(&bytes).is_ok();
+        // A claim may have removed the peer, even if the core has asked it since.
+        let is_removed = self.core.is_removed(to);
         let answered = self.core.handle_message(self.now, to, &bytes);
-        if fit && is_list {
+        if fit && is_list && !is_removed {
             answered.expect("a peer that answers with a list is not refused");
         }
     }
