@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "meshwork.h"
@@ -27,6 +28,23 @@ static void claim(int is_true, const char *what)
 static void append(void *context, const void *element, size_t size)
 {
     strncat(context, element, size);
+}
+
+/* A write is acknowledged by one replica, and reaches the other one a little later. */
+static void until_counted(meshwork_node *node, int64_t wanted)
+{
+    const struct timespec pause = {0, 10000000};
+    const time_t deadline = time(NULL) + 20;
+    int64_t total = 0;
+
+    for (;;) {
+        must(meshwork_counter_get(node, "stats/openings", &total), "count");
+        if (total == wanted) {
+            return;
+        }
+        claim(time(NULL) < deadline, "both have counted");
+        nanosleep(&pause, NULL);
+    }
 }
 
 int main(int count, char **folders)
@@ -58,8 +76,8 @@ int main(int count, char **folders)
 
     must(meshwork_counter_add(a, "stats/openings", 2), "add");
     must(meshwork_counter_add(b, "stats/openings", 3), "add on the other node");
-    must(meshwork_counter_get(b, "stats/openings", &total), "count");
-    claim(total == 5, "both have counted");
+    until_counted(a, 5);
+    until_counted(b, 5);
     must(meshwork_set_add(a, "tags/x", "red", 3), "add an element");
     must(meshwork_set_add(a, "tags/x", "blue", 4), "add another");
     must(meshwork_set_remove(a, "tags/x", "red", 3), "remove one");

@@ -3,6 +3,7 @@
 import os
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import meshwork
@@ -20,7 +21,11 @@ with meshwork.open(first, "greenhouse", listen=LOOPBACK) as a:
 
         a.counter_add("stats/openings", 2)
         b.counter_add("stats/openings")
-        assert b.counter_get("stats/openings") == 3
+        # A write is acknowledged by one replica, and reaches the other one a little later.
+        deadline = time.monotonic() + 20
+        while any(node.counter_get("stats/openings") != 3 for node in (a, b)):
+            assert time.monotonic() < deadline, "both have counted"
+            time.sleep(0.01)
         a.set_add("tags/x", "red")
         a.set_add("tags/x", b"\xff")
         a.set_remove("tags/x", "red")
