@@ -28,7 +28,7 @@ use crate::records;
 use crate::records::meta;
 use crate::request::{Level, StoreFailure};
 use crate::storage::Storage;
-use crate::store::{ReadStore, Store};
+use crate::store::{ReadStore, Space, Store};
 use crate::watch::Watch;
 
 /// The state of this node that all protocols use.
@@ -230,6 +230,16 @@ impl LocalNode {
         self.record_complete();
     }
 
+    /// Starts to build the index. The index of a store without objects is complete at once, so that
+    /// a listing needs no other node even if it is the first request.
+    pub(crate) fn begin_index(&mut self) {
+        let first = self.io.store().scan(Space::Objects, &[], None, 1);
+        match first.is_ok_and(|records| records.is_empty()) {
+            true => self.index_more(),
+            false => self.io.set_timer(self.io.now, Timer::Index),
+        }
+    }
+
     /// Adds the next page of the store to the index. Damaged objects are counted, and left to
     /// anti-entropy.
     pub(crate) fn index_more(&mut self) {
@@ -241,19 +251,35 @@ impl LocalNode {
             for (key, _) in page.iter().filter(|(_, value)| value.is_none()) {
                 self.found_damaged(key);
             }
-            if self.storage.index_page(&page, &mut self.io) {
-                // If there are any keys, an earlier snapshot of their names was incomplete.
-                if self.storage.index.len() > 0 {
-                    self.watch.begin_all_anew(&mut self.io);
-                }
-                self.io.add_task(Task::NameMirrored);
-                self.record_complete();
-            }
+            self.storage.index_page(&page, &mut self.io);
+            self.complete_names();
         }
         match self.storage.index.is_built() {
             true => self.io.add_task(Task::SyncWhereDue),
             false => self.io.set_timer(self.io.now, Timer::Index),
         }
+    }
+
+    /// Starts the work that needs all name records, if the last of them have just become durable.
+    fn complete_names(&mut self) {
+        if !self.storage.complete_names(&self.io) {
+            return;
+        }
+        // If there are any keys, an earlier snapshot of their names was incomplete.
+        if self.storage.index.len() > 0 {
+            self.watch.begin_all_anew(&mut self.io);
+        }
+        self.io.add_task(Task::NameMirrored);
+        self.record_complete();
+    }
+
+    /// Handles a batch that has become durable.
+    pub(crate) fn stored(&mut self, batch: u64) {
+        self.io.journal.stored(batch);
+        self.delivery.stored(&self.io);
+        self.storage.stored(&self.io);
+        self.watch.stored(&self.io);
+        self.complete_names();
     }
 
     /// Partitions whose copies on a peer may seem complete to it although they lack acknowledged

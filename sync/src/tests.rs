@@ -141,10 +141,7 @@ impl TestNode {
                 outputs.push(output);
             } else if let Some(Output::Store { id, batch }) = node.io.journal.next_batch() {
                 self.disk.commit(&batch);
-                node.io.journal.stored(id);
-                node.delivery.stored(&node.io);
-                node.storage.stored(&node.io);
-                node.watch.stored(&node.io);
+                node.stored(id);
             } else {
                 return outputs;
             }

@@ -87,7 +87,6 @@ impl Replication {
         let period = node.io.config.anti_entropy_period;
         node.io.set_timer_in(period, Timer::AntiEntropy);
         node.io.set_timer_in(SWEEP_PERIOD, Timer::Sweep);
-        node.io.set_timer(node.io.now, Timer::Index);
         node.record_complete();
         if !node.storage.is_named() {
             cache.record_all_kept(node);
@@ -95,6 +94,7 @@ impl Replication {
         node.storage.record_since(&mut node.io);
         node.watch.lapse(&mut node.io);
         cache.watch_kept(node);
+        node.begin_index();
         self
     }
 
@@ -314,11 +314,8 @@ impl Replication {
     /// Handles the report that a batch is durable.
     pub fn handle_stored(&mut self, id: u64) {
         let node = &mut self.node;
-        node.io.journal.stored(id);
-        node.delivery.stored(&node.io);
-        node.storage.stored(&node.io);
+        node.stored(id);
         self.cache.stored(&node.io);
-        node.watch.stored(&node.io);
         self.coordinator.answer_lists(node, &self.cache);
         self.coordinator.answer_histories(node);
     }

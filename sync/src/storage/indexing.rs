@@ -223,16 +223,15 @@ impl Storage {
         scan_slots(io.store(), Space::Objects, &[], key, PAGE).map(Some)
     }
 
-    /// Adds a page of the store to the index. An empty page is the last one. Returns whether all
-    /// name records are complete since then.
-    pub(crate) fn index_page(&mut self, page: &[Slot], io: &mut Io) -> bool {
+    /// Adds a page of the store to the index. An empty page is the last one.
+    pub(crate) fn index_page(&mut self, page: &[Slot], io: &mut Io) {
         let Build::Reached {
             key,
             reached,
             newest,
         } = &mut self.index.build
         else {
-            return false;
+            return;
         };
         let mut found: BTreeMap<Position, [u8; 32]> = BTreeMap::new();
         for slot in page {
@@ -245,7 +244,7 @@ impl Storage {
         if is_last {
             found.extend(newest.take());
         } else if found.is_empty() {
-            return false;
+            return;
         }
         let last = found.last_key_value().map(|(position, _)| *position);
         let to = last.filter(|_| !is_last);
@@ -258,11 +257,18 @@ impl Storage {
             self.index.earlier.insert(position.partition());
         }
         self.write_names(found.into_keys(), io);
-        if !is_last {
-            return false;
+        if is_last {
+            self.index.build = Build::Done;
+            if self.names == Names::Writing {
+                self.names = Names::Flushing;
+            }
         }
-        self.index.build = Build::Done;
-        let is_complete = self.names == Names::Writing;
+    }
+
+    /// Counts the name records as complete if the last of them have become durable. Returns `true`
+    /// when this happens.
+    pub(crate) fn complete_names(&mut self, io: &Io) -> bool {
+        let is_complete = self.names == Names::Flushing && io.journal.is_durable(self.names_batch);
         if is_complete {
             self.names = Names::Whole;
         }
@@ -282,6 +288,7 @@ impl Storage {
         };
         for (record, _) in left {
             io.delete_meta(record);
+            self.names_batch = io.journal.latest();
         }
         Ok(self.names != Names::Writing)
     }
@@ -301,6 +308,7 @@ impl Storage {
                 true => names::note(&mut io.journal, &entry.key, Some(&entry.object)),
                 false => note_grave(&mut io.journal, &position, &entry.object),
             }
+            self.names_batch = io.journal.latest();
         }
     }
 }

@@ -56,6 +56,8 @@ pub(crate) struct Storage {
     objects: Objects,
     pub(crate) index: Index,
     names: Names,
+    /// The last batch in which the name records of stored objects were deleted or written anew.
+    names_batch: u64,
     seen: SeenPartitions,
     packing: Packing,
 }
@@ -70,6 +72,7 @@ impl Storage {
             index: Index::new(identity.mesh_key),
             seen: SeenPartitions::restore(io.store(), &names, identity.origin, last_dot)?,
             names,
+            names_batch: 0,
             packing: Packing::default(),
         })
     }

@@ -25,6 +25,9 @@ pub(crate) enum Names {
     Clearing(Vec<u8>),
     /// The records are being written while objects are counted.
     Writing,
+    /// All records are written, but some are not durable yet. A listing reads the store, and would
+    /// not find those.
+    Flushing,
     /// Every key with a value has its record.
     Whole,
 }
@@ -69,7 +72,7 @@ impl Names {
     pub(crate) fn mark(&self) -> &'static [u8] {
         match self {
             Self::Whole => NAMED,
-            Self::Clearing(_) | Self::Writing => &[],
+            Self::Clearing(_) | Self::Writing | Self::Flushing => &[],
         }
     }
 }

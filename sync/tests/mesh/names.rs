@@ -1,4 +1,4 @@
-//! Tests of listings on a node with changes that its peers have not received yet.
+//! Tests of listings on a node with changes that its peers or its disk have not received yet.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use meshwork_sync::{Config, Level};
 
 use crate::isolated::list;
 use crate::offline::{mesh, name, write};
-use crate::sim::secs;
+use crate::sim::{Sim, secs};
 
 #[test]
 fn a_deleted_key_is_in_no_listing_of_its_coordinator_while_long_deltas_are_under_way() {
@@ -31,4 +31,25 @@ fn a_deleted_key_is_in_no_listing_of_its_coordinator_while_long_deltas_are_under
         );
         sim.run_for(secs(5));
     }
+}
+
+#[test]
+fn a_new_node_lists_all_of_its_keys_before_its_first_timer() {
+    let mut sim = Sim::new(1, 1, Config::default());
+    sim.start(0);
+    assert!(sim.core(0).lists_all());
+}
+
+#[test]
+fn a_listing_says_that_it_is_incomplete_until_the_rewritten_names_are_durable() {
+    let mut sim = Sim::connected(1, 1, Config::default());
+    write(&mut sim, 0, &name(0), Op::Add(1), Level::Local).unwrap();
+    sim.crash(0);
+    sim.restore(0);
+    sim.slow.insert(0, Duration::from_millis(100));
+    sim.start(0);
+    while !sim.core(0).lists_all() {
+        sim.run_for(Duration::from_millis(10));
+    }
+    assert_eq!(list(&mut sim, 0, Level::Local).names, [name(0).name()]);
 }
