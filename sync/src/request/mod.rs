@@ -378,7 +378,7 @@ pub enum ReadError {
         /// The number of replicas that the level requires.
         needed: usize,
     },
-    /// This node's record of the key is damaged, and no other replica was asked.
+    /// This node's record of the key is damaged, and no other replica has answered with the key.
     #[error(
         "this node's copy of the key is damaged; it is repaired as soon as another replica can be reached"
     )]

@@ -1,7 +1,7 @@
 //! Tests of a mesh with three replicas, one of which is cut off.
 
 use meshwork_crdt::Op;
-use meshwork_sync::{Config, Key, Level, Listed, Output, ReadError, WriteError};
+use meshwork_sync::{Config, Key, Level, Listed, Output, ReadError, Space, WriteError};
 
 use crate::gathered;
 use crate::offline::{self, name, read, sum, write};
@@ -217,4 +217,19 @@ fn a_listing_from_a_replica_that_is_cut_off_says_that_it_may_be_old() {
             );
         }
     }
+}
+
+#[test]
+fn a_damaged_key_is_not_absent_because_an_isolated_replica_lacks_it() {
+    let mut sim = mesh();
+    cut_off(&mut sim);
+    // The outbox with the delta for the isolated replica is on the node that stays down.
+    write(&mut sim, 1, &name(0), Op::Add(1), Level::Quorum).unwrap();
+    sim.crash(0);
+    sim.crash(1);
+    sim.nodes[0].disk.damage(Space::Objects, 0).unwrap();
+    sim.start(0);
+    connect(&mut sim);
+    let found = read(&mut sim, 0, &name(0), Level::Any);
+    assert_eq!(found.map(|found| found.object), Err(ReadError::Damaged));
 }

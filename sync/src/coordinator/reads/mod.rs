@@ -446,6 +446,9 @@ impl Coordinator {
                 }
                 cache.fetched_kept(&pending.key, pending.needed, node);
             }
+            ReadPurpose::Answer(request) if pending.hides_damage() => {
+                node.io.output(not_found(request, ReadError::Damaged));
+            }
             ReadPurpose::Answer(request) => {
                 node.io.counts.reads += 1;
                 let batch = repair_after_read(&position, &pending, node);
@@ -493,7 +496,7 @@ fn merge_own(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache)
             pending.answered = usize::from(pending.best.counts() && !lags);
         }
         // This node's copy does not count, but the other replicas may have the key.
-        Err(error) => drop(node.io.store_broke(error)),
+        Err(error) => pending.is_damaged = node.io.store_broke(error).is_none(),
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) struct PendingRead {
     /// The best copy that was merged. All replicas together are as good as a current copy.
     pub(super) best: CopyQuality,
     pub(super) merged: Object,
+    /// Whether this node's own record of the key is damaged.
+    pub(super) is_damaged: bool,
     /// The batch that makes this node's part of the answer durable.
     pub(super) batch: u64,
     /// The size of all answers so far.
@@ -99,6 +101,7 @@ impl PendingRead {
             quorum: 1,
             best: CopyQuality::Incomplete,
             merged: Object::new(),
+            is_damaged: false,
             batch: 0,
             bytes: 0,
             asked: BTreeSet::new(),
@@ -171,6 +174,12 @@ impl PendingRead {
     /// Whether the merged state contains everything that a majority of the replicas has.
     pub(super) fn shows_all(&self) -> bool {
         self.best == CopyQuality::Current || self.answered >= self.quorum
+    }
+
+    /// Whether the answer would report a key as absent although this node has a damaged record of
+    /// it, and no current copy confirms the absence.
+    pub(super) fn hides_damage(&self) -> bool {
+        self.is_damaged && self.have.is_empty() && self.merged.is_empty() && !self.shows_all()
     }
 
     /// The replicas that have answered.
