@@ -288,6 +288,7 @@ impl StoredContent {
         let OpenContent { disk, paths, .. } = &self.files;
         disk.rename(&paths.part, &paths.whole)?;
         self.state.lock().is_whole = true;
+        forget_damage(&self.files.damaged, self.id);
         disk.remove(&paths.map)
     }
 
@@ -383,11 +384,18 @@ impl StoredContent {
             disk.rename(&paths.whole, &paths.part)?;
             self.state.lock().is_whole = false;
         }
-        self.files
-            .damaged
-            .send_if_modified(|all| all.insert(self.id));
+        let damaged = &self.files.damaged;
+        damaged.send_modify(|all| all.extend([self.id]));
         Ok(())
     }
+}
+
+/// Takes a content off the list of damaged ones. This wakes none of its followers.
+pub(super) fn forget_damage(damaged: &DamagedContents, id: ContentId) {
+    damaged.send_if_modified(|all| {
+        all.remove(&id);
+        false
+    });
 }
 
 /// Encodes the map of a partial file: a version, and the ranges of its groups.

@@ -29,13 +29,10 @@ pub(super) fn repair_contents(folder: &OpenFolder) -> Result<(), SyncFailure> {
     };
     for (id, path) in sources {
         folder.go_on()?;
-        let repaired = match store.has_whole(id) {
-            true => Ok(()),
-            false => copy(folder, &path, id),
-        };
-        match repaired {
-            Ok(()) => store.forget_damage(id),
-            Err(error) => tracing::debug!(%path, %error, "a content is repaired later"),
+        if !store.has_whole(id)
+            && let Err(error) = copy(folder, &path, id)
+        {
+            tracing::debug!(%path, %error, "a content is repaired later");
         }
     }
     Ok(())
