@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use meshwork_membership::{
-    Claim, Config, Coordinate, Membership, Message, Meta, NodeId, Output, Purpose, Remembered,
-    State, Time,
+    Claim, Config, Coordinate, Membership, Message, Meta, NodeId, Output, Purpose, RejectMessage,
+    Remembered, State, Time,
 };
 
 use crate::pieces;
@@ -216,7 +216,12 @@ impl Peer {
         // A claim may have removed the peer, even if the core has asked it since.
         let is_removed = self.core.is_removed(to);
         let answered = self.core.handle_message(self.now, to, &bytes);
-        if fit && is_list && !is_removed {
+        if fit && is_removed {
+            assert!(
+                matches!(answered, Err(RejectMessage::Removed)),
+                "a removed peer is refused: {answered:?}"
+            );
+        } else if fit && is_list {
             answered.expect("a peer that answers with a list is not refused");
         }
     }
