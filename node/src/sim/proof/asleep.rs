@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork_sync::{Key, Terms};
 
 use crate::sim::judge::CONVERGE_MAX;
+use crate::sim::network::IDLE_TIMEOUT;
 use crate::sim::queue::secs;
 use crate::sim::reach::Reach;
 use crate::sim::violation::Violation;
@@ -54,6 +55,12 @@ impl World {
             return Ok(());
         }
         let may_bridge = voters.iter().filter(lost).count() >= majority;
+        // Links that the leader relays fall silent with it. Their ends connect again only after
+        // they have noticed this.
+        let patience = match self.inner.borrow().carried_by(leader).is_empty() {
+            true => ANSWERS_WITHIN,
+            false => ANSWERS_WITHIN + IDLE_TIMEOUT,
+        };
         match self.random() % 4 {
             // Through the last member, the leader still vouches for all others.
             2 | 3 if may_bridge => self.cut_off_but_for(leader, *bridge),
@@ -61,7 +68,7 @@ impl World {
             _ => self.split(&[&others, &[leader]]),
         }
         let (here, there) = (Reach::new(self, leader), Reach::new(self, other));
-        self.write_without(&key, &there, oracle).await?;
+        self.write_without(&key, &there, oracle, patience).await?;
         if let Some(mesh) = here.mesh() {
             // The answer may only be an error, or the new value. The oracle checks this.
             drop(ask_strong(oracle, &here, &mesh, (&key, Op::Read), secs(1)).await);
@@ -90,6 +97,7 @@ impl World {
         key: &Key,
         there: &Reach,
         oracle: &StrongOracle,
+        patience: Duration,
     ) -> Result<(), Violation> {
         let begun = self.now();
         loop {
@@ -101,7 +109,7 @@ impl World {
             {
                 return Ok(());
             }
-            if self.now() - begun > ANSWERS_WITHIN {
+            if self.now() - begun > patience {
                 let what = "the strong group does not wake without its leader".into();
                 return Err(Violation::Unanswered { what });
             }
