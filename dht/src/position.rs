@@ -70,7 +70,10 @@ impl Ord for Position {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let by_first = self.short().cmp(&other.short());
-        by_first.then_with(|| self.0.cmp(&other.0))
+        by_first.then_with(|| match self == other {
+            true => Ordering::Equal,
+            false => self.0.cmp(&other.0),
+        })
     }
 }
 

@@ -21,7 +21,11 @@ impl Ord for NodeId {
     fn cmp(&self, other: &Self) -> Ordering {
         let first = |id: &Self| id.0.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
         let decided = first(self).cmp(&first(other));
-        decided.then_with(|| self.0.cmp(&other.0))
+        // Unlike the order of two arrays, their equality needs no call of `memcmp`.
+        decided.then_with(|| match self == other {
+            true => Ordering::Equal,
+            false => self.0.cmp(&other.0),
+        })
     }
 }
 

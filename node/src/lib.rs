@@ -53,7 +53,7 @@
 //! | `query` | with `program` | SQL over mirrored namespaces, with SQLite |
 //! | `schedules` | with `program` | cron expressions for job queues |
 //! | `sim` | with `program` | the simulator: whole meshes in one thread, on virtual time |
-//! | `jemalloc` | no | an allocator for the program, on Linux with x86-64 |
+//! | `jemalloc` | no | jemalloc instead of mimalloc as the allocator of the program, on Linux with x86-64 |
 //!
 //! An async program that embeds a node needs none of these features: set
 //! `default-features = false`.

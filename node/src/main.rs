@@ -7,8 +7,13 @@ mod program;
 
 use std::process::ExitCode;
 
-/// The allocator for many small allocations that one thread makes and another frees, as for the
-/// answers to many parallel requests.
+/// The allocator. A node makes many small allocations, and often frees them on another thread,
+/// which is slow with the allocators of most systems.
+#[cfg(not(all(feature = "jemalloc", target_os = "linux", target_arch = "x86_64")))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The allocator of the packaged program.
 #[cfg(all(feature = "jemalloc", target_os = "linux", target_arch = "x86_64"))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -107,7 +107,12 @@ impl LocalNode {
             .filter(|peer| !tried.contains(peer) && self.io.peers.is_grown(*peer))
             .collect();
         let mut left: Partitions = open.iter().map(|(partition, _)| *partition).collect();
-        let mut open: BTreeMap<Partition, usize> = open.into_iter().collect();
+        let mut lacking = vec![0; Partition::COUNT];
+        for (partition, lacks) in open {
+            if let Some(lacking) = lacking.get_mut(partition.index()) {
+                *lacking = lacks;
+            }
+        }
         let mut asked: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         while !left.is_empty() {
             let held = |peer: &NodeId| placement.held_by(*peer) & &left;
@@ -121,10 +126,9 @@ impl LocalNode {
                 break;
             }
             for partition in &takes {
-                let lacks = open.entry(partition).or_default();
-                *lacks = lacks.saturating_sub(1);
-                if *lacks == 0 {
-                    left.remove(partition);
+                match lacking.get_mut(partition.index()) {
+                    Some(lacks @ 2..) => *lacks -= 1,
+                    Some(_) | None => drop(left.remove(partition)),
                 }
             }
             peers.retain(|peer| *peer != best);

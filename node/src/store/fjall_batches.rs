@@ -374,7 +374,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::store::seal::seal;
+    use crate::store::seal::tests::seal;
 
     /// Returns a batch in the format of `fjall`, with values for [`Space::Objects`] and their
     /// checksums.

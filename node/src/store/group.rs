@@ -1,10 +1,11 @@
 //! Groups of batches that an engine commits in one flush.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use meshwork_sync::{Batch, Change, Space};
 
-use super::seal::{SEAL_BYTES, seal};
+use super::seal::{SEAL_BYTES, seal_into};
 
 /// Several batches combined into one.
 ///
@@ -14,8 +15,20 @@ use super::seal::{SEAL_BYTES, seal};
 /// engine.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
-    changes: BTreeMap<(Space, Vec<u8>), Option<Vec<u8>>>,
+    /// All keys and values, so that a change needs no allocation of its own.
+    bytes: Vec<u8>,
+    /// The changes, ordered by space and key.
+    changes: Vec<GroupChange>,
     freed: BTreeMap<Space, u64>,
+}
+
+/// The places of a key and its value among the bytes of a group.
+#[derive(Debug, Clone)]
+struct GroupChange {
+    space: Space,
+    key: Range<usize>,
+    /// `None` for a removal.
+    value: Option<Range<usize>>,
 }
 
 impl Group {
@@ -23,29 +36,54 @@ impl Group {
     ///
     /// Its changes replace those of earlier batches.
     pub fn add(&mut self, batch: &Batch) {
-        for change in &batch.changes {
-            if let Some((space, bytes)) = change.freed() {
-                let freed = self.freed.entry(space).or_default();
-                *freed = freed.saturating_add(bytes);
-                continue;
+        self.add_all(&[batch]);
+    }
+
+    /// Adds batches in their order. This sorts the changes only once.
+    pub(super) fn add_all(&mut self, batches: &[&Batch]) {
+        let changes = || batches.iter().flat_map(|batch| &batch.changes);
+        self.bytes.reserve(changes().map(sealed_bytes).sum());
+        self.changes.reserve(changes().count());
+        changes().for_each(|change| self.append(change));
+        let place = |change: &GroupChange| (change.space, part(&self.bytes, &change.key));
+        // The changes of one key stay in their order, because this sort is stable.
+        self.changes.sort_by(|a, b| place(a).cmp(&place(b)));
+        self.changes.dedup_by(|later, earlier| {
+            let replaces = place(later) == place(earlier);
+            if replaces {
+                earlier.value = later.value.take();
             }
-            match change {
-                Change::Put { space, key, value } => {
-                    let sealed = seal(*space, key, value);
-                    self.changes.insert((*space, key.clone()), Some(sealed));
-                }
-                Change::Delete { space, key } => {
-                    self.changes.insert((*space, key.clone()), None);
-                }
-            }
+            replaces
+        });
+    }
+
+    fn append(&mut self, change: &Change) {
+        if let Some((space, bytes)) = change.freed() {
+            let freed = self.freed.entry(space).or_default();
+            *freed = freed.saturating_add(bytes);
+            return;
         }
+        let (space, key, value) = match change {
+            Change::Put { space, key, value } => (*space, key, Some(value)),
+            Change::Delete { space, key } => (*space, key, None),
+        };
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        let middle = self.bytes.len();
+        let value = value.map(|value| {
+            seal_into(space, key, value, &mut self.bytes);
+            middle..self.bytes.len()
+        });
+        let key = start..middle;
+        self.changes.push(GroupChange { space, key, value });
     }
 
     /// Returns the changes by space and key: the value with its checksum, or `None` for a removal.
     pub fn changes(&self) -> impl ExactSizeIterator<Item = (Space, &[u8], Option<&[u8]>)> {
-        self.changes
-            .iter()
-            .map(|((space, key), value)| (*space, key.as_slice(), value.as_deref()))
+        self.changes.iter().map(|change| {
+            let value = change.value.as_ref().map(|value| part(&self.bytes, value));
+            (change.space, part(&self.bytes, &change.key), value)
+        })
     }
 
     /// Returns the approximate size of earlier records that the group removes or replaces, by
@@ -78,14 +116,60 @@ pub(super) fn batch_bytes(batch: &Batch) -> u64 {
 }
 
 fn change_bytes(change: &Change) -> u64 {
-    let length = match change {
-        Change::Put { key, value, .. } => key.len() + value.len() + SEAL_BYTES,
-        Change::Delete { key, .. } => key.len(),
-    };
-    u64::try_from(length)
+    u64::try_from(sealed_bytes(change))
         .unwrap_or(u64::MAX)
         .saturating_add(CHANGE_OVERHEAD_BYTES)
 }
 
+/// Returns the length of the key, the value and its checksum together.
+fn sealed_bytes(change: &Change) -> usize {
+    match change {
+        Change::Put { key, value, .. } => key.len() + value.len() + SEAL_BYTES,
+        Change::Delete { key, .. } => key.len(),
+    }
+}
+
+fn part<'a>(bytes: &'a [u8], place: &Range<usize>) -> &'a [u8] {
+    let part = bytes.get(place.clone());
+    part.expect("the bytes of a group are never removed")
+}
+
 /// Size of the lengths, tags and checksums for a change in a journal, rounded up, in bytes.
 const CHANGE_OVERHEAD_BYTES: u64 = 32;
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::seal::unseal;
+
+    proptest! {
+        #[test]
+        fn a_group_has_the_last_change_of_each_key_in_order(
+            rounds in vec(vec(vec((0..2_usize, vec(0..2_u8, 1..3), any::<Option<u8>>()), 0..30), 0..3), 0..3),
+        ) {
+            let (mut group, mut expected) = (Group::default(), BTreeMap::new());
+            for round in rounds {
+                let mut batches = vec![Batch::default(); round.len()];
+                for (batch, changes) in batches.iter_mut().zip(round) {
+                    for (space, key, value) in changes {
+                        let (space, value) = (Space::ALL[space], value.map(|byte| vec![byte]));
+                        expected.insert((space, key.clone()), value.clone());
+                        match value {
+                            Some(value) => batch.put(space, key, value),
+                            None => batch.delete(space, key),
+                        }
+                    }
+                }
+                group.add_all(&batches.iter().collect::<Vec<_>>());
+            }
+            let found = group.changes().map(|(space, key, value)| {
+                let value = value.map(|value| unseal(space, key, value.to_vec()).unwrap());
+                ((space, key.to_vec()), value)
+            });
+            prop_assert_eq!(found.collect::<Vec<_>>(), Vec::from_iter(expected));
+        }
+    }
+}

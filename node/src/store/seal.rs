@@ -14,10 +14,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Size of the checksum, in bytes.
 pub(super) const SEAL_BYTES: usize = 8;
 
-/// Appends the checksum to a value.
-pub(super) fn seal(space: Space, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let sum = checksum(space, key, value);
-    [value, &sum.to_le_bytes()].concat()
+/// Appends a value and its checksum to `sealed`.
+pub(super) fn seal_into(space: Space, key: &[u8], value: &[u8], sealed: &mut Vec<u8>) {
+    sealed.extend_from_slice(value);
+    sealed.extend_from_slice(&checksum(space, key, value).to_le_bytes());
 }
 
 /// Returns the value without its checksum, or `None` if the checksum is wrong.
@@ -52,8 +52,14 @@ pub(super) const fn space_byte(space: Space) -> u8 {
 const SEED: u64 = u64::from_le_bytes(*b"meshwork");
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    pub(in crate::store) fn seal(space: Space, key: &[u8], value: &[u8]) -> Vec<u8> {
+        let mut sealed = Vec::new();
+        seal_into(space, key, value, &mut sealed);
+        sealed
+    }
 
     #[test]
     fn a_sealed_value_opens_where_it_was_sealed() {

@@ -264,15 +264,18 @@ impl Worker {
         self.committed = Instant::now();
         self.lull.bytes += round.iter().map(|one| one.bytes).sum::<u64>();
         let mut room = self.room_for(&round);
-        let mut group = Group::default();
+        let mut admitted: Vec<&Batch> = Vec::with_capacity(round.len());
         let mut answers = Answers::with_capacity(round.len());
-        for one in round {
-            let result = self.admit(&one, &mut room);
+        for one in &round {
+            let result = self.admit(one, &mut room);
             if result.is_ok() {
-                group.add(&one.batch);
+                admitted.push(&one.batch);
             }
             answers.push((one.id, result));
         }
+        let mut group = Group::default();
+        group.add_all(&admitted);
+        drop(round);
         self.lull.frees |= group.freed().values().sum::<u64>() >= LULL_BYTES;
         if !group.is_empty()
             && let Err(cause) = self.commit_group(&group)
@@ -567,7 +570,7 @@ impl StoreShared {
 }
 
 /// The time for which a [cleanup](is_cleanup) waits for another batch, whose flush it can share.
-const CLEANUP_WAITS: Duration = Duration::from_millis(1);
+const CLEANUP_WAITS: Duration = Duration::from_millis(5);
 /// Maximum temporary disk space for merging tables, in bytes.
 const BACKGROUND_BYTES: u64 = 256 * 1024 * 1024;
 

@@ -137,10 +137,10 @@ impl Coordinator {
             return;
         };
         let level = pending.list.level;
+        let waiting: Vec<&Partitions> = pending.waiting.values().collect();
         let mut open = Vec::new();
         for (partition, seen) in Partition::all().zip(&pending.seen) {
-            let holds = |of: &&Partitions| of.contains(partition);
-            let promised = seen + pending.waiting.values().filter(holds).count();
+            let promised = seen + waiting.iter().filter(|of| of.contains(partition)).count();
             let lacks = looks_at(level, partition, node).saturating_sub(promised);
             if lacks > 0 {
                 open.push((partition, lacks));
