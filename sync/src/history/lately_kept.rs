@@ -3,6 +3,11 @@
 //! An object forgets when a state of it was last kept as soon as it leaves the cache. The store
 //! knows it, but takes a scan to answer. Most keys are written rarely, so the answer is almost
 //! always "long ago". This filter gives it without the store.
+//!
+//! The filter does not know the keys of earlier runs. The store is asked about the first
+//! [`EARLIER_KEYS_MAX`] keys after a start, so that a program which starts a node for each edit
+//! keeps the pace. Further keys count as not kept, because a scan for each write would slow down a
+//! busy node for up to an hour.
 
 use meshwork_dht::Position;
 
@@ -12,6 +17,8 @@ use crate::storage::next_kept::KeptPace;
 #[derive(Debug, Default)]
 pub(super) struct LatelyKept {
     earlier: Option<EarlierRuns>,
+    /// The number of keys for which only an earlier run may have kept a state.
+    earlier_keys: u32,
     short: RecentKeys,
     long: RecentKeys,
 }
@@ -37,10 +44,13 @@ struct RecentKeys {
     before: Vec<u64>,
 }
 
-/// The number of bits of a new filter, of which each key sets two.
+/// Maximum number of keys for which the store is asked about earlier runs.
+const EARLIER_KEYS_MAX: u32 = 256;
+
+/// The number of bits of a new filter, of which each key sets three.
 const BITS: u32 = 1 << 20;
 /// After so many keys in a period, a filter grows by a factor. With a million keys, it then takes
-/// three keys in a hundred for other ones.
+/// one key in a hundred for other ones.
 const GROWS_AFTER: u32 = 1 << 15;
 const GROWS_BY: usize = 16;
 
@@ -70,7 +80,12 @@ impl LatelyKept {
             false => &mut self.long,
         };
         keys.begin(minute / pause);
-        is_recent || keys.may_contain(position)
+        if keys.may_contain(position) {
+            return true;
+        }
+        let asks = is_recent && self.earlier_keys < EARLIER_KEYS_MAX;
+        self.earlier_keys += u32::from(asks);
+        asks
     }
 
     /// Records that a state of a key is kept.
@@ -106,17 +121,16 @@ impl RecentKeys {
             // The bits of each key are in one of the copies.
             self.present = self.present.repeat(GROWS_BY);
         }
-        for (word, bit) in bits_of(position, self.present.len()) {
-            if let Some(word) = self.present.get_mut(word) {
-                *word |= bit;
-            }
+        let (word, bits) = bits_of(position, self.present.len());
+        if let Some(word) = self.present.get_mut(word) {
+            *word |= bits;
         }
     }
 
     fn may_contain(&self, position: &Position) -> bool {
         let has = |filter: &Vec<u64>| {
-            let mut bits = bits_of(position, filter.len()).into_iter();
-            bits.all(|(word, bit)| filter.get(word).is_some_and(|word| word & bit != 0))
+            let (word, bits) = bits_of(position, filter.len());
+            filter.get(word).is_some_and(|word| word & bits == bits)
         };
         has(&self.present) || has(&self.before)
     }
@@ -126,14 +140,13 @@ fn words(bits: u32) -> usize {
     usize::try_from(bits / WORD_BITS).expect("a filter fits into memory")
 }
 
-/// The two bits of a key in a filter of this length, each with its word. Positions are hashes, so
-/// any part of them will do.
-fn bits_of(position: &Position, length: usize) -> [(usize, u64); 2] {
-    let [.., a, b, c, d, e, f, g, h] = *position.as_bytes();
-    [[a, b, c, d], [e, f, g, h]].map(|part| {
-        let bit = u32::from_be_bytes(part);
-        (words(bit) % length.max(1), 1 << (bit % WORD_BITS))
-    })
+/// The word of a key in a filter of this length, and its bits in that word. With a single word, a
+/// key misses the processor's cache only once. Positions are hashes, so any part of them will do.
+fn bits_of(position: &Position, length: usize) -> (usize, u64) {
+    let [.., a, b, c, d, e, f, g] = *position.as_bytes();
+    let word = words(u32::from_be_bytes([a, b, c, d])) % length.max(1);
+    let [e, f, g] = [e, f, g].map(|byte| 1 << (u32::from(byte) % WORD_BITS));
+    (word, e | f | g)
 }
 
 #[cfg(test)]
@@ -148,6 +161,17 @@ mod tests {
         assert!((0..500_000).step_by(97).all(|it| keys.may_contain(&at(it))));
         let others = (500_000..510_000).filter(|it| keys.may_contain(&at(*it)));
         assert!(others.count() < 300);
+    }
+
+    #[test]
+    fn the_store_is_asked_about_earlier_runs_only_for_the_first_keys() {
+        let at = |number: u32| Position::from_bytes(blake3::hash(&number.to_be_bytes()).into());
+        let mut kept = LatelyKept::default();
+        let mut asks = |number| kept.may_contain(&at(number), 7, KeptPace::LONG, || true);
+        assert!((0..EARLIER_KEYS_MAX).all(&mut asks));
+        assert!(!(EARLIER_KEYS_MAX..10_000).any(asks));
+        kept.insert(&at(5_000), 7);
+        assert!(kept.may_contain(&at(5_000), 8, KeptPace::LONG, || true));
     }
 
     #[test]
