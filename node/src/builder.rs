@@ -22,7 +22,9 @@ use crate::clock::NodeClock;
 use crate::contacts;
 #[cfg(feature = "query")]
 use crate::doors::http::shown_in_view;
-use crate::driver::{BackgroundWork, Command, Copies, Driver, Parts, Running, sponsors};
+use crate::driver::{
+    BackgroundWork, Command, Copies, Driver, Parts, Running, TimedStore, sponsors,
+};
 use crate::extensions::Extensions;
 use crate::first_kept;
 use crate::history;
@@ -497,7 +499,8 @@ impl Builder {
         };
         let invites = Invites::from_records(invites::load(&*disk.store)?);
         let copies = Copies(Arc::clone(&disk.store));
-        let node = open_node(setup, disk.store, &member.credential)?;
+        let store = Arc::new(TimedStore::new(disk.store));
+        let node = open_node(setup, store.clone(), &member.credential)?;
         look_at_contacts(&net, &self.folder);
         let (commands, received) = mpsc::channel(COMMANDS);
         let (report, ended) = watch::channel(None);
@@ -529,6 +532,7 @@ impl Builder {
             running: Arc::clone(&running),
             net,
             committer: disk.committer,
+            store,
             dir: adopted.dir,
             kept_port,
             clock: NodeClock::start(),

@@ -20,6 +20,7 @@ use super::dispatcher::Dispatcher;
 use super::doubt::{Doubt, sponsors};
 use super::folder_marker::FolderMarker;
 use super::leaving::Leaving;
+use super::read_ahead::{DriverInput, ReadAhead, TimedStore};
 use super::request_spans::RequestSpans;
 use super::{Command, DriverCommand, SharedRunning, reply};
 use crate::admission::Invites;
@@ -46,6 +47,9 @@ pub(crate) struct Driver {
     running: SharedRunning,
     net: Net,
     committer: Committer,
+    read_ahead: ReadAhead,
+    /// The inputs of the present burst that wait for their objects to be read.
+    held: Vec<DriverInput>,
     /// The batches for the store, in their order.
     to_store: VecDeque<(u64, Arc<Batch>)>,
     /// Whether the store has refused the last batch. While a disk is full, the same batch is tried
@@ -72,6 +76,8 @@ pub(crate) struct Parts {
     pub(crate) running: SharedRunning,
     pub(crate) net: Net,
     pub(crate) committer: Committer,
+    /// The store from which the core reads.
+    pub(crate) store: Arc<TimedStore>,
     pub(crate) dir: DataDir,
     pub(crate) kept_port: Option<KeptPort>,
     pub(crate) clock: NodeClock,
@@ -95,6 +101,7 @@ impl Driver {
             running,
             net,
             committer,
+            store,
             dir,
             kept_port,
             clock,
@@ -108,6 +115,8 @@ impl Driver {
             running,
             net,
             committer,
+            read_ahead: ReadAhead::new(store),
+            held: Vec::new(),
             to_store: VecDeque::new(),
             is_refused: false,
             folder: dir.folder().to_path_buf(),
@@ -145,11 +154,11 @@ impl Driver {
                     None => self.ended = Some(Ended::Store("the storage thread has ended".into())),
                 },
                 event = events.recv() => match event {
-                    Some(event) => self.handle_event(event),
+                    Some(event) => self.take(DriverInput::Event(event)),
                     None => self.ended = Some(Ended::Stopped),
                 },
                 command = commands.recv() => match command {
-                    Some(command) => self.handle_command(command),
+                    Some(command) => self.take(DriverInput::Command(command)),
                     None => self.ended = Some(Ended::Stopped),
                 },
                 () = &mut timer => self.handle_timeout(),
@@ -162,19 +171,48 @@ impl Driver {
                     idle = false;
                 }
                 if let Some(event) = events.try_recv() {
-                    self.handle_event(event);
+                    self.take(DriverInput::Event(event));
                     idle = false;
                 }
                 if let Ok(command) = commands.try_recv() {
-                    self.handle_command(command);
+                    self.take(DriverInput::Command(command));
                     idle = false;
                 }
                 if idle {
                     break;
                 }
             }
+            if !self.held.is_empty() {
+                self.release_held().await;
+            }
         }
         Box::pin(self.close(commands, events, outcomes, &report)).await;
+    }
+
+    /// Passes an input to the core, or holds it until the end of the burst if the disk is slow.
+    fn take(&mut self, input: DriverInput) {
+        match self.read_ahead.pays() || !self.held.is_empty() {
+            true => self.held.push(input),
+            false => self.handle(input),
+        }
+    }
+
+    /// Reads the objects of the held inputs in parallel, and passes the inputs to the core.
+    async fn release_held(&mut self) {
+        let replication = self.node.replication();
+        let keys = self.held.iter().flat_map(DriverInput::keys);
+        let records = keys.filter_map(|key| replication.record_to_read(&key));
+        self.read_ahead.read(records.collect()).await;
+        for input in std::mem::take(&mut self.held) {
+            self.handle(input);
+        }
+    }
+
+    fn handle(&mut self, input: DriverInput) {
+        match input {
+            DriverInput::Event(event) => self.handle_event(event),
+            DriverInput::Command(command) => self.handle_command(command),
+        }
     }
 
     async fn close(

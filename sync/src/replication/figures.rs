@@ -32,6 +32,15 @@ impl Replication {
         self.node.storage.is_named()
     }
 
+    /// Returns the key of the record in [`Space::Objects`](crate::Space::Objects) that a request
+    /// for `key` reads first, or `None` if the object is in memory.
+    ///
+    /// A driver can read the records of several requests in parallel before it passes them on.
+    #[must_use]
+    pub fn record_to_read(&self, key: &Key) -> Option<Vec<u8>> {
+        self.node.storage.record_to_read(&key.position())
+    }
+
     /// The number of replicas that each key should have.
     #[must_use]
     pub const fn replication_factor(&self) -> usize {

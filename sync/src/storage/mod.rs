@@ -108,6 +108,12 @@ impl Storage {
         self.objects.take_buried()
     }
 
+    /// Returns the key of the first record of an object, unless the object is in memory.
+    pub(crate) fn record_to_read(&self, position: &Position) -> Option<Vec<u8>> {
+        let is_cached = self.objects.entries.contains_key(position);
+        (!is_cached).then(|| records::object_key(position, 0))
+    }
+
     /// Returns the key of the object at a position.
     pub(crate) fn key_at(&self, position: &Position, io: &Io) -> Option<Key> {
         self.objects.key_at(io.store(), position)
@@ -210,6 +216,18 @@ mod tests {
         };
         let found = begins.filter(|(_, begin)| is_there(begin));
         found.map(|(name, _)| name).collect()
+    }
+
+    #[test]
+    fn only_an_object_outside_the_cache_has_a_record_to_read() {
+        let mut here = TestNode::new(1, 1..=1);
+        let position = key("a/x").position();
+        here.merge("a/x", (2, 1), &Op::Put(b"1".to_vec()));
+        here.outputs();
+        assert_eq!(here.node.storage.record_to_read(&position), None);
+        let here = here.crashed(1, 1..=1);
+        let record = here.node.storage.record_to_read(&position).unwrap();
+        assert!(here.lose(crate::Space::Objects, &record));
     }
 
     #[test]
