@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_crdt::Op;
-use meshwork_sync::{Config, Level};
+use meshwork_sync::{Config, Level, stored_names};
 
 use crate::isolated::list;
 use crate::offline::{mesh, name, write};
@@ -41,15 +41,19 @@ fn a_new_node_lists_all_of_its_keys_before_its_first_timer() {
 }
 
 #[test]
-fn a_listing_says_that_it_is_incomplete_until_the_rewritten_names_are_durable() {
+fn a_restored_node_lists_all_keys_only_once_its_rewritten_names_are_durable() {
     let mut sim = Sim::connected(1, 1, Config::default());
     write(&mut sim, 0, &name(0), Op::Add(1), Level::Local).unwrap();
     sim.crash(0);
     sim.restore(0);
     sim.slow.insert(0, Duration::from_millis(100));
     sim.start(0);
-    while !sim.core(0).lists_all() {
+    // One batch deletes the old name record, and a later one writes the new one.
+    for _ in 0..100 {
         sim.run_for(Duration::from_millis(10));
+        let has_name = !stored_names(&*sim.nodes[0].disk).unwrap().is_empty();
+        assert!(has_name || !sim.core(0).lists_all(), "at {:?}", sim.now);
     }
+    assert!(sim.core(0).lists_all());
     assert_eq!(list(&mut sim, 0, Level::Local).names, [name(0).name()]);
 }
