@@ -124,7 +124,7 @@ impl Disk {
     /// Ends the current flush, and returns the outcome of its batches.
     pub(crate) fn end(&mut self) -> Vec<DiskEnded> {
         let batches = std::mem::take(&mut self.under_way);
-        let group = group_of(batches.iter().map(|(_, batch)| &**batch));
+        let group = Group::of(batches.iter().map(|(_, batch)| &**batch));
         if self.broken || std::mem::take(&mut self.fail_next_flush) {
             // The system has the data, but has not flushed it. After a power cut, any part of it
             // may be there.
@@ -162,7 +162,7 @@ impl Disk {
         self.queue.clear();
         let batches = std::mem::take(&mut self.under_way);
         if !batches.is_empty() && !self.full && !self.broken && rng.random_bool(0.5) {
-            let group = group_of(batches.iter().map(|(_, batch)| &**batch));
+            let group = Group::of(batches.iter().map(|(_, batch)| &**batch));
             drop(self.engine.commit(&group));
         }
         self.engine.power_cut(Survives::Whole);
@@ -172,7 +172,7 @@ impl Disk {
 
     /// Writes a batch that no node handed over.
     pub(crate) fn write(&self, batch: &Batch) {
-        drop(self.engine.commit(&group_of([batch])));
+        drop(self.engine.commit(&Group::of([batch])));
     }
 
     /// Whether the current flush contains a batch that meets a condition.
@@ -232,12 +232,4 @@ impl Disk {
         ));
         self.write(&batch);
     }
-}
-
-fn group_of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Group {
-    let mut group = Group::default();
-    for batch in batches {
-        group.add(batch);
-    }
-    group
 }

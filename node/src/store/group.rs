@@ -32,6 +32,13 @@ struct GroupChange {
 }
 
 impl Group {
+    /// Combines batches in their order.
+    pub(crate) fn of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Self {
+        let mut group = Self::default();
+        group.add_all(&Vec::from_iter(batches));
+        group
+    }
+
     /// Adds a batch.
     ///
     /// Its changes replace those of earlier batches.
@@ -40,7 +47,7 @@ impl Group {
     }
 
     /// Adds batches in their order. This sorts the changes only once.
-    pub(super) fn add_all(&mut self, batches: &[&Batch]) {
+    fn add_all(&mut self, batches: &[&Batch]) {
         let changes = || batches.iter().flat_map(|batch| &batch.changes);
         self.bytes.reserve(changes().map(sealed_bytes).sum());
         self.changes.reserve(changes().count());
@@ -104,9 +111,7 @@ impl Group {
 
 impl From<Batch> for Group {
     fn from(batch: Batch) -> Self {
-        let mut group = Self::default();
-        group.add(&batch);
-        group
+        Self::of([&batch])
     }
 }
 

@@ -273,8 +273,7 @@ impl Worker {
             }
             answers.push((one.id, result));
         }
-        let mut group = Group::default();
-        group.add_all(&admitted);
+        let group = Group::of(admitted);
         drop(round);
         self.lull.frees |= group.freed().values().sum::<u64>() >= LULL_BYTES;
         if !group.is_empty()
