@@ -259,16 +259,14 @@ impl Storage {
         self.write_names(found.into_keys(), io);
         if is_last {
             self.index.build = Build::Done;
-            if self.names == Names::Writing {
-                self.names = Names::Flushing;
-            }
         }
     }
 
     /// Counts the name records as complete if the last of them have become durable. Returns `true`
     /// when this happens.
     pub(crate) fn complete_names(&mut self, io: &Io) -> bool {
-        let is_complete = self.names == Names::Flushing && io.journal.is_durable(self.names_batch);
+        let are_written = self.names == Names::Writing && self.index.is_built();
+        let is_complete = are_written && io.journal.is_durable(self.names_batch);
         if is_complete {
             self.names = Names::Whole;
         }

@@ -23,11 +23,9 @@ use crate::store::{ReadStore, Slot, Space, Store, all_slots, scan_slots};
 pub(crate) enum Names {
     /// The records of an earlier run are being deleted, and this is the last deleted one.
     Clearing(Vec<u8>),
-    /// The records are being written while objects are counted.
+    /// The records are being written while objects are counted. This lasts until the last of them
+    /// is durable, because a listing reads the store.
     Writing,
-    /// All records are written, but some are not durable yet. A listing reads the store, and would
-    /// not find those.
-    Flushing,
     /// Every key with a value has its record.
     Whole,
 }
@@ -72,7 +70,7 @@ impl Names {
     pub(crate) fn mark(&self) -> &'static [u8] {
         match self {
             Self::Whole => NAMED,
-            Self::Clearing(_) | Self::Writing | Self::Flushing => &[],
+            Self::Clearing(_) | Self::Writing => &[],
         }
     }
 }
