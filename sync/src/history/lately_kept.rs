@@ -50,7 +50,7 @@ const EARLIER_KEYS_MAX: u32 = 256;
 /// The number of bits of a new filter, of which each key sets three.
 const BITS: u32 = 1 << 20;
 /// After so many keys in a period, a filter grows by a factor. With a million keys, it then takes
-/// one key in a hundred for other ones.
+/// two keys in a hundred for other ones.
 const GROWS_AFTER: u32 = 1 << 15;
 const GROWS_BY: usize = 16;
 
