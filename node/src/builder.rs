@@ -636,7 +636,8 @@ struct OpenedStore {
 
 impl OpenedStore {
     fn open(opened: &Opened, settings: &Settings) -> Result<Self, OpenStoreError> {
-        let (stored, outcomes) = mpsc::channel(64);
+        // All batches of one flush fit, so that the next flush does not wait for the driver.
+        let (stored, outcomes) = mpsc::channel(256);
         let config = StoreConfig {
             engine: settings.store.into(),
             cache_bytes: settings.cache_mib << 20,

@@ -364,8 +364,8 @@ impl Driver {
     }
 
     /// Passes the batches to the store in their order. A batch for which the store has no room
-    /// waits for the next outcome. Each core has at most two batches in progress, so changes
-    /// accumulate in the cores behind a slow disk, and the cores apply backpressure to writers.
+    /// waits for the next outcome. Each core limits its batches in progress, so changes accumulate
+    /// in the cores behind a slow disk, and the cores apply backpressure to writers.
     fn submit(&mut self) {
         while let Some((id, batch)) = self.to_store.pop_front() {
             // Ordinary changes were admitted while there was room. The strong group writes without

@@ -240,17 +240,17 @@ impl Worker {
     /// Collects the batches that have arrived during the last flush, up to the size of a group.
     fn gather(&self, first: QueuedBatch) -> Vec<QueuedBatch> {
         let mut bytes = first.bytes;
-        let mut patience = is_cleanup(&first.batch).then_some(CLEANUP_WAITS);
+        let mut waits_until = is_cleanup(&first.batch).then(|| Instant::now() + CLEANUP_WAITS);
         let mut round = vec![first];
         while bytes < self.limits.group_bytes && round.len() < self.limits.queue_batches {
-            // Only the second batch is awaited, because a core hands over no third one.
-            let next = match patience.take() {
+            let next = match waits_until.map(|end| end.saturating_duration_since(Instant::now())) {
                 Some(patience) => self.waiting.recv_timeout(patience).ok(),
                 None => self.waiting.try_recv().ok(),
             };
             let Some(next) = next else {
                 break;
             };
+            waits_until = waits_until.filter(|_| is_cleanup(&next.batch));
             bytes = bytes.saturating_add(next.bytes);
             round.push(next);
         }
@@ -568,7 +568,7 @@ impl StoreShared {
     }
 }
 
-/// The time for which a [cleanup](is_cleanup) waits for another batch, whose flush it can share.
+/// The time for which [cleanups](is_cleanup) wait for another batch, whose flush they can share.
 const CLEANUP_WAITS: Duration = Duration::from_millis(5);
 /// Maximum temporary disk space for merging tables, in bytes.
 const BACKGROUND_BYTES: u64 = 256 * 1024 * 1024;

@@ -1,5 +1,8 @@
 //! The guarantees for an application in a simulated world.
 
+use std::time::Duration;
+
+use futures::future::join_all;
 use meshwork::sim::{Distance, Setup, Simulation, Violation, World};
 use meshwork::{Options, RequestError};
 use meshwork_sync::Level;
@@ -121,6 +124,26 @@ fn a_node_that_leaves_hands_over_all_it_has() {
         (handed_over, visits(&world, 0).await)
     });
     assert_eq!((handed_over, left), (Some(true), 4));
+}
+
+#[test]
+fn writes_that_arrive_during_a_flush_are_durable_with_the_next_one() {
+    const FLUSH: Duration = Duration::from_millis(100);
+    let setup = Setup {
+        flush_us: 100_000..100_001,
+        ..Setup::lan(12, 1)
+    };
+    let took = Simulation::new(setup).run(|world| async move {
+        start_all(&world, secs(10)).await;
+        let (begun, world) = (world.now(), &world);
+        let writes = (0..10).map(|number| async move {
+            world.sleep(FLUSH / 10 * number).await;
+            add(world, 0).await;
+        });
+        join_all(writes).await;
+        world.now() - begun
+    });
+    assert_eq!(took.unwrap().as_millis(), 2 * FLUSH.as_millis());
 }
 
 #[test]

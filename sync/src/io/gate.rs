@@ -29,8 +29,8 @@ struct UnderWay<W> {
     with: W,
 }
 
-/// Maximum number of batches that the store has not answered yet. Two of them keep the disk busy
-/// while the next one is collected.
+/// The number of unanswered batches that a store accepts whatever their size. Two of them keep the
+/// disk busy while the next one is collected.
 const UNDER_WAY_MAX: usize = 2;
 
 impl<W, T> Gate<W, T> {
@@ -52,7 +52,7 @@ impl<W, T> Gate<W, T> {
         self.open
     }
 
-    /// Whether the store may be given another batch.
+    /// Whether the store may be given another batch of any size.
     #[must_use]
     pub fn is_free(&self) -> bool {
         self.under_way.len() < UNDER_WAY_MAX

@@ -15,9 +15,10 @@ use crate::store::{Batch, Change, Space};
 /// Collects changes in batches, and holds back outputs until the batch on which they depend is
 /// durable.
 ///
-/// While the store is working on batches, further changes are collected in the open one (group
-/// commit). If a batch fails because the disk is full, its changes are not dropped, since memory
-/// already shows them. They are written with the next batch.
+/// Small batches go to the store at once, which combines those that arrive during a flush (group
+/// commit). If the store falls behind, further changes are collected in the open batch. If a batch
+/// fails because the disk is full, its changes are not dropped, since memory already shows them.
+/// They are written with the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     open: Batch,
@@ -51,6 +52,12 @@ pub(crate) struct Due {
 /// Size of the open batch above which writes are refused. Together with the batches that the store
 /// is working on, it stays below the limit that a store accepts at once.
 const OPEN_BYTES_MAX: usize = 48 << 20;
+
+/// Maximum number of batches that the store has not answered yet, if they are small.
+const SMALL_BATCHES_MAX: usize = 128;
+
+/// Size of all changes that wait for the disk, up to which their batches count as small.
+const SMALL_BYTES_MAX: usize = 1 << 20;
 
 /// Records that are shorter than this are not counted when they are deleted, because a storage
 /// engine counts deletions itself.
@@ -129,9 +136,18 @@ impl Journal {
         self.open_bytes + self.under_way_bytes.iter().sum::<usize>()
     }
 
+    /// Whether the store may be given the open batch.
+    ///
+    /// The store begins its next flush as soon as one has ended, before the engine learns of that
+    /// end. A change that the engine keeps until then misses this flush, and waits for one more.
+    fn store_has_room(&self) -> bool {
+        let are_few = self.gate.under_way_len() < SMALL_BATCHES_MAX;
+        self.gate.is_free() || (are_few && self.pending_bytes() <= SMALL_BYTES_MAX)
+    }
+
     /// The next batch for the store, if there is one and the store is neither busy nor broken.
     pub(crate) fn next_batch(&mut self) -> Option<Output> {
-        if self.open.is_empty() || self.failure.is_some() || !self.gate.is_free() {
+        if self.open.is_empty() || self.failure.is_some() || !self.store_has_room() {
             return None;
         }
         // Successive batches are about equally long.
@@ -279,6 +295,43 @@ mod tests {
         assert_eq!(journal.release(), None);
         journal.stored(batch);
         assert_eq!(journal.release(), Some(answer(7)));
+    }
+
+    /// Returns the number of batches of this size that a store is given while its disk hangs.
+    fn given_during_a_flush(journal: &mut Journal, bytes: usize) -> usize {
+        let given = (0..=u8::MAX).filter_map(|key| {
+            journal.put(Space::Objects, vec![key], vec![0; bytes - 1]);
+            journal.next_batch()
+        });
+        given.count()
+    }
+
+    #[test]
+    fn changes_reach_the_store_during_a_flush_within_limits() {
+        let given = [100, SMALL_BYTES_MAX / 8, SMALL_BYTES_MAX / 2];
+        let given = given.map(|bytes| given_during_a_flush(&mut Journal::new(), bytes));
+        assert_eq!(given, [SMALL_BATCHES_MAX, 8, 2]);
+    }
+
+    #[test]
+    fn all_batches_behind_a_failed_one_are_written_again_in_their_order() {
+        let mut journal = Journal::new();
+        given_during_a_flush(&mut journal, 100);
+        journal.stored(3);
+        journal.failed(4, StoreFailure::Full);
+        journal.retry();
+        let Some(Output::Store { id, batch }) = journal.next_batch() else {
+            panic!("no batch");
+        };
+        let keys = batch.changes.iter().map(|change| {
+            let (Change::Put { key, .. } | Change::Delete { key, .. }) = change;
+            key.clone()
+        });
+        assert!(keys.eq((3..=u8::MAX).map(|key| vec![key])));
+        assert!(journal.is_durable(3) && !journal.is_durable(4));
+        journal.stored(id);
+        assert!(journal.is_durable(id));
+        assert_eq!(journal.pending_bytes(), 0);
     }
 
     #[test]
