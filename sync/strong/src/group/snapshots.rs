@@ -26,6 +26,8 @@ pub(super) struct Incoming {
     pub(super) bytes: Vec<u8>,
     pub(super) next: u32,
     pub(super) asked: Time,
+    /// When the offer or the latest part arrived.
+    heard: Time,
     /// The decoded state, once the last part has arrived. Raft is asked to accept the snapshot
     /// next.
     pub(super) state: Option<State>,
@@ -75,7 +77,7 @@ impl Group {
         }
         incoming.bytes.extend_from_slice(bytes);
         incoming.next += 1;
-        incoming.asked = now;
+        (incoming.asked, incoming.heard) = (now, now);
         if incoming.next < head.parts {
             return self.ask_part();
         }
@@ -173,6 +175,7 @@ impl Group {
             bytes,
             next,
             asked: now,
+            heard: now,
             state: None,
         });
         self.ask_part();
@@ -187,10 +190,12 @@ impl Group {
         }
     }
 
-    /// Requests missing parts again. If a member has stopped fetching a snapshot, lets raft offer a
-    /// new one.
+    /// Requests missing parts again, or ends a fetch that gets no answers. If a member has stopped
+    /// fetching a snapshot, lets raft offer a new one.
     pub(super) fn give_up_transfers(&mut self, now: Time) {
         let patience = self.config.election_timeout;
+        self.incoming
+            .take_if(|incoming| now.since(incoming.heard) > patience * SILENCE_MAX);
         if let Some(incoming) = &mut self.incoming
             && now.since(incoming.asked) > patience
         {
@@ -301,3 +306,7 @@ const FETCH_PATIENCE: usize = 8;
 
 /// Maximum size of a snapshot part, in bytes.
 pub(crate) const PART_BYTES: usize = 256 << 10;
+
+/// Number of election timeouts without a part after which a fetch ends. The source never answers a
+/// learner that the group has removed. Any other member is offered the snapshot again.
+const SILENCE_MAX: u32 = 30;

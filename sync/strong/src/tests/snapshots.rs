@@ -257,9 +257,9 @@ fn a_snapshot_that_is_older_than_what_is_committed_here_is_refused() {
     assert!(net.hosts[to].strong.as_ref().unwrap().out().is_none());
 }
 
-#[test]
-fn who_fetches_a_snapshot_that_another_has_replaced_is_offered_that_one() {
-    let mut net = Net::new(56, 1);
+/// Creates a group in which node 1 fetches a snapshot from node 0, and gets no answers.
+fn fetching_in_vain(seed: u64) -> Net {
+    let mut net = Net::new(seed, 1);
     net.start_all();
     net.get(0, create("a")).unwrap();
     for n in 0..LARGE {
@@ -272,8 +272,24 @@ fn who_fetches_a_snapshot_that_another_has_replaced_is_offered_that_one() {
         group.is_some_and(|group| group.fetched().is_some())
     };
     assert!(net.run_until(net.now + ms(20_000), fetches));
-    // The node continues to request parts, but gets no answer.
     net.muted.insert((0, 1));
+    net
+}
+
+#[test]
+fn a_fetch_without_answers_ends_and_the_snapshot_is_offered_again() {
+    let mut net = fetching_in_vain(56);
+    net.run_for(net.config.election_timeout * 32);
+    assert_eq!(net.group(1).unwrap().fetched(), None);
+    net.muted.clear();
+    let applied = net.group(0).unwrap().applied();
+    let caught_up = |net: &Net| net.group(1).unwrap().applied() >= applied;
+    assert!(net.run_until(net.now + ms(60_000), caught_up));
+}
+
+#[test]
+fn who_fetches_a_snapshot_that_another_has_replaced_is_offered_that_one() {
+    let mut net = fetching_in_vain(56);
     let snapshot = |net: &Net| net.group(0).unwrap().log().snapshot().index;
     let offered = snapshot(&net);
     (0..2).for_each(|_| net.add_host());
