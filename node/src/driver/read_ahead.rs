@@ -161,6 +161,11 @@ impl ReadAhead {
     /// the readers of an earlier burst have not ended.
     pub(super) async fn read(&mut self, records: BTreeSet<Vec<u8>>) {
         while self.readers.try_join_next().is_some() {}
+        if records.is_empty() {
+            // A burst that needs no disk counts as a fast read, so that reading ahead ends once all
+            // used objects are cached.
+            self.store.note(Duration::ZERO);
+        }
         if records.len() < 2 || !self.readers.is_empty() {
             return;
         }
@@ -248,6 +253,17 @@ mod tests {
         read.sort();
         assert_eq!(read, records().collect::<Vec<_>>());
         assert!(ahead.store.is_slow());
+    }
+
+    #[tokio::test]
+    async fn reading_ahead_ends_once_bursts_need_no_disk() {
+        let mut ahead = ReadAhead::new(Arc::new(TimedStore::new(Arc::new(GatedDisk::default()))));
+        (0..1_000).for_each(|_| ahead.store.note(SLOW_READ));
+        assert!(ahead.pays());
+        for _ in 0..SLOWNESS_MAX {
+            ahead.read(BTreeSet::new()).await;
+        }
+        assert!(!ahead.pays());
     }
 
     #[test]
