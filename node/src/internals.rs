@@ -4,6 +4,7 @@
 
 pub use crate::attachments::{content_type_of, is_of_desktop, time_of};
 pub use crate::file_value::is_file;
+pub use crate::files::uncache;
 pub use crate::folders::{FolderTrash, TrashedFile};
 pub use crate::limits::resident_bytes;
 #[cfg(feature = "query")]

@@ -8,6 +8,7 @@ use clap::Args;
 
 use super::CLIENTS_MAX;
 use super::rivals::Rival;
+use crate::cli::key::Level;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -25,11 +26,23 @@ as many requests Meshwork answers, through its HTTP API and through its Rust API
 Examples:
   meshwork bench mesh
   meshwork bench mesh --against etcd,redis,nats --folder /mnt/disk
-  meshwork bench mesh --clients 64 --keys 10000,1000000 --json")]
+  meshwork bench mesh --clients 64 --keys 10000,1000000 --json
+  meshwork bench mesh --level local --keys 10000,100000
+  meshwork bench mesh --cold --keys 1000000 --folder /mnt/disk")]
 pub(crate) struct MeshArgs {
     /// Measure these products too, for comparison; separate several by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(super) against: Vec<Rival>,
+    /// The consistency level of writes and reads
+    #[arg(long, value_enum, default_value = "quorum", conflicts_with = "against")]
+    pub(super) level: Level,
+    /// Read values from the disk, as with a store that is much larger than the memory (Linux only)
+    ///
+    /// The nodes cache only 1 MiB of values, and their tables are evicted from the page cache ten
+    /// times per second. This needs about 1,000,000 keys, because the storage engine keeps fewer in
+    /// its own memory.
+    #[arg(long, conflicts_with = "against")]
+    pub(super) cold: bool,
     #[command(flatten)]
     pub(super) load: LoadArgs,
 }

@@ -9,11 +9,11 @@ use tokio::runtime::Runtime;
 
 use super::args::LoadArgs;
 use super::load::{self, BenchFailed, Entrant, Group, Load, Round, Way, What};
-use super::measured_folder;
 use super::ours::{HandleKeys, KeyKind, NodeGroup};
 use super::processes::cpu_seconds;
 use super::report::BenchReport;
 use super::rivals::{Rival, ServerGroup};
+use super::{measured_folder, page_cache};
 use crate::cli::exit::Failure;
 use crate::cli::output;
 use crate::cli::up::raise_descriptor_limit;
@@ -46,7 +46,7 @@ impl Comparison<'_> {
         let handle = runtime.block_on(HandleKeys::start(folder.path(), self.kind))?;
         let raced = runtime.block_on(async {
             tokio::select! {
-                raced = self.race(&groups, &handle, &mut report) => raced,
+                raced = self.race(&groups, &handle, folder.path(), &mut report) => raced,
                 () = self.stop_requested() => Err(interrupted()),
             }
         });
@@ -119,6 +119,7 @@ impl Comparison<'_> {
         &self,
         groups: &[Box<dyn Group>],
         handle: &HandleKeys,
+        folder: &Path,
         report: &mut BenchReport,
     ) -> Result<(), Failure> {
         let mut entrants = Vec::new();
@@ -136,6 +137,9 @@ impl Comparison<'_> {
                 self.fill(entrant, written..keys).await?;
             }
             written = keys;
+            if self.kind.is_cold() {
+                page_cache::warn_if_small(folder, keys);
+            }
             for clients in &self.load.clients {
                 let load = Load {
                     clients: usize::from(*clients),
@@ -143,7 +147,11 @@ impl Comparison<'_> {
                     lasts: self.load.seconds,
                     round: 0,
                 };
-                report.rounds(load, &self.take_turns(&entrants, load).await?);
+                let rounds = tokio::select! {
+                    rounds = self.take_turns(&entrants, load) => rounds?,
+                    never = page_cache::keep_evicted(folder), if self.kind.is_cold() => match never {},
+                };
+                report.rounds(load, &rounds);
             }
         }
         Ok(())

@@ -20,10 +20,16 @@ use crate::demo::stage::Stage;
 /// Keys that are stored by three nodes, as seen by clients.
 #[async_trait]
 pub(super) trait Keys: Send + Sync {
-    /// Writes [`VALUE`]. The answer comes once a majority of the nodes has it on disk.
+    /// Writes [`VALUE`]. By default, the answer comes once a majority of the nodes has it on disk.
     async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed>;
 
-    /// Reads a key with every write that was answered before, and checks that it has [`VALUE`].
+    /// Writes the first [`VALUE`] of a key, such that every later read finds it.
+    async fn create(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        self.put(client, name).await
+    }
+
+    /// Reads a key, and checks that it has [`VALUE`]. By default, the read sees every write that was
+    /// answered before.
     async fn get(&self, client: usize, name: &str) -> Result<(), BenchFailed>;
 }
 
@@ -200,7 +206,7 @@ pub(super) async fn fill(keys: &Arc<dyn Keys>, new: Range<usize>) -> Result<(), 
                 if number >= new.end {
                     return Ok(());
                 }
-                keys.put(client, &key_name(number)).await?;
+                keys.create(client, &key_name(number)).await?;
             }
         });
     }

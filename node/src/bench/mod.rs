@@ -9,6 +9,7 @@ mod compare;
 mod http2;
 mod load;
 mod ours;
+mod page_cache;
 mod processes;
 mod report;
 mod rivals;
@@ -21,12 +22,12 @@ use std::path::Path;
 use clap::Subcommand;
 use tempfile::TempDir;
 
-use crate::cli::exit::Failure;
+use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::demo::stage::Stage;
 use args::{LoadArgs, MeshArgs, StrongArgs};
 use compare::Comparison;
-use ours::KeyKind;
+use ours::{Caching, KeyKind};
 use rivals::Rival;
 use soak::SoakArgs;
 
@@ -50,13 +51,27 @@ const CLIENTS_MAX: u16 = 4096;
 
 pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
     match command {
-        BenchCommand::Mesh(args) => compare(KeyKind::Mergeable, &args.against, &args.load, 0),
+        BenchCommand::Mesh(args) => {
+            let kind = KeyKind::Mergeable(args.level.into(), caching(args)?);
+            compare(kind, &args.against, &args.load, 0)
+        }
         BenchCommand::Strong(args) => {
             let against = args.against.as_ref().map(|_| Rival::Etcd);
             let (against, failovers) = (against.as_slice(), args.failovers);
             compare(KeyKind::Strong, against, &args.load, failovers)
         }
         BenchCommand::Store(args) => soak::run(args),
+    }
+}
+
+fn caching(args: &MeshArgs) -> Result<Caching, Failure> {
+    match args.cold {
+        false => Ok(Caching::Warm),
+        true if cfg!(target_os = "linux") => Ok(Caching::Cold),
+        true => Err(Failure::new(
+            Exit::Usage,
+            "--cold needs Linux, which can evict files from its page cache",
+        )),
     }
 }
 

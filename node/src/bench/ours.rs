@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::{Method, Request};
 use meshwork::internals::doors::answers::Done;
-use meshwork::internals::protocol::Status;
+use meshwork::internals::protocol::{NodeConfig, Status};
 use meshwork::setup::{self, SetupOptions};
 use meshwork::strong::{GroupMember, StrongNamespace, StrongStatus};
 use meshwork::{Mesh, Options};
@@ -21,16 +21,26 @@ use serde_json::json;
 use super::http2::Connections;
 use super::load::{self, BenchFailed, Entrant, Group, Keys, VALUE, Way, expect};
 use crate::cli::exit::Failure;
+use crate::cli::up::SMALL_CACHE_BYTES;
 use crate::demo::node::{Manner, Node, PATIENCE};
 use crate::demo::stage::Stage;
 
 /// The kind of namespace that the clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyKind {
-    /// Ordinary keys, which can be merged. They are written and read at the level `quorum`.
-    Mergeable,
+    /// Ordinary keys, which can be merged. They are written and read at this consistency level.
+    Mergeable(Level, Caching),
     /// Strong keys. All three nodes are voters.
     Strong,
+}
+
+/// Where the nodes find the values of ordinary keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Caching {
+    /// In their caches, as far as these have room.
+    Warm,
+    /// On the disk.
+    Cold,
 }
 
 /// Three nodes in processes of their own.
@@ -64,17 +74,35 @@ impl KeyKind {
         Manner {
             mesh: "bench",
             set_up: match self {
-                Self::Mergeable => &[],
+                Self::Mergeable(..) => &[],
                 Self::Strong => &["--voter"],
             },
-            up: &[],
+            up: match self.is_cold() {
+                true => &["--small-cache"],
+                false => &[],
+            },
+        }
+    }
+
+    pub(super) const fn is_cold(self) -> bool {
+        matches!(self, Self::Mergeable(_, Caching::Cold))
+    }
+
+    /// The kind for the first write of a key. A read of a single replica finds this write only if
+    /// all replicas have it.
+    const fn for_first_write(self) -> Self {
+        match self {
+            Self::Mergeable(Level::Local | Level::Any | Level::One, caching) => {
+                Self::Mergeable(Level::All, caching)
+            }
+            Self::Mergeable(Level::Quorum | Level::All, _) | Self::Strong => self,
         }
     }
 
     /// The path of a key in the HTTP API.
     fn path(self, name: &str) -> String {
         match self {
-            Self::Mergeable => format!("/v1/keys/{NAMESPACE}/{name}?raw=1&level=quorum"),
+            Self::Mergeable(level, _) => format!("/v1/keys/{NAMESPACE}/{name}?raw=1&level={level}"),
             Self::Strong => format!("/v1/strong/keys/{NAMESPACE}/{name}?raw=1"),
         }
     }
@@ -87,7 +115,7 @@ impl KeyKind {
         let all_connected = connected.count() == NODES;
         all_connected
             && match self {
-                Self::Mergeable => status.partitions_filling == 0,
+                Self::Mergeable(..) => status.partitions_filling == 0,
                 Self::Strong => voters == NODES,
             }
     }
@@ -125,7 +153,7 @@ impl NodeGroup {
             report.is_ok_and(|report| self.kind.is_ready(&report.status))
         };
         match self.kind {
-            KeyKind::Mergeable => self.nodes.iter().all(is_ready),
+            KeyKind::Mergeable(..) => self.nodes.iter().all(is_ready),
             KeyKind::Strong => self.leader().is_some(),
         }
     }
@@ -195,14 +223,14 @@ impl DoorKeys {
         &self,
         client: usize,
         method: Method,
-        name: &str,
+        path: String,
         body: &'static str,
     ) -> Result<Bytes, BenchFailed> {
         let node = self.nodes.get(client % self.nodes.len());
         let (address, authorization) = node.ok_or_else(|| BenchFailed("no node".into()))?;
         let request = Request::builder()
             .method(method)
-            .uri(format!("http://{address}{}", self.kind.path(name)))
+            .uri(format!("http://{address}{path}"))
             .header("authorization", authorization)
             .body(Bytes::from_static(body.as_bytes()))
             .map_err(BenchFailed::new)?;
@@ -213,13 +241,18 @@ impl DoorKeys {
 #[async_trait]
 impl Keys for DoorKeys {
     async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
-        let put = self.ask(client, Method::PUT, name, VALUE);
+        let put = self.ask(client, Method::PUT, self.kind.path(name), VALUE);
         put.await.map(drop)
     }
 
+    async fn create(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        let path = self.kind.for_first_write().path(name);
+        self.ask(client, Method::PUT, path, VALUE).await.map(drop)
+    }
+
     async fn get(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
-        let found = self.ask(client, Method::GET, name, "").await?;
-        expect(name, &found)
+        let found = self.ask(client, Method::GET, self.kind.path(name), "");
+        expect(name, &found.await?)
     }
 }
 
@@ -232,6 +265,10 @@ impl HandleKeys {
             voter: kind == KeyKind::Strong,
             ..SetupOptions::default()
         };
+        let mut config = NodeConfig::default();
+        if kind.is_cold() {
+            config.replication.object_cache_bytes = SMALL_CACHE_BYTES;
+        }
         let mut nodes: Vec<Mesh> = Vec::new();
         for number in 1..=NODES {
             let folder = folder.join(format!("h{number}"));
@@ -244,7 +281,7 @@ impl HandleKeys {
                     joined.map_err(BenchFailed::new)?;
                 }
             }
-            let node = Mesh::builder(&folder).start().await;
+            let node = Mesh::builder(&folder).config(config.clone()).start().await;
             nodes.push(node.map_err(BenchFailed::new)?);
         }
         let this = Self { kind, nodes };
@@ -292,16 +329,13 @@ impl HandleKeys {
             .strong(NAMESPACE)
             .map_err(BenchFailed::new)
     }
-}
 
-#[async_trait]
-impl Keys for HandleKeys {
-    async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
-        match self.kind {
-            KeyKind::Mergeable => {
+    async fn write(&self, kind: KeyKind, client: usize, name: &str) -> Result<(), BenchFailed> {
+        match kind {
+            KeyKind::Mergeable(level, _) => {
                 let (key, op) = (key(name)?, Op::Put(VALUE.into()));
-                let put = self.node(client)?.write(&key, op, quorum()).await;
-                put.map(drop).map_err(BenchFailed::new)
+                let put = self.node(client)?.write(&key, op, Options::level(level));
+                put.await.map(drop).map_err(BenchFailed::new)
             }
             KeyKind::Strong => {
                 let put = self.strong(client)?.put(name, VALUE).await;
@@ -309,13 +343,24 @@ impl Keys for HandleKeys {
             }
         }
     }
+}
+
+#[async_trait]
+impl Keys for HandleKeys {
+    async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        self.write(self.kind, client, name).await
+    }
+
+    async fn create(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        self.write(self.kind.for_first_write(), client, name).await
+    }
 
     async fn get(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
         match self.kind {
-            KeyKind::Mergeable => {
+            KeyKind::Mergeable(level, _) => {
                 let (key, all) = (key(name)?, CausalContext::default());
-                let found = self.node(client)?.read(&key, all, quorum()).await;
-                let found = found.map_err(BenchFailed::new)?;
+                let found = self.node(client)?.read(&key, all, Options::level(level));
+                let found = found.await.map_err(BenchFailed::new)?;
                 let register = found.object.as_register();
                 let value = register.and_then(|register| register.latest());
                 expect(name, value.map(Vec::as_slice).unwrap_or_default())
@@ -331,8 +376,4 @@ impl Keys for HandleKeys {
 
 fn key(name: &str) -> Result<Key, BenchFailed> {
     Key::new(NAMESPACE, name.as_bytes()).map_err(BenchFailed::new)
-}
-
-fn quorum() -> Options {
-    Options::level(Level::Quorum)
 }

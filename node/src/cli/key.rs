@@ -45,6 +45,17 @@ impl Level {
     }
 }
 
+impl From<Level> for meshwork_sync::Level {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::Local => Self::Local,
+            Level::One => Self::One,
+            Level::Quorum => Self::Quorum,
+            Level::All => Self::All,
+        }
+    }
+}
+
 impl Reach {
     /// The API path of a key, such as `keys/notes/today?level=one&timeout_ms=5000`.
     pub(crate) fn path(&self, collection: &str, key: &Key) -> ApiPath {

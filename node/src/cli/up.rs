@@ -102,6 +102,9 @@ pub(crate) struct UpArgs {
     /// Use the short periods that suit several nodes on one machine
     #[arg(long, hide = true)]
     loopback_timing: bool,
+    /// Cache hardly any values, for measurements of a store that is larger than the memory
+    #[arg(long, hide = true)]
+    small_cache: bool,
     /// Stop when standard input ends, so that the node does not outlive the program that started it
     #[arg(long, hide = true)]
     stop_at_eof: bool,
@@ -109,6 +112,9 @@ pub(crate) struct UpArgs {
 
 /// The memory that all SQL views and queries may take together.
 const QUERY_BYTES_MAX: usize = 256 << 20;
+
+/// The memory for cached values with `--small-cache`.
+pub(crate) const SMALL_CACHE_BYTES: usize = 1 << 20;
 
 pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     let form = match args.log_json {
@@ -185,13 +191,14 @@ fn with_options(builder: Builder, args: &UpArgs) -> Builder {
     if let Some(ByteSize(bytes)) = args.files_cache {
         builder = builder.files_cache(bytes);
     }
+    let mut config = NodeConfig::default();
     if args.loopback_timing {
-        builder = builder.config(NodeConfig {
-            membership: meshwork_membership::Config::loopback(),
-            ..NodeConfig::default()
-        });
+        config.membership = meshwork_membership::Config::loopback();
     }
-    builder
+    if args.small_cache {
+        config.replication.object_cache_bytes = SMALL_CACHE_BYTES;
+    }
+    builder.config(config)
 }
 
 async fn serve(

@@ -45,7 +45,7 @@ pub(crate) fn write_at(file: &File, mut bytes: &[u8], mut position: u64) -> io::
 
 /// Lets the system free the memory in which it caches the first bytes of a file. Bytes that are not
 /// flushed yet stay there.
-pub(crate) fn uncache(file: &File, bytes: u64) {
+pub fn uncache(file: &File, bytes: u64) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     if let Some(bytes) = std::num::NonZeroU64::new(bytes)
         && let Err(error) = rustix::fs::fadvise(file, 0, Some(bytes), rustix::fs::Advice::DontNeed)

@@ -38,6 +38,7 @@ fn a_short_comparison_measures_both_apis_and_removes_its_files() {
     let folder = site.root.path().to_str().unwrap();
     for (keys, more) in [
         ("mesh", ["--against", "etcd,redis,nats"]),
+        ("mesh", ["--level=local", "--cold"]),
         ("strong", ["--failovers", "0"]),
     ] {
         let here = ["bench", keys, "--json", "--folder", folder];
@@ -54,8 +55,10 @@ fn a_short_comparison_measures_both_apis_and_removes_its_files() {
             assert!(row["median"]["per_second"].as_f64().unwrap() > 1.0, "{row}");
         }
         for package in ["etcd-server", "redis-server", "nats-server"] {
-            assert_eq!(said.contains(package), keys == "mesh", "{said}");
+            assert_eq!(said.contains(package), more[0] == "--against", "{said}");
         }
+        let is_too_small = said.contains("answers many reads from memory");
+        assert_eq!(is_too_small, more[1] == "--cold", "{said}");
     }
     assert!(is_empty(folder));
 }
