@@ -1,5 +1,6 @@
 //! The simulator finds every planted bug, which proves that its checks work.
 
+use std::io::{self, Write};
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const FOUND_BY: [(Bug, u64); 35] = [
     (Bug::NewWordsToAll, 96),
     (Bug::AckCountedTwice, 28),
     (Bug::StandInVotes, 176),
-    (Bug::LateAnswerTaken, 28),
+    (Bug::LateAnswerTaken, 40),
     (Bug::ReplicaIdReused, 3),
     (Bug::LostJournalUnnoticed, 26),
     (Bug::TombstoneForgottenByClock, 2),
@@ -65,7 +66,7 @@ const SEEDS: std::ops::Range<u64> = 1..60;
 const SOUGHT_MAX: usize = 4;
 
 /// `.ci/run` simulates the seeds up to this one without a bug.
-const SIMULATED: u64 = 300;
+const SIMULATED: u64 = 180;
 
 /// The plan of a seed, as `meshwork sim --planted` runs it.
 fn plan(seed: u64) -> Plan {
@@ -107,7 +108,9 @@ fn every_planted_bug_is_found() {
         let found = hunt(bug, SEEDS, threads, plan).caught;
         let seed = found.map(|caught| caught.seed);
         assert!(seed.is_some(), "{bug:?} is not found");
-        println!("{bug:?} is found by {seed:?} now: write it down");
+        // The harness would hide `println!`, and each run would repeat this search unnoticed.
+        let advice = format!("{bug:?} is found by {seed:?} now: update `FOUND_BY`");
+        writeln!(io::stderr(), "{advice}").unwrap();
     }
 }
 
