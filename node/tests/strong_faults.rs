@@ -14,20 +14,13 @@ mod site;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value as Json, json};
 
-use crate::site::{PATIENCE, Site, eventually};
-
-/// Returns a free address that the node keeps, so that the nodes find each other after a restart of
-/// all of them.
-fn place() -> String {
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.local_addr().unwrap().to_string()
-}
+use crate::site::{PATIENCE, Site, eventually, free_address};
 
 /// Starts nodes, and waits until all of them are voters.
 fn voters(count: usize) -> Vec<Site> {
@@ -39,7 +32,8 @@ fn voters(count: usize) -> Vec<Site> {
             None => ["init", "--mesh", "home"].to_vec(),
             Some(ticket) => ["join", ticket].to_vec(),
         };
-        let (name, place) = (format!("n{n}"), place());
+        // With fixed addresses, the nodes find each other after a restart of all of them.
+        let (name, place) = (format!("n{n}"), free_address().to_string());
         let place = ["--http", "127.0.0.1:0", "--listen", &place];
         site.ok(&[&begin[..], &["--name", &name, "--voter"], &place].concat());
         site.up();

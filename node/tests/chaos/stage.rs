@@ -1,6 +1,5 @@
 //! The nodes of a test, and the settings of a run.
 
-use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
@@ -8,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use meshwork::traces::Trace;
 
 use crate::bridge::Bridge;
-use crate::site::{Site, eventually};
+use crate::site::{Site, eventually, free_address};
 
 /// Starts nodes that see each other and are idle. If there is a bridge, each of them has its own
 /// simulated machine.
@@ -29,7 +28,7 @@ pub(crate) fn join(site: &mut Site, node: usize, by: Option<&Site>, bridge: Opti
     let address = bridge.map_or("127.0.0.1".into(), |bridge| bridge.address(node));
     // The port stays the same across restarts. If all nodes came back at other addresses, they
     // could not find each other.
-    let port = bridge.map_or_else(free_port, |_| 7_117);
+    let port = bridge.map_or_else(|| free_address().port(), |_| 7_117);
     let (name, listen) = (format!("n{node}"), format!("{address}:{port}"));
     let ticket = by.map(Site::invite);
     let begin = match &ticket {
@@ -57,11 +56,6 @@ pub(crate) fn await_rest(sites: &[&Site]) {
             (site.alive() == sites.len() && busy.into_iter().all(idle)).then_some(())
         });
     }
-}
-
-fn free_port() -> u16 {
-    let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
-    socket.local_addr().unwrap().port()
 }
 
 /// A history that one author typed, if the collection of histories is available.

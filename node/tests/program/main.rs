@@ -44,7 +44,7 @@ mod web_pages;
 mod webdav;
 
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{TcpListener, UdpSocket};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -195,10 +195,7 @@ fn a_folder_runs_one_node() {
 fn members_and_programs_may_be_listened_to_at_one_port() {
     let mut site = Site::founded("one");
     site.stop();
-    // The system gives no connection of another test a port in this range.
-    let mut ports = (20_000..30_000).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    let is_free = |at: &SocketAddr| UdpSocket::bind(at).is_ok() && TcpListener::bind(at).is_ok();
-    let port = ports.find(is_free).unwrap();
+    let port = site::free_address();
     let settings = site.folder().join("settings.toml");
     let text = std::fs::read_to_string(&settings).unwrap();
     let text = text.replace("\"127.0.0.1:0\"", &format!("\"{port}\""));

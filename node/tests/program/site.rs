@@ -2,8 +2,10 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,6 +16,21 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Options with which a node listens on loopback, at free ports.
 pub(crate) const LOCAL: [&str; 4] = ["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"];
+
+/// Returns an address that is free for UDP and TCP, for a node that keeps it across restarts.
+///
+/// The port is below the range from which the system serves other tests, and no two calls return the
+/// same one.
+pub(crate) fn free_address() -> SocketAddr {
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let mut addresses = (0..10_000).map(|_| {
+        let number = std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed);
+        let port = 20_000 + u16::try_from(number % 10_000).unwrap();
+        SocketAddr::from(([127, 0, 0, 1], port))
+    });
+    let is_free = |at: &SocketAddr| UdpSocket::bind(at).is_ok() && TcpListener::bind(at).is_ok();
+    addresses.find(is_free).unwrap()
+}
 
 /// A data folder, and the node that runs on it.
 pub(crate) struct Site {
