@@ -34,17 +34,6 @@ pub(crate) enum Level {
     All,
 }
 
-impl Level {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Local => "local",
-            Self::One => "one",
-            Self::Quorum => "quorum",
-            Self::All => "all",
-        }
-    }
-}
-
 impl From<Level> for meshwork_sync::Level {
     fn from(level: Level) -> Self {
         match level {
@@ -70,7 +59,8 @@ impl Reach {
 
     /// Adds the consistency level and the timeout to a path.
     pub(crate) fn on(&self, path: impl Into<ApiPath>) -> ApiPath {
-        let level = self.level.map(Level::name);
+        let level = self.level.map(meshwork_sync::Level::from);
+        let level = level.as_ref().map(ToString::to_string);
         path.into().with_some("level", level).within(self.timeout)
     }
 
