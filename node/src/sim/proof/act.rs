@@ -224,6 +224,12 @@ impl Inner {
                 "n{machine} keeps its address: another has just moved"
             ));
         }
+        // Old voters that do not find the recovered one would continue the old group.
+        if self.recovery_until + MOVES_APART_MIN > self.now {
+            return self.note(format_args!(
+                "n{machine} keeps its address: old voters have to find the recovered group"
+            ));
+        }
         self.moved_at = self.now;
         let number = self.process_rng.random_range(1..250);
         self.move_address(machine, format!("10.0.{number}.{machine}:4001"));
