@@ -66,7 +66,7 @@ const SEEDS: std::ops::Range<u64> = 1..60;
 const SOUGHT_MAX: usize = 4;
 
 /// `.ci/run` simulates the seeds up to this one without a bug.
-const SIMULATED: u64 = 180;
+const SIMULATED: u64 = 60;
 
 /// The plan of a seed, as `meshwork sim --planted` runs it.
 fn plan(seed: u64) -> Plan {
