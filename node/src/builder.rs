@@ -637,7 +637,7 @@ struct OpenedStore {
 impl OpenedStore {
     fn open(opened: &Opened, settings: &Settings) -> Result<Self, OpenStoreError> {
         // All batches of one flush fit, so that the next flush does not wait for the driver.
-        let (stored, outcomes) = mpsc::channel(256);
+        let (stored, outcomes) = mpsc::channel(2 * meshwork_sync::SMALL_BATCHES_MAX);
         let config = StoreConfig {
             engine: settings.store.into(),
             cache_bytes: settings.cache_mib << 20,

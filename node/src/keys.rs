@@ -4,8 +4,8 @@
 use futures::FutureExt;
 use meshwork_crdt::{CausalContext, Op};
 use meshwork_sync::{
-    Expires, Found, Key, KeyChange, Level, Prefix, Read, ReadError, WriteError, Written,
-    is_kept_by_nodes,
+    Expires, Found, Key, KeyChange, Level, Prefix, Read, ReadError, Work, WorkFunction, WriteError,
+    Written, is_kept_by_nodes,
 };
 
 use crate::changes::{Changes, WatchEvent};
@@ -105,7 +105,13 @@ impl Mesh {
         let references = self.renew_references(key, [&mut op]);
         let held = self.refer_at_quorum(key, &references, options).await?;
         let as_strong = StrongOp::of(key, &op);
-        let write = change_of(key, op, expires, options);
+        let work = match references.is_empty() {
+            true => op.into(),
+            // After a crash, this node removes the references of files that it does not have. A
+            // function is sent to the replicas only once it is durable here, unlike a put.
+            false => WorkFunction::new(move |draft| draft.apply(&op).map(drop)).into(),
+        };
+        let write = change_of(key, work, expires, options);
         let written = self.write_in_session(write).await;
         held.settle_after(written.as_ref());
         match written.ok_or(RequestError::Stopped)? {
@@ -147,7 +153,7 @@ impl Mesh {
         expires: Expires,
         options: Options,
     ) -> Result<Written, RequestError<WriteError>> {
-        let change = change_of(key, op, expires, options);
+        let change = change_of(key, op.into(), expires, options);
         let written = self.change_in_time(change, &CausalContext::new()).await;
         Ok(written.ok_or(RequestError::Stopped)??)
     }
@@ -255,10 +261,10 @@ fn value_of(found: &Found) -> Option<Vec<u8>> {
     found.object.as_register()?.latest().cloned()
 }
 
-fn change_of(key: &Key, op: Op, expires: Expires, options: Options) -> KeyChange {
+fn change_of(key: &Key, work: Work, expires: Expires, options: Options) -> KeyChange {
     KeyChange {
         key: key.clone(),
-        work: op.into(),
+        work,
         expires,
         level: options.level,
         timeout: options.timeout,

@@ -9,6 +9,8 @@ meshwork_membership::counters! {
     pub struct Counts {
         /// Writes that this node has coordinated and merged.
         pub writes: u64,
+        /// Writes that this node could send to replicas before its own disk had them.
+        pub writes_sent_early: u64,
         /// Reads that this node has answered.
         pub reads: u64,
         /// Items that peers pushed and this node merged.

@@ -62,7 +62,7 @@ pub use inspect::{
     dropped_in, forget_complete, forget_owner, says_complete, stored_complete, stored_copy,
     stored_keys, stored_object, stored_outbox, stored_positions, stored_version,
 };
-pub use io::gate::Gate;
+pub use io::gate::{Gate, SMALL_BATCHES_MAX};
 pub use key::{InvalidKey, Key, Prefix};
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
@@ -92,7 +92,7 @@ pub use request::{
     Found, KeyChange, Level, ParseLevel, Read, ReadError, RequestId, StoreFailure, Write,
     WriteError, Written,
 };
-pub use storage::dots::stored_dots;
+pub use storage::dots::{stored_dots, stored_writes};
 pub use storage::names::stored_names;
 pub use storage::seen::stored_seen;
 pub use store::{Batch, Change, ReadStore, Record, Space, Store, readable_records};

@@ -277,6 +277,15 @@ impl LocalNode {
         self.record_complete();
     }
 
+    /// Lets the put that was just queued leave before it is durable, if its dots are reserved.
+    pub(crate) fn send_early(&mut self, seq: u64, partition: Partition) {
+        let (io, holdings) = (&mut self.io, &self.holdings);
+        if self.storage.may_send_early(partition, io, holdings) {
+            self.delivery.send_early(seq);
+            io.counts.writes_sent_early += 1;
+        }
+    }
+
     /// Handles a batch that has become durable.
     pub(crate) fn stored(&mut self, batch: u64) {
         self.io.journal.stored(batch);

@@ -36,8 +36,8 @@ pub(crate) struct LogRecord {
 pub(crate) struct Mark {
     /// The digest of the object's version.
     pub(crate) digest: [u8; 32],
-    /// The last dot that this store has drawn for the object, since it holds the object without
-    /// interruption.
+    /// The last dot of this store in the object, if the store has written the object and has held
+    /// it without interruption since.
     pub(crate) written: Option<u64>,
 }
 
@@ -127,8 +127,12 @@ pub(crate) fn parse_object_key(key: &[u8]) -> Option<(Position, u64)> {
 
 /// The keys, and the prefixes of keys, in [`Space::Meta`](crate::store::Space::Meta).
 pub(crate) mod meta {
-    /// The last dot that this store has drawn: eight bytes, big-endian.
+    /// The last dot that this store has drawn or reserved: eight bytes, big-endian.
     pub(crate) const DOTS: &[u8] = b"dots";
+    /// The last dot that this store has drawn, in the same form. It exists during a reservation.
+    pub(crate) const DRAWN: &[u8] = b"drawn";
+    /// The replicas that may receive reserved dots, and the gaps that crashes have left.
+    pub(crate) const RESERVED: &[u8] = b"reserved";
     /// The partitions of which this node has a complete copy.
     pub(crate) const COMPLETE: &[u8] = b"complete";
     /// Prefix for the position of a copy whose key is placed on other nodes. The record contains

@@ -192,6 +192,16 @@ impl Batch {
         });
     }
 
+    /// The size of all keys and values in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let bytes = self.changes.iter().map(|change| match change {
+            Change::Put { key, value, .. } => key.len() + value.len(),
+            Change::Delete { key, .. } => key.len(),
+        });
+        bytes.sum()
+    }
+
     /// Whether the batch contains no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {

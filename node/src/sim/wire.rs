@@ -1,7 +1,7 @@
 //! Checks of the messages between nodes, at the moment they are sent.
 
-use meshwork_crdt::{Limits, Object, ReplicaId};
-use meshwork_sync::{Message, Refusal, TAKEN, Terms, stored_dots};
+use meshwork_crdt::{Kind, Limits, Object};
+use meshwork_sync::{Message, Refusal, TAKEN, Terms, stored_dots, stored_writes};
 
 use super::network::{Carried, end, pair};
 use super::violation::Violation;
@@ -21,7 +21,7 @@ impl Inner {
     }
 
     /// Checks a frame that is sent. It may answer only requests from this connection, and may not
-    /// show a dot that a crash of its sender would undo.
+    /// show a dot that a crash of its sender would undo, except for the reserved dot of a put.
     pub(crate) fn judge_sent(&mut self, carried: &Carried) {
         let Carried { from, to, .. } = *carried;
         let message = message_of(carried);
@@ -32,6 +32,7 @@ impl Inner {
             }
         }
         let replica = self.machines[from].replica;
+        let is_push = matches!(message, Some(Message::Push { .. }));
         let objects = match message {
             Some(Message::Push { items, .. }) => {
                 items.into_iter().map(|item| item.object).collect()
@@ -39,16 +40,28 @@ impl Inner {
             Some(Message::Got { object, .. }) => vec![object],
             _ => Vec::new(),
         };
-        let dots = objects.iter().filter_map(|bytes| last_dot(bytes, replica));
-        if let (Some(dot), Ok(durable)) = (dots.max(), stored_dots(&*self.store(from)))
-            && dot > durable
-        {
-            self.violate(Violation::SentTooEarly {
-                from,
-                to,
-                dot,
-                durable,
-            });
+        let decoded = |bytes: &Vec<u8>| Object::decode(bytes, &Limits::LOCAL).ok();
+        let (puts, others): (Vec<Object>, _) = objects
+            .iter()
+            .filter_map(decoded)
+            .partition(|object| is_push && object.kinds().eq([Kind::Register]));
+        for (objects, may_be_reserved) in [(puts, true), (others, false)] {
+            let dots = objects.iter().map(|it| it.version().max_of(replica));
+            let Some(dot) = dots.max() else { continue };
+            let durable = match may_be_reserved {
+                true => stored_dots(&*self.store(from)),
+                false => stored_writes(&*self.store(from)),
+            };
+            if let Ok(durable) = durable
+                && dot > durable
+            {
+                self.violate(Violation::SentTooEarly {
+                    from,
+                    to,
+                    dot,
+                    durable,
+                });
+            }
         }
     }
 }
@@ -95,12 +108,4 @@ fn message_of(carried: &Carried) -> Option<Message> {
         Class::Gossip => None,
         Class::Data | Class::Bulk => Message::decode(&carried.frame).ok(),
     }
-}
-
-/// The last dot of a replica that an object has seen.
-fn last_dot(bytes: &[u8], replica: ReplicaId) -> Option<u64> {
-    let object = Object::decode(bytes, &Limits::LOCAL).ok()?;
-    let runs = object.version().runs();
-    let own = runs.filter(|(of, _)| *of == replica);
-    own.map(|(_, run)| *run.end()).max()
 }

@@ -1,5 +1,5 @@
-//! The effects of a synced set of partitions on the copies of both nodes: hints, seen writes,
-//! tombstones, backfill and handoff.
+//! The effects of a synced set of partitions on the copies of both nodes: hints, gaps, seen
+//! writes, tombstones, backfill and handoff.
 
 use meshwork_dht::Partitions;
 use meshwork_membership::NodeId;
@@ -29,6 +29,10 @@ impl AntiEntropy {
         if set.short {
             return false;
         }
+        let received = &(&set.partitions & &set.counting) - &set.strays;
+        let received = &received & &node.holdings.shared_with(peer);
+        let reservations = node.storage.reservations_mut();
+        reservations.close_gaps(peer, &received, &node.io);
         let mut seen = core::mem::take(&mut set.seen);
         // If the partition is not placed on the peer, as far as the peer knows, it may delete the
         // received objects.

@@ -236,7 +236,7 @@ impl Coordinator {
         };
         let first = Stamp {
             dot: node.storage.free_dot(),
-            claim_after: written,
+            claim_after: written.map(|written| node.storage.claim_after(written)),
             hlc: node.io.next_stamp(),
         };
         let expires_ms = deadline_ms(change, node)?;
@@ -310,6 +310,9 @@ impl Coordinator {
         };
         match seq {
             Some(seq) if needed > here => {
+                if write.work.is_put() {
+                    node.send_early(seq, position.partition());
+                }
                 let deadline = node.io.now + patience;
                 node.io.set_timer(deadline, Timer::Write(id));
                 self.waiting_for.insert(seq, id);
@@ -344,8 +347,8 @@ impl Coordinator {
         node.delivery.wake();
     }
 
-    /// Handles the acknowledgement of the outbox entry `seq` by a replica. The entry was sent only
-    /// after it was durable on this node.
+    /// Handles the acknowledgement of the outbox entry `seq` by a replica. The entry may not be
+    /// durable on this node yet, in which case the answer waits for the disk.
     pub(crate) fn write_acknowledged(&mut self, peer: NodeId, seq: u64, node: &mut LocalNode) {
         let Some(id) = self.waiting_for.get(&seq).copied() else {
             return;
@@ -413,7 +416,7 @@ impl Coordinator {
         let waiting: Vec<RequestId> = self
             .writes
             .iter()
-            .filter(|(_, pending)| !node.delivery.is_durable(pending.seq, &node.io))
+            .filter(|(_, pending)| !node.io.journal.is_durable(pending.batch))
             .map(|(id, _)| *id)
             .collect();
         for id in waiting {

@@ -2,8 +2,8 @@
 //!
 //! 1. A change that other replicas have to receive is queued in the [outbox], in the same batch as
 //!    the change itself.
-//! 2. As soon as the batch is durable, the change is [pushed](pushes) to each connected replica. At
-//!    most a window of pushes is in transit to a peer.
+//! 2. As soon as the batch is durable, the change is [pushed](pushes) to each connected replica. A
+//!    put with reserved dots is pushed at once. At most a window of pushes is in transit to a peer.
 //! 3. The peer merges the items, and acknowledges them once they are durable on its disk. An item
 //!    that it refuses is offered again later.
 //! 4. If a replica is offline, up to two other nodes store the change in a [hinted
@@ -79,9 +79,9 @@ impl Delivery {
         self.outbox.push(item, waiting, &mut io.journal)
     }
 
-    /// Whether a queued change is durable, or was delivered.
-    pub(crate) fn is_durable(&self, seq: u64, io: &Io) -> bool {
-        self.outbox.is_durable(seq, &io.journal)
+    /// Lets a queued change with reserved dots leave before it is durable.
+    pub(crate) fn send_early(&mut self, seq: u64) {
+        self.outbox.send_early(seq);
     }
 
     /// Whether any peer still lacks changes of the key at `position`.

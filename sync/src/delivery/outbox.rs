@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{CausalContext, Limits, Object, ReplicaId};
-use meshwork_dht::{Partition, Position};
+use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
@@ -50,8 +50,10 @@ struct OutboxEntry {
     lent: Vec<NodeId>,
     /// The number of replicas that have acknowledged the delta since this node was started.
     votes: usize,
-    /// The batch that makes the delta durable. It is not sent earlier.
+    /// The batch that makes the delta durable.
     batch: u64,
+    /// Whether the delta may be sent before it is durable.
+    is_early: bool,
     bytes: usize,
     item: Option<Item>,
 }
@@ -197,6 +199,7 @@ impl Outbox {
                 lent: Vec::new(),
                 votes: 0,
                 batch,
+                is_early: false,
                 bytes,
                 item,
             },
@@ -217,12 +220,14 @@ impl Outbox {
         }
     }
 
-    /// Takes the next durable entries for `peer`, which are in transit from then on. It takes up to
-    /// `bytes_max` in total, but at least one entry. Entries with more than `item_bytes_max` are
-    /// set aside.
+    /// Takes the next durable entries for `peer`, which are in transit from then on. In the
+    /// partitions `early`, entries with reserved dots need not be durable.
+    ///
+    /// It takes up to `bytes_max` in total, but at least one entry. Entries with more than
+    /// `item_bytes_max` are set aside.
     pub(super) fn take(
         &mut self,
-        peer: NodeId,
+        (peer, early): (NodeId, Option<&Partitions>),
         (bytes_max, item_bytes_max): (usize, usize),
         journal: &mut Journal,
         store: &dyn Store,
@@ -237,9 +242,12 @@ impl Outbox {
                 .entries
                 .get(&seq)
                 .expect("a queue names only entries that exist");
+            let partition = entry.position.partition();
+            let is_early = entry.is_early && early.is_some_and(|it| it.contains(partition));
             // Planted bug: a peer learns of a dot that is lost here in a crash. It then ignores the
             // write that receives the same dot later.
-            let leaves = journal.is_durable(entry.batch) || planted(Bug::SendBeforeDurable);
+            let leaves =
+                is_early || journal.is_durable(entry.batch) || planted(Bug::SendBeforeDurable);
             let too_long = entry.bytes > item_bytes_max;
             let fits = taken.items.is_empty() || bytes + entry.bytes <= bytes_max;
             if !leaves || !(fits || too_long) {
@@ -487,11 +495,11 @@ impl Outbox {
         self.by_position.remove(&(entry.position, seq));
     }
 
-    /// Whether an entry is durable or no longer in the queue.
-    pub(super) fn is_durable(&self, seq: u64, journal: &Journal) -> bool {
-        self.entries
-            .get(&seq)
-            .is_none_or(|entry| journal.is_durable(entry.batch))
+    /// Lets an entry with reserved dots leave before it is durable.
+    pub(super) fn send_early(&mut self, seq: u64) {
+        if let Some(entry) = self.entries.get_mut(&seq) {
+            entry.is_early = true;
+        }
     }
 
     /// The size of the whole backlog. A delta counts once, even if several peers lack it.

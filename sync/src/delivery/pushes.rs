@@ -167,8 +167,9 @@ impl Delivery {
                 continue;
             }
             let limits = (io.config.push_bytes_max, io.peers.item_bytes_max(peer));
+            let early = storage.reservations().early_partitions(peer, io);
             let (store, journal) = io.disk();
-            let taken = self.outbox.take(peer, limits, journal, store)?;
+            let taken = self.outbox.take((peer, early), limits, journal, store)?;
             set_aside(peer, &taken.too_long, io);
             if taken.items.is_empty() {
                 break;
@@ -275,7 +276,7 @@ impl Delivery {
         let long = Duration::from_secs(u64::try_from(long).unwrap_or(u64::MAX));
         let timer = io.now + io.config.push_timeout + long;
         io.set_timer(timer, Timer::Push(peer, id));
-        let is_durable = matches!(purpose, PushPurpose::Deliver(_));
+        let may_leave = matches!(purpose, PushPurpose::Deliver(_));
         let push = Push {
             purpose,
             bytes,
@@ -283,7 +284,7 @@ impl Delivery {
         };
         in_transit.pushes.insert(id, push);
         let message = Message::Push { id, items };
-        if is_durable {
+        if may_leave {
             io.send(peer, message);
         } else {
             // These items come from memory, which is ahead of the disk. A dot that a crash undoes

@@ -18,6 +18,7 @@ pub struct Gate<W, T> {
     /// to it.
     open_first: u64,
     under_way: VecDeque<UnderWay<W>>,
+    under_way_bytes: usize,
     held: BTreeMap<(u64, u64), T>,
     next_held: u64,
 }
@@ -26,12 +27,19 @@ pub struct Gate<W, T> {
 struct UnderWay<W> {
     first: u64,
     id: u64,
+    bytes: usize,
     with: W,
 }
 
 /// The number of unanswered batches that a store accepts whatever their size. Two of them keep the
 /// disk busy while the next one is collected.
 const UNDER_WAY_MAX: usize = 2;
+
+/// Maximum number of batches of one [`Gate`] that the store has not answered yet, if they are small.
+pub const SMALL_BATCHES_MAX: usize = 128;
+
+/// Size of all unanswered batches from which they no longer count as small.
+const SMALL_BYTES_MAX: usize = 1 << 20;
 
 impl<W, T> Gate<W, T> {
     /// Creates a gate that holds back nothing.
@@ -41,6 +49,7 @@ impl<W, T> Gate<W, T> {
             open: 1,
             open_first: 1,
             under_way: VecDeque::new(),
+            under_way_bytes: 0,
             held: BTreeMap::new(),
             next_held: 0,
         }
@@ -53,19 +62,39 @@ impl<W, T> Gate<W, T> {
     }
 
     /// Whether the store may be given another batch of any size.
+    ///
+    /// The store begins its next flush as soon as one has ended, before the core learns of that
+    /// end. A batch that the core keeps until then misses this flush, and waits for one more. The
+    /// store is therefore given many batches, as long as they are small.
     #[must_use]
     pub fn is_free(&self) -> bool {
-        self.under_way.len() < UNDER_WAY_MAX
+        let count_max = match self.under_way_bytes < SMALL_BYTES_MAX {
+            true => SMALL_BATCHES_MAX,
+            false => UNDER_WAY_MAX,
+        };
+        self.under_way.len() < count_max
+    }
+
+    /// Does the same as [`Gate::hand_over_sized`] for a batch of unknown size, which counts as
+    /// large.
+    pub fn hand_over(&mut self, with: W) -> u64 {
+        self.hand_over_sized(with, SMALL_BYTES_MAX)
     }
 
     /// Hands the open batch to the store, and opens another one.
     ///
     /// Returns the number of the batch that was handed over.
-    pub fn hand_over(&mut self, with: W) -> u64 {
+    pub fn hand_over_sized(&mut self, with: W, bytes: usize) -> u64 {
         let (first, id) = (self.open_first, self.open);
         self.open += 1;
         self.open_first = self.open;
-        self.under_way.push_back(UnderWay { first, id, with });
+        self.under_way.push_back(UnderWay {
+            first,
+            id,
+            bytes,
+            with,
+        });
+        self.under_way_bytes += bytes;
         id
     }
 
@@ -81,6 +110,7 @@ impl<W, T> Gate<W, T> {
     pub fn stored(&mut self, id: u64) -> Vec<W> {
         let mut stored = Vec::new();
         while let Some(first) = self.under_way.pop_front_if(|first| first.id <= id) {
+            self.under_way_bytes -= first.bytes;
             stored.push(first.with);
         }
         stored
@@ -94,6 +124,7 @@ impl<W, T> Gate<W, T> {
         let mut failed = Vec::new();
         while let Some(last) = self.under_way.pop_back_if(|last| last.id >= id) {
             self.open_first = last.first;
+            self.under_way_bytes -= last.bytes;
             failed.push(last.with);
         }
         failed.reverse();
@@ -153,6 +184,12 @@ impl<W, T> Gate<W, T> {
     pub fn under_way_len(&self) -> usize {
         self.under_way.len()
     }
+
+    /// The size of these batches in bytes.
+    #[must_use]
+    pub const fn under_way_bytes(&self) -> usize {
+        self.under_way_bytes
+    }
 }
 
 impl<W, T> Default for Gate<W, T> {
@@ -187,6 +224,18 @@ mod tests {
         assert_eq!(gate.release(), None);
         gate.stored(batch);
         assert_eq!((gate.release(), gate.release()), (Some("second"), None));
+    }
+
+    #[test]
+    fn batches_reach_the_store_during_a_flush_within_limits() {
+        let given = [100, SMALL_BYTES_MAX / 8, SMALL_BYTES_MAX].map(|bytes| {
+            let mut gate = Gate::<(), ()>::new();
+            while gate.is_free() {
+                gate.hand_over_sized((), bytes);
+            }
+            gate.under_way_len()
+        });
+        assert_eq!(given, [SMALL_BATCHES_MAX, 8, 2]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The changes on their way to the disk: the open batch, the batches that the store is working on,
 //! and the outputs that may only leave after them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshwork_membership::planted::{Bug, planted};
@@ -25,8 +25,6 @@ pub(crate) struct Journal {
     open_bytes: usize,
     /// Size of the long records that the open batch deletes or replaces.
     freed: BTreeMap<Space, u64>,
-    /// Sizes of the batches that the store has not answered yet.
-    under_way_bytes: VecDeque<usize>,
     gate: Gate<Arc<Batch>, Held>,
     failure: Option<StoreFailure>,
     /// Whether the store refused the last batch that it answered.
@@ -53,22 +51,9 @@ pub(crate) struct Due {
 /// is working on, it stays below the limit that a store accepts at once.
 const OPEN_BYTES_MAX: usize = 48 << 20;
 
-/// Maximum number of batches that the store has not answered yet, if they are small.
-const SMALL_BATCHES_MAX: usize = 128;
-
-/// Size of all changes that wait for the disk, up to which their batches count as small.
-const SMALL_BYTES_MAX: usize = 1 << 20;
-
 /// Records that are shorter than this are not counted when they are deleted, because a storage
 /// engine counts deletions itself.
 const LONG_BYTES: usize = 1 << 10;
-
-fn change_bytes(change: &Change) -> usize {
-    match change {
-        Change::Put { key, value, .. } => key.len() + value.len(),
-        Change::Delete { key, .. } => key.len(),
-    }
-}
 
 impl Journal {
     pub(crate) fn new() -> Self {
@@ -132,22 +117,13 @@ impl Journal {
     }
 
     /// The number of bytes that the store has not taken yet.
-    pub(super) fn pending_bytes(&self) -> usize {
-        self.open_bytes + self.under_way_bytes.iter().sum::<usize>()
-    }
-
-    /// Whether the store may be given the open batch.
-    ///
-    /// The store begins its next flush as soon as one has ended, before the engine learns of that
-    /// end. A change that the engine keeps until then misses this flush, and waits for one more.
-    fn store_has_room(&self) -> bool {
-        let are_few = self.gate.under_way_len() < SMALL_BATCHES_MAX;
-        self.gate.is_free() || (are_few && self.pending_bytes() <= SMALL_BYTES_MAX)
+    pub(super) const fn pending_bytes(&self) -> usize {
+        self.open_bytes + self.gate.under_way_bytes()
     }
 
     /// The next batch for the store, if there is one and the store is neither busy nor broken.
     pub(crate) fn next_batch(&mut self) -> Option<Output> {
-        if self.open.is_empty() || self.failure.is_some() || !self.store_has_room() {
+        if self.open.is_empty() || self.failure.is_some() || !self.gate.is_free() {
             return None;
         }
         // Successive batches are about equally long.
@@ -156,9 +132,8 @@ impl Journal {
             self.open.frees(space, bytes);
         }
         let batch = Arc::new(core::mem::replace(&mut self.open, next));
-        self.under_way_bytes.push_back(self.open_bytes);
-        self.open_bytes = 0;
-        let id = self.gate.hand_over(Arc::clone(&batch));
+        let bytes = core::mem::take(&mut self.open_bytes);
+        let id = self.gate.hand_over_sized(Arc::clone(&batch), bytes);
         Some(Output::Store { id, batch })
     }
 
@@ -166,8 +141,7 @@ impl Journal {
     /// handed over.
     pub(crate) fn stored(&mut self, id: u64) {
         self.was_refused = false;
-        let stored = self.gate.stored(id);
-        self.under_way_bytes.drain(..stored.len());
+        self.gate.stored(id);
     }
 
     /// Records that the store could not take batch `id`, and therefore none of the later ones.
@@ -175,8 +149,6 @@ impl Journal {
     pub(crate) fn failed(&mut self, id: u64, failure: StoreFailure) {
         self.was_refused = true;
         let again = self.gate.failed(id);
-        let kept = self.under_way_bytes.len() - again.len();
-        self.under_way_bytes.truncate(kept);
         let mut changes: Vec<Change> = again
             .into_iter()
             .flat_map(|batch| Arc::unwrap_or_clone(batch).changes)
@@ -188,7 +160,7 @@ impl Journal {
         }
         changes.append(&mut self.open.changes);
         self.open.changes = changes;
-        self.open_bytes = self.open.changes.iter().map(change_bytes).sum();
+        self.open_bytes = self.open.bytes();
         if !matches!(self.failure, Some(StoreFailure::Broken { .. })) {
             self.failure = Some(failure);
         }
@@ -297,26 +269,13 @@ mod tests {
         assert_eq!(journal.release(), Some(answer(7)));
     }
 
-    /// Returns the number of batches of this size that a store is given while its disk hangs.
-    fn given_during_a_flush(journal: &mut Journal, bytes: usize) -> usize {
-        let given = (0..=u8::MAX).filter_map(|key| {
-            journal.put(Space::Objects, vec![key], vec![0; bytes - 1]);
-            journal.next_batch()
-        });
-        given.count()
-    }
-
-    #[test]
-    fn changes_reach_the_store_during_a_flush_within_limits() {
-        let given = [100, SMALL_BYTES_MAX / 8, SMALL_BYTES_MAX / 2];
-        let given = given.map(|bytes| given_during_a_flush(&mut Journal::new(), bytes));
-        assert_eq!(given, [SMALL_BATCHES_MAX, 8, 2]);
-    }
-
     #[test]
     fn all_batches_behind_a_failed_one_are_written_again_in_their_order() {
         let mut journal = Journal::new();
-        given_during_a_flush(&mut journal, 100);
+        for key in 0..=u8::MAX {
+            journal.put(Space::Objects, vec![key], vec![0; 100]);
+            journal.next_batch();
+        }
         journal.stored(3);
         journal.failed(4, StoreFailure::Full);
         journal.retry();

@@ -9,8 +9,9 @@
 //!    undo, the journal holds it back until the batch is durable.
 //! 3. Between two calls, the driver carries out the outputs and reports which batches are durable.
 //!
-//! **Invariant:** nothing leaves this node that a crash could make untrue. Answers are the only
-//! exception: at its deadline, a request is answered without the disk, and the answer says so.
+//! **Invariant:** nothing leaves this node that a crash could make untrue. There are two
+//! exceptions. At its deadline, a request is answered without the disk, and the answer says so. A
+//! put may be pushed to replicas early if its dots are reserved, so that they are not drawn again.
 //!
 //! The parts call each other in one direction only. Work for a part above becomes a [task](tasks).
 

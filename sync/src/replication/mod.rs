@@ -460,6 +460,7 @@ impl Replication {
         #[cfg(feature = "planted")]
         node.storage.forget_tombstones(&mut node.io);
         node.policies.forget_old_tokens(&mut node.io);
+        node.storage.reservations_mut().end_unused_reservation();
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.superseded.repeat_displaced(io, holdings);
         node.watch.renew_subscriptions(io);

@@ -23,6 +23,13 @@ impl Replication {
         self.node.io.stamp(wall_ms)
     }
 
+    /// Ends the reservation of dots with the next batch, so that the next run has no gap to close.
+    ///
+    /// Call it before the node is stopped.
+    pub fn end_reservation(&mut self) {
+        self.node.storage.reservations_mut().end_reservation();
+    }
+
     /// The reason why writes are refused at present.
     ///
     /// `None` if they are accepted.

@@ -72,6 +72,11 @@ impl Work {
         matches!(self, Self::Operation(Op::Delete))
     }
 
+    /// Whether the change only replaces the value of a register.
+    pub(crate) const fn is_put(&self) -> bool {
+        matches!(self, Self::Operation(Op::Put(_)))
+    }
+
     /// Whether the change depends on the present value.
     pub(crate) const fn looks(&self) -> bool {
         matches!(self, Self::Function(_))

@@ -1,31 +1,58 @@
 //! The source of dots: one counter for the whole store, so that no dot is used twice (invariant 2).
 
-use meshwork_crdt::{Dot, ReplicaId};
+use core::ops::RangeInclusive;
+
+use meshwork_crdt::{CausalContext, Dot, ReplicaId};
+use meshwork_dht::Partition;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::io::Io;
-use crate::records;
+use crate::placement::holdings::Holdings;
+use crate::records::meta;
 use crate::storage::Storage;
+use crate::storage::reservation::Reservations;
 use crate::store::{ReadStore, Space, Store};
 
-/// Draws dots. The last dot is made durable in the same batch as the write that it identifies, and
-/// nothing leaves the node before that batch is durable. No other node has therefore seen a dot
-/// that is lost in a crash.
+/// Draws dots. The last dot is made durable in the same batch as the write that it identifies. A
+/// dot leaves the node only after this batch is durable, or if it is [reserved](super::reservation).
+/// No other node has therefore seen a dot that is drawn again after a crash.
 #[derive(Debug)]
 pub(super) struct Dots {
     replica: ReplicaId,
     last: u64,
     recorded: u64,
+    pub(super) reservations: Reservations,
 }
 
 impl Dots {
-    /// Continues after the last dot that an earlier run recorded. `last` is 0 for a new store.
-    pub(super) const fn new(replica: ReplicaId, last: u64) -> Self {
-        Self {
+    /// Continues after the last dot that an earlier run has recorded or reserved.
+    pub(super) fn restore(store: &dyn Store, replica: ReplicaId) -> Result<Self, ReadStore> {
+        let drawn = match read_counter(store, meta::DRAWN) {
+            Err(ReadStore::Damaged { .. }) => None,
+            drawn => drawn?,
+        };
+        // A store that has lost records may have either one without the other.
+        let last = stored_dots(store)?.max(drawn.unwrap_or(0));
+        Ok(Self {
             replica,
             last,
             recorded: last,
+            reservations: Reservations::restore(store, replica, drawn, last)?,
+        })
+    }
+
+    pub(super) const fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// Adds a run of this store's dots to a context, except for those in gaps.
+    pub(super) fn insert_known(&self, run: RangeInclusive<u64>, context: &mut CausalContext) {
+        let (mut from, to) = run.into_inner();
+        for (first, last) in self.reservations.gaps() {
+            context.insert_run(self.replica, from..=to.min(first.saturating_sub(1)));
+            from = from.max(last.saturating_add(1));
         }
+        context.insert_run(self.replica, from..=to);
     }
 }
 
@@ -35,14 +62,42 @@ impl Storage {
         Dot::new(self.dots.replica, self.dots.last + 1)
     }
 
+    /// The dot behind which none of this store's dots belongs to an object, if `written` is its
+    /// last known write of the object. Any dot in a gap may belong to it.
+    pub(crate) fn claim_after(&self, written: u64) -> u64 {
+        let ends = self.dots.reservations.gaps().map(|(_, last)| last);
+        ends.fold(written, u64::max)
+    }
+
+    pub(crate) const fn reservations(&self) -> &Reservations {
+        &self.dots.reservations
+    }
+
+    pub(crate) const fn reservations_mut(&mut self) -> &mut Reservations {
+        &mut self.dots.reservations
+    }
+
+    /// Returns whether the put that was just merged may be sent before it is durable.
+    pub(crate) fn may_send_early(
+        &mut self,
+        partition: Partition,
+        io: &mut Io,
+        holdings: &Holdings,
+    ) -> bool {
+        let Dots {
+            last, reservations, ..
+        } = &mut self.dots;
+        let may = reservations.may_send_early(partition, *last, io, holdings);
+        if reservations.is_changed() {
+            self.record_dots(io);
+        }
+        may
+    }
+
     /// Draws all dots before `free`, and returns the last of them.
     pub(crate) fn draw_until(&mut self, free: Dot) -> Dot {
         self.dots.last = self.dots.last.max(free.counter.saturating_sub(1));
         Dot::new(self.dots.replica, self.dots.last)
-    }
-
-    pub(super) const fn replica(&self) -> ReplicaId {
-        self.dots.replica
     }
 
     /// The dot that stands for no write. No write has the counter 0.
@@ -57,23 +112,37 @@ impl Storage {
 
     /// Records the last dot with the open batch, which also contains the writes of the new dots.
     pub(crate) fn record_dots(&mut self, io: &mut Io) {
-        let last = self.dots.last;
-        let is_new = core::mem::replace(&mut self.dots.recorded, last) != last;
+        let dots = &mut self.dots;
+        let is_new = core::mem::replace(&mut dots.recorded, dots.last) != dots.last;
         // Planted bug: after a crash, dots are drawn again that peers have already seen.
-        if is_new && !planted(Bug::DotsNotDurable) {
-            io.put_meta(records::meta::DOTS, last.to_be_bytes().to_vec());
+        if (is_new && !planted(Bug::DotsNotDurable)) || dots.reservations.is_changed() {
+            dots.reservations.record(dots.replica, dots.last, io);
         }
     }
 }
 
-/// Returns the last dot that a store has recorded, or 0 if there is none.
+fn read_counter(store: &dyn Store, key: &[u8]) -> Result<Option<u64>, ReadStore> {
+    let recorded = store.get(Space::Meta, key)?;
+    let counter = recorded.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
+    Ok(counter.map(u64::from_be_bytes))
+}
+
+/// Returns the last dot that a store has recorded or reserved, or 0 if there is none.
 ///
 /// No peer may have a later dot of this store.
 ///
 /// # Errors
 /// As [`Store::get`].
 pub fn stored_dots(store: &dyn Store) -> Result<u64, ReadStore> {
-    let recorded = store.get(Space::Meta, records::meta::DOTS)?;
-    let last = recorded.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
-    Ok(last.map_or(0, u64::from_be_bytes))
+    Ok(read_counter(store, meta::DOTS)?.unwrap_or(0))
+}
+
+/// Returns the last dot whose write a store has made durable, or 0 if there is none.
+///
+/// A peer may have a later dot of this store only from a put that was pushed to it.
+///
+/// # Errors
+/// As [`Store::get`].
+pub fn stored_writes(store: &dyn Store) -> Result<u64, ReadStore> {
+    read_counter(store, meta::DRAWN)?.map_or_else(|| stored_dots(store), Ok)
 }

@@ -28,6 +28,7 @@ pub(crate) mod objects;
 pub(crate) mod packing;
 #[cfg(feature = "planted")]
 pub(crate) mod planted;
+pub(crate) mod reservation;
 pub(crate) mod seen;
 
 use std::sync::Arc;
@@ -40,7 +41,7 @@ use crate::io::Io;
 use crate::io::tasks::{Applied, Task};
 use crate::key::Key;
 use crate::records;
-use crate::storage::dots::{Dots, stored_dots};
+use crate::storage::dots::Dots;
 use crate::storage::index::Index;
 use crate::storage::names::Names;
 use crate::storage::next_kept::NextKept;
@@ -65,10 +66,11 @@ pub(crate) struct Storage {
 impl Storage {
     /// Continues with the contents of the store.
     pub(crate) fn open(identity: &Identity, io: &Io) -> Result<Self, ReadStore> {
-        let (last_dot, names) = (stored_dots(io.store())?, Names::restore(io.store())?);
+        let dots = Dots::restore(io.store(), identity.replica)?;
+        let (last_dot, names) = (dots.last(), Names::restore(io.store())?);
         Ok(Self {
-            dots: Dots::new(identity.replica, last_dot),
-            objects: Objects::new(io.config.object_cache_bytes),
+            dots,
+            objects: Objects::new(identity.replica, io.config.object_cache_bytes),
             index: Index::new(identity.mesh_key),
             seen: SeenPartitions::restore(io.store(), &names, identity.origin, last_dot)?,
             names,

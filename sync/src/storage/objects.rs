@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use meshwork_crdt::{Limits, Object};
+use meshwork_crdt::{Limits, Object, ReplicaId};
 use meshwork_dht::{Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 
@@ -29,6 +29,8 @@ use crate::store::{ReadStore, Space, Store, scan_slots};
 /// not contain it.
 #[derive(Debug)]
 pub(crate) struct Objects {
+    /// The replica id of this store.
+    own: ReplicaId,
     pub(super) entries: BTreeMap<Position, CachedObject>,
     /// Each entry with the number of the use for which it was queued. An entry that was used since
     /// then moves to the end of the queue instead of being evicted.
@@ -78,8 +80,9 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 2 << 10;
 pub(crate) const LOG_RECORDS_MAX: u64 = 4_096;
 
 impl Objects {
-    pub(crate) const fn new(bytes_max: usize) -> Self {
+    pub(crate) const fn new(own: ReplicaId, bytes_max: usize) -> Self {
         Self {
+            own,
             entries: BTreeMap::new(),
             by_use: VecDeque::new(),
             next_use: 0,
@@ -232,9 +235,12 @@ impl Objects {
                 has_value: had_value,
             });
         }
+        // A peer can bring later dots of this store: a write that a crash has undone here, or the
+        // seen writes in the deletion of an old copy. The next write must not claim them again.
+        let own_last = |written: u64| written.max(entry.object.version().max_of(self.own));
         entry.mark = Mark {
             digest: after,
-            written: written.or(entry.mark.written),
+            written: written.or(entry.mark.written).map(own_last),
         };
         entry.write(&position, delta, journal);
         self.bytes = self.bytes - bytes_before + entry.bytes();

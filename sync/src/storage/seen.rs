@@ -6,10 +6,10 @@
 //! write.
 //!
 //! A complete sync adds the writes that the peer had seen when the sync began, because this store
-//! has all of them afterwards. A store has seen its own writes if its copy of the partition counts.
-//! Otherwise it records the writes that it makes, and reports them to the replicas with the
-//! handoff. When the data of a partition is handed off or damaged, the record of its seen writes is
-//! deleted, too.
+//! has all of them afterwards. A store has seen its own writes if its copy of the partition counts,
+//! except for those in a [gap](super::reservation). Otherwise it records the writes that it makes,
+//! and reports them to the replicas with the handoff. When the data of a partition is handed off or
+//! damaged, the record of its seen writes is deleted, too.
 
 use std::collections::BTreeMap;
 
@@ -196,10 +196,11 @@ impl Storage {
         if holdings.is_whole(partition) {
             return;
         }
-        let (own, since) = (self.replica(), self.seen.since);
+        let since = self.seen.since;
         let seen = self.seen.seen.entry(partition).or_default();
         let before = seen.last.max(since);
-        seen.context.insert_run(own, before + 1..=counter);
+        self.dots
+            .insert_known(before + 1..=counter, &mut seen.context);
         seen.last = counter;
         self.record_seen(partition, io);
         holdings.leave_anew(partition);
@@ -226,11 +227,11 @@ impl Storage {
         io: &mut Io,
         holdings: &Holdings,
     ) {
-        let (own, last) = (self.replica(), self.last_dot());
+        let last = self.last_dot();
         for partition in were_complete {
             if !holdings.is_whole(partition) && last > 0 {
                 let seen = self.seen.seen.entry(partition).or_default();
-                seen.context.insert_run(own, 1..=last);
+                self.dots.insert_known(1..=last, &mut seen.context);
                 seen.last = last;
                 self.record_seen(partition, io);
             }
@@ -268,7 +269,7 @@ impl Storage {
         let mut seen = seen.cloned().unwrap_or_default();
         if holdings.is_whole(partition) {
             let own = 1..=self.last_dot();
-            seen.context.insert_run(self.replica(), own);
+            self.dots.insert_known(own, &mut seen.context);
         }
         seen
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_crdt::Op;
 use meshwork_sync::{Batch, Config, Level, Message, SeenRecord, Space, Store};
 
-use crate::chaos::local;
+use crate::chaos::{durable, local};
 use crate::claims::{key, write};
 use crate::sim::{Sim, id, replica, secs, view};
 
@@ -556,4 +556,37 @@ fn who_keeps_a_namespace_and_writes_a_key_that_was_forgotten_has_what_the_replic
         local(&mut sim, 3, &key(&name)),
         local(&mut sim, 0, &key(&name))
     );
+}
+
+/// The deletion of the old copy contains all writes that the replicas have seen in the partition,
+/// among them later dots of the node that wrote the key.
+#[test]
+fn a_key_can_be_written_again_after_its_old_copy_was_deleted() {
+    let mut sim = start(3);
+    put(&mut sim, 2, "a/x");
+    put(&mut sim, 2, "a/y");
+    sim.run_for(secs(1));
+    // The replicas learn which writes node 2 has seen when they collect a tombstone beside the key.
+    let partition = |name: &str| key(name).position().partition();
+    let mut names = (0..).map(|n| format!("a/{n}"));
+    let neighbour = names.find(|it| partition(it) == partition("a/x")).unwrap();
+    put(&mut sim, 0, &neighbour);
+    delete(&mut sim, 0, &neighbour);
+    sim.run_for(secs(30));
+    sim.crash(2);
+    (0..2).for_each(|n| sim.set_view(n, view(0..2)));
+    delete(&mut sim, 0, "a/x");
+    sim.run_for(secs(60));
+    assert!(local(&mut sim, 0, &key("a/x")).is_empty());
+    sim.start(2);
+    (0..2).for_each(|n| sim.set_view(n, view(0..3)));
+    sim.connect_all();
+    let is_deleted = (0..500).any(|_| {
+        sim.run_for(Duration::from_millis(20));
+        durable(&mut sim, 2, &key("a/x")).is_some_and(|object| object.is_deleted())
+    });
+    assert!(is_deleted);
+    put(&mut sim, 2, "a/x");
+    sim.run_for(secs(1));
+    assert!(local(&mut sim, 0, &key("a/x")).has_value());
 }

@@ -20,6 +20,8 @@ mod disk;
 #[cfg(test)]
 mod drafts;
 #[cfg(test)]
+mod early;
+#[cfg(test)]
 mod expiry;
 #[cfg(test)]
 mod forgetting;

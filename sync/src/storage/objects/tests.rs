@@ -96,7 +96,7 @@ fn insert(counter: u64, bytes: usize) -> Object {
 }
 
 fn objects() -> Objects {
-    Objects::new(1 << 20)
+    Objects::new(ReplicaId::from_bytes([1; 8]), 1 << 20)
 }
 
 fn merged(disk: &Disk, deltas: impl IntoIterator<Item = Object>) -> (Objects, Journal) {
@@ -192,7 +192,7 @@ fn reads_alone_keep_the_cache_within_its_bound() {
         assert!(applied.is_ok());
     }
     disk.flush(&mut journal);
-    let mut objects = Objects::new(5_000);
+    let mut objects = Objects::new(ReplicaId::from_bytes([1; 8]), 5_000);
     for key in &keys {
         let entry = objects.load(&disk, &journal, &key.position()).unwrap();
         assert!(entry.is_some());
