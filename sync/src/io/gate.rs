@@ -39,7 +39,7 @@ const UNDER_WAY_MAX: usize = 2;
 pub const SMALL_BATCHES_MAX: usize = 128;
 
 /// Size of all unanswered batches from which they no longer count as small.
-const SMALL_BYTES_MAX: usize = 1 << 20;
+pub(super) const SMALL_BYTES_MAX: usize = 1 << 20;
 
 impl<W, T> Gate<W, T> {
     /// Creates a gate that holds back nothing.
@@ -224,18 +224,6 @@ mod tests {
         assert_eq!(gate.release(), None);
         gate.stored(batch);
         assert_eq!((gate.release(), gate.release()), (Some("second"), None));
-    }
-
-    #[test]
-    fn batches_reach_the_store_during_a_flush_within_limits() {
-        let given = [100, SMALL_BYTES_MAX / 8, SMALL_BYTES_MAX].map(|bytes| {
-            let mut gate = Gate::<(), ()>::new();
-            while gate.is_free() {
-                gate.hand_over_sized((), bytes);
-            }
-            gate.under_way_len()
-        });
-        assert_eq!(given, [SMALL_BATCHES_MAX, 8, 2]);
     }
 
     #[test]

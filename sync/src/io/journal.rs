@@ -242,6 +242,7 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::gate::{SMALL_BATCHES_MAX, SMALL_BYTES_MAX};
 
     fn answer(id: u64) -> Output {
         Output::Found {
@@ -269,13 +270,26 @@ mod tests {
         assert_eq!(journal.release(), Some(answer(7)));
     }
 
+    /// Returns the number of batches of this size that a store is given while its disk hangs.
+    fn given_during_a_flush(journal: &mut Journal, bytes: usize) -> usize {
+        let given = (0..=u8::MAX).filter_map(|key| {
+            journal.put(Space::Objects, vec![key], vec![0; bytes - 1]);
+            journal.next_batch()
+        });
+        given.count()
+    }
+
+    #[test]
+    fn changes_reach_the_store_during_a_flush_within_limits() {
+        let given = [100, SMALL_BYTES_MAX / 8, SMALL_BYTES_MAX / 2];
+        let given = given.map(|bytes| given_during_a_flush(&mut Journal::new(), bytes));
+        assert_eq!(given, [SMALL_BATCHES_MAX, 8, 2]);
+    }
+
     #[test]
     fn all_batches_behind_a_failed_one_are_written_again_in_their_order() {
         let mut journal = Journal::new();
-        for key in 0..=u8::MAX {
-            journal.put(Space::Objects, vec![key], vec![0; 100]);
-            journal.next_batch();
-        }
+        given_during_a_flush(&mut journal, 100);
         journal.stored(3);
         journal.failed(4, StoreFailure::Full);
         journal.retry();
