@@ -10,13 +10,23 @@ use crate::locked::Locked;
 
 /// The free space of a disk.
 pub(crate) trait FreeSpace: Debug + Send + Sync {
-    /// Returns the number of bytes that can still be written. This is called before every commit.
+    /// Returns the number of bytes that can still be written.
     fn bytes_free(&self) -> io::Result<u64>;
 
-    /// Returns the same, possibly as it was a moment ago. This is called several times for each
-    /// change.
+    /// Returns the same, possibly as it was a moment ago.
     fn bytes_free_lately(&self) -> io::Result<u64> {
         self.bytes_free()
+    }
+
+    /// Returns the free space, which is exact unless it exceeds `bytes_needed` by far. This is
+    /// called for each change and each commit. If the system cannot report the free space, the
+    /// engine will notice a full disk.
+    fn room_for(&self, bytes_needed: u64) -> u64 {
+        let lately = self.bytes_free_lately().unwrap_or(u64::MAX);
+        match lately.saturating_sub(bytes_needed) < PLENTY_BYTES {
+            true => self.bytes_free().unwrap_or(u64::MAX),
+            false => lately,
+        }
     }
 }
 
@@ -38,18 +48,10 @@ impl Headroom {
         }
     }
 
-    /// Returns the free space besides the reserve, in bytes. If the system cannot report it, the
-    /// engine will notice a full disk.
+    /// Returns the free space besides the reserve, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        let besides = |free: io::Result<u64>| {
-            let free = free.unwrap_or(u64::MAX);
-            free.saturating_sub(self.reserve_bytes)
-        };
-        let lately = besides(self.free_space.bytes_free_lately());
-        match lately < PLENTY_BYTES {
-            true => besides(self.free_space.bytes_free()),
-            false => lately,
-        }
+        let room = self.free_space.room_for(self.reserve_bytes);
+        room.saturating_sub(self.reserve_bytes)
     }
 }
 

@@ -378,10 +378,13 @@ impl Worker {
     /// Returns the free space for a round, in bytes. If it is not enough and the engine has run out
     /// of disk space, the engine first frees the space of its unfinished work.
     fn room_for(&mut self, round: &[QueuedBatch]) -> u64 {
-        let room = self.room();
         let bytes: u64 = round.iter().map(|one| one.bytes.saturating_mul(2)).sum();
-        let is_short = room < bytes.saturating_add(self.limits.reserve_bytes);
-        if is_short
+        let bytes_needed = bytes.saturating_add(self.limits.reserve_bytes);
+        let room = match self.health {
+            Health::Writing => self.free_space.room_for(bytes_needed),
+            Health::Full { .. } | Health::ReadOnly { .. } => self.room(),
+        };
+        if room < bytes_needed
             && matches!(self.health, Health::Writing)
             && let Err(cause) = self.engine.check()
         {

@@ -34,6 +34,9 @@ pub(super) struct Caller {
 
 /// Checks the origin of a request, the rights of its token and the number of open requests, and
 /// counts the request.
+///
+/// The HTTP library copies this future several times for each request. Large futures within it that
+/// only some requests need are therefore boxed.
 pub(super) async fn guard(
     door: Door,
     caller: Caller,
@@ -155,7 +158,7 @@ async fn access(
         return Ok(Access::Everything);
     }
     if let Some(shown) = shown.or(in_address(uri).filter(|_| is_apps))
-        && let Some(access) = door.tokens.access(shown, &door.mesh).await?
+        && let Some(access) = Box::pin(door.tokens.access(shown, &door.mesh)).await?
     {
         return Ok(access);
     }

@@ -45,7 +45,7 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
     match authority() {
         Some(authority) => {
             let open = access.as_ref().and_then(|access| door.clients.open(access));
-            bounded(&door, authority, open, response).await
+            Box::pin(bounded(&door, authority, open, response)).await
         }
         None => response,
     }
@@ -55,7 +55,7 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
 async fn ended_while_reading(authority: impl FnOnce() -> Option<Authority>) -> DoorFailure {
     tokio::time::sleep(SHORT).await;
     match authority().filter(Authority::is_for_reading) {
-        Some(authority) => authority.ended().await,
+        Some(authority) => Box::pin(authority.ended()).await,
         None => pending().await,
     }
 }
