@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::Object;
+use meshwork_dht::Position;
 use meshwork_sync::{
     Found, Key, Level, Output as Replicated, ReadError, ReadStore, Written, stored_copy,
     stored_object, stored_version,
@@ -241,6 +242,17 @@ impl Inner {
         })
     }
 
+    /// Describes the version that a machine has stored of an object.
+    fn version_of(&self, machine: usize, position: &Position) -> String {
+        match stored_object(&*self.store(machine), position) {
+            Ok(Some((key, object))) => {
+                let (version, replicas) = (object.version(), self.replicas(machine, &key));
+                format!("n{machine} has {key} at {version:?} and places it on {replicas:?}")
+            }
+            Ok(None) | Err(_) => format!("n{machine} has nothing"),
+        }
+    }
+
     /// A key that has different values on its replicas, or that one of them lacks.
     fn disagreement(&self, members: &[usize]) -> Option<String> {
         let mut positions = Vec::new();
@@ -272,7 +284,10 @@ impl Inner {
                     None => seen = Some((number, object)),
                     Some((_, before)) if is_shown_alike(before.as_deref(), object.as_deref()) => {}
                     Some((other, _)) => {
-                        return Some(format!("n{other} and n{number} differ about {position:.8}"));
+                        let [one, two] = [*other, number].map(|n| self.version_of(n, &position));
+                        return Some(format!(
+                            "n{other} and n{number} differ about {position:.8}: {one}, and {two}"
+                        ));
                     }
                 }
             }

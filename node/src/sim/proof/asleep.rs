@@ -11,7 +11,7 @@ use crate::sim::queue::secs;
 use crate::sim::reach::Reach;
 use crate::sim::violation::Violation;
 use crate::sim::workload::linear::Op;
-use crate::sim::workload::{Host, StrongOracle, ask_strong, settle_strong};
+use crate::sim::workload::{Host, StrongOracle, ask_strong, create_strong, settle_strong};
 use crate::sim::world::{Inner, World};
 
 /// The longest time until an idle group sleeps. The clients may have left sessions and locks, which
@@ -36,6 +36,10 @@ impl World {
         };
         if !self.inner.borrow().can_sleep() {
             return Ok(());
+        }
+        // If the group was unavailable during the whole load, no client has created the namespace.
+        if let Some(mesh) = (0..self.machines()).find_map(|machine| self.mesh(machine)) {
+            create_strong(&mesh, key.namespace(), ANSWERS_WITHIN).await;
         }
         let leader = self.until_asleep().await?;
         self.judge_silence().await?;

@@ -96,6 +96,7 @@ pub use record::{Effect, Outcome, Request, Write};
 pub use seen::{Seen, Shown, Slot};
 pub use session::{Session, Workload};
 pub use settle::{Unsettled, settle};
+pub(crate) use strong_ask::create as create_strong;
 pub use strong_oracle::{AskId, StrongOracle, StrongTally};
 pub(crate) use strong_session::ask as ask_strong;
 pub use strong_session::{StrongSession, StrongWorkload};

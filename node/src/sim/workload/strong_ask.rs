@@ -31,7 +31,7 @@ impl UnderLock {
 }
 
 /// Makes a namespace strong. Returns whether it certainly is.
-pub(super) async fn create(mesh: &Mesh, namespace: &str, timeout: Duration) -> bool {
+pub(crate) async fn create(mesh: &Mesh, namespace: &str, timeout: Duration) -> bool {
     match mesh.strong(namespace) {
         Ok(keys) => keys.within(timeout).create().await.is_ok(),
         Err(_) => false,
