@@ -270,7 +270,7 @@ impl Node {
     pub fn handle_stop(&mut self, now: Time) {
         self.membership.handle_stop();
         self.replication.write_down_changes();
-        self.replication.end_reservation();
+        self.replication.handle_stop();
         self.after(now);
     }
 

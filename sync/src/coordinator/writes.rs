@@ -308,6 +308,10 @@ impl Coordinator {
             }
             false => (write.level.needed(replicas.max(1)), write.timeout),
         };
+        if let Some(seq) = seq {
+            let (io, holdings) = (&mut node.io, &node.holdings);
+            node.delivery.defer(seq, write.level, io, holdings);
+        }
         match seq {
             Some(seq) if needed > here => {
                 if write.work.is_put() {

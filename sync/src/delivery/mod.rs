@@ -3,7 +3,8 @@
 //! 1. A change that other replicas have to receive is queued in the [outbox], in the same batch as
 //!    the change itself.
 //! 2. As soon as the batch is durable, the change is [pushed](pushes) to each connected replica. A
-//!    put with reserved dots is pushed at once. At most a window of pushes is in transit to a peer.
+//!    put with reserved dots is pushed at once. For a replica that no quorum needs, it may be
+//!    [deferred](deferral) briefly. At most a window of pushes is in transit to a peer.
 //! 3. The peer merges the items, and acknowledges them once they are durable on its disk. An item
 //!    that it refuses is offered again later.
 //! 4. If a replica is offline, up to two other nodes store the change in a [hinted
@@ -18,6 +19,7 @@
 //! Source: hinted handoff as in DeCandia et al., "Dynamo" (SOSP 2007). Where we differ: nodes that
 //! hold a hint never count towards a quorum.
 
+mod deferral;
 pub(crate) mod hinted_handoff;
 pub(crate) mod hints;
 pub(crate) mod outbox;
@@ -27,15 +29,17 @@ pub(crate) mod status;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_dht::{Partitions, Position};
-use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
+use meshwork_membership::{NodeId, Time};
 
+use crate::delivery::deferral::Deferrals;
 use crate::delivery::outbox::{Lag, Outbox};
 use crate::delivery::pushes::InTransit;
 use crate::identity::Identity;
 use crate::io::Io;
 use crate::message::Item;
 use crate::placement::holdings::Holdings;
+use crate::request::Level;
 use crate::store::ReadStore;
 
 /// The changes that peers lack.
@@ -43,6 +47,7 @@ use crate::store::ReadStore;
 pub(crate) struct Delivery {
     outbox: Outbox,
     in_transit: BTreeMap<NodeId, InTransit>,
+    deferrals: Deferrals,
     /// Whether there may be something to send.
     is_due: bool,
 }
@@ -55,6 +60,7 @@ impl Delivery {
         Ok(Self {
             outbox,
             in_transit: BTreeMap::new(),
+            deferrals: Deferrals::default(),
             is_due: false,
         })
     }
@@ -82,6 +88,23 @@ impl Delivery {
     /// Lets a queued change with reserved dots leave before it is durable.
     pub(crate) fn send_early(&mut self, seq: u64) {
         self.outbox.send_early(seq);
+    }
+
+    /// Defers the latest queued change for the replicas that neither its consistency level nor a
+    /// majority needs.
+    pub(crate) fn defer(&mut self, seq: u64, level: Level, io: &mut Io, holdings: &Holdings) {
+        let Some((partition, _)) = self.outbox.waiting(seq) else {
+            return;
+        };
+        let replicas = holdings.placement().replicas(partition);
+        let needed = level.max(Level::Quorum).needed(replicas.len());
+        let needed = needed.saturating_sub(holdings.is_replica(partition).into());
+        self.deferrals.defer(seq, replicas, needed, io);
+    }
+
+    /// Lets the deferred changes for a peer leave.
+    pub(crate) fn release_deferred(&mut self, peer: NodeId, now: Time) {
+        self.is_due |= self.deferrals.release(peer, now);
     }
 
     /// Whether any peer still lacks changes of the key at `position`.

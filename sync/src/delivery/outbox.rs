@@ -70,6 +70,19 @@ pub(super) struct WaitingDelta<'a> {
     pub(super) bytes: u64,
 }
 
+/// The limits for the next push to a peer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PushLimits<'a> {
+    /// The size of all entries together. A longer entry is taken alone.
+    pub(super) bytes_max: usize,
+    /// Longer entries are set aside.
+    pub(super) item_bytes_max: usize,
+    /// The partitions in which entries with reserved dots need not be durable.
+    pub(super) early: Option<&'a Partitions>,
+    /// The first entry that has to wait for a later push.
+    pub(super) deferred: Option<u64>,
+}
+
 /// The next deltas for a peer.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct TakenDeltas {
@@ -220,22 +233,19 @@ impl Outbox {
         }
     }
 
-    /// Takes the next durable entries for `peer`, which are in transit from then on. In the
-    /// partitions `early`, entries with reserved dots need not be durable.
-    ///
-    /// It takes up to `bytes_max` in total, but at least one entry. Entries with more than
-    /// `item_bytes_max` are set aside.
+    /// Takes the next durable entries for `peer`, which are in transit from then on.
     pub(super) fn take(
         &mut self,
-        (peer, early): (NodeId, Option<&Partitions>),
-        (bytes_max, item_bytes_max): (usize, usize),
+        peer: NodeId,
+        limits: PushLimits<'_>,
         journal: &mut Journal,
         store: &dyn Store,
     ) -> Result<TakenDeltas, ReadStore> {
         let mut taken = TakenDeltas::default();
         let mut bytes = 0;
         while let Some(queue) = self.queues.get_mut(&peer) {
-            let Some(seq) = queue.ready.first().copied() else {
+            let is_due = |seq: &u64| limits.deferred.is_none_or(|deferred| *seq < deferred);
+            let Some(seq) = queue.ready.first().copied().filter(is_due) else {
                 break;
             };
             let entry = self
@@ -243,13 +253,13 @@ impl Outbox {
                 .get(&seq)
                 .expect("a queue names only entries that exist");
             let partition = entry.position.partition();
-            let is_early = entry.is_early && early.is_some_and(|it| it.contains(partition));
+            let is_early = entry.is_early && limits.early.is_some_and(|it| it.contains(partition));
             // Planted bug: a peer learns of a dot that is lost here in a crash. It then ignores the
             // write that receives the same dot later.
             let leaves =
                 is_early || journal.is_durable(entry.batch) || planted(Bug::SendBeforeDurable);
-            let too_long = entry.bytes > item_bytes_max;
-            let fits = taken.items.is_empty() || bytes + entry.bytes <= bytes_max;
+            let too_long = entry.bytes > limits.item_bytes_max;
+            let fits = taken.items.is_empty() || bytes + entry.bytes <= limits.bytes_max;
             if !leaves || !(fits || too_long) {
                 break;
             }

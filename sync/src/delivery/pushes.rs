@@ -11,7 +11,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::Delivery;
 use crate::delivery::hinted_handoff::has_vote;
-use crate::delivery::outbox::AWAY_PART;
+use crate::delivery::outbox::{AWAY_PART, PushLimits};
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
@@ -166,10 +166,14 @@ impl Delivery {
                 self.push(peer, PushPurpose::Owed(hints), items, io);
                 continue;
             }
-            let limits = (io.config.push_bytes_max, io.peers.item_bytes_max(peer));
-            let early = storage.reservations().early_partitions(peer, io);
+            let limits = PushLimits {
+                bytes_max: io.config.push_bytes_max,
+                item_bytes_max: io.peers.item_bytes_max(peer),
+                early: storage.reservations().early_partitions(peer, io),
+                deferred: self.deferrals.first(peer),
+            };
             let (store, journal) = io.disk();
-            let taken = self.outbox.take((peer, early), limits, journal, store)?;
+            let taken = self.outbox.take(peer, limits, journal, store)?;
             set_aside(peer, &taken.too_long, io);
             if taken.items.is_empty() {
                 break;
@@ -277,6 +281,9 @@ impl Delivery {
         let timer = io.now + io.config.push_timeout + long;
         io.set_timer(timer, Timer::Push(peer, id));
         let may_leave = matches!(purpose, PushPurpose::Deliver(_));
+        if may_leave {
+            self.deferrals.pace(peer).asked(id, io.now);
+        }
         let push = Push {
             purpose,
             bytes,
@@ -327,6 +334,10 @@ impl Delivery {
         let deleted = deleted.count();
         let refused = refused.iter().copied().filter(|(at, _)| at & TAKEN == 0);
         let refused: BTreeMap<u32, Refusal> = refused.collect();
+        // A refusal is fast, but completes no quorum.
+        if refused.is_empty() {
+            self.deferrals.pace(from).answered(id, io.now);
+        }
         io.counts.items_refused_by_peers += refused.len() as u64;
         io.tell_refusals(from, Refuser::Peer, refused.values().copied());
         match push.purpose {
@@ -386,6 +397,7 @@ impl Delivery {
 
     /// Queues everything again that was in transit to a peer, because its connection is gone.
     pub(crate) fn drop_pushes(&mut self, peer: NodeId, io: &mut Io) {
+        self.deferrals.forget_peer(peer);
         let in_transit = self.in_transit.remove(&peer);
         for (id, push) in in_transit.unwrap_or_default().pushes {
             io.cancel_timer(push.timer, Timer::Push(peer, id));

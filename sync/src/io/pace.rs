@@ -14,7 +14,7 @@ use meshwork_membership::Time;
 
 /// The response time of a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     usual: Option<UsualPace>,
     /// The question that is being measured, and the time at which it was sent.
     timed: Option<(u64, Time)>,
@@ -33,12 +33,12 @@ const NEAR: Duration = Duration::from_millis(10);
 const LOST: Duration = Duration::from_secs(30);
 
 impl Pace {
-    pub(super) fn asked(&mut self, id: u64, now: Time) {
+    pub(crate) fn asked(&mut self, id: u64, now: Time) {
         let is_timed = |(_, since): &(u64, Time)| now.since(*since) < LOST;
         self.timed = self.timed.filter(is_timed).or(Some((id, now)));
     }
 
-    pub(super) fn answered(&mut self, id: u64, now: Time) {
+    pub(crate) fn answered(&mut self, id: u64, now: Time) {
         let Some((_, since)) = self.timed.take_if(|(timed, _)| *timed == id) else {
             return;
         };
@@ -61,15 +61,18 @@ impl Pace {
         Some(mean + deviation * 4)
     }
 
-    /// The distance of a peer, in steps that each double the response time. A peer that was never
-    /// asked counts as near, so that its response time soon becomes known. A peer that is silent
-    /// for longer than usual counts as more distant.
-    pub(super) fn steps_away(&self, now: Time) -> u32 {
+    /// The expected response time. It is zero for a peer that was never asked, so that its response
+    /// time soon becomes known. It grows while a peer is silent for longer than usual.
+    pub(crate) fn expected(&self, now: Time) -> Duration {
         let mean = self.usual.map_or(Duration::ZERO, |usual| usual.mean);
         let silent = self.timed.map(|(_, since)| now.since(since));
         let silent = silent.filter(|silent| Some(*silent) > self.most());
-        let expected = mean.max(silent.unwrap_or_default());
-        let nears = expected.as_micros() / NEAR.as_micros();
+        mean.max(silent.unwrap_or_default())
+    }
+
+    /// The distance of a peer, in steps that each double the expected response time.
+    pub(super) fn steps_away(&self, now: Time) -> u32 {
+        let nears = self.expected(now).as_micros() / NEAR.as_micros();
         u128::BITS - nears.leading_zeros()
     }
 }

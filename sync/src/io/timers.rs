@@ -20,6 +20,8 @@ pub(crate) enum Timer {
     Survey,
     Surveyed(u64),
     Push(NodeId, u64),
+    /// The writes that were deferred for a peer are pushed.
+    Deferred(NodeId),
     Unpark(NodeId, u64),
     Offer(NodeId, Position),
     Session(NodeId, u64),

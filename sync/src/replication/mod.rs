@@ -369,6 +369,7 @@ impl Replication {
             Timer::Survey => cache.survey(node),
             Timer::Surveyed(id) => cache.survey_timed_out(id, node),
             Timer::Push(peer, id) => node.delivery.push_timed_out(peer, id, &mut node.io),
+            Timer::Deferred(peer) => node.delivery.release_deferred(peer, node.io.now),
             Timer::Unpark(peer, seq) => node.delivery.offer(peer, seq),
             Timer::Session(peer, session) => self
                 .anti_entropy

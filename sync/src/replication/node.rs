@@ -23,11 +23,16 @@ impl Replication {
         self.node.io.stamp(wall_ms)
     }
 
-    /// Ends the reservation of dots with the next batch, so that the next run has no gap to close.
+    /// Prepares an orderly stop.
     ///
-    /// Call it before the node is stopped.
-    pub fn end_reservation(&mut self) {
-        self.node.storage.reservations_mut().end_reservation();
+    /// Deferred writes are pushed at once. The next batch ends the reservation of dots, so that the
+    /// next run has no gap to close.
+    pub fn handle_stop(&mut self) {
+        let node = &mut self.node;
+        for peer in node.io.peers.links.keys() {
+            node.delivery.release_deferred(*peer, node.io.now);
+        }
+        node.storage.reservations_mut().end_reservation();
     }
 
     /// The reason why writes are refused at present.

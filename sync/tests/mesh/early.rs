@@ -182,7 +182,7 @@ fn a_reservation_ends_with_a_stop_or_without_use() {
     assert!(!has_record(&sim));
     reserve(&mut sim);
     let before = answer(&mut sim, "a/x", Op::Put("2".into())).unwrap();
-    sim.on(HERE, Replication::end_reservation);
+    sim.on(HERE, Replication::handle_stop);
     sim.run_for(10 * STEP);
     assert!(!has_record(&sim));
     sim.crash(HERE);

@@ -16,6 +16,8 @@ mod claims;
 #[cfg(test)]
 mod clocks;
 #[cfg(test)]
+mod deferral;
+#[cfg(test)]
 mod disk;
 #[cfg(test)]
 mod drafts;

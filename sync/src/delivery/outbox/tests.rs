@@ -58,10 +58,18 @@ fn outbox(entries_max: usize) -> Outbox {
     Outbox::new(OWN, &config)
 }
 
+const fn limits(item_bytes_max: usize) -> PushLimits<'static> {
+    PushLimits {
+        bytes_max: 1_000,
+        item_bytes_max,
+        early: None,
+        deferred: None,
+    }
+}
+
 fn seqs(outbox: &mut Outbox, peer: u8, journal: &mut Journal) -> Vec<u64> {
-    let limits = (1_000, usize::MAX);
     let taken = outbox
-        .take((node(peer), None), limits, journal, &Nothing)
+        .take(node(peer), limits(usize::MAX), journal, &Nothing)
         .unwrap();
     taken.items.into_iter().map(|(seq, _)| seq).collect()
 }
@@ -95,7 +103,7 @@ fn what_a_peer_does_not_take_is_set_aside_and_holds_nothing_up() {
     let short = outbox.push(item(), nodes([2]), &mut journal);
     flush(&mut journal);
     let mut take = |outbox: &mut Outbox| {
-        let taken = outbox.take((node(2), None), (1_000, 40), &mut journal, &Nothing);
+        let taken = outbox.take(node(2), limits(40), &mut journal, &Nothing);
         taken.unwrap()
     };
     let taken = take(&mut outbox);
