@@ -58,6 +58,7 @@ bugs! {
     OldCopyBelieved "old-copy-believed": "a deleted key does not return with an old copy after its tombstone was collected";
     SeenOutlivesData "seen-outlives-data": "a replica still has every write that it reports as seen, or the write was deleted";
     SeenNotDurable "seen-not-durable": "a deleted key that was forgotten stays deleted, also after a crash";
+    GapCovered "gap-covered": "a put that its coordinator has lost in a crash does not count as deleted";
     MergeByArrival "merge-by-arrival": "order and repetition of deliveries never matter";
     MoveBeforeData "move-before-data": "a new replica counts only once it has the data";
     DisplacedCounts "displaced-counts": "a superseded node counts towards quorums again only after anti-entropy";

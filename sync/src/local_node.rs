@@ -20,7 +20,7 @@ use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::displacement::Displacement;
 use crate::message::policy::is_own;
-use crate::message::{Message, RejectMessage};
+use crate::message::{Item, Message, RejectMessage};
 use crate::placement::holdings::Holdings;
 use crate::placement::superseded::{DISPLACED_MAX, Displaced};
 use crate::policy::Policies;
@@ -279,10 +279,16 @@ impl LocalNode {
 
     /// Lets the put that was just queued leave before it is durable, if its dots are reserved.
     pub(crate) fn send_early(&mut self, seq: u64, partition: Partition) {
-        let (io, holdings) = (&mut self.io, &self.holdings);
-        if self.storage.may_send_early(partition, io, holdings) {
+        // Only a replica receives its lost writes back in a sync.
+        if !self.holdings.is_replica(partition) {
+            return;
+        }
+        let last = self.storage.last_dot();
+        let reservations = self.storage.reservations_mut();
+        reservations.note_put(partition, &self.io, &self.holdings);
+        if reservations.is_reserved(last, &self.io) {
             self.delivery.send_early(seq);
-            io.counts.writes_sent_early += 1;
+            self.io.counts.writes_sent_early += 1;
         }
     }
 
@@ -324,8 +330,21 @@ impl LocalNode {
         if applied.changed() {
             self.watch.report(key, applied.after, io, storage, policies);
             io.add_task(Task::Merged(key.clone(), applied));
+            // The crash has also undone the entry in the outbox, so other replicas may lack the put.
+            if written.is_none() && storage.covers_lost_put(delta.version()) {
+                let (key, object) = (key.clone(), delta.encode());
+                self.forward(Item { key, object });
+            }
         }
         Ok(applied)
+    }
+
+    /// Queues a change that a peer has sent for the other replicas of its key.
+    pub(crate) fn forward(&mut self, item: Item) {
+        let others = self.holdings.others(item.key.position().partition());
+        if !others.is_empty() {
+            self.delivery.queue(item, others, &mut self.io);
+        }
     }
 }
 

@@ -255,6 +255,9 @@ pub struct Status {
     /// Number of partitions to sync with peers that were offline, counted once for each peer.
     #[serde(default)]
     pub outbox_partitions: u64,
+    /// Number of crashes after which other members may still have puts that this node has lost.
+    #[serde(default)]
+    pub open_gaps: usize,
     /// Whether this node holds nothing that other nodes still need.
     pub handed_over: bool,
     /// The strong group, as this node sees it.
@@ -365,6 +368,7 @@ impl Node {
             outbox_deltas: outbox.entries,
             outbox_bytes: outbox.bytes,
             outbox_partitions: outbox.partitions,
+            open_gaps: self.replication.open_gaps(),
             handed_over: self.is_handed_over(),
             strong: self.strong_status(),
             store_failure: store_failure.map(StoreFailure::to_string),

@@ -17,6 +17,7 @@ mod arrival;
 mod custody;
 mod judge;
 mod links;
+mod lost_puts;
 mod machine;
 mod process;
 mod reach;

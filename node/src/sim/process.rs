@@ -43,6 +43,7 @@ impl Inner {
         if target.is_up() || target.retired || target.given_up {
             return;
         }
+        self.note_lost_puts(machine);
         let setup = self.node_setup(machine);
         let store = self.store(machine);
         let copies = Copies(Arc::clone(&store));
@@ -573,7 +574,7 @@ impl Inner {
         if let Some(reason) = terms.and_then(|terms| unreadable(carried, terms)) {
             self.violate(Violation::Unreadable { from, to, reason });
         }
-        self.note_asked(carried);
+        self.note_arrived(carried);
         let (clock, id) = (self.clock(to), self.machines[from].id);
         let taken = self.on(to, |process| {
             let node = &mut process.node;

@@ -65,6 +65,16 @@ pub enum Violation {
         dot: u64,
         durable: u64,
     },
+    /// A node claims to have seen a put that it has lost in a crash. Its replicas would delete it.
+    #[error(
+        "n{machine} has lost {dot:?} of {key} in a crash, and reports it as seen while n{holder} has the value"
+    )]
+    LostPutCovered {
+        machine: usize,
+        key: Key,
+        dot: Dot,
+        holder: usize,
+    },
     /// A node answered as if a key had never been written, although its record of the key is
     /// damaged.
     #[error("n{machine} shows nothing of {key}, of which its record is damaged")]
@@ -158,6 +168,7 @@ impl Violation {
             Self::DroppedTooEarly { .. } => "dropped too early",
             Self::AnswersUnasked { .. } => "answers unasked",
             Self::SentTooEarly { .. } => "sent too early",
+            Self::LostPutCovered { .. } => "lost put covered",
             Self::DamageHidden { .. } => "damage hidden",
             Self::CopyHidden { .. } => "copy hidden",
             Self::Outdated { .. } => "outdated",

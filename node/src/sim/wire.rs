@@ -1,7 +1,7 @@
 //! Checks of the messages between nodes, at the moment they are sent.
 
-use meshwork_crdt::{Kind, Limits, Object};
-use meshwork_sync::{Message, Refusal, TAKEN, Terms, stored_dots, stored_writes};
+use meshwork_crdt::{Dot, Kind, Limits, Object};
+use meshwork_sync::{Key, Message, Refusal, TAKEN, Terms, stored_dots, stored_writes};
 
 use super::network::{Carried, end, pair};
 use super::violation::Violation;
@@ -10,58 +10,65 @@ use crate::protocol::Class;
 use meshwork_strong as strong;
 
 impl Inner {
-    /// Records the request in a frame that arrives. It may be answered over the same connection.
-    pub(crate) fn note_asked(&mut self, carried: &Carried) {
+    /// Records a frame that arrives. A request in it may be answered over the same connection.
+    pub(crate) fn note_arrived(&mut self, carried: &Carried) {
         let Carried { from, to, .. } = *carried;
-        if let Some(Message::Push { id, .. } | Message::Get { id, .. }) = message_of(carried)
+        let Some(message) = message_of(carried) else {
+            return;
+        };
+        self.note_returned_puts(to, &message);
+        if let Message::Push { id, .. } | Message::Get { id, .. } = message
             && let Some(link) = self.network.links.get_mut(&pair(from, to))
         {
             link.asked[end(to, from)].insert(id);
         }
     }
 
-    /// Checks a frame that is sent. It may answer only requests from this connection, and may not
-    /// show a dot that a crash of its sender would undo, except for the reserved dot of a put.
+    /// Checks a frame that is sent. It may answer only requests from this connection.
     pub(crate) fn judge_sent(&mut self, carried: &Carried) {
         let Carried { from, to, .. } = *carried;
-        let message = message_of(carried);
-        if let Some(Message::PushAck { id, .. } | Message::Got { id, .. }) = message {
+        let Some(message) = message_of(carried) else {
+            return;
+        };
+        if let Message::PushAck { id, .. } | Message::Got { id, .. } = message {
             let link = self.network.link(from, to);
             if link.is_some_and(|link| !link.asked[end(from, to)].contains(&id)) {
                 self.violate(Violation::AnswersUnasked { from, to, id });
             }
         }
-        let replica = self.machines[from].replica;
-        let is_push = matches!(message, Some(Message::Push { .. }));
-        let objects = match message {
-            Some(Message::Push { items, .. }) => {
-                items.into_iter().map(|item| item.object).collect()
+        self.judge_lost_puts(from, &message);
+        if let Message::Push { items, .. } = &message {
+            for item in items {
+                self.judge_own_dots(carried, &item.object, Some(&item.key));
             }
-            Some(Message::Got { object, .. }) => vec![object],
-            _ => Vec::new(),
+        } else if let Message::Got { object, .. } = &message {
+            self.judge_own_dots(carried, object, None);
+        }
+    }
+
+    /// Checks that an object shows no dot that a crash of its sender would undo, except for the
+    /// reserved dot of a put. `pushed` is its key if it is part of a push.
+    fn judge_own_dots(&mut self, carried: &Carried, object: &[u8], pushed: Option<&Key>) {
+        let Carried { from, to, .. } = *carried;
+        let (store, replica) = (self.store(from), self.machines[from].replica);
+        let (Ok(object), Ok(mut durable)) = (
+            Object::decode(object, &Limits::LOCAL),
+            stored_writes(&*store),
+        ) else {
+            return;
         };
-        let decoded = |bytes: &Vec<u8>| Object::decode(bytes, &Limits::LOCAL).ok();
-        let (puts, others): (Vec<Object>, _) = objects
-            .iter()
-            .filter_map(decoded)
-            .partition(|object| is_push && object.kinds().eq([Kind::Register]));
-        for (objects, may_be_reserved) in [(puts, true), (others, false)] {
-            let dots = objects.iter().map(|it| it.version().max_of(replica));
-            let Some(dot) = dots.max() else { continue };
-            let durable = match may_be_reserved {
-                true => stored_dots(&*self.store(from)),
-                false => stored_writes(&*self.store(from)),
-            };
-            if let Ok(durable) = durable
-                && dot > durable
-            {
-                self.violate(Violation::SentTooEarly {
-                    from,
-                    to,
-                    dot,
-                    durable,
-                });
-            }
+        let dot = object.version().max_of(replica);
+        if let Some(key) = pushed.filter(|_| dot > durable && object.kinds().eq([Kind::Register])) {
+            self.note_sent_early(from, Dot::new(replica, dot), key);
+            durable = stored_dots(&*store).unwrap_or(dot);
+        }
+        if dot > durable {
+            self.violate(Violation::SentTooEarly {
+                from,
+                to,
+                dot,
+                durable,
+            });
         }
     }
 }

@@ -15,6 +15,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::custody::{Claims, Decided, Promised};
 use super::disk::Disk;
+use super::lost_puts::EarlyPut;
 use super::machine::{Machine, MachineClock, Machines};
 use super::network::{Distance, Network};
 use super::queue::{Event, Queue};
@@ -76,6 +77,7 @@ pub(crate) struct Inner {
     pub(crate) network: Network,
     pub(crate) trace: RunTrace,
     pub(crate) dots: BTreeMap<meshwork_crdt::Dot, meshwork_sync::Key>,
+    pub(crate) early_puts: Vec<EarlyPut>,
     pub(crate) promised: Promised,
     pub(crate) violation: Option<Violation>,
     /// Whether all faults are over. Planned faults then neither begin nor end any more.
@@ -113,6 +115,7 @@ impl World {
             network: Network::default(),
             trace: RunTrace::default(),
             dots: BTreeMap::new(),
+            early_puts: Vec::new(),
             promised: Promised::default(),
             violation: None,
             calm: false,

@@ -6,6 +6,7 @@
 )]
 
 mod changes;
+mod early;
 mod elections;
 mod faults;
 mod first_program;

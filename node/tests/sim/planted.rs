@@ -5,7 +5,11 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use meshwork::sim::{Bug, FaultKind, Keep, Plan, hunt};
+use meshwork::sim::{Bug, FaultKind, Keep, Plan, Setup, Simulation, Violation, World, hunt};
+use meshwork_membership::planted;
+use meshwork_sync::Level;
+
+use crate::{at, secs, start_all};
 
 /// The seeds that find each bug, if the first seed does not. Other seeds may do so after a change
 /// of the code. The test then looks for them, and names them.
@@ -49,7 +53,8 @@ const FOUND_BY: [(Bug, u64); 35] = [
 
 /// Bugs that take hundreds of seeds. The tests of the engine, or those of one fault here and in
 /// [`files`](crate::files), prove that they are detected.
-const TOO_RARE: [Bug; 8] = [
+const TOO_RARE: [Bug; 9] = [
+    Bug::GapCovered,
     Bug::OldCopyBelieved,
     Bug::DisplacedCounts,
     Bug::RecoveryCountsAgain,
@@ -140,4 +145,44 @@ fn a_sleeping_leader_that_answers_alone_is_found() {
     let found = seeds.find(|seed| fails(*seed, Some(Bug::StrongReadAsleep)));
     let seed = found.expect("one of nine seeds finds the bug");
     assert!(!fails(seed, None), "seed {seed} is good without the bug");
+}
+
+/// Kills node 0 during the flush of a put that only node 1 has received. Node 0 returns while node 1
+/// is down, and writes the key again.
+async fn lose_put(world: World) {
+    let put = |world: World, value: &'static str| async move {
+        let namespace = at(Level::Quorum, &world, 0, "a");
+        namespace.put("x", value).await.is_ok()
+    };
+    start_all(&world, secs(10)).await;
+    for _ in 0..3 {
+        assert!(put(world.clone(), "acknowledged").await);
+    }
+    world.sleep(secs(1)).await;
+    world.split(&[&[0, 1], &[2]]);
+    let lost = put(world.clone(), "lost");
+    world.spawn(async move { assert!(!lost.await) });
+    world.sleep(Duration::from_millis(20)).await;
+    world.kill(0);
+    world.sleep(secs(1)).await;
+    world.kill(1);
+    world.heal();
+    world.start(0);
+    world.sleep(secs(5)).await;
+    assert!(put(world.clone(), "later").await);
+}
+
+#[test]
+fn a_lost_put_that_its_coordinator_reports_as_seen_is_found() {
+    let run = |seed| {
+        let mut setup = Setup::lan(seed, 3);
+        setup.flush_us = 50_000..60_000;
+        Simulation::new(setup).run(lose_put)
+    };
+    // In half of the crashes, the flush in progress reaches the disk.
+    let found = (1..10).find(|seed| {
+        let ran = planted::with(Bug::GapCovered, || run(*seed));
+        matches!(ran, Err(Violation::LostPutCovered { holder: 1, .. }))
+    });
+    assert_eq!(run(found.expect("one of nine seeds finds the bug")), Ok(()));
 }

@@ -87,9 +87,8 @@ impl AntiEntropy {
         let waits = |peer: &&NodeId| self.is_syncing(peer) || !node.storage.index.is_built();
         let busy = arrived.iter().filter(waits);
         let busy: Vec<NodeId> = busy.copied().collect();
-        let mut due = arrived;
-        due.retain(|peer| node.io.me < *peer || has_gap_with(peer, node));
-        self.sync_with_all(|peer| due.contains(peer), node, gc);
+        let me = node.io.me;
+        self.sync_with_all(|peer| me < *peer && arrived.contains(peer), node, gc);
         busy.into_iter().for_each(|peer| self.sync_soon(peer, node));
     }
 }
@@ -97,12 +96,5 @@ impl AntiEntropy {
 /// Whether this node starts the regular sync with `peer`. Of two peers, the one with the
 /// smaller id does so. A node on battery always starts its syncs itself.
 fn begins_with(peer: &NodeId, node: &LocalNode) -> bool {
-    node.io.peers.spared.is_everybody() || node.io.me < *peer || has_gap_with(peer, node)
-}
-
-/// Whether a peer may have writes that this node has lost in a crash. Only the node that starts a
-/// sync learns that it has received everything.
-fn has_gap_with(peer: &NodeId, node: &LocalNode) -> bool {
-    let reservations = node.storage.reservations();
-    reservations.has_gap_with(*peer, &node.io, &node.holdings)
+    node.io.peers.spared.is_everybody() || node.io.me < *peer
 }

@@ -19,6 +19,7 @@ use crate::anti_entropy::synced_set::SyncedSet;
 use crate::delivery::pushes::PushPurpose;
 use crate::gc::seen::{answer_seen, hear_seen};
 use crate::gc::tombstones::Tombstones;
+use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::{RejectMessage, Step};
@@ -36,6 +37,8 @@ pub(super) struct SyncSessions {
     /// The number of successive sessions with each peer that have made no progress, although
     /// something remained to be synced.
     pub(super) in_vain: BTreeMap<NodeId, u32>,
+    /// When incomplete sessions are repeated next.
+    retry_at: Time,
 }
 
 impl SyncSessions {
@@ -45,6 +48,20 @@ impl SyncSessions {
         let in_vain = self.in_vain.entry(peer).or_default();
         *in_vain = in_vain.saturating_add(1);
         SYNC_AGAIN * (1 << in_vain.saturating_sub(AT_ONCE_MAX).min(DOUBLED_MAX))
+    }
+
+    /// Schedules the repetition of an incomplete session. All peers share one timer. Otherwise each
+    /// sweep would begin another series of repetitions, and their rate would grow without bound.
+    fn retry(&mut self, peer: NodeId, io: &mut Io) {
+        let at = io.now + self.patience(peer);
+        if self.retry_at > io.now {
+            if self.retry_at <= at {
+                return;
+            }
+            io.cancel_timer(self.retry_at, Timer::SyncAgain);
+        }
+        self.retry_at = at;
+        io.set_timer(at, Timer::SyncAgain);
     }
 
     fn is_open(&self, peer: NodeId, id: u64) -> bool {
@@ -104,8 +121,8 @@ const DOUBLED_MAX: u32 = 5;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl AntiEntropy {
-    /// Syncs with every connected peer on which the backfill or handoff of a partition depends, or
-    /// for which there are hints of partitions.
+    /// Syncs with every connected peer on which the backfill or handoff of a partition depends,
+    /// for which there are hints of partitions, or that may have puts which this node has lost.
     pub(crate) fn sync_where_due(&mut self, node: &mut LocalNode, gc: &Tombstones) {
         for peer in self.idle_peers(node) {
             self.sync_what_is_due(peer, node, gc);
@@ -117,6 +134,8 @@ impl AntiEntropy {
         let mut due = node.holdings.due_with(peer);
         due.extend(node.delivery.hinted(peer, &node.holdings));
         due.extend(gc.due_with(&peer));
+        let reservations = node.storage.reservations();
+        due.extend(reservations.due_with(peer, &node.io, &node.holdings));
         self.begin_session(peer, due, node, gc);
     }
 
@@ -192,9 +211,7 @@ impl AntiEntropy {
         // The set has changed during the sync, or objects were refused. It is synced again after a
         // pause, but before the next sweep.
         if session.unsettled {
-            let patience = self.sessions.patience(peer);
-            node.io.set_timer_in(patience, Timer::SyncAgain);
-            return;
+            return self.sessions.retry(peer, &mut node.io);
         }
         self.sessions.in_vain.remove(&peer);
         if !session.rests {

@@ -29,10 +29,7 @@ impl AntiEntropy {
         if set.short {
             return false;
         }
-        let received = &(&set.partitions & &set.counting) - &set.strays;
-        let received = &received & &node.holdings.shared_with(peer);
-        let reservations = node.storage.reservations_mut();
-        reservations.close_gaps(peer, &received, &node.io);
+        let mut is_settled = settle_gaps(peer, &set, node);
         let mut seen = core::mem::take(&mut set.seen);
         // If the partition is not placed on the peer, as far as the peer knows, it may delete the
         // received objects.
@@ -42,7 +39,7 @@ impl AntiEntropy {
         let written = node
             .storage
             .written_since(&set.partitions, last_dot, holdings);
-        let mut is_settled = untold.is_empty() && written.is_empty();
+        is_settled &= untold.is_empty() && written.is_empty();
         let mut synced = &set.partitions - &untold;
         // Objects that the peer does not accept only matter if this node hands off its copy, or has
         // a hint for the peer. They do not matter if it keeps its copy as a replica.
@@ -104,4 +101,18 @@ impl AntiEntropy {
         }
         is_settled
     }
+}
+
+/// Closes the gaps that waited for the sync of a set. Returns whether no gap needs another sync of
+/// the set with this peer.
+fn settle_gaps(peer: NodeId, set: &SyncedSet, node: &mut LocalNode) -> bool {
+    let reservations = node.storage.reservations_mut();
+    if reservations.gaps_len() == 0 {
+        return true;
+    }
+    let received = &(&set.partitions & &set.counting) - &set.strays;
+    let received = &received & &node.holdings.shared_with(peer);
+    reservations.close_gaps(peer, &received, &node.io);
+    let due = reservations.due_with(peer, &node.io, &node.holdings);
+    (&due & &set.partitions).is_empty()
 }

@@ -131,10 +131,7 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
         // This is a hinted handoff, or one of the two nodes has an outdated view. The change is
         // forwarded to the replicas, and not lost.
         node.storage.index.touch(partition, node.io.now);
-        let others = node.holdings.others(position.partition());
-        if !others.is_empty() {
-            node.delivery.queue(item.clone(), others, &mut node.io);
-        }
+        node.forward(item.clone());
     }
     Ok(TakenItem {
         batch: applied.batch,

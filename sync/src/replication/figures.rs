@@ -84,6 +84,14 @@ impl Replication {
         self.node.delivery.total()
     }
 
+    /// The number of crashes after which peers may still have puts that this node has lost.
+    ///
+    /// Such a gap in its dots closes once the node has synced with these peers.
+    #[must_use]
+    pub const fn open_gaps(&self) -> usize {
+        self.node.storage.reservations().gaps_len()
+    }
+
     /// The partitions in backfill, and those in handoff.
     #[must_use]
     pub fn moving_partitions(&self) -> [Vec<Partition>; 2] {

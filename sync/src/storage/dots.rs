@@ -3,11 +3,9 @@
 use core::ops::RangeInclusive;
 
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
-use meshwork_dht::Partition;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::io::Io;
-use crate::placement::holdings::Holdings;
 use crate::records::meta;
 use crate::storage::Storage;
 use crate::storage::reservation::Reservations;
@@ -19,9 +17,9 @@ use crate::store::{ReadStore, Space, Store};
 #[derive(Debug)]
 pub(super) struct Dots {
     replica: ReplicaId,
-    last: u64,
+    pub(super) last: u64,
     recorded: u64,
-    pub(super) reservations: Reservations,
+    reservations: Reservations,
 }
 
 impl Dots {
@@ -39,10 +37,6 @@ impl Dots {
             recorded: last,
             reservations: Reservations::restore(store, replica, drawn, last)?,
         })
-    }
-
-    pub(super) const fn last(&self) -> u64 {
-        self.last
     }
 
     /// Adds a run of this store's dots to a context, except for those in gaps.
@@ -69,29 +63,19 @@ impl Storage {
         ends.fold(written, u64::max)
     }
 
+    /// Whether a version covers a put that this store has lost in a crash.
+    pub(crate) fn covers_lost_put(&self, version: &CausalContext) -> bool {
+        let (replica, reservations) = (self.dots.replica, &self.dots.reservations);
+        let mut own = version.runs().filter(|(of, _)| *of == replica);
+        reservations.gaps_len() > 0 && own.any(|(_, run)| reservations.has_lost(&run))
+    }
+
     pub(crate) const fn reservations(&self) -> &Reservations {
         &self.dots.reservations
     }
 
     pub(crate) const fn reservations_mut(&mut self) -> &mut Reservations {
         &mut self.dots.reservations
-    }
-
-    /// Returns whether the put that was just merged may be sent before it is durable.
-    pub(crate) fn may_send_early(
-        &mut self,
-        partition: Partition,
-        io: &mut Io,
-        holdings: &Holdings,
-    ) -> bool {
-        let Dots {
-            last, reservations, ..
-        } = &mut self.dots;
-        let may = reservations.may_send_early(partition, *last, io, holdings);
-        if reservations.is_changed() {
-            self.record_dots(io);
-        }
-        may
     }
 
     /// Draws all dots before `free`, and returns the last of them.
@@ -116,12 +100,15 @@ impl Storage {
         let is_new = core::mem::replace(&mut dots.recorded, dots.last) != dots.last;
         // Planted bug: after a crash, dots are drawn again that peers have already seen.
         if (is_new && !planted(Bug::DotsNotDurable)) || dots.reservations.is_changed() {
+            let key = dots.reservations.key_of_last_dot();
+            io.put_meta(key, dots.last.to_be_bytes().to_vec());
             dots.reservations.record(dots.replica, dots.last, io);
         }
     }
 }
 
-fn read_counter(store: &dyn Store, key: &[u8]) -> Result<Option<u64>, ReadStore> {
+/// Reads a record that consists of one dot's counter.
+pub(super) fn read_counter(store: &dyn Store, key: &[u8]) -> Result<Option<u64>, ReadStore> {
     let recorded = store.get(Space::Meta, key)?;
     let counter = recorded.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
     Ok(counter.map(u64::from_be_bytes))

@@ -67,7 +67,7 @@ impl Storage {
     /// Continues with the contents of the store.
     pub(crate) fn open(identity: &Identity, io: &Io) -> Result<Self, ReadStore> {
         let dots = Dots::restore(io.store(), identity.replica)?;
-        let (last_dot, names) = (dots.last(), Names::restore(io.store())?);
+        let (last_dot, names) = (dots.last, Names::restore(io.store())?);
         Ok(Self {
             dots,
             objects: Objects::new(identity.replica, io.config.object_cache_bytes),

@@ -11,7 +11,8 @@
 //!    they belong to. Neither the versions of its writes nor its [seen writes](super::seen) cover
 //!    them, because a covered dot without a value counts as deleted.
 //! 3. **A gap closes once the store has synced with each replica of the reservation.** It then has
-//!    every write in the gap that exists. If such a replica never returns, the gap stays.
+//!    every write in the gap that exists. If such a replica never returns, the gap stays. These
+//!    syncs begin at once, and each lost write that returns is queued for the other replicas again.
 //!
 //! Only puts qualify. A later write of another kind may build on this store's previous one, as the
 //! sum of a counter does.
@@ -20,11 +21,13 @@
 //! "Consensus: Bridging Theory and Practice", 2014, section 10.2.1). Where we differ: there are no
 //! terms, so the gap separates the writes before a crash from those after it.
 
+use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 
 use meshwork_crdt::ReplicaId;
 use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
+use meshwork_membership::planted::{Bug, planted};
 use serde::{Deserialize, Serialize};
 
 use crate::io::Io;
@@ -54,8 +57,8 @@ pub(crate) struct Reservations {
 #[derive(Debug)]
 struct Reservation {
     recipients: Recipients,
-    /// The batch that makes the recipients durable.
-    begun: u64,
+    /// The batch that makes the recipients durable, once they are recorded.
+    begun: Option<u64>,
     /// The last reserved dot.
     until: u64,
     /// The batch that makes `until` durable.
@@ -102,6 +105,12 @@ fn from_record(record: RecipientsRecord) -> Recipients {
 fn partitions_of<'a>(recipients: &'a Recipients, peer: NodeId, io: &Io) -> Option<&'a Partitions> {
     let (store, partitions) = recipients.get(&peer)?;
     (io.peers.stores.get(&peer) == Some(store)).then_some(partitions)
+}
+
+/// The store of a peer, if the peer can become a recipient.
+fn recipient_store(peer: NodeId, io: &Io) -> Option<ReplicaId> {
+    let store = io.peers.stores.get(&peer).copied();
+    store.filter(|_| io.peers.is_grown(peer))
 }
 
 impl Reservation {
@@ -160,29 +169,35 @@ impl Reservations {
 
     /// The first and the last dot of each gap, in ascending order.
     pub(super) fn gaps(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.gaps.iter().map(|gap| (gap.first, gap.last))
+        // Planted bug: the puts that a crash has undone count as seen, and therefore as deleted.
+        let gaps = self.gaps.iter().filter(|_| !planted(Bug::GapCovered));
+        gaps.map(|gap| (gap.first, gap.last))
     }
 
     pub(super) const fn is_changed(&self) -> bool {
         self.is_changed
     }
 
-    /// Adds the last drawn dot to the open batch, together with all changes of the reservation.
+    /// The key of the record with the last drawn dot.
     ///
     /// [`meta::DOTS`] is the dot behind which the next run continues, also if it is a run of an
-    /// earlier release. During a reservation, this is its end, and [`meta::DRAWN`] has the last dot.
+    /// earlier release. During a reservation, this is its end.
+    pub(super) const fn key_of_last_dot(&self) -> &'static [u8] {
+        match self.present {
+            None => meta::DOTS,
+            Some(_) => meta::DRAWN,
+        }
+    }
+
+    /// Adds all changes to the open batch. Extends the reservation if few dots are left behind
+    /// `last`.
     pub(super) fn record(&mut self, replica: ReplicaId, last: u64, io: &mut Io) {
-        let counter = |dot: u64| dot.to_be_bytes().to_vec();
-        match &mut self.present {
-            None => drop(io.put_meta(meta::DOTS, counter(last))),
-            Some(present) => {
-                io.put_meta(meta::DRAWN, counter(last));
-                if present.until < last + RESERVED / 2 {
-                    present.until_before = present.durable_until(io);
-                    present.until = last + RESERVED;
-                    present.extended = io.put_meta(meta::DOTS, counter(present.until));
-                }
-            }
+        if let Some(present) = &mut self.present
+            && present.until < last + RESERVED / 2
+        {
+            present.until_before = present.durable_until(io);
+            present.until = last + RESERVED;
+            present.extended = io.put_meta(meta::DOTS, present.until.to_be_bytes().to_vec());
         }
         if !core::mem::take(&mut self.is_changed) {
             return;
@@ -201,7 +216,7 @@ impl Reservations {
             false => io.put_meta(meta::RESERVED, records::encode(&record)),
         };
         if let Some(present) = &mut self.present {
-            present.begun = batch;
+            present.begun = Some(batch);
         }
     }
 
@@ -215,28 +230,10 @@ impl Reservations {
         let mut replicas = holdings.placement().replicas(partition).iter();
         replicas.any(|peer| !is_recipient(*peer) && recipient_store(*peer, io).is_some())
     }
-}
 
-/// The store of a peer, if the peer can become a recipient.
-fn recipient_store(peer: NodeId, io: &Io) -> Option<ReplicaId> {
-    let store = io.peers.stores.get(&peer).copied();
-    store.filter(|_| io.peers.is_grown(peer))
-}
-
-impl Reservations {
-    /// Returns whether a put that ends with the dot `last` may be sent before it is durable. Reserves
-    /// dots for the next puts if there have been several lately, which then has to be recorded.
-    pub(super) fn may_send_early(
-        &mut self,
-        partition: Partition,
-        last: u64,
-        io: &Io,
-        holdings: &Holdings,
-    ) -> bool {
-        // Only a replica receives its lost writes back in a sync.
-        if !holdings.is_replica(partition) {
-            return false;
-        }
+    /// Counts a put that waits for replicas. Reserves dots for the next puts if there have been
+    /// several lately.
+    pub(crate) fn note_put(&mut self, partition: Partition, io: &Io, holdings: &Holdings) {
         self.puts = self.puts.saturating_add(1);
         let may_reserve = self.puts > 1 && self.gaps.len() < GAPS_MAX;
         if may_reserve && self.lacks_recipient(partition, io, holdings) {
@@ -246,23 +243,26 @@ impl Reservations {
             });
             self.present = Some(Reservation {
                 recipients: recipients.collect(),
-                begun: 0,
+                begun: None,
                 until: 0,
                 extended: 0,
                 until_before: 0,
             });
             self.is_changed = true;
-            return false;
         }
+    }
+
+    /// Whether a durable reservation contains this dot.
+    pub(crate) fn is_reserved(&self, dot: u64, io: &Io) -> bool {
         let present = self.present.as_ref();
-        present.is_some_and(|present| last <= present.durable_until(io))
+        present.is_some_and(|present| dot <= present.durable_until(io))
     }
 
     /// The partitions in which a peer may receive puts before they are durable.
     pub(crate) fn early_partitions(&self, peer: NodeId, io: &Io) -> Option<&Partitions> {
         let present = self.present.as_ref();
-        let present = present.filter(|present| io.journal.is_durable(present.begun))?;
-        partitions_of(&present.recipients, peer, io)
+        let is_durable = |it: &&Reservation| it.begun.is_some_and(|it| io.journal.is_durable(it));
+        partitions_of(&present.filter(is_durable)?.recipients, peer, io)
     }
 
     /// Ends the reservation, so that a later crash leaves no gap.
@@ -277,11 +277,23 @@ impl Reservations {
         }
     }
 
-    /// Whether a gap waits for a sync with this peer.
-    pub(crate) fn has_gap_with(&self, peer: NodeId, io: &Io, holdings: &Holdings) -> bool {
+    /// The number of gaps that have not closed yet.
+    pub(crate) const fn gaps_len(&self) -> usize {
+        self.gaps.len()
+    }
+
+    /// The partitions that have to be synced with a peer before the gaps can close.
+    pub(crate) fn due_with(&self, peer: NodeId, io: &Io, holdings: &Holdings) -> Partitions {
         let gaps = self.gaps.iter();
-        let mut unsynced = gaps.filter_map(|gap| partitions_of(gap.unsynced.as_ref()?, peer, io));
-        unsynced.any(|partitions| !(partitions & &holdings.shared_with(peer)).is_empty())
+        let unsynced = gaps.filter_map(|gap| partitions_of(gap.unsynced.as_ref()?, peer, io));
+        let shared = |partitions| partitions & &holdings.shared_with(peer);
+        unsynced.fold(Partitions::new(), |due, it| &due | &shared(it))
+    }
+
+    /// Whether a run of this store's dots reaches into a gap that can close.
+    pub(super) fn has_lost(&self, run: &RangeInclusive<u64>) -> bool {
+        let mut gaps = self.gaps.iter().filter(|gap| gap.unsynced.is_some());
+        gaps.any(|gap| gap.first <= *run.end() && *run.start() <= gap.last)
     }
 
     /// Records that this store has everything that a peer had of some partitions, and closes the
@@ -291,10 +303,8 @@ impl Reservations {
             let Some(unsynced) = &mut gap.unsynced else {
                 return true;
             };
-            if let Some((store, partitions)) = unsynced.get_mut(&peer)
-                && io.peers.stores.get(&peer) == Some(store)
-            {
-                *partitions = &*partitions - synced;
+            if let Some(left) = partitions_of(unsynced, peer, io).map(|it| it - synced) {
+                unsynced.entry(peer).and_modify(|(_, it)| *it = left);
             }
             let before = unsynced.len();
             unsynced.retain(|_, (_, partitions)| !partitions.is_empty());

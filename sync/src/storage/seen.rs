@@ -27,6 +27,7 @@ use crate::placement::holdings::Holdings;
 use crate::records;
 use crate::records::meta;
 use crate::storage::Storage;
+use crate::storage::dots::read_counter;
 use crate::storage::names::Names;
 use crate::store::{ReadStore, Space, Store, scan_slots};
 
@@ -121,8 +122,7 @@ impl SeenPartitions {
         last_dot: u64,
     ) -> Result<Self, ReadStore> {
         let is_valid = *names == Names::Whole && origin != Origin::Restored;
-        let since = store.get(Space::Meta, SINCE)?;
-        let since = since.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
+        let since = read_counter(store, SINCE)?;
         let records = scan_slots(store, Space::Meta, meta::SEEN, None, Partition::COUNT)?;
         let records = records.into_iter().filter_map(|(_, value)| value);
         let seen = records.filter_map(|record| {
@@ -137,10 +137,7 @@ impl SeenPartitions {
         });
         Ok(Self {
             seen: seen.collect(),
-            since: match since {
-                Some(since) if is_valid => u64::from_be_bytes(since),
-                Some(_) | None => last_dot,
-            },
+            since: since.filter(|_| is_valid).unwrap_or(last_dot),
             is_anew: !is_valid,
         })
     }

@@ -21,8 +21,13 @@ const STEP: Duration = Duration::from_millis(1);
 
 /// Three nodes with fast disks and links.
 fn start() -> Sim {
+    start_with(Config::default().anti_entropy_period)
+}
+
+fn start_with(anti_entropy_period: Duration) -> Sim {
     let config = Config {
         history_bytes_max: 0,
+        anti_entropy_period,
         ..Config::default()
     };
     let mut sim = Sim::connected(3, 3, config);
@@ -153,15 +158,63 @@ fn a_lost_put_does_not_count_as_deleted_when_its_replica_returns_late() {
 }
 
 #[test]
+fn a_lost_put_reaches_all_replicas_without_regular_syncs() {
+    for overwritten in [false, true] {
+        let mut sim = start_with(secs(100_000));
+        lose_put(&mut sim);
+        restart(&mut sim, HERE);
+        sim.run_for(secs(1));
+        sim.start(WITNESS);
+        if overwritten {
+            write(
+                &mut sim,
+                WITNESS,
+                "a/x",
+                Op::Put("later".into()),
+                Level::Local,
+            );
+        }
+        sim.connect_all();
+        sim.run_for(secs(2));
+        let expected = if overwritten { "later" } else { "lost" };
+        for n in 0..3 {
+            assert_eq!(values(&mut sim, n, "a/x"), [expected], "node {n}");
+        }
+        assert_eq!(sim.core(HERE).open_gaps(), 0);
+    }
+}
+
+#[test]
+fn syncs_that_cannot_close_a_gap_do_not_become_more_frequent() {
+    let mut sim = start();
+    lose_put(&mut sim);
+    sim.crash(THIRD);
+    sim.restore(WITNESS);
+    restart(&mut sim, HERE);
+    sim.start(WITNESS);
+    sim.set_view(WITNESS, view([THIRD, WITNESS]));
+    sim.connect_all();
+    let [_, early, .., late] = [secs(60); 8].map(|minute| {
+        let before = sim.core(HERE).counts().comparisons;
+        sim.run_for(minute);
+        sim.core(HERE).counts().comparisons - before
+    });
+    assert_eq!(sim.core(HERE).open_gaps(), 1);
+    assert!(early < 60 && late <= early + 5, "{early} and {late} syncs");
+}
+
+#[test]
 fn a_gap_closes_once_all_recipients_are_synced_and_then_leaves_nothing() {
     let mut sim = start();
     lose_put(&mut sim);
     restart(&mut sim, HERE);
     sim.run_for(secs(70));
     assert!(has_record(&sim));
+    assert_eq!(sim.core(HERE).open_gaps(), 1);
     restart(&mut sim, WITNESS);
     sim.run_for(secs(3));
     assert!(!has_record(&sim));
+    assert_eq!(sim.core(HERE).open_gaps(), 0);
     put(&mut sim, "a/x", "later");
     assert_eq!(values(&mut sim, HERE, "a/x"), ["later"]);
     answer(&mut sim, "a/x", Op::Delete).unwrap();
@@ -214,11 +267,16 @@ fn a_node_that_crashes_repeatedly_reserves_nothing_until_its_gaps_have_closed() 
         put(sim, "a/x", "1");
         sim.core(HERE).counts().writes_sent_early > 0
     };
+    // This replica completes no sync.
+    sim.nodes[THIRD].hangs = true;
     for crashes in 0..10 {
         assert_eq!(sends_early(&mut sim), crashes < 8, "{crashes} crashes");
         sim.crash(HERE);
         restart(&mut sim, HERE);
     }
+    sim.crash(THIRD);
+    sim.nodes[THIRD].hangs = false;
+    restart(&mut sim, THIRD);
     sim.run_for(secs(3));
     assert!(sends_early(&mut sim));
 }

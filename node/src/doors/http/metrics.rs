@@ -112,6 +112,8 @@ fn holdings(page: &mut Page, status: &Status) {
         gauge meshwork_outbox_bytes: status.outbox_bytes;
         /// Partitions to sync with replicas that were offline for long.
         gauge meshwork_outbox_partitions: status.outbox_partitions;
+        /// Crashes after which other members may still have puts that this node has lost.
+        gauge meshwork_open_gaps: status.open_gaps;
         /// Whether the store refuses writes.
         gauge meshwork_store_failed: u8::from(status.store_failure.is_some());
         /// Members that report a store that refuses writes.
@@ -414,6 +416,7 @@ mod tests {
             outbox_deltas: 4,
             outbox_bytes: 400,
             outbox_partitions: 0,
+            open_gaps: 0,
             handed_over: true,
             strong: StrongStatus {
                 role: "voter",
