@@ -32,7 +32,7 @@ const FOUND_BY: [(Bug, u64); 35] = [
     (Bug::SeenNotDurable, 6),
     (Bug::DeadHoldUp, 23),
     (Bug::RestoredCountsAsComplete, 3),
-    (Bug::CopyDroppedEarly, 56),
+    (Bug::CopyDroppedEarly, 51),
     (Bug::IsolatedIsCurrent, 2),
     (Bug::SessionForgotten, 3),
     (Bug::ExpiredStays, 5),
