@@ -13,7 +13,8 @@
 //! * A claim by another member may raise an incarnation by at most [`JUMP_MAX`]; the owner may
 //!   raise it to any value. If an incarnation is so far above the owner's own claims that it cannot
 //!   be the owner's, it was forged, and this node believes the owner.
-//! * Claims that a member was removed for good have rules of their own, in `removing.rs`.
+//! * Claims that a member was removed for good have rules of their own, in `removing.rs`. So do
+//!   claims about a member that is down on both nodes, in `down.rs`.
 //! * If this node considers a member to be anything but `Alive`, it tells this member, so that the
 //!   member can refute.
 //! * A refutation contains a hash of the metadata instead of the metadata. A node that knows other
@@ -66,6 +67,9 @@ impl Membership {
         let departed = state == State::Left && claim.incarnation <= incarnation;
         if departed && !first_hand && claim.state != State::Left {
             return self.tell_of_goodbye(now, from, claim.id);
+        }
+        if state == State::Down && claim.state == State::Down && !first_hand {
+            return self.compare_dead(now, from, claim);
         }
         if claim.incarnation < incarnation {
             if first_hand && incarnation - claim.incarnation > RAISE_MAX {
@@ -217,6 +221,7 @@ impl Membership {
             self.tell_all(now, claim);
         }
         if !known.state.is_live() && id == from {
+            self.tell_missed_deaths(id, known.since);
             self.compare_with_returned(now, id);
         }
     }
@@ -250,7 +255,7 @@ impl Membership {
         if claim.id == from || silent || record.case_mut().left_by.add(from, enough) >= enough {
             self.bury(now, claim.id, claim.incarnation, State::Left);
         } else {
-            self.charge_with(now, claim.id, claim.clone());
+            self.charge_with(now, claim.clone());
             // Other members may have received the same claim.
             self.unsettle(now, self.config.gossip_period);
         }
@@ -259,16 +264,8 @@ impl Membership {
     /// Reports a departure to a member that still claims anything else about the departed member.
     /// It may have been offline at the time, and lists contain only present members.
     pub(crate) fn tell_of_goodbye(&mut self, now: Time, to: NodeId, id: NodeId) {
-        let pause = self.config.gossip_period;
-        let Some(record) = self.table.get_mut(id) else {
-            return;
-        };
-        let told = &mut record.dealings_mut().told;
-        if told.is_none_or(|told| told + pause <= now) {
-            *told = Some(now);
-            let claim = self.table.get(id).map(|record| self.brief_claim(record));
-            let (purpose, claims) = (Purpose::Gossip, claim.into_iter().collect());
-            self.send(to, &Message { purpose, claims });
+        if let Some(claim) = self.table.get(id).map(|record| self.brief_claim(record)) {
+            self.tell_about(now, to, Purpose::Gossip, claim);
         }
     }
 
@@ -395,21 +392,31 @@ impl Membership {
     /// Tells a member this node's view of it, so that the member can correct it. This happens at
     /// most once in each gossip period.
     pub(crate) fn charge(&mut self, now: Time, id: NodeId) {
-        if let Some(claim) = self.table.get(id).map(|record| self.full_claim(record)) {
-            self.charge_with(now, id, claim);
+        if let Some(record) = self.table.get(id) {
+            // The member must outbid the incarnation of the record, not that of the metadata.
+            let claim = Claim {
+                incarnation: record.member.incarnation,
+                ..self.full_claim(record)
+            };
+            self.charge_with(now, claim);
         }
     }
 
-    pub(crate) fn charge_with(&mut self, now: Time, id: NodeId, claim: Claim) {
+    pub(crate) fn charge_with(&mut self, now: Time, claim: Claim) {
+        self.tell_about(now, claim.id, Purpose::Gossip, claim);
+    }
+
+    /// Sends a single claim, unless one about the same member was sent within the gossip period.
+    pub(crate) fn tell_about(&mut self, now: Time, to: NodeId, purpose: Purpose, claim: Claim) {
         let pause = self.config.gossip_period;
-        let Some(record) = self.table.get_mut(id) else {
+        let Some(record) = self.table.get_mut(claim.id) else {
             return;
         };
         let dealings = record.dealings_mut();
         if dealings.told.is_none_or(|told| told + pause <= now) {
             dealings.told = Some(now);
-            let (purpose, claims) = (Purpose::Gossip, vec![claim]);
-            self.send(id, &Message { purpose, claims });
+            let claims = vec![claim];
+            self.send(to, &Message { purpose, claims });
         }
     }
 
@@ -431,6 +438,7 @@ impl Membership {
 
     pub(crate) fn full_claim(&self, record: &Record) -> Claim {
         Claim {
+            incarnation: record.incarnation_with_meta(),
             meta: Some(record.member.meta.clone()),
             ..self.brief_claim(record)
         }

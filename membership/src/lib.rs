@@ -89,6 +89,7 @@ mod membership;
 mod claims;
 mod suspicion;
 
+mod down;
 mod exchange;
 mod myself;
 mod probing;

@@ -126,7 +126,8 @@ pub struct Claim {
     /// [`Claim::ACCUSERS_MAX`].
     #[serde(deserialize_with = "meta::list::<_, _, { Claim::ACCUSERS_MAX }>")]
     pub accusers: Vec<u32>,
-    /// For `Alive` without `meta`: the [`Meta::hash`] of the unchanged metadata. Otherwise 0.
+    /// For `Alive` without `meta`: the [`Meta::hash`] of the unchanged metadata. For `Down` without
+    /// `meta`: this hash if the receiver should compare it with its own. Otherwise 0.
     pub described: u32,
     /// The metadata of the member at this incarnation. Always present in an exchange of lists.
     pub meta: Option<Meta>,

@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use rand::RngExt;
 
-use crate::message::{Message, Purpose};
+use crate::message::Purpose;
 use crate::planted::{Bug, planted};
 use crate::questions::{Awaited, Question};
 use crate::timing::SHORTEST;
@@ -261,15 +261,7 @@ impl Membership {
             let until = now + self.timing.base_period();
             self.ping(now, target, Question::Ping, until);
         }
-        // The member may have left in the meantime, or was removed. A node on battery receives no
-        // such news, and digests do not contain it.
-        if let Some(other) = self.pick(1, target).into_iter().next()
-            && let Some(record) = self.table.get(target)
-        {
-            let claims = vec![self.brief_claim(record)];
-            let purpose = Purpose::ExchangePart;
-            self.send(other, &Message { purpose, claims });
-        }
+        self.offer_dead(target);
     }
 
     pub(crate) fn answer_ping(&mut self, from: NodeId, sequence: u64) {

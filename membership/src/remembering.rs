@@ -55,18 +55,19 @@ impl Membership {
     }
 
     fn to_remember(&self, id: NodeId) -> Option<Remembered> {
-        let (member, gone_for) = if id == self.me.id {
-            (&self.me, Duration::ZERO)
+        let (member, incarnation, gone_for) = if id == self.me.id {
+            (&self.me, self.me.incarnation, Duration::ZERO)
         } else {
             let record = self.table.get(id)?;
             (
                 &record.member,
+                record.incarnation_with_meta(),
                 Duration::from_secs(self.gone_secs(record).into()),
             )
         };
         Some(Remembered {
             id,
-            incarnation: member.incarnation,
+            incarnation,
             state: match member.state {
                 State::Alive | State::Suspect => State::Alive,
                 gone @ (State::Down | State::Left) => gone,

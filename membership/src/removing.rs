@@ -175,7 +175,7 @@ impl Membership {
             gone_secs: 0,
             ..claim.clone()
         };
-        self.charge_with(now, claim.id, hearsay);
+        self.charge_with(now, hearsay);
         // Other members may have received the same report.
         self.unsettle(now, self.config.gossip_period);
     }

@@ -13,6 +13,9 @@ pub(crate) struct Record {
     pub(crate) member: Member,
     /// The [`crate::Meta::hash`] of the member's metadata.
     pub(crate) described: u32,
+    /// The last incarnation at which the member is known to have had these metadata. An accusation
+    /// can raise the incarnation of a record, but contains no metadata.
+    pub(crate) described_at: u64,
     /// When a suspect becomes `Down`, or when a member that is gone is dropped.
     pub(crate) deadline: Option<Time>,
     /// Whether an operator has removed the member. It then never returns, and is dropped last.
@@ -38,6 +41,15 @@ impl Record {
 
     pub(crate) fn dealings_mut(&mut self) -> &mut Dealings {
         self.dealings.get_or_insert_default()
+    }
+
+    /// Returns the incarnation that is sent or stored together with the metadata. For a member that
+    /// is down, it is [`Record::described_at`], so that outdated metadata never replace newer ones.
+    pub(crate) fn incarnation_with_meta(&self) -> u64 {
+        match self.member.state {
+            State::Down => self.described_at,
+            State::Alive | State::Suspect | State::Left => self.member.incarnation,
+        }
     }
 
     pub(crate) fn was_heard(&self) -> bool {
@@ -69,7 +81,7 @@ pub(crate) struct Dealings {
     pub(crate) heard: Option<Time>,
     /// When the member last answered a ping of this node.
     pub(crate) answered: Option<Time>,
-    /// When this node last told the member that it does not consider it alive.
+    /// When this node last sent a single claim about the member, to it or to a peer.
     pub(crate) told: Option<Time>,
     /// When this node last corrected the member's view of this node.
     pub(crate) corrected: Option<Time>,
@@ -220,6 +232,7 @@ impl Table {
             Some(_) | None => member.meta.hash(),
         };
         let record = Record {
+            described_at: member.incarnation,
             member,
             described,
             deadline: None,
@@ -242,6 +255,9 @@ impl Table {
         record.member.incarnation = held.incarnation;
         record.member.state = held.state;
         record.member.since = held.since;
+        if held.state == State::Alive {
+            record.described_at = held.incarnation;
+        }
         record.case = None;
         self.index(id, old, Index::Out);
         self.index(id, held, Index::In);

@@ -8,6 +8,7 @@
 
 mod cost;
 mod distance;
+mod down;
 mod faults;
 mod figures;
 mod hostile;
