@@ -31,6 +31,15 @@ fn a_key_is_forgotten_once_those_know_who_hold_it_then() {
     assert_eq!(plan.run(None, Keep::Timeline).violation, None);
 }
 
+/// A member was restored while another one was offline, and then died for good. Only the members
+/// that knew its new store accepted its successor.
+#[test]
+fn members_agree_on_the_place_of_a_dead_member() {
+    let plan = Plan::of_seed(140, 3, Duration::from_secs(120), &FaultKind::ALL);
+    let plan = plan.keeping(&[1, 3, 5, 6, 9, 11]);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
 #[test]
 fn a_plan_keeps_only_the_faults_that_are_named() {
     let plan = plan(5);
