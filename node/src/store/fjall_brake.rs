@@ -92,7 +92,7 @@ impl Brake {
             let is_merging = waiting > 0 || open.database.active_compactions() > 0;
             if waiting >= DUE_MAX || (is_behind && is_merging) {
                 wait = true;
-            } else if keyspace.rotate_memtable()? {
+            } else if open.memtables.seal(keyspace)? {
                 // Writing a table wakes the workers that merge.
                 wait |= is_behind;
             }

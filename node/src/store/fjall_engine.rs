@@ -19,6 +19,7 @@ use super::committer::KEY_BYTES_MAX;
 use super::engine::{CommitGroup, Engine, EngineLoad, ReadEngine, Settled, catch_panic};
 use super::fjall_brake::{Brake, Due};
 use super::fjall_freed::FreedRecords;
+use super::fjall_memtables::SealedMemtables;
 use super::group::Group;
 use super::open::StoreConfig;
 use super::spare;
@@ -44,6 +45,7 @@ pub struct FjallEngine {
 /// The open database. The field `database` comes last, so that it is dropped after its keyspaces.
 pub(super) struct OpenDatabase {
     spaces: BTreeMap<Space, Keyspace>,
+    pub(super) memtables: SealedMemtables,
     pub(super) database: Database,
 }
 
@@ -147,6 +149,7 @@ impl Engine for FjallEngine {
             Ok(Ok(())) => {
                 self.brake.lock().committed(open, group);
                 self.freed.note(group);
+                open.memtables.free_unused();
                 Ok(())
             }
             Ok(Err(error)) if is_full(&error) => Err(CommitGroup::Full),
@@ -198,7 +201,9 @@ impl Engine for FjallEngine {
 
     fn check(&self) -> Result<(), CommitGroup> {
         let guard = self.read();
-        guard.as_ref().ok_or_else(CommitGroup::closed)?.check()
+        let open = guard.as_ref().ok_or_else(CommitGroup::closed)?;
+        open.memtables.free_unused();
+        open.check()
     }
 
     fn rest(&self) -> Result<(), String> {
@@ -308,6 +313,7 @@ impl OpenDatabase {
         let spaces: fjall::Result<_> = Space::ALL.into_iter().map(keyspace).collect();
         Ok(Self {
             spaces: spaces?,
+            memtables: SealedMemtables::default(),
             database,
         })
     }
@@ -333,7 +339,7 @@ impl OpenDatabase {
     pub(super) fn write_out(&self) -> fjall::Result<()> {
         self.touch_all()?;
         for space in self.spaces.values() {
-            space.rotate_memtable()?;
+            self.memtables.seal(space)?;
         }
         Ok(())
     }

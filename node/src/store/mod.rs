@@ -35,6 +35,7 @@ mod fjall_creation;
 mod fjall_engine;
 mod fjall_freed;
 mod fjall_journal;
+mod fjall_memtables;
 mod fjall_remains;
 mod fjall_settling;
 mod fjall_sums;
