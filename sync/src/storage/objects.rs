@@ -41,6 +41,9 @@ pub(crate) struct Objects {
     /// Removed objects, each with the batch that deletes it. Until the batch is durable, the store
     /// still shows the object.
     pub(super) removed: BTreeMap<Position, u64>,
+    /// The position at which the store was last found to have no object. The first write of a key
+    /// looks for its object three times.
+    absent: Option<Position>,
     /// Partitions in which keys were deleted.
     pub(super) buried: Partitions,
     /// The number of entries that have left the cache so far.
@@ -89,6 +92,7 @@ impl Objects {
             bytes: 0,
             bytes_max,
             removed: BTreeMap::new(),
+            absent: None,
             buried: Partitions::new(),
             left: 0,
             lost_bases: LostBases::new(),
@@ -105,14 +109,17 @@ impl Objects {
         position: &Position,
     ) -> Result<Option<&CachedObject>, ReadStore> {
         if !self.entries.contains_key(position) {
-            if self.removed.contains_key(position) {
+            if self.absent == Some(*position) || self.removed.contains_key(position) {
                 return Ok(None);
             }
             // Evict before the new entry is inserted, so that the new one is not evicted itself.
             self.evict(journal);
             match self.read(store, position) {
                 Ok(Some(entry)) => self.insert(*position, entry),
-                Ok(None) => return Ok(None),
+                Ok(None) => {
+                    self.absent = Some(*position);
+                    return Ok(None);
+                }
                 // Planted bug: a damaged object counts as never written, and no replica is asked
                 // for it.
                 Err(ReadStore::Damaged { .. }) if planted(Bug::DamageTakenForAbsence) => {
@@ -356,6 +363,7 @@ impl Objects {
 
     pub(crate) fn insert(&mut self, position: Position, entry: CachedObject) {
         self.forget(&position);
+        self.absent = None;
         self.next_use += 1;
         self.bytes += entry.bytes();
         if self.by_use.len() > 2 * self.entries.len() + EVICT_LOOK {

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use std::sync::RwLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meshwork_crdt::{Dot, Hlc, Merges, Op, ReplicaId, Stamp};
 
@@ -14,6 +15,7 @@ use crate::{Change, Record};
 struct Disk {
     records: RwLock<BTreeMap<Vec<u8>, Vec<u8>>>,
     damaged: RwLock<BTreeSet<Vec<u8>>>,
+    gets: AtomicUsize,
 }
 
 impl Disk {
@@ -46,6 +48,7 @@ impl Disk {
 
 impl Store for Disk {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
+        self.gets.fetch_add(1, Ordering::Relaxed);
         if self.damaged.read().unwrap().contains(key) {
             let key = key.to_vec();
             return Err(ReadStore::Damaged { space, key });
@@ -119,6 +122,19 @@ fn a_large_object_is_appended_to_and_reads_back_whole() {
     let entry = again.load(&disk, &Journal::new(), &key().position());
     let set = entry.unwrap().unwrap().object.clone();
     assert_eq!(set.as_set().unwrap().len(), 40);
+}
+
+#[test]
+fn a_new_key_is_sought_in_the_store_once_and_is_found_after_its_eviction() {
+    let (disk, mut objects, mut journal) = (Disk::default(), objects(), Journal::new());
+    let position = key().position();
+    assert!(objects.load(&disk, &journal, &position).unwrap().is_none());
+    let applied = objects.merge(&disk, &mut journal, &key(), &insert(1, 8), None);
+    assert!(applied.unwrap().changed());
+    assert_eq!(disk.gets.load(Ordering::Relaxed), 1);
+    disk.flush(&mut journal);
+    objects.clear_cache(&journal);
+    assert!(objects.load(&disk, &journal, &position).unwrap().is_some());
 }
 
 #[test]
