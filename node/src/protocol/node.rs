@@ -269,7 +269,6 @@ impl Node {
     /// Changes that are not on disk yet follow as a last batch.
     pub fn handle_stop(&mut self, now: Time) {
         self.membership.handle_stop();
-        self.replication.write_down_changes();
         self.replication.handle_stop();
         self.after(now);
     }

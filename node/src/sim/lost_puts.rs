@@ -20,13 +20,15 @@ pub(crate) struct EarlyPut {
 }
 
 impl EarlyPut {
+    /// Whether the version of an encoded object contains the put.
+    fn is_in(&self, object: &[u8]) -> bool {
+        let object = Object::decode(object, &Limits::LOCAL);
+        object.is_ok_and(|object| object.version().contains(self.dot))
+    }
+
     /// Whether a message says that its sender has seen the put.
     fn is_covered_by(&self, message: &Message) -> bool {
-        let in_object = |bytes: &[u8]| {
-            let object = Object::decode(bytes, &Limits::LOCAL);
-            object.is_ok_and(|object| object.version().contains(self.dot))
-        };
-        let in_item = |item: &Item| item.key == self.key && in_object(&item.object);
+        let in_item = |item: &Item| item.key == self.key && self.is_in(&item.object);
         let in_record = |record: &SeenRecord| {
             let context = CausalContext::decode(&record.context, &Limits::LOCAL);
             record.partition == self.key.position().partition().number()
@@ -78,13 +80,8 @@ impl Inner {
 
     /// Records the lost puts that a machine receives back, or of whose removal it learns.
     pub(super) fn note_returned_puts(&mut self, machine: usize, message: &Message) {
-        let is_read = |put: &EarlyPut| {
-            let Message::Got { object, .. } = message else {
-                return false;
-            };
-            let object = Object::decode(object, &Limits::LOCAL);
-            object.is_ok_and(|object| object.version().contains(put.dot))
-        };
+        let is_read =
+            |put: &EarlyPut| matches!(message, Message::Got { object, .. } if put.is_in(object));
         self.early_puts.retain(|put| {
             let is_meant = put.machine == machine && put.is_lost;
             !(is_meant && (put.is_covered_by(message) || is_read(put)))

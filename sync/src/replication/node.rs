@@ -25,9 +25,10 @@ impl Replication {
 
     /// Prepares an orderly stop.
     ///
-    /// Deferred writes are pushed at once. The next batch ends the reservation of dots, so that the
-    /// next run has no gap to close.
+    /// This includes [`Replication::write_down_changes`]. Deferred writes are pushed at once. The
+    /// next batch ends the reservation of dots, so that the next run has no gap to close.
     pub fn handle_stop(&mut self) {
+        self.write_down_changes();
         let node = &mut self.node;
         for peer in node.io.peers.links.keys() {
             node.delivery.release_deferred(*peer, node.io.now);

@@ -65,9 +65,8 @@ impl Storage {
 
     /// Whether a version covers a put that this store has lost in a crash.
     pub(crate) fn covers_lost_put(&self, version: &CausalContext) -> bool {
-        let (replica, reservations) = (self.dots.replica, &self.dots.reservations);
-        let mut own = version.runs().filter(|(of, _)| *of == replica);
-        reservations.gaps_len() > 0 && own.any(|(_, run)| reservations.has_lost(&run))
+        let mut lost = self.dots.reservations.lost();
+        lost.any(|run| version.overlaps(self.dots.replica, &run))
     }
 
     pub(crate) const fn reservations(&self) -> &Reservations {

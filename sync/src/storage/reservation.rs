@@ -290,10 +290,10 @@ impl Reservations {
         unsynced.fold(Partitions::new(), |due, it| &due | &shared(it))
     }
 
-    /// Whether a run of this store's dots reaches into a gap that can close.
-    pub(super) fn has_lost(&self, run: &RangeInclusive<u64>) -> bool {
-        let mut gaps = self.gaps.iter().filter(|gap| gap.unsynced.is_some());
-        gaps.any(|gap| gap.first <= *run.end() && *run.start() <= gap.last)
+    /// The dots of each gap that can close.
+    pub(super) fn lost(&self) -> impl Iterator<Item = RangeInclusive<u64>> {
+        let gaps = self.gaps.iter().filter(|gap| gap.unsynced.is_some());
+        gaps.map(|gap| gap.first..=gap.last)
     }
 
     /// Records that this store has everything that a peer had of some partitions, and closes the
