@@ -12,7 +12,7 @@ pub struct Terms {
 impl Terms {
     /// The terms of a peer that runs this release.
     pub const NEWEST: Self = Self {
-        version: Self::V3,
+        version: Self::V4,
         message_bytes_max: usize::MAX,
     };
 
@@ -32,6 +32,10 @@ impl Terms {
     /// The first protocol version with the messages for which
     /// `Message::known_since` returns it.
     pub const V3: u16 = 3;
+
+    /// The first protocol version that places replicas on servers first. It also adds the messages
+    /// for which `Message::known_since` returns it.
+    pub const V4: u16 = 4;
 
     /// Whether the peer understands a version of the protocol.
     #[must_use]
