@@ -18,7 +18,7 @@
 
 use core::cell::RefCell;
 use core::num::NonZeroUsize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use meshwork_membership::NodeId;
@@ -51,6 +51,8 @@ pub struct Placement {
     replicas: Vec<NodeId>,
     /// Every node of the view with its partitions.
     holdings: BTreeMap<NodeId, Held>,
+    /// The nodes that rank before all others.
+    servers: BTreeSet<NodeId>,
 }
 
 /// The partitions of a node, as a list and as a set.
@@ -67,7 +69,21 @@ impl Placement {
     /// With a factor of 0, no partition has a replica.
     #[must_use]
     pub fn new(view: &View, replication_factor: usize) -> Self {
-        let mut candidates = Candidates::of(view);
+        Self::with_servers(view, &BTreeSet::new(), replication_factor)
+    }
+
+    /// Places every partition on `servers` first, and on other nodes only if there are fewer servers
+    /// than replicas.
+    ///
+    /// Zones and weights apply among the servers, and among the other nodes. Without servers, the
+    /// result equals that of [`Placement::new`].
+    #[must_use]
+    pub fn with_servers(
+        view: &View,
+        servers: &BTreeSet<NodeId>,
+        replication_factor: usize,
+    ) -> Self {
+        let mut candidates = Candidates::of(view, servers);
         let width = replication_factor.min(candidates.nodes.len());
         let mut replicas = Vec::with_capacity(width * Partition::COUNT);
         let mut held = vec![Held::default(); candidates.nodes.len()];
@@ -78,7 +94,8 @@ impl Placement {
         let mut holdings: BTreeMap<NodeId, Held> = idle.collect();
         holdings.extend(candidates.nodes.into_iter().zip(held));
         Self {
-            digest: digest(view, replication_factor),
+            digest: digest(view, servers, replication_factor),
+            servers: seated(view, servers).collect(),
             width,
             replicas,
             holdings,
@@ -91,14 +108,24 @@ impl Placement {
     /// placement.
     #[must_use]
     pub fn shared(view: &View, replication_factor: usize) -> Arc<Self> {
-        let digest = digest(view, replication_factor);
+        Self::shared_with_servers(view, &BTreeSet::new(), replication_factor)
+    }
+
+    /// The same as [`Placement::shared`], for a placement [with servers](Self::with_servers).
+    #[must_use]
+    pub fn shared_with_servers(
+        view: &View,
+        servers: &BTreeSet<NodeId>,
+        replication_factor: usize,
+    ) -> Arc<Self> {
+        let digest = digest(view, servers, replication_factor);
         IN_USE.with_borrow_mut(|in_use| {
             in_use.retain(|(_, placement)| placement.strong_count() > 0);
             let known = in_use.iter().find(|(known, _)| *known == digest);
             if let Some(placement) = known.and_then(|(_, placement)| placement.upgrade()) {
                 return placement;
             }
-            let placement = Arc::new(Self::new(view, replication_factor));
+            let placement = Arc::new(Self::with_servers(view, servers, replication_factor));
             in_use.push((digest, Arc::downgrade(&placement)));
             placement
         })
@@ -147,14 +174,20 @@ impl Placement {
         self.holdings.keys().copied()
     }
 
+    /// Returns the servers that are in the view with a weight above 0.
+    #[must_use]
+    pub const fn servers(&self) -> &BTreeSet<NodeId> {
+        &self.servers
+    }
+
     /// Returns whether a node is in the view.
     #[must_use]
     pub fn knows(&self, node: NodeId) -> bool {
         self.holdings.contains_key(&node)
     }
 
-    /// Returns a digest, which is equal on two nodes exactly if their views and replication factors
-    /// are equal.
+    /// Returns a digest, which is equal on two nodes exactly if their views, servers and
+    /// replication factors are equal.
     #[must_use]
     pub const fn digest(&self) -> &[u8; 32] {
         &self.digest
@@ -174,26 +207,39 @@ impl Placement {
 /// The nodes that may hold partitions. In all lists, a node has the same index.
 struct Candidates {
     nodes: Vec<NodeId>,
-    /// Number of each node's zone.
+    /// Number of each node's zone. The servers of a zone form a zone of their own.
     zones: Vec<usize>,
-    zone_count: usize,
+    /// The tier of each zone.
+    tiers: Vec<Tier>,
     distances: Vec<Distances>,
 }
 
+/// The first criterion by which nodes are ranked.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    Server,
+    Other,
+}
+
 impl Candidates {
-    fn of(view: &View) -> Self {
+    fn of(view: &View, servers: &BTreeSet<NodeId>) -> Self {
+        let tier = |node| match servers.contains(node) {
+            true => Tier::Server,
+            false => Tier::Other,
+        };
         let seated = || view.nodes.iter().filter(|(_, seat)| seat.weight > 0);
-        let mut numbers: BTreeMap<&str, usize> =
-            seated().map(|(_, seat)| (seat.zone.as_str(), 0)).collect();
+        let mut numbers: BTreeMap<(Tier, &str), usize> = seated()
+            .map(|(node, seat)| ((tier(node), seat.zone.as_str()), 0))
+            .collect();
         for (number, slot) in numbers.values_mut().enumerate() {
             *slot = number;
         }
         Self {
             nodes: seated().map(|(node, _)| *node).collect(),
             zones: seated()
-                .filter_map(|(_, seat)| numbers.get(seat.zone.as_str()).copied())
+                .filter_map(|(node, seat)| numbers.get(&(tier(node), seat.zone.as_str())).copied())
                 .collect(),
-            zone_count: numbers.len(),
+            tiers: numbers.keys().map(|(tier, _)| *tier).collect(),
             distances: seated()
                 .map(|(node, seat)| Distances::new(*node, seat.weight))
                 .collect(),
@@ -206,7 +252,7 @@ impl Candidates {
     /// processor's cache.
     fn choose_all(&mut self, width: NonZeroUsize, replicas: &mut Vec<NodeId>, held: &mut [Held]) {
         let mut block = Vec::with_capacity(self.nodes.len() * BLOCK);
-        let mut contest = Contest::new(width, self.zone_count);
+        let mut contest = Contest::new(width, self.tiers.len());
         let mut partitions = Partition::all();
         for _ in 0..Partition::COUNT / BLOCK {
             block.clear();
@@ -218,7 +264,7 @@ impl Candidates {
                 for (node, (distance, zone)) in distances.zip(&self.zones).enumerate() {
                     contest.enter((*distance, node), *zone);
                 }
-                for (_, (_, node)) in contest.decide() {
+                for (_, (_, node)) in contest.decide(&self.tiers) {
                     replicas.extend(self.nodes.get(*node));
                     if let Some(held) = held.get_mut(*node) {
                         held.in_order.push(partition);
@@ -235,8 +281,8 @@ struct Contest {
     width: NonZeroUsize,
     /// The closest nodes of each zone in ascending distance, at most `width` a zone.
     by_zone: Vec<Vec<Entry>>,
-    /// The nodes selected by the last decision, each with its rank in its zone.
-    chosen: Vec<(usize, Entry)>,
+    /// The nodes selected by the last decision, each with its tier and its rank in its zone.
+    chosen: Vec<((Tier, usize), Entry)>,
 }
 
 /// Distance and index of a node. Indices have the order of node ids, so the lower id wins a tie.
@@ -271,10 +317,11 @@ impl Contest {
 
     /// Selects the replicas among the nodes entered since the last decision, and returns them
     /// closest first.
-    fn decide(&mut self) -> &[(usize, Entry)] {
+    fn decide(&mut self, tiers: &[Tier]) -> &[((Tier, usize), Entry)] {
         self.chosen.clear();
-        for closest in &mut self.by_zone {
-            self.chosen.extend(closest.drain(..).enumerate());
+        for (closest, tier) in self.by_zone.iter_mut().zip(tiers) {
+            let ranks = (0..).map(|rank| (*tier, rank));
+            self.chosen.extend(ranks.zip(closest.drain(..)));
         }
         self.chosen.sort_unstable();
         self.chosen.truncate(self.width.get());
@@ -283,10 +330,19 @@ impl Contest {
     }
 }
 
-fn digest(view: &View, replication_factor: usize) -> [u8; 32] {
+/// Returns the servers that may hold partitions.
+fn seated(view: &View, servers: &BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> {
+    let has_weight = |node: &NodeId| view.nodes.get(node).is_some_and(|seat| seat.weight > 0);
+    servers.iter().copied().filter(has_weight)
+}
+
+fn digest(view: &View, servers: &BTreeSet<NodeId>, replication_factor: usize) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
     hasher.update(&view.digest());
     hasher.update(&(replication_factor as u64).to_le_bytes());
+    for server in seated(view, servers) {
+        hasher.update(server.as_bytes());
+    }
     *hasher.finalize().as_bytes()
 }
 

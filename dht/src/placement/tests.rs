@@ -235,3 +235,37 @@ proptest! {
         prop_assert_eq!(forwards, backwards);
     }
 }
+
+#[test]
+fn servers_rank_first_and_a_new_server_moves_only_the_partitions_that_it_gains() {
+    let id = |n: u8| NodeId::from_bytes([n; 32]);
+    let seat = |n: u8| {
+        (
+            id(n),
+            crate::Seat::new(format!("zone {}", n / 4), 1 + u16::from(n)),
+        )
+    };
+    let view: View = (0..12).map(seat).collect();
+    let mut before = Placement::with_servers(&view, &[id(99)].into(), 3);
+    assert_eq!(before, Placement::new(&view, 3));
+    for last in 0..5 {
+        let servers: BTreeSet<NodeId> = (0..=last).map(id).collect();
+        let placement = Placement::with_servers(&view, &servers, 3);
+        assert_ne!(placement.digest(), before.digest());
+        for partition in Partition::all() {
+            let replicas = placement.replicas(partition).iter();
+            assert_eq!(replicas.len(), 3);
+            let on_servers = replicas.filter(|node| servers.contains(node));
+            assert_eq!(on_servers.count(), servers.len().min(3));
+        }
+        for server in before.servers() {
+            assert!((placement.held_by(*server) - before.held_by(*server)).is_empty());
+        }
+        before = placement;
+    }
+    assert_eq!(
+        before.held_by(id(4)),
+        &Partitions::all(),
+        "it is the only server of its zone"
+    );
+}
