@@ -69,7 +69,7 @@ impl Membership {
             return self.tell_of_goodbye(now, from, claim.id);
         }
         if state == State::Down && claim.state == State::Down && !first_hand {
-            return self.compare_dead(now, from, claim);
+            return self.compare_dead(now, from, claim, via);
         }
         if claim.incarnation < incarnation {
             if first_hand && incarnation - claim.incarnation > RAISE_MAX {
@@ -98,6 +98,9 @@ impl Membership {
         if claim.removes() {
             return self.learn_removal(now, from, claim);
         }
+        if self.report_expiry(from, &claim) || self.ask_about_dead(from, &claim) {
+            return;
+        }
         let Some(meta) = claim.meta.clone() else {
             // The other members seem to know this one, so lists are compared soon.
             let soon = self.timing.base_period();
@@ -111,7 +114,7 @@ impl Membership {
             None
         } else {
             let gone_for = Duration::from_secs(claim.gone_secs.into());
-            let left = self.config.forget_after.saturating_sub(gone_for);
+            let left = self.kept_for(&meta, claim.state).saturating_sub(gone_for);
             // An expired member must not return by hearsay, and a node has no use for a departed
             // member that it never knew.
             if left.is_zero() || claim.state == State::Left {
@@ -287,23 +290,22 @@ impl Membership {
                 self.bury(now, id, incarnation, State::Down);
             }
             State::Suspect => self.bury(now, id, incarnation, State::Left),
-            State::Down => {
-                self.forget(now, id);
-                self.emit(Event::Expired(id));
-            }
+            State::Down => self.expire(now, id),
             State::Left | State::Alive => self.forget(now, id),
         }
     }
 
     /// Changes the state of a member to `Down` or `Left`, and spreads this.
     fn bury(&mut self, now: Time, id: NodeId, incarnation: u64, state: State) {
-        let deadline = now + self.config.forget_after;
+        let deadline = self
+            .member(id)
+            .map(|it| now + self.kept_for(&it.meta, state));
         let held = Held {
             incarnation,
             state,
             since: now,
         };
-        self.hold(now, id, held, Some(deadline));
+        self.hold(now, id, held, deadline);
         self.emit(if state == State::Left {
             Event::Left(id)
         } else {
@@ -320,18 +322,18 @@ impl Membership {
             let Some(id) = self.table.least_worth_remembering(removed_max) else {
                 return;
             };
-            let was_down = self.table.down().contains(&id);
-            self.forget(now, id);
-            self.counters.gone_forgotten += 1;
-            if was_down {
-                self.emit(Event::Expired(id));
+            match self.table.down().contains(&id) {
+                true => self.expire(now, id),
+                false => self.forget(now, id),
             }
+            self.counters.gone_forgotten += 1;
         }
     }
 
     pub(crate) fn put(&mut self, now: Time, member: Member, deadline: Option<Time>) {
         let id = member.id;
         let old = self.member(id).map(Held::from);
+        self.expired.remove(&id);
         self.table.put(member, deadline);
         self.indexed(now, id, old);
     }
@@ -395,8 +397,8 @@ impl Membership {
         if let Some(record) = self.table.get(id) {
             // The member must outbid the incarnation of the record, not that of the metadata.
             let claim = Claim {
-                incarnation: record.member.incarnation,
-                ..self.full_claim(record)
+                meta: Some(record.member.meta.clone()),
+                ..self.brief_claim(record)
             };
             self.charge_with(now, claim);
         }
@@ -450,11 +452,13 @@ impl Membership {
         if record.removed {
             return Claim::FOR_GOOD;
         }
-        let left = match (record.member.state, record.deadline) {
-            (State::Down | State::Left, Some(at)) => at.since(self.clocks.now),
-            _ => self.config.forget_after,
+        let gone = match (record.member.state, record.deadline) {
+            (state @ (State::Down | State::Left), Some(at)) => {
+                let kept_for = self.kept_for(&record.member.meta, state);
+                kept_for.saturating_sub(at.since(self.clocks.now))
+            }
+            _ => Duration::ZERO,
         };
-        let gone = self.config.forget_after.saturating_sub(left);
         u32::try_from(gone.as_secs())
             .unwrap_or(u32::MAX)
             .min(Claim::FOR_GOOD - 1)

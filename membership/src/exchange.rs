@@ -149,17 +149,18 @@ impl Membership {
     }
 
     fn restore_one(&mut self, now: Time, entry: Remembered) {
-        let removed = entry.state == State::Left
-            && entry.gone_for >= Duration::from_secs(Claim::FOR_GOOD.into());
-        let left = if removed {
-            Duration::MAX
-        } else {
-            self.config.forget_after.saturating_sub(entry.gone_for)
-        };
+        let is_final = entry.gone_for >= Duration::from_secs(Claim::FOR_GOOD.into());
+        if is_final && entry.state == State::Down {
+            return self.add_tombstone(now, entry.id, entry.incarnation);
+        }
+        let removed = is_final && entry.state == State::Left;
+        let left = self
+            .kept_for(&entry.meta, entry.state)
+            .saturating_sub(entry.gone_for);
         let full = if entry.state.is_live() {
             self.table.live().len() >= self.config.members_max
         } else {
-            left.is_zero() || self.table.gone() >= self.config.dead_remembered_max
+            self.table.gone() >= self.config.dead_remembered_max
         };
         let invalid = entry.incarnation > INCARNATION_MAX || entry.meta.check().is_err();
         if full || invalid || entry.id == self.me.id {

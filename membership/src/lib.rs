@@ -74,6 +74,7 @@
 //! ```
 
 mod node_id;
+mod role;
 mod time;
 
 mod config;
@@ -91,6 +92,7 @@ mod suspicion;
 
 mod down;
 mod exchange;
+mod expiry;
 mod myself;
 mod probing;
 mod questions;
@@ -116,5 +118,6 @@ pub use message::{Claim, DecodeMessage, INCARNATION_MAX, MESSAGE_BYTES_MAX, Mess
 pub use meta::{InvalidMeta, Meta};
 pub use node_id::{NodeId, ParseNodeId};
 pub use removing::RemoveMember;
+pub use role::MemberRole;
 pub use sparing::Spared;
 pub use time::Time;

@@ -1,7 +1,7 @@
 //! The state machine: its state, its commands, and the dispatch of its inputs.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use core::time::Duration;
 
@@ -11,6 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::claims::Via;
 use crate::coordinate::Vivaldi;
 use crate::exchange::Joining;
+use crate::expiry::Tombstone;
 use crate::gossip::GossipQueue;
 use crate::message::{Claim, DecodeMessage, INCARNATION_MAX, Message, Purpose};
 use crate::meta::InvalidMeta;
@@ -36,6 +37,7 @@ pub struct Membership {
     pub(crate) timing: Timing,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) table: Table,
+    pub(crate) expired: BTreeMap<NodeId, Tombstone>,
     pub(crate) ring: Ring,
     /// The members that this node probes and sends news to, or `None` for all.
     near: Option<BTreeSet<NodeId>>,
@@ -142,6 +144,7 @@ impl Membership {
             timing: Timing::new(&config),
             clocks: Clocks::new(&config, now, &mut rng),
             table: Table::default(),
+            expired: BTreeMap::new(),
             ring: Ring::default(),
             near: None,
             spared: Spared::default(),

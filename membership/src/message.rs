@@ -120,7 +120,7 @@ pub struct Claim {
     /// The claimed state.
     pub state: State,
     /// For `Down` and `Left`: the duration of this state in whole seconds. For `Left`,
-    /// [`Claim::FOR_GOOD`] means that the member was removed.
+    /// [`Claim::FOR_GOOD`] means that the member was removed, and for `Down` that it has expired.
     pub gone_secs: u32,
     /// For `Suspect`: the [`NodeId::tag`]s of the members with failed probes. At most
     /// [`Claim::ACCUSERS_MAX`].
@@ -194,6 +194,24 @@ impl Claim {
     #[must_use]
     pub fn removes(&self) -> bool {
         self.state == State::Left && self.gone_secs == Self::FOR_GOOD
+    }
+
+    /// Returns whether the claim reports the expiry of a dead member.
+    pub(crate) fn expires(&self) -> bool {
+        self.state == State::Down && self.gone_secs == Self::FOR_GOOD
+    }
+
+    /// Returns the claim that a member has just gone down.
+    pub(crate) const fn down(id: NodeId, incarnation: u64) -> Self {
+        Self {
+            id,
+            incarnation,
+            state: State::Down,
+            gone_secs: 0,
+            accusers: Vec::new(),
+            described: 0,
+            meta: None,
+        }
     }
 
     /// Returns the size of the claim in a message, in bytes.

@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use crate::{Membership, NodeId, Output, Remembered, State, Time};
+use crate::{Claim, Membership, Meta, NodeId, Output, Remembered, State, Time};
 
 impl Membership {
     /// Schedules an update of a member's entry on disk.
@@ -55,6 +55,19 @@ impl Membership {
     }
 
     fn to_remember(&self, id: NodeId) -> Option<Remembered> {
+        if let Some(tombstone) = self.expired.get(&id) {
+            // Earlier releases skip this entry, because its time is over.
+            return Some(Remembered {
+                id,
+                incarnation: tombstone.incarnation,
+                state: State::Down,
+                gone_for: Duration::from_secs(Claim::FOR_GOOD.into()),
+                meta: Meta {
+                    weight: 1,
+                    ..Meta::default()
+                },
+            });
+        }
         let (member, incarnation, gone_for) = if id == self.me.id {
             (&self.me, self.me.incarnation, Duration::ZERO)
         } else {

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Coordinate, Member, Meta, NodeId, Purpose, State, Time};
+use crate::{Coordinate, Member, MemberRole, Meta, NodeId, Purpose, State, Time};
 
 /// The information about one other member. Parts that few members need are allocated separately,
 /// because there may be thousands of members.
@@ -50,6 +50,14 @@ impl Record {
             State::Down => self.described_at,
             State::Alive | State::Suspect | State::Left => self.member.incarnation,
         }
+    }
+
+    /// Sets [`Record::described_at`] of a member that is down. Its incarnation never sinks, because
+    /// a late `Alive` claim would otherwise revive it.
+    pub(crate) fn describe_dead(&mut self, incarnation: u64) {
+        self.described_at = incarnation;
+        // No index contains the incarnation, because the member is not live.
+        self.member.incarnation = self.member.incarnation.max(incarnation);
     }
 
     pub(crate) fn was_heard(&self) -> bool {
@@ -216,10 +224,16 @@ impl Table {
 
     /// Returns a member with a deadline that has passed, if there is one.
     pub(crate) fn due(&self, now: Time) -> Option<NodeId> {
-        self.deadlines
-            .first()
-            .filter(|(at, _)| *at <= now)
-            .map(|(_, id)| *id)
+        self.due_until(now).next().map(|(id, _)| id)
+    }
+
+    /// Returns the members with a deadline up to `until`, each with this deadline.
+    pub(crate) fn due_until(&self, until: Time) -> impl Iterator<Item = (NodeId, Time)> {
+        let due = self
+            .deadlines
+            .iter()
+            .take_while(move |(at, _)| *at <= until);
+        due.map(|(at, id)| (*id, *at))
     }
 
     /// Adds a member or replaces its record, and sets the deadline of its new state. Claims of
@@ -278,8 +292,10 @@ impl Table {
 
     /// Returns the member to drop if too many are gone.
     ///
-    /// This is a member that has never sent a message to this node, or otherwise the one with the
-    /// nearest deadline. Removed members come last, because a member can return after it was
+    /// This is an ephemeral member, or a member that has never sent a message to this node, or
+    /// otherwise the one with the nearest deadline.
+    ///
+    /// Removed members come last, because a member can return after it was
     /// dropped. If there are more than `removed_max` of them, the one that was removed first is
     /// dropped instead.
     pub(crate) fn least_worth_remembering(&self, removed_max: usize) -> Option<NodeId> {
@@ -294,7 +310,8 @@ impl Table {
                 .filter(|record| !record.member.state.is_live())
         };
         gone()
-            .find(|record| !record.was_heard())
+            .find(|record| record.member.meta.role() == MemberRole::Ephemeral)
+            .or_else(|| gone().find(|record| !record.was_heard()))
             .or_else(|| gone().next())
             .or_else(first_removed)
             .map(|record| record.member.id)

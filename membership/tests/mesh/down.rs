@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_membership::{Config, Event, Meta, State};
+use meshwork_membership::{Claim, Config, Event, Message, Meta, Purpose, State};
 
 use crate::sim::{Sim, id, secs};
 
@@ -90,19 +90,100 @@ fn a_node_learns_of_a_member_that_joined_and_died_during_its_absence() {
     }
 }
 
-#[test]
-fn a_node_that_was_switched_off_does_not_bring_an_expired_member_back() {
+fn with_short_week(seed: u64) -> Sim {
     let config = Config {
-        forget_after: secs(300),
+        forget_after: secs(700),
         ..Config::lan()
     };
-    let mut sim = Sim::settled(3, 5, config);
+    Sim::settled(seed, 5, config)
+}
+
+#[test]
+fn a_node_that_was_switched_off_does_not_bring_an_expired_member_back() {
+    for (seed, first) in [(1, 2), (2, 4), (3, 2), (4, 4)] {
+        let mut sim = with_short_week(seed);
+        kill(&mut sim, first);
+        sim.run_for(secs(10));
+        kill(&mut sim, 6 - first);
+        sim.run_for(secs(800));
+        sim.crash(0);
+        sim.start(0, 0);
+        sim.events.clear();
+        sim.start(4, 0);
+        sim.run_until(secs(60), |sim| {
+            sim.all_hold(2, &[None]) && sim.all_hold(4, &[Some(State::Alive)])
+        });
+        assert_eq!(sim.events_of(|e| *e == Event::Expired(id(2))), 1);
+    }
+}
+
+#[test]
+fn a_node_that_was_switched_off_ends_the_week_with_the_others() {
+    let mut sim = with_short_week(3);
     kill(&mut sim, 2);
-    sim.run_for(secs(100));
+    sim.run_for(secs(10));
     sim.crash(4);
-    sim.run_for(secs(220));
+    sim.run_for(secs(400));
     sim.start(4, 0);
-    sim.run_for(secs(100));
-    assert_eq!(sim.state(2, 4), Some(State::Down));
-    assert!([0, 1, 3].iter().all(|at| sim.state(2, *at).is_none()));
+    sim.run_until(secs(400), |sim| sim.state(2, 0).is_none());
+    sim.run_until(secs(4), |sim| sim.all_hold(2, &[None]));
+}
+
+#[test]
+fn a_renewal_on_one_node_keeps_a_dead_member_on_all_until_it_returns() {
+    let mut sim = with_short_week(3);
+    kill(&mut sim, 2);
+    for _ in 0..3 {
+        sim.run_until(secs(800), |sim| {
+            sim.core(1).expiring(sim.now + secs(5)).count() == 1
+        });
+        sim.act(1, |core, now| core.renew(now, id(2)));
+    }
+    assert_eq!(sim.events_of(|e| *e == Event::Expired(id(2))), 0);
+    sim.start(2, 0);
+    sim.run_until(secs(30), |sim| sim.all_hold(2, &[Some(State::Alive)]));
+}
+
+#[test]
+fn a_node_learns_of_a_dead_member_although_it_missed_every_report() {
+    let mut sim = Sim::settled(1, 5, Config::lan());
+    kill(&mut sim, 2);
+    sim.run_for(secs(60));
+    sim.crash(4);
+    sim.disks.get_mut(&id(4)).unwrap().remove(&id(2));
+    sim.start(4, 0);
+    sim.run_until(secs(120), |sim| sim.state(2, 4) == Some(State::Down));
+}
+
+#[test]
+fn newer_metadata_do_not_lower_the_incarnation_of_a_dead_member() {
+    let mut sim = Sim::settled(1, 5, Config::lan());
+    let meta = Some(Meta {
+        replica: [7; 8],
+        ..sim.core(2).me().meta.clone()
+    });
+    let tell = |sim: &mut Sim, state, incarnation, meta| {
+        let claims = vec![Claim {
+            id: id(2),
+            incarnation,
+            state,
+            gone_secs: 0,
+            accusers: Vec::new(),
+            described: 0,
+            meta,
+        }];
+        let bytes = Message {
+            purpose: Purpose::Gossip,
+            claims,
+        }
+        .encode();
+        sim.act(0, |core, now| core.handle_message(now, id(1), &bytes))
+            .unwrap();
+    };
+    tell(&mut sim, State::Suspect, 90, None);
+    kill(&mut sim, 2);
+    tell(&mut sim, State::Down, 50, meta.clone());
+    assert!(stores_of(&sim, 2).contains(&Some([7; 8])));
+    tell(&mut sim, State::Alive, 70, meta);
+    assert_eq!(sim.state(2, 0), Some(State::Down));
 }

@@ -162,7 +162,7 @@ fn changed_metadata_reaches_all() {
 }
 
 #[test]
-fn the_dead_are_expired_after_their_time_and_forgotten_on_disk() {
+fn the_dead_are_expired_after_their_time_and_leave_only_a_tombstone_on_disk() {
     let config = Config {
         forget_after: secs(300),
         ..Config::lan()
@@ -174,7 +174,7 @@ fn the_dead_are_expired_after_their_time_and_forgotten_on_disk() {
     assert!(sim.disks[&id(0)].contains_key(&id(2)));
     sim.run_for(secs(40));
     assert!(sim.all_hold(2, &[None]));
-    assert!(!sim.disks[&id(0)].contains_key(&id(2)));
+    assert_eq!(sim.disks[&id(0)][&id(2)].meta.name, "");
     assert_eq!(sim.events_of(|e| *e == Event::Expired(id(2))), 4);
 }
 
