@@ -19,10 +19,12 @@ struct Released {
     b: Site,
     /// Each key with its expected output.
     expected: Vec<(String, String)>,
+    has_tombstones: bool,
     root: tempfile::TempDir,
 }
 
 fn unpack(archive: &str) -> Released {
+    let has_tombstones = archive.starts_with("0.");
     let root = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
@@ -41,12 +43,16 @@ fn unpack(archive: &str) -> Released {
     };
     let (a, b) = (site("a"), site("b"));
     let expected = fs::read_to_string(root.path().join("expected.txt")).unwrap();
+    // Some archives also contain the notes from standard error.
+    let lines = expected.split_inclusive('\n');
+    let expected: String = lines.filter(|line| !line.starts_with("# ")).collect();
     let expected = expected.split("== ").filter_map(|one| one.split_once('\n'));
     let owned = |(key, shown): (&str, &str)| (key.to_owned(), shown.to_owned());
     Released {
         a,
         b,
         expected: expected.map(owned).collect(),
+        has_tombstones,
         root,
     }
 }
@@ -94,7 +100,9 @@ fn shows_all(released: &Released) {
         let (key, value) = (format!("notes/n{n}"), format!("value {n}"));
         assert_eq!(a.ok(&["get", &key]).trim_end(), value);
     }
-    assert_eq!(a.fails(&["get", "notes/n50"]).0, 4, "it was deleted");
+    // Without a tombstone, a node cannot tell alone whether the key exists elsewhere.
+    let code = if released.has_tombstones { 4 } else { 5 };
+    assert_eq!(a.fails(&["get", "notes/n50"]).0, code, "it was deleted");
     let notes = released.expected.iter().map(|(key, _)| key.clone());
     let notes = notes.filter(|key| key.starts_with("notes/"));
     let mut notes: Vec<String> = notes
@@ -142,6 +150,9 @@ fn opens_whole(archive: &str) {
             (found.trim_end() == format!("late {n}")).then_some(())
         });
     }
+    eventually("the deleted key is absent", || {
+        (released.a.fails(&["get", "notes/n50"]).0 == 4).then_some(())
+    });
     // The node also has to open the folder that this release has written.
     released.a.signal("-INT");
     assert!(released.a.ended().success());
@@ -162,7 +173,7 @@ fn a_folder_of_0_1_0_with_the_other_engine_opens_whole() {
 
 /// Opens a folder that also has expiring keys, settings of a namespace, a mirrored namespace,
 /// tokens, jobs, and a saga that waits for a person.
-fn opens_with_all_records(archive: &str) {
+fn opens_with_all_records(archive: &str) -> Released {
     opens_whole(archive);
     let mut released = unpack(archive);
     for site in [&mut released.a, &mut released.b] {
@@ -199,6 +210,44 @@ fn opens_with_all_records(archive: &str) {
     assert_eq!((status("later/x"), status("k/set")), (200, 403));
     released.b.up();
     released.b.shows(&["keep"], "notes/");
+    released
+}
+
+/// Opens a folder that also has files, a view, an event log and a deleted value.
+fn opens_with_files_and_views(archive: &str) {
+    let Released { a, root, .. } = &opens_with_all_records(archive);
+    let saved = |name: &str| fs::read(root.path().join(name)).unwrap();
+    for (command, expected) in [
+        (
+            &["files", "get", "photos/film.bin", "-o", "-"][..],
+            "film.bin",
+        ),
+        (
+            &["files", "get", "album/letter.txt", "-o", "-"],
+            "album/letter.txt",
+        ),
+        (
+            &["query", "todo", "SELECT name, due FROM todo ORDER BY due"],
+            "query.txt",
+        ),
+        (&["log", "read", "orders/7"], "log.txt"),
+    ] {
+        eventually(expected, || {
+            (a.run(command).stdout == saved(expected)).then_some(())
+        });
+    }
+    a.shows(&["history", "notes/n50"], "value 50");
+}
+
+#[test]
+fn a_folder_of_2a263308_opens_whole() {
+    opens_with_files_and_views("2a263308-fjall.tar.gz");
+}
+
+#[test]
+#[cfg(feature = "sled")]
+fn a_folder_of_2a263308_with_the_other_engine_opens_whole() {
+    opens_with_files_and_views("2a263308-sled.tar.gz");
 }
 
 #[test]
