@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::{Merges, ReplicaId};
-use meshwork_membership::{Meta, NodeId, Time};
+use meshwork_membership::{MemberRole, Meta, NodeId, Time};
 use meshwork_sync::{Config, ReadStore, Space, Store, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -75,6 +75,7 @@ pub struct Builder {
     room: Option<ByteSize>,
     files_cache: Option<ByteSize>,
     voter: bool,
+    role: MemberRole,
     /// The way in which an empty folder becomes a node.
     first_start: Option<FirstStart>,
     spans: Option<SpanSink>,
@@ -210,6 +211,7 @@ impl Builder {
             room: None,
             files_cache: None,
             voter: false,
+            role: MemberRole::Member,
             first_start: None,
             spans: None,
         }
@@ -267,6 +269,17 @@ impl Builder {
     #[must_use]
     pub fn voter(mut self) -> Self {
         self.voter = true;
+        self
+    }
+
+    /// Marks the machine as one that stays on, so that replicas are placed on it first.
+    ///
+    /// A single server holds every key. With three servers, other members hold no replicas. Without
+    /// this call, `server` in the settings of the folder applies. [`Mesh::set_role`] and a ticket for
+    /// an ephemeral member override both.
+    #[must_use]
+    pub fn server(mut self) -> Self {
+        self.role = MemberRole::Server;
         self
     }
 
@@ -396,6 +409,20 @@ impl Builder {
         settings.room = self.room.or(settings.room);
         settings.files_cache = self.files_cache.or(settings.files_cache);
         settings.voter |= self.voter;
+        if self.role == MemberRole::Ephemeral {
+            (settings.weight, settings.voter) = (0, false);
+        }
+    }
+
+    /// Reads the node in the folder, and applies its settings.
+    fn load(&mut self) -> Result<Member, LoadMember> {
+        let mut member = Member::load(&self.folder)?;
+        let (_, role) = Settings::read_with_role(&self.folder)?;
+        if role != MemberRole::Member {
+            self.role = role;
+        }
+        self.settle(&mut member.settings);
+        Ok(member)
     }
 
     /// Combines the settings of the folder with those of the application.
@@ -476,8 +503,7 @@ impl Builder {
     pub async fn start(mut self) -> Result<Mesh, StartMesh> {
         let listen = self.listen.take().transpose().map_err(StartMesh::Address)?;
         let opened = self.open_folder().await?;
-        let mut member = Member::load(&self.folder)?;
-        self.settle(&mut member.settings);
+        let member = self.load()?;
         let mut disk = OpenedStore::open(&opened, &member.settings)?;
         let adopted = adopt(opened, &mut disk, &member).await?;
         first_kept::forget(&self.folder);
@@ -487,7 +513,7 @@ impl Builder {
         let id = member.keypair.node_id();
         let setup = NodeSetup {
             id,
-            meta: meta(&member.settings, instance, adopted.replica),
+            meta: meta(&member.settings, self.role, instance, adopted.replica),
             replica: adopted.replica,
             mesh_key: *member.mesh.as_bytes(),
             origin: adopted.origin,
@@ -508,6 +534,7 @@ impl Builder {
         let running = Arc::new(Running {
             id,
             mesh_name: member.mesh_name.clone(),
+            is_ephemeral: self.role == MemberRole::Ephemeral,
             contents: Some(Contents::start(&folder, net.clone(), &member.settings)),
             unsettled: UnsettledReferences::default(),
             folder: Some(folder),
@@ -593,7 +620,7 @@ fn look_at_contacts(net: &Net, folder: &Path) {
 
 /// Returns the description of this node for other members. Its addresses follow once the system has
 /// assigned them.
-fn meta(settings: &Settings, instance: u64, replica: ReplicaId) -> Meta {
+fn meta(settings: &Settings, role: MemberRole, instance: u64, replica: ReplicaId) -> Meta {
     let mut meta = Meta {
         name: settings.name.clone(),
         addresses: Vec::new(),
@@ -607,6 +634,7 @@ fn meta(settings: &Settings, instance: u64, replica: ReplicaId) -> Meta {
     };
     meta.set_field(Meta::RELEASE, env!("CARGO_PKG_VERSION"))
         .expect("versions have digits, letters and dots");
+    meta.set_role(role).expect("letters");
     meta.set_field(Meta::PACKS, "1").expect("a digit");
     let protocol = Terms::NEWEST.version.to_string();
     meta.set_field(Meta::PROTOCOL, &protocol).expect("digits");

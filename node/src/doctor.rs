@@ -112,6 +112,10 @@ impl Mesh {
             advice: Vec::new(),
         };
         found.advice = found.advise(&status);
+        let problems = self.availability().await?.problems;
+        found
+            .advice
+            .extend(problems.iter().map(ToString::to_string));
         Some(found)
     }
 }

@@ -123,6 +123,7 @@ mod receipts;
 mod references;
 mod resume;
 mod retry;
+mod roles;
 pub mod sagas;
 mod session;
 mod settings;
@@ -155,7 +156,7 @@ pub use meshwork_crdt::{
     ApplyOp, CausalContext, Draft, EditText, Kind, Merges, Object, Op, ReplicaId, Text,
 };
 #[doc(inline)]
-pub use meshwork_membership::NodeId;
+pub use meshwork_membership::{MemberRole, NodeId};
 #[doc(inline)]
 pub use meshwork_sync::{
     Cursor, EntryId, Expires, Found, Grant, InvalidKey, Key, Level, Lifetime, List, Listed,
@@ -186,7 +187,7 @@ pub use mesh::{Mesh, Options, RequestError};
 pub use names::Names;
 pub use once::{OnceBegun, OnceMemory, OnceTurn};
 #[doc(inline)]
-pub use protocol::Battery;
+pub use protocol::{Battery, SetRole};
 #[cfg(feature = "query")]
 pub use query::{
     InvalidView, LiveQuery, Query, QueryError, QueryRows, SetView, SqlPlace, ViewAge,

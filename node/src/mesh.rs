@@ -155,6 +155,9 @@ pub enum RequestError<E> {
     Group(StrongError),
 }
 
+/// Less than the 30 s that Kubernetes leaves between SIGTERM and SIGKILL.
+const DELIVERS_WITHIN: Duration = Duration::from_secs(25);
+
 /// How soon [`Mesh::connected`] looks again at first, and at the most.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(500);
@@ -346,7 +349,12 @@ impl Mesh {
     /// node listens on no reachable address, or if it has too many open tickets.
     pub async fn invite(&self, valid_for: Duration) -> Result<Ticket, RequestError<InviteError>> {
         let limits = None;
-        self.ticket(WantedInvite { valid_for, limits }).await
+        self.ticket(WantedInvite {
+            valid_for,
+            limits,
+            is_ephemeral: false,
+        })
+        .await
     }
 
     /// Creates a ticket for a limited member, which may only use the given grants.
@@ -361,7 +369,31 @@ impl Mesh {
         grants: Vec<Grant>,
     ) -> Result<Ticket, RequestError<InviteError>> {
         let limits = Some(grants);
-        self.ticket(WantedInvite { valid_for, limits }).await
+        self.ticket(WantedInvite {
+            valid_for,
+            limits,
+            is_ephemeral: false,
+        })
+        .await
+    }
+
+    /// Creates a ticket for an [ephemeral](crate::MemberRole::Ephemeral) member, such as a cloud worker.
+    ///
+    /// With `limits`, the member is also [limited](Self::invite_limited).
+    ///
+    /// # Errors
+    /// [`InviteError`], for the same reasons as [`invite`](Self::invite).
+    pub async fn invite_ephemeral(
+        &self,
+        valid_for: Duration,
+        limits: Option<Vec<Grant>>,
+    ) -> Result<Ticket, RequestError<InviteError>> {
+        self.ticket(WantedInvite {
+            valid_for,
+            limits,
+            is_ephemeral: true,
+        })
+        .await
     }
 
     async fn ticket(&self, wanted: WantedInvite) -> Result<Ticket, RequestError<InviteError>> {
@@ -424,7 +456,7 @@ impl Mesh {
         let patience = patience.saturating_sub(begun.elapsed());
         let are_keys = self.ask(|answer| Command::Leave { patience, answer }).await;
         if are_keys.is_some() || self.status().await.is_none() {
-            self.stop().await;
+            self.halt().await;
         }
         Some(Departure {
             handed_over: are_keys? && files_left == 0,
@@ -561,7 +593,28 @@ impl Mesh {
     ///
     /// The node remains a member, and can be started again from its data folder. It stops even if
     /// the future is dropped.
+    ///
+    /// An ephemeral member first [delivers its writes](Self::deliver_and_stop).
     pub async fn stop(&self) {
+        self.deliver_and_stop().await;
+    }
+
+    /// The same as [`stop`](Self::stop), and returns `false` if an ephemeral member has stopped with
+    /// writes that it could not deliver.
+    ///
+    /// Such a member tries for up to 25 seconds, and then tells the other members that it leaves. If
+    /// it is started again from the same folder, it returns and delivers the rest.
+    pub async fn deliver_and_stop(&self) -> bool {
+        let _stops_if_dropped = self.running.stop.drop_guard_ref();
+        let departure = match self.running.is_ephemeral {
+            true => Box::pin(self.depart(DELIVERS_WITHIN)).await,
+            false => None,
+        };
+        self.halt().await;
+        departure.is_none_or(|departure| departure.handed_over)
+    }
+
+    async fn halt(&self) {
         self.running.stop.cancel();
         self.ended().await;
         self.running.background.ended().await;

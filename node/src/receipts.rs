@@ -47,6 +47,9 @@ impl Mesh {
     /// Waits until every write on this node has reached a quorum of its replicas, for example
     /// before a phone sleeps.
     ///
+    /// In a mesh with a single [server](crate::Builder::server), it does not wait for sleeping
+    /// replicas once the server has the writes.
+    ///
     /// # Errors
     /// The same as for [`is_synced`](Self::is_synced), if `patience` ends first. The writes are
     /// still delivered later.

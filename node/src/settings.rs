@@ -2,11 +2,14 @@
 //!
 //! The recipe "Add a setting" in `docs/recipes.md` lists all places that a new setting needs.
 
+mod role;
+
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
+use meshwork_membership::MemberRole;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -318,10 +321,18 @@ impl Settings {
     /// # Errors
     /// [`ReadSettings`] if the file cannot be read or has an error.
     pub fn read(folder: &Path) -> Result<Self, ReadSettings> {
+        Self::read_with_role(folder).map(|(settings, _)| settings)
+    }
+
+    /// The same as [`read`](Self::read), with the role that the settings `server` and `ephemeral` give.
+    ///
+    /// # Errors
+    /// [`ReadSettings`] if the file cannot be read or has an error.
+    pub fn read_with_role(folder: &Path) -> Result<(Self, MemberRole), ReadSettings> {
         let path = Self::path(folder);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Default::default()),
             Err(error) => {
                 let source = explained(&path, error);
                 return Err(ReadSettings::Read { path, source });
@@ -331,11 +342,15 @@ impl Settings {
             Ok(text) => text,
             Err(source) => return Err(ReadSettings::Text { path, source }),
         };
-        let source = match Self::parse(&text) {
+        let parse = |text: &str| {
+            let (role, rest) = role::split(text)?;
+            Self::parse(&rest).map(|settings| (settings, role))
+        };
+        let source = match parse(&text) {
             Ok(settings) => return Ok(settings),
             Err(source) => Box::new(source),
         };
-        let other_words = Self::parse(&with_truths(&text)).ok();
+        let other_words = parse(&with_truths(&text)).ok();
         other_words.ok_or(ReadSettings::Parse { path, source })
     }
 
@@ -346,8 +361,18 @@ impl Settings {
     /// # Errors
     /// The error of the system. The existing file is then unchanged.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
+        let role = Self::read_with_role(folder).map(|(_, role)| role);
+        self.write_with_role(folder, role.unwrap_or_default())
+    }
+
+    /// The same as [`write`](Self::write), which keeps the role in the file, with another role.
+    ///
+    /// # Errors
+    /// The error of the system. The existing file is then unchanged.
+    pub fn write_with_role(&self, folder: &Path, role: MemberRole) -> io::Result<()> {
+        let text = role::line(role) + &self.to_toml();
         let path = Self::path(folder);
-        let written = write_atomically(&path, self.to_toml().as_bytes());
+        let written = write_atomically(&path, text.as_bytes());
         written.map_err(|error| explained(&path, error))
     }
 

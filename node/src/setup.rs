@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meshwork_membership::NodeId;
+use meshwork_membership::{MemberRole, NodeId};
 
 use self::rejoin::Former;
 #[doc(hidden)]
@@ -295,10 +295,21 @@ pub async fn join(
     if former.is_some() {
         Former::take_next_key(folder)?;
     }
+    take_role(folder, &member.settings, ticket).map_err(SetUp::write(folder))?;
     first_kept::write(folder, &options.keep).map_err(SetUp::write(folder))?;
     member.save(folder)?;
     drop(opened);
     Ok(member)
+}
+
+/// Makes a node ephemeral or lasting, as its ticket says. A server that returns stays one.
+fn take_role(folder: &Path, settings: &Settings, ticket: &Ticket) -> io::Result<()> {
+    let role = match Settings::read_with_role(folder) {
+        _ if ticket.is_ephemeral() => MemberRole::Ephemeral,
+        Ok((_, MemberRole::Server)) => MemberRole::Server,
+        Ok(_) | Err(_) => MemberRole::Member,
+    };
+    settings.write_with_role(folder, role)
 }
 
 /// Stores an address at which a stopped node looks for members when it starts.

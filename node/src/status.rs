@@ -24,5 +24,6 @@ pub use meshwork_sync::{
 pub use crate::net::{LinkPath, NetStats, RefuseReason};
 #[doc(inline)]
 pub use crate::protocol::{
-    FilesStatus, FindMember, GatheredStatus, LinkStatus, MemberStatus, Status, StoreStatus,
+    Availability, FilesStatus, FindMember, GatheredStatus, LinkStatus, MemberShare, MemberStatus,
+    ReplicaProblem, Status, StoreStatus,
 };

@@ -24,6 +24,7 @@ fn a_crash_a_split_a_join_and_a_leave_lose_nothing_that_was_acknowledged() {
     assert!(output.status.success(), "{told}");
     let report: Json = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["holds"], true);
+    assert_eq!(report["server_has_all"], true);
     assert_eq!(report["writes"]["lost"], 0);
     assert!(report["writes"]["acknowledged"].as_u64().unwrap() > 50);
     let nodes = report["nodes"].as_array().unwrap();

@@ -62,7 +62,7 @@ pub struct TicketHost {
 
 /// The id of an invite.
 ///
-/// It is random, so that it reveals nothing.
+/// It is random, apart from a mark in the ids for ephemeral members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TicketId([u8; 16]);
 
@@ -102,6 +102,14 @@ impl TicketId {
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
+    }
+
+    /// Marks this id as that of a ticket for an ephemeral member. Ten random bytes remain.
+    pub(crate) fn ephemeral(mut self) -> Self {
+        if let Some(first) = self.0.first_chunk_mut() {
+            *first = EPHEMERAL;
+        }
+        self
     }
 
     /// Generates an id.
@@ -197,6 +205,12 @@ impl Ticket {
     /// Maximum number of addresses and names of each other member.
     pub const PLACES_OF_OTHER_MAX: usize = 2;
 
+    /// Whether the ticket admits an [ephemeral](crate::MemberRole::Ephemeral) member.
+    #[must_use]
+    pub fn is_ephemeral(&self) -> bool {
+        self.id.0.starts_with(&EPHEMERAL)
+    }
+
     /// Returns all members in the ticket, the issuer first.
     pub fn hosts(&self) -> impl Iterator<Item = TicketHost> {
         let addresses = self.addresses.iter().copied().map(Address::from);
@@ -250,6 +264,9 @@ impl fmt::Display for Ticket {
         // The ticket has the oldest version that can represent it, so that older releases can read
         // as many tickets as possible.
         let bytes = match (names.is_empty(), others.is_empty()) {
+            _ if self.is_ephemeral() => {
+                postcard::to_extend(&(self, names, others), vec![VERSION_EPHEMERAL])
+            }
             (true, true) => postcard::to_extend(self, vec![VERSION]),
             (false, true) => postcard::to_extend(&(self, names), vec![VERSION_WITH_NAMES]),
             (_, false) => postcard::to_extend(&(self, names, others), vec![VERSION_WITH_OTHERS]),
@@ -291,19 +308,20 @@ impl FromStr for Ticket {
                 let names = places(&names)?;
                 Some(Self { names, ..ticket })
             }),
-            VERSION_WITH_OTHERS => whole::<(Self, Vec<String>, Vec<Other>)>(rest).and_then(
-                |(ticket, names, others)| {
-                    let others = others.into_iter().map(|(node, texts)| {
-                        let places = places(&texts)?;
-                        Some(TicketHost { node, places })
-                    });
-                    Some(Self {
-                        names: places(&names)?,
-                        others: others.collect::<Option<_>>()?,
-                        ..ticket
-                    })
-                },
-            ),
+            VERSION_WITH_OTHERS | VERSION_EPHEMERAL => whole::<(Self, Vec<String>, Vec<Other>)>(
+                rest,
+            )
+            .and_then(|(ticket, names, others)| {
+                let others = others.into_iter().map(|(node, texts)| {
+                    let places = places(&texts)?;
+                    Some(TicketHost { node, places })
+                });
+                Some(Self {
+                    names: places(&names)?,
+                    others: others.collect::<Option<_>>()?,
+                    ..ticket
+                })
+            }),
             _ => return Err(ParseTicket::Version { version }),
         };
         ticket.filter(Self::is_fit).ok_or(ParseTicket::Malformed)
@@ -341,6 +359,10 @@ const VERSION: u8 = 1;
 const VERSION_WITH_NAMES: u8 = 2;
 /// The version with DNS names and other members.
 const VERSION_WITH_OTHERS: u8 = 3;
+/// The same for an ephemeral member. Earlier releases must refuse it, because they would take replicas.
+const VERSION_EPHEMERAL: u8 = 4;
+/// The first bytes of the id in such a ticket.
+const EPHEMERAL: [u8; 6] = *b"worker";
 /// A [`TicketHost`] as it is encoded in a ticket.
 type Other = (NodeId, Vec<String>);
 /// Maximum length of a ticket. It is sufficient for the longest mesh name, eight IPv6 addresses,

@@ -200,7 +200,7 @@ fn edit_fields(
 fn read(door: &NodeClient, key: &Key, reach: &Reach) -> Result<WithJson<DocumentAnswer>, Failure> {
     let answer: WithJson<DocumentAnswer> = door.get(reach.path("docs", key))?;
     if answer.stale {
-        key::note_stale();
+        key::note_stale(door);
     }
     Ok(answer)
 }

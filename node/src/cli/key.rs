@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use meshwork::internals::doors::answers::bytes::Bytes;
+use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork_sync::{Key, Prefix};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
+use super::client::NodeClient;
 use super::{output, span};
 
 /// The consistency level and the timeout of a command on a key.
@@ -75,10 +77,24 @@ impl Reach {
 }
 
 /// Warns on standard error that an answer may be outdated.
-pub(crate) fn note_stale() {
-    output::note(
-        "# may be outdated: this is the copy on this node, because too few replicas can be reached (see `meshwork status`)",
-    );
+pub(crate) fn note_stale(door: &NodeClient) {
+    output::note(format_args!(
+        "# may be outdated: {}",
+        too_few_replicas(door)
+    ));
+}
+
+/// Says that too few replicas can be reached, and how many are running.
+pub(crate) fn too_few_replicas(door: &NodeClient) -> String {
+    let found = door
+        .get("status")
+        .map(|it: NodeReport| it.availability)
+        .ok();
+    let found = found.filter(|it| it.partitions_without_quorum > 0);
+    let copies = found.map_or_else(String::new, |it| {
+        format!(", for some keys {} of {}", it.running_least, it.replicas)
+    });
+    format!("too few replicas can be reached{copies} (see `meshwork status`)")
 }
 
 /// Bytes in JSON, as the API reads and writes them.

@@ -95,9 +95,10 @@ pub(crate) fn run(folder: &Path, args: &LsArgs) -> Result<(), Failure> {
             "# list may be incomplete: no reachable replica has all keys of {missing} of 4096 partitions. See which members are offline: `meshwork status`"
         ));
     } else if stale {
-        output::note(
-            "# list may be incomplete: too few replicas can be reached. See which members are offline: `meshwork status`",
-        );
+        output::note(format_args!(
+            "# list may be incomplete: {}",
+            super::key::too_few_replicas(&door)
+        ));
     }
     Ok(())
 }

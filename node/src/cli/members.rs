@@ -1,11 +1,14 @@
-//! `meshwork members`: lists, limits and removes members.
+//! `meshwork members`: lists, limits and removes members, and assigns their roles.
 
 use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshwork::internals::doors::answers::members::{MemberList, MemberRights, NamedMember};
-use meshwork::internals::protocol::MemberStatus;
+use meshwork::internals::doors::answers::members::{
+    MemberList, MemberRemoved, MemberRights, NamedMember,
+};
+use meshwork::internals::doors::answers::node::NodeReport;
+use meshwork::internals::protocol::{Availability, MemberStatus};
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
@@ -21,6 +24,7 @@ use super::{last_majority, output, span, status};
 Examples:
   meshwork members
   meshwork members list                       the same
+  meshwork members role cellar server
   meshwork members remove attic
   meshwork members limit phone --write notes/")]
 pub(crate) struct MembersArgs {
@@ -41,6 +45,29 @@ enum MembersCommand {
     Remove(RemoveArgs),
     /// Restrict which keys a machine may read and write
     Limit(LimitArgs),
+    /// Mark a machine as a server, which stays on and gets the keys first
+    Role(RoleArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+One server stores every key. With three servers, other members store only their mirrors and caches, \
+so they can sleep at any time. The role overrides `server` in the settings of the machine. Keep the \
+other members running until `meshwork status` on a new server shows no more copying.
+
+Examples:
+  meshwork members role cellar server
+  meshwork members role cellar member")]
+struct RoleArgs {
+    /// Its name, its id, or the first digits of its id
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Its new role
+    #[arg(value_parser = ["server", "member"])]
+    role: String,
+    /// Print the member as JSON
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, Args)]
@@ -114,6 +141,7 @@ pub(crate) fn run(folder: &Path, args: &MembersArgs) -> Result<(), Failure> {
     let json = match &args.command {
         Some(MembersCommand::Remove(remove_args)) => return remove(folder, remove_args),
         Some(MembersCommand::Limit(limit_args)) => return limit(folder, limit_args),
+        Some(MembersCommand::Role(role_args)) => return role(folder, role_args),
         Some(MembersCommand::List(list_args)) => args.json || list_args.json,
         None => args.json,
     };
@@ -122,8 +150,55 @@ pub(crate) fn run(folder: &Path, args: &MembersArgs) -> Result<(), Failure> {
         let list: MemberList<Json> = door.get("members")?;
         return output::json(&list.members);
     }
-    let list: MemberList = door.get("members")?;
-    output::line(status::table(&list.members))
+    let report: NodeReport = door.get("status")?;
+    output::line(status::table(&report.status.members, &report.availability))
+}
+
+fn role(folder: &Path, args: &RoleArgs) -> Result<(), Failure> {
+    let door = NodeClient::open(folder)?;
+    let body = json!({"member": args.node, "role": args.role});
+    let named: WithJson<NamedMember> = door
+        .post("members/role", &body)
+        .map_err(|failure| explain(failure, &args.node))?;
+    if args.json {
+        return output::json(&named);
+    }
+    let report: NodeReport = door.get("status")?;
+    let runs = report
+        .status
+        .find(&named.id)
+        .is_ok_and(|it| it.state == "alive");
+    let when = if runs { "" } else { " when it is online again" };
+    output::line(format_args!(
+        "{} becomes a {}{when}. `meshwork status` shows the progress.",
+        output::one_line(&named.name),
+        args.role
+    ))
+}
+
+/// Describes the data that the removal of a member would lose or endanger.
+fn loss(door: &NodeClient, node: &str) -> Option<String> {
+    let report: NodeReport = door.get("status").ok()?;
+    let share = report
+        .availability
+        .members
+        .get(&report.status.find(node).ok()?.id)?;
+    let losses = [
+        (share.last_copies, "would lose every replica"),
+        (share.at_risk, "would remain only on members that are down"),
+    ];
+    let losses = losses.iter().filter(|(count, _)| *count > 0);
+    let losses: Vec<String> = losses
+        .map(|(count, fate)| format!("{} {fate}", partitions(*count)))
+        .collect();
+    (!losses.is_empty()).then(|| losses.join("; "))
+}
+
+fn partitions(count: usize) -> String {
+    format!(
+        "{count} of 4096 partitions ({} % of the keys)",
+        Availability::percent(count)
+    )
 }
 
 fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
@@ -131,6 +206,12 @@ fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
     let warning = last_majority::warning(&door, &args.node);
     if let Some(warning) = &warning {
         output::note(warning);
+    }
+    if let Some(loss) = loss(&door, &args.node) {
+        output::note(format_args!(
+            "Without {}, {loss}.",
+            output::one_line(&args.node)
+        ));
     }
     if !args.yes {
         confirm::ask(question(&door, &args.node)?)?;
@@ -142,14 +223,18 @@ fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
         "patience_s": args.patience.as_secs(),
     });
     let path = ApiPath::from("members/remove").patient(args.patience);
-    let removed: WithJson<NamedMember> = door
+    let removed: WithJson<MemberRemoved> = door
         .post(path, &body)
         .map_err(|failure| explain(failure, &args.node))?;
     if args.json {
         return output::json(&removed);
     }
+    let data = match removed.lost_partitions {
+0 => "The other members copy its data among themselves; `meshwork status` shows the progress.".into(),
+lost => format!("{} have lost their last replica. To get them back, let the machine join again with its data folder, or run `meshwork restore`.", partitions(lost)),
+};
     output::line(format_args!(
-        "Removed {} ({}). The other members copy its data among themselves; `meshwork status` shows the progress.",
+        "Removed {} ({}). {data}",
         output::one_line(&removed.name),
         short(&removed.id),
     ))

@@ -37,6 +37,10 @@ pub(crate) struct InviteArgs {
     /// Limit the new machine to reading keys that begin with this; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
+    /// For a short-lived worker: it stores no replicas, delivers its writes when it is stopped, and
+    /// then disappears from the members
+    #[arg(long)]
+    ephemeral: bool,
     /// Print the ticket and its expiry time as JSON
     #[arg(long)]
     json: bool,
@@ -51,7 +55,11 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
 
 pub(crate) fn invite(folder: &Path, args: &InviteArgs) -> Result<(), Failure> {
     let valid_for_s = args.expires.as_secs();
-    let body = json!({"valid_for_s": valid_for_s, "write": args.write, "read": args.read});
+    let mut body = json!({"valid_for_s": valid_for_s, "write": args.write, "read": args.read});
+    // A running node of an earlier release refuses the field.
+    if let Some(fields) = body.as_object_mut().filter(|_| args.ephemeral) {
+        fields.insert("ephemeral".into(), true.into());
+    }
     let answer: WithJson<InviteAnswer> = NodeClient::open(folder)?.post("invites", &body)?;
     if args.json {
         return output::json(&answer);

@@ -16,7 +16,8 @@ use super::{key, ls, namespace, output, span};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exits with 0 as soon as every key written on this node is stored on more than half of its \
-replicas. If that takes too long, it lists the missing members and exits with 5. Nothing is lost \
+replicas. In a mesh with one server, that server and the replicas that are awake are enough. \
+If that takes too long, it lists the missing members and exits with 5. Nothing is lost \
 then: the changes stay on this node, and are sent when those members are online.
 
 Examples:
@@ -71,6 +72,12 @@ pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
     };
     if args.json {
         output::json(&answer)?;
+    }
+    if let Some(copies) = answer.copies.filter(|_| !args.json) {
+        output::note(format_args!(
+            "# some changes are on only {}, the server; the other replicas get them when they are online",
+            output::counted(copies, "replica")
+        ));
     }
     match answer.synced {
         true if args.json => Ok(()),

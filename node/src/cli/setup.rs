@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use meshwork::MemberRole;
 use meshwork::internals::admission::{RefuseTicket, Ticket};
 use meshwork::internals::net::{Address, JoinMesh};
 use meshwork::setup::{self, Member, SetUp, SetupOptions};
@@ -24,7 +25,7 @@ in settings.toml.
 
 Examples:
   meshwork init --mesh home
-  meshwork init --mesh home --name cellar --zone house --dir /srv/meshwork")]
+  meshwork init --mesh home --server --name cellar --zone house --dir /srv/meshwork")]
 pub(crate) struct InitArgs {
     /// The name of the new mesh
     #[arg(long, value_name = "NAME")]
@@ -79,6 +80,9 @@ struct NodeArgs {
     /// The address for programs on this machine (HTTP); 127.0.0.1:7118 or another free port by default
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
+    /// This machine stays on: store the keys on it first, so that they are readable while laptops sleep
+    #[arg(long)]
+    server: bool,
     /// Let this node vote on strong keys and locks: for machines that are always on
     #[arg(long)]
     voter: bool,
@@ -89,6 +93,7 @@ struct NodeArgs {
 
 pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     let member = setup::found(folder, &args.mesh, &args.node.options()).map_err(failure)?;
+    args.node.write_role(folder, &member)?;
     if args.node.json {
         return json(folder, &member);
     }
@@ -121,6 +126,11 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
         Failure::from_error(Exit::Usage, &error)
             .hint("copy the whole line that `meshwork invite` printed, from `meshwork:` to its end")
     })?;
+    if ticket.is_ephemeral() && (args.node.server || args.node.voter) {
+        let message = "this ticket is for an ephemeral member, which cannot be a server or voter";
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("get another ticket: `meshwork invite`, without --ephemeral"));
+    }
     let options = SetupOptions {
         keep: args.keep.clone(),
         ..args.node.options()
@@ -129,6 +139,7 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     let has_stopped = unfounded::leave(folder, &ticket, consent)?;
     let joining = setup::join(folder, &ticket, &options, args.timeout);
     let member = thread_runtime()?.block_on(joining).map_err(failure)?;
+    args.node.write_role(folder, &member)?;
     if args.node.json {
         return json(folder, &member);
     }
@@ -155,6 +166,14 @@ fn json(folder: &Path, member: &Member) -> Result<(), Failure> {
 }
 
 impl NodeArgs {
+    fn write_role(&self, folder: &Path, member: &Member) -> Result<(), Failure> {
+        if self.server {
+            let written = member.settings.write_with_role(folder, MemberRole::Server);
+            written.map_err(|error| Failure::from(error).hint("the node is set up, but is no server yet: set `server = true` in its settings.toml"))?;
+        }
+        Ok(())
+    }
+
     fn options(&self) -> SetupOptions {
         SetupOptions {
             name: self.name.clone(),

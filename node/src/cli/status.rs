@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
+use meshwork::MemberRole;
 use meshwork::internals::doors::answers::members::MemberList;
 use meshwork::internals::doors::answers::node::NodeReport;
-use meshwork::internals::protocol::{FilesStatus, MemberStatus, Status};
+use meshwork::internals::protocol::{Availability, FilesStatus, MemberStatus, Status};
 
 use super::client::{NodeClient, WithJson};
 use super::exit::Failure;
@@ -51,7 +52,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
         output::counted(present.len(), "member")
     ))?;
     output::line("")?;
-    output::line(table(present))?;
+    output::line(table(present, &answer.availability))?;
     output::line("")?;
     if !gone.is_empty() {
         output::line(format_args!(
@@ -60,6 +61,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
         ))?;
     }
     summary(&answer.status)?;
+    availability(&answer.availability)?;
     for failing in &answer.failing_services {
         let since = output::date(failing.since_ms);
         let (name, problem) = (&failing.service, output::one_line(&failing.problem));
@@ -83,7 +85,10 @@ pub(super) fn members(door: &NodeClient) -> Vec<MemberStatus> {
 }
 
 /// Returns a table of the members, sorted by name, so that it is the same on every node.
-pub(crate) fn table<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String {
+pub(crate) fn table<'a>(
+    members: impl IntoIterator<Item = &'a MemberStatus>,
+    found: &Availability,
+) -> String {
     let mut members: Vec<&MemberStatus> = members.into_iter().collect();
     members.sort_by_key(|member| (is_gone(member), &member.name, &member.id));
     let mut table = output::table([
@@ -97,13 +102,14 @@ pub(crate) fn table<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> 
         "link",
     ]);
     for member in members {
-        table.add_row(row(member));
+        let share = found.members.get(&member.id);
+        table.add_row(row(member, share.map(|it| it.role).unwrap_or_default()));
     }
     output::align_right(&mut table, [4, 5]);
     output::spaced(table)
 }
 
-fn row(member: &MemberStatus) -> [String; 8] {
+fn row(member: &MemberStatus, role: MemberRole) -> [String; 8] {
     let state = member.state;
     let seconds = |ago| humantime::format_duration(Duration::from_secs(ago));
     let since = seconds(member.for_seconds);
@@ -120,6 +126,9 @@ fn row(member: &MemberStatus) -> [String; 8] {
             Some(name) => format!("{state} for {since}, replaced by {name}"),
         },
     };
+    if role != MemberRole::Member {
+        state.push_str(&format!(", {role}"));
+    }
     if let Some(failure) = &member.disk {
         state.push_str(&format!(", disk {failure}"));
     }
@@ -228,6 +237,21 @@ fn summary(status: &Status) -> Result<(), Failure> {
         ))?;
     }
     Ok(())
+}
+
+/// Prints the share of the keys that lack running replicas, with the cures.
+fn availability(found: &Availability) -> Result<(), Failure> {
+    let percent = Availability::percent(found.partitions_without_quorum);
+    let (running, replicas) = (found.running_least, found.replicas);
+    match (percent, running) {
+        (0, _) => {}
+        (_, 0) => output::line(format_args!("{percent} % of the keys have no quorum"))?,
+        _ => output::line(format_args!(
+            "all keys can be read; {percent} % have no quorum, with {running} of {replicas} replicas running"
+        ))?,
+    }
+    let mut problems = found.problems.iter();
+    problems.try_for_each(|problem| output::line(output::one_line(&problem.to_string())))
 }
 
 /// Describes the contents of files on this node, if there are any.

@@ -31,6 +31,8 @@ use super::{logging, output};
 Ctrl-C or SIGTERM stops the node cleanly; a second Ctrl-C stops it at once. A node that is killed \
 loses no acknowledged write. Options given here override settings.toml, for this run only.
 
+An ephemeral node first delivers its writes, for up to 25 s, and exits with code 5 if it cannot.
+
 A node that left its mesh for good, or was removed from it, exits with code 7, and does so at each \
 further start, until it joins with a new ticket. For systemd, set RestartPreventExitStatus=7.
 
@@ -251,15 +253,24 @@ async fn serve(
             apps.stop().await;
         }
         door.stop().await;
-        mesh.stop().await;
+        let is_delivered = mesh.deliver_and_stop().await;
         if let Some(collector) = collector {
             drop(spawn_blocking(|| collector.end()).await);
         }
+        is_delivered
     };
     tokio::select! {
         () = signals.next() => Err(Failure::new(Exit::Failed, "stopped at once")),
-        () = stopped => end(&ended),
+        is_delivered = stopped => if is_delivered { end(&ended) } else { Err(undelivered(folder)) },
     }
+}
+
+fn undelivered(folder: &Path) -> Failure {
+    let message = "this ephemeral node has stopped before its writes reached their replicas";
+    Failure::new(Exit::Unavailable, message).hint(format!(
+        "keep the folder {}, and run `meshwork up` again when the mesh can be reached",
+        folder.display()
+    ))
 }
 
 /// Makes the node send traces, if there is a collector.

@@ -277,7 +277,7 @@ pub(crate) fn read(
 ) -> Result<WithJson<KeyAnswer<'static>>, Failure> {
     let answer: WithJson<KeyAnswer<'_>> = door.get(reach.path("keys", key))?;
     if answer.stale {
-        key::note_stale();
+        key::note_stale(door);
     }
     Ok(answer)
 }
@@ -321,7 +321,7 @@ pub(crate) fn read_kind(
 ) -> Result<WithJson<KeyValue<'static>>, Failure> {
     let answer: KeyAnswer<'_, WithJson<KeyValue<'_>>> = door.get(reach.path("keys", key))?;
     if answer.stale {
-        key::note_stale();
+        key::note_stale(door);
     }
     let found = answer.values.first().map(|value| value.kind.clone());
     let mut values = answer.values.into_iter();

@@ -5,7 +5,8 @@
 //! two of the nodes. One client at each node adds to counters, inserts into sets and writes
 //! registers, at different consistency levels. Meanwhile, one node is killed and restarted, the
 //! network is split and healed, a sixth node joins, and another one leaves. At the end, every node
-//! must show everything that was acknowledged, and nothing that was never written.
+//! must show everything that was acknowledged, and nothing that was never written. Then one node
+//! becomes a server, all others fall asleep, and the server alone must show the same.
 
 mod author;
 mod check;
@@ -46,7 +47,8 @@ use typing::Typist;
 #[command(after_help = "\
 Six nodes run as processes on 127.0.0.1 while two authors type into one document. One node is \
 killed, the network is split, a node joins and another leaves. At the end every node must have \
-exactly the acknowledged writes: only then is the exit code 0. Your own nodes are not touched, and \
+exactly the acknowledged writes, and so must a server after all laptops have fallen asleep: only \
+then is the exit code 0. Your own nodes are not touched, and \
 all files are in a temporary folder.
 
 Examples:
@@ -140,6 +142,7 @@ fn perform(play: Play, nodes: &[Node], stage: &Stage) -> Result<DemoReport, Fail
     stage.tell("all writes are done; comparing the nodes");
     let findings = compare(story, expected)?;
     times.settled_at_the_end = quiet.elapsed().as_secs_f64();
+    let alone = check::examine(story.sleep()?, &ledger.books(), expected, "local")?;
     times.total = stage.elapsed().as_secs_f64();
     let written = DocumentReport {
         key: document.clone(),
@@ -150,7 +153,9 @@ fn perform(play: Play, nodes: &[Node], stage: &Stage) -> Result<DemoReport, Fail
         arrival_ms_p99: commits.arrival_ms(99),
     };
     let books = ledger.books();
-    Ok(DemoReport::new(nodes, &findings, &books, written, times))
+    Ok(DemoReport::new(
+        nodes, &findings, &alone, &books, written, times,
+    ))
 }
 
 /// Runs all writers during the faults of the story.

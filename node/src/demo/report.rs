@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::check::{Finding, Findings};
 use super::ledger::Books;
 use super::node::{Node, Traffic};
-use super::story::{LEAVER, NEWCOMER, Times, VICTIM, WRITERS};
+use super::story::{LEAVER, NEWCOMER, SERVER, Times, VICTIM, WRITERS};
 use crate::cli::output;
 
 /// The findings of the demo.
@@ -14,6 +14,8 @@ use crate::cli::output;
 pub(super) struct DemoReport {
     /// Whether all data is as it should be.
     pub(super) holds: bool,
+    /// Whether the server showed all data while the other nodes were asleep.
+    pub(super) server_has_all: bool,
     pub(super) nodes: Vec<NodeFindings>,
     pub(super) document: DocumentReport,
     pub(super) writes: WritesReport,
@@ -64,6 +66,7 @@ impl DemoReport {
     pub(super) fn new(
         nodes: &[Node],
         findings: &[(usize, Findings)],
+        server: &Findings,
         books: &Books,
         document: DocumentReport,
         seconds: Times,
@@ -73,8 +76,10 @@ impl DemoReport {
         let first = findings().next().map(|first| &first.shown);
         let all_nodes_agree = findings().all(|findings| Some(&findings.shown) == first);
         let good = first.is_some() && findings().all(Findings::is_good);
+        let server_has_all = server.is_good() && Some(&server.shown) == first;
         Self {
-            holds: good && all_nodes_agree && books.acknowledged > 0,
+            server_has_all,
+            holds: good && server_has_all && all_nodes_agree && books.acknowledged > 0,
             nodes: nodes.collect(),
             document,
             writes: WritesReport {
@@ -128,6 +133,14 @@ impl DemoReport {
             format!(
                 "join, leave   the new node had its data after {:.2} s, the old one had handed over after {:.2} s",
                 seconds.joined_and_filled, seconds.handed_over_and_left
+            ),
+            format!(
+                "laptops       asleep; the server n{SERVER} alone {}",
+                if self.server_has_all {
+                    "still has everything"
+                } else {
+                    "LACKS DATA"
+                }
             ),
             format!("total time    {:.1} s", seconds.total),
         ];
@@ -188,6 +201,7 @@ fn part(number: usize) -> &'static str {
     match number {
         VICTIM => "killed, restarted",
         LEAVER => "left",
+        SERVER => "server",
         NEWCOMER => "joined",
         number if WRITERS.contains(&number) => "author",
         _ => "",

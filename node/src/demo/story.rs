@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use meshwork::internals::doors::answers::members::NamedMember;
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::protocol::MemberStatus;
 use meshwork_dht::{Placement, Position, Seat, View};
 use meshwork_membership::NodeId;
 use serde::Serialize;
+use serde_json::json;
 
 use super::check;
 use super::ledger::Ledger;
@@ -57,6 +59,8 @@ pub(super) const VICTIM: usize = 4;
 pub(super) const LEAVER: usize = 5;
 /// The node that joins.
 pub(super) const NEWCOMER: usize = 6;
+/// The node that stays on at the end.
+pub(super) const SERVER: usize = 2;
 /// The node that admits the new one.
 const HOST: usize = 2;
 /// The smaller side of the split. The other nodes form the larger side.
@@ -226,6 +230,28 @@ impl<'a> Story<'a> {
                 all.then_some(())
             })?;
         Ok(left)
+    }
+
+    /// Makes one node a server, and lets all others fall asleep like laptops. Returns the server.
+    pub(super) fn sleep(&self) -> Result<&'a Node, Failure> {
+        let (stage, server) = (self.stage, self.node(SERVER)?);
+        stage.tell(format_args!(
+            "{} becomes a server; the others are laptops",
+            server.name()
+        ));
+        let body = json!({"member": server.id(), "role": "server"});
+        let NamedMember { .. } = server.door()?.post("members/role", &body)?;
+        self.settle("the server has all partitions")?;
+        let mut laptops = self.open();
+        laptops.retain(|node| node.number != SERVER);
+        // To the server, a closed lid is a process that no longer answers.
+        server.cut(&laptops)?;
+        laptops.iter().try_for_each(|laptop| laptop.kill())?;
+        stage.tell(format_args!("all {} laptops fall asleep", laptops.len()));
+        stage.until("the server is alone", PATIENCE, || {
+            server.status().ok()?.status.isolated.then_some(())
+        })?;
+        Ok(server)
     }
 
     /// Tells how long something took, and returns the time in seconds.

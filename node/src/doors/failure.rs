@@ -11,6 +11,7 @@ use meshwork_sync::{
 use crate::limits::{NoRoom, WorkFailed};
 use crate::net::FailContact;
 use crate::protocol::FindMember;
+use crate::protocol::SetRole;
 use crate::strong::{
     AcquireError, IdError, RecoverStrong, Refusal, ResetStrong, ResumeStrong, StrongError,
     StrongKeyError,
@@ -319,6 +320,17 @@ impl From<LimitMember> for DoorFailure {
             LimitMember::TooLong => Self::bad("bad_grants", error),
             LimitMember::Store(error) => error.into(),
             LimitMember::Full | _ => Self::full("too_many", error),
+        }
+    }
+}
+
+impl From<SetRole> for DoorFailure {
+    fn from(error: SetRole) -> Self {
+        match error {
+            SetRole::Record(error) => error.into(),
+            SetRole::Unknown | SetRole::Ephemeral | SetRole::NoStorage => {
+                Self::conflict("bad_role", error)
+            }
         }
     }
 }

@@ -83,6 +83,7 @@ pub(crate) struct WantedInvite {
     pub(crate) valid_for: Duration,
     /// The rights of the new node, or `None` for all rights.
     pub(crate) limits: Option<Vec<Grant>>,
+    pub(crate) is_ephemeral: bool,
 }
 
 /// A new node that presents a ticket.
@@ -144,7 +145,11 @@ impl Admit {
         &mut self,
         node: &Node,
         member: &Member,
-        WantedInvite { valid_for, limits }: WantedInvite,
+        WantedInvite {
+            valid_for,
+            limits,
+            is_ephemeral,
+        }: WantedInvite,
     ) -> Result<(Ticket, InviteRecord), InviteError> {
         let others = match limits {
             None => self.others(node),
@@ -175,7 +180,10 @@ impl Admit {
             addresses,
             names,
             others,
-            id: TicketId::generate()?,
+            id: match is_ephemeral {
+                true => TicketId::generate()?.ephemeral(),
+                false => TicketId::generate()?,
+            },
             secret: TicketSecret::generate()?,
             expires_s: now_s.saturating_add(valid_for.as_secs()),
         };

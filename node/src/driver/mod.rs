@@ -51,6 +51,7 @@ use crate::unsettled::UnsettledReferences;
 pub(crate) struct Running {
     pub(crate) id: NodeId,
     pub(crate) mesh_name: String,
+    pub(crate) is_ephemeral: bool,
     /// The data folder, or `None` in a simulated mesh.
     pub(crate) folder: Option<PathBuf>,
     /// A key that is the same for all members of a mesh, and that only they know.

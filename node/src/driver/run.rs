@@ -284,8 +284,8 @@ impl Driver {
         self.dispatcher
             .handle_timeout(&mut self.node, clock, |node| {
                 // A node without other members does not record that it has left, because no member
-                // could admit it again.
-                if node.others() > 0 {
+                // could admit it again. An ephemeral member leaves at each stop, and may start again.
+                if node.others() > 0 && (out == Out::Removed || !node.is_ephemeral()) {
                     mark_out(folder, id, out);
                 }
             });

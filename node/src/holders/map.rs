@@ -14,6 +14,8 @@ use crate::content::ContentId;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HolderMap {
     view: View,
+    /// Members that rank before all others.
+    servers: BTreeSet<NodeId>,
     /// Members that can take no further contents.
     full: BTreeSet<NodeId>,
     /// Members that have been unreachable for a short time. Most of them return.
@@ -61,10 +63,27 @@ impl HolderMap {
         map
     }
 
+    pub(crate) fn with_servers(self, servers: BTreeSet<NodeId>) -> Self {
+        Self { servers, ..self }
+    }
+
+    /// Whether a member is a server that can take further contents.
+    pub(crate) fn is_open_server(&self, member: &NodeId) -> bool {
+        self.servers.contains(member) && !self.full.contains(member)
+    }
+
     /// Returns the difference to a later map.
     pub(crate) fn compare(&self, later: &Self) -> MapChange {
-        match self.view == later.view {
+        match self.view == later.view && self.servers == later.servers {
             false => MapChange::Seats,
+            // A server that returns lacks the contents that were written meanwhile.
+            true if self
+                .away
+                .difference(&later.away)
+                .any(|it| self.servers.contains(it)) =>
+            {
+                MapChange::Seats
+            }
             true if self == later => MapChange::None,
             true => MapChange::States,
         }
@@ -81,7 +100,7 @@ impl HolderMap {
 
     /// Returns the members that should hold a content, and then those that may hold it instead.
     pub(crate) fn ranked(&self, id: ContentId, copies: usize) -> Vec<NodeId> {
-        let all = self.view.ranked(&id.root);
+        let all = self.in_order(id);
         let mut ranked: Vec<NodeId> = all.iter().take(copies).copied().collect();
         let spare = all.iter().take(copies + SPARE);
         for member in self.spacious(&all, copies).chain(spare) {
@@ -94,9 +113,15 @@ impl HolderMap {
 
     /// Whether a member should hold a content, if the usual number of members do.
     pub(crate) fn selects(&self, member: NodeId, id: ContentId) -> bool {
-        let all = self.view.ranked(&id.root);
+        let all = self.in_order(id);
         let mut selected = all.iter().take(COPIES).chain(self.spacious(&all, COPIES));
         selected.any(|selected| *selected == member)
+    }
+
+    fn in_order(&self, id: ContentId) -> Vec<NodeId> {
+        let mut all = self.view.ranked(&id.root);
+        all.sort_by_key(|member| !self.servers.contains(member));
+        all
     }
 
     /// Returns the first members that can take further contents.

@@ -66,6 +66,13 @@ pub(crate) async fn read_references(
         doubtful: Vec::new(),
     };
     let Some(mut uses) = read_uses(mesh, root).await else {
+        // Any reference is reason enough to copy a content. Only its deletion needs a quorum.
+        let uses = read_uses_at(mesh, root, Level::Any)
+            .await
+            .unwrap_or_default();
+        if !uses.is_empty() {
+            found.need = ContentNeed::CopiesAndHere(copies_for(mesh, namespaces_of(&uses)).await);
+        }
         return found;
     };
     let examined = examine(mesh, root, &uses).await;
@@ -76,8 +83,7 @@ pub(crate) async fn read_references(
         };
         uses = left;
     }
-    let files = uses.iter().filter_map(ContentUse::file);
-    let namespaces: BTreeSet<String> = files.map(|file| file.key.namespace().into()).collect();
+    let namespaces = namespaces_of(&uses);
     let is_kept = !namespaces.is_disjoint(kept);
     found.need = match (uses.is_empty(), is_delivered) {
         (true, true) => ContentNeed::Unused,
@@ -94,9 +100,12 @@ pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
     if uses.is_empty() {
         return Some(0);
     }
+    u8::try_from(copies_for(mesh, namespaces_of(&uses)).await).ok()
+}
+
+fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
     let files = uses.iter().filter_map(ContentUse::file);
-    let namespaces = files.map(|file| file.key.namespace().into()).collect();
-    u8::try_from(copies_for(mesh, namespaces).await).ok()
+    files.map(|file| file.key.namespace().into()).collect()
 }
 
 /// Whether this node may still write a file, or has done so, for a reference of its own.
@@ -123,7 +132,11 @@ pub(crate) async fn retire(mesh: &Mesh, unneeded: Vec<WrittenReference>) {
 
 /// Returns the references of a content that a quorum knows, or `None` if there is no quorum.
 async fn read_uses(mesh: &Mesh, root: &[u8; 32]) -> Option<Vec<ContentUse>> {
-    let (since, options) = (CausalContext::new(), Options::level(Level::Quorum));
+    read_uses_at(mesh, root, Level::Quorum).await
+}
+
+async fn read_uses_at(mesh: &Mesh, root: &[u8; 32], level: Level) -> Option<Vec<ContentUse>> {
+    let (since, options) = (CausalContext::new(), Options::level(level));
     let found = mesh.read(&key_of(root), since, options).await.ok()?;
     Some(uses_in(&found.object))
 }

@@ -144,6 +144,8 @@ struct KeepInquiry {
     copies: usize,
     /// The reachable members that may keep the content, best first, without this node.
     members: Vec<NodeId>,
+    /// The servers among them that should keep it. No other member can do so in their place.
+    servers: Vec<NodeId>,
     /// The number of further copies that are presumed.
     presumed: usize,
     open: BTreeSet<NodeId>,
@@ -276,10 +278,13 @@ impl HolderPlan {
         let away = selected.filter(|member| away.contains(member)).count();
         let own = usize::from(members.contains(&self.me));
         let members: Vec<NodeId> = members.into_iter().filter(|it| *it != self.me).collect();
+        let servers = ranked.iter().take(copies).copied();
+        let servers = servers.filter(|it| self.map.is_open_server(it) && members.contains(it));
         self.last_inquiry += 1;
         let inquiry = self.last_inquiry;
         care.step = CareStep::Asking(KeepInquiry {
             number: inquiry,
+            servers: servers.collect(),
             copies,
             presumed: match care.aim {
                 HolderAim::Maintain => own + away,
@@ -359,13 +364,14 @@ impl HolderPlan {
                 false => self.end(id, CareResult::Open),
             };
         }
-        if kept >= asking.copies {
+        let server = asking.next_of(&asking.servers);
+        if kept >= asking.copies && server.is_none() {
             return self.end(id, CareResult::Safe);
         }
         let (others, taking) = (asking.keep.len(), asking.taking.len());
         let next = match kept + taking >= asking.copies {
-            true => None,
-            false => asking.next_member(),
+            true => server,
+            false => asking.next_of(&asking.members),
         };
         let Some(member) = next else {
             return self.end(id, CareResult::Short { others, taking });
@@ -447,11 +453,11 @@ impl ContentCare {
 }
 
 impl KeepInquiry {
-    /// Returns the best member that can be asked to take the content.
-    fn next_member(&self) -> Option<NodeId> {
+    /// Returns the first of some members that can be asked to take the content.
+    fn next_of(&self, members: &[NodeId]) -> Option<NodeId> {
         let asked = [&self.keep, &self.taking, &self.tried];
         let is_new = |member: &&NodeId| asked.iter().all(|members| !members.contains(*member));
-        self.members.iter().find(is_new).copied()
+        members.iter().find(is_new).copied()
     }
 }
 

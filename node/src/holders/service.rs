@@ -404,6 +404,7 @@ impl HolderService {
             is_away: offer.down_for.is_some(),
             is_full: offer.room.is_full,
         }))
+        .with_servers(survey.servers.clone())
     }
 
     fn handle_count(&mut self, count: SpaceCount) {

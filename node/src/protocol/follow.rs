@@ -16,10 +16,13 @@ impl Node {
     /// Updates placement and connections after a change of the members.
     pub(super) fn follow_members(&mut self, now: Time) {
         self.follow_shut_out(now);
+        self.follow_role(now);
+        self.follow_last_copies();
         self.give_back_place(now);
         let replaced = self.replaced();
         let places = self.places(&replaced);
         self.replication.handle_exempt(now, self.exempt());
+        self.replication.set_servers(self.servers(&places));
         self.replication.handle_members(now, places, &replaced);
         self.replication.handle_steady(self.steady());
         let short_of_room = self.short_of_room();

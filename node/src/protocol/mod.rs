@@ -1,6 +1,7 @@
 //! `Node` combines membership, placement and replication in one core, which is as free of side
 //! effects as its parts.
 
+mod availability;
 mod batches;
 mod battery;
 mod class;
@@ -8,6 +9,7 @@ mod clock;
 mod config;
 mod disk;
 mod follow;
+mod last_copies;
 mod lineage;
 mod links;
 mod majority;
@@ -18,11 +20,13 @@ mod node;
 mod places;
 mod requests;
 mod room;
+mod servers;
 mod status;
 mod steady;
 #[cfg(feature = "query")]
 mod views;
 
+pub use availability::{Availability, MemberShare, ReplicaProblem};
 pub use battery::Battery;
 pub use class::Class;
 pub use clock::Clock;
@@ -32,6 +36,7 @@ pub use links::LinkConfig;
 pub use members::ShutOutMember;
 pub use node::{Node, NodeSetup, OpenNode, Output, RejectFrame};
 pub(crate) use room::{MemberRoom, RoomSurvey, StoreOwner};
+pub use servers::SetRole;
 pub use status::{
     FilesStatus, FindMember, GatheredStatus, HAND_OVER_TIMEOUT, LinkStatus, MemberStatus, Status,
     StoreStatus,

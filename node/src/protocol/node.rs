@@ -14,9 +14,11 @@ use super::batches::{SharedBatches, Whose};
 use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
+use super::last_copies::LastCopies;
 use super::lineage::Lineages;
 use super::links::Links;
 use super::places::Newcomer;
+use super::servers::with_assigned_role;
 use meshwork_strong::{
     self as strong, Ability, RejectStrong, SessionId, Strong, StrongDone, StrongError,
     StrongOutput, StrongSetup,
@@ -50,6 +52,7 @@ pub struct Node {
     pub(super) outputs: VecDeque<Output>,
     pub(super) view_changed: bool,
     pub(super) newcomer: Option<Newcomer>,
+    pub(super) last_copies: LastCopies,
     /// When this node started, or last refuted a suspicion.
     pub(super) missed_at: Time,
     /// When the disk last refused a write.
@@ -208,14 +211,23 @@ impl Node {
             // The strong group gets a different random sequence.
             random_seed: !setup.random_seed,
         };
-        let mut members =
-            Membership::new(setup.id, meta, floor, membership, setup.random_seed, now)?;
+
         let identity = meshwork_sync::Identity {
             node: setup.id,
             replica: setup.replica,
             mesh_key: setup.mesh_key,
             origin: setup.origin,
         };
+        let replication = Replication::open(
+            &identity,
+            replication,
+            setup.merges,
+            Arc::clone(&store),
+            now,
+        )?;
+        let meta = with_assigned_role(&meta, setup.id, replication.policies()).unwrap_or(meta);
+        let mut members =
+            Membership::new(setup.id, meta, floor, membership, setup.random_seed, now)?;
         let mut others = remembered;
         others.retain(|other| other.id != setup.id);
         let known = others.iter().map(|other| &other.id);
@@ -229,7 +241,7 @@ impl Node {
         members.restore(now, others);
         let lineages = Lineages::restore(&*store)?;
         let strong = Strong::open(strong, Arc::clone(&store), now);
-        let replication = Replication::open(&identity, replication, setup.merges, store, now)?;
+
         let mut node = Self {
             me: setup.id,
             membership: members,
@@ -245,6 +257,7 @@ impl Node {
             outputs: VecDeque::new(),
             view_changed: true,
             newcomer: is_newcomer.then(|| Newcomer::new(now)),
+            last_copies: LastCopies::restore(&*store)?,
             missed_at: now,
             disk_failed_at: Time::ZERO,
             frames_refused: 0,
@@ -348,6 +361,7 @@ impl Node {
     pub fn handle_timeout(&mut self, now: Time) {
         self.links.now = now;
         self.look_after_links(now);
+        self.review_expiry(now);
         self.membership.handle_timeout(now);
         self.replication.handle_timeout(now);
         if self.strong.poll_timeout().is_some_and(|at| at <= now) {
@@ -450,9 +464,12 @@ impl Node {
     }
 
     /// Whether this node holds nothing that other nodes still need: no partition to hand over, no
-    /// delta in the outbox, and no vote.
+    /// delta in the outbox, and no vote. An ephemeral member only has to deliver its writes.
     #[must_use]
     pub fn is_handed_over(&self) -> bool {
+        if self.is_ephemeral() {
+            return self.has_arrived(None);
+        }
         let (_, leaving) = self.replication.moving();
         let outbox = self.replication.outbox();
         leaving == 0
@@ -502,6 +519,7 @@ impl Node {
                         .put_record(Space::Members, key, Some(member.encode()));
                 }
                 meshwork_membership::Output::ForgetRemembered(id) => {
+                    self.replication.forget_displaced([id]);
                     self.replication
                         .put_record(Space::Members, id.as_bytes().to_vec(), None);
                 }

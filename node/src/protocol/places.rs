@@ -153,9 +153,10 @@ impl Node {
         }
         let newcomer = self.newcomer.as_ref()?;
         let placed = self.replication.placement();
+        let holds = |id| !placed.held_by(id).is_empty();
         let mut down = self
             .storing()
-            .filter(|member| member.state == State::Down && placed.knows(member.id));
+            .filter(|member| member.state == State::Down && holds(member.id));
         let first = down.next()?;
         // If more members are down than a quorum tolerates, the remaining ones may lack some of
         // their data.
@@ -164,7 +165,9 @@ impl Node {
         let is_one = spare > 0 && down.count() < spare;
         let is_stranger = !newcomer.met.contains(&first.id);
         let enough = placed.nodes().count() > factor;
-        (is_one && is_stranger && enough).then(|| store_of(first))
+        // A laptop does not replace a server.
+        let fits = placed.servers().contains(&self.me) || !placed.servers().contains(&first.id);
+        (is_one && is_stranger && enough && fits).then(|| store_of(first))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Member, Meta, NodeId, State, Time};
@@ -37,6 +38,7 @@ pub(crate) struct RoomOffer {
 pub(crate) struct RoomSurvey {
     /// The members with an offer, including this node.
     pub(crate) offers: Vec<RoomOffer>,
+    pub(crate) servers: BTreeSet<NodeId>,
     pub(crate) is_on_battery: bool,
 }
 
@@ -105,6 +107,7 @@ impl Node {
         };
         RoomSurvey {
             offers: full.filter_map(offer).collect(),
+            servers: self.placement().servers().clone(),
             is_on_battery: is_on_battery(self.membership.me()),
         }
     }

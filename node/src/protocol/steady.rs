@@ -7,7 +7,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use meshwork_membership::{Event, Meta, NodeId, Time};
+use meshwork_membership::{Event, MemberRole, Meta, NodeId, Time};
 
 use super::battery::is_on_battery;
 use super::config::roles;
@@ -45,13 +45,14 @@ impl Node {
         }
     }
 
-    /// Returns the steady members and the voters, which are chosen from steady members. This node
+    /// Returns the steady members, the servers and the voters, which all stay on. This node
     /// may be one of them. Nodes on battery are excluded, so that they are not woken for others.
     pub(super) fn steady(&self) -> BTreeSet<NodeId> {
         let all = self.all_members();
         let steady = all.filter(|member| {
             let votes = member.meta.roles & roles::VOTER != 0;
-            let stays_on = votes || member.meta.field(Meta::STEADY).is_some();
+            let serves = member.meta.role() == MemberRole::Server;
+            let stays_on = votes || serves || member.meta.field(Meta::STEADY).is_some();
             stays_on && !is_on_battery(member)
         });
         steady.map(|member| member.id).collect()

@@ -42,6 +42,17 @@ impl Inner {
         machine.underway.extract_if(.., has_arrived).collect()
     }
 
+    /// The machine of the only server that a node knows.
+    fn only_server(&self, machine: usize) -> Option<usize> {
+        let servers = self.machines[machine]
+            .process
+            .as_ref()?
+            .node
+            .placement()
+            .servers();
+        self.number(*servers.first().filter(|_| servers.len() == 1)?)
+    }
+
     /// Asks every running node whether its writes are delivered, and compares the answer with the
     /// disks.
     pub(crate) fn judge_arrivals(&mut self) {
@@ -55,8 +66,12 @@ impl Inner {
                     found.is_ok_and(|version| version.contains(dot))
                 };
                 let durable: Vec<usize> = (0..self.machines.len()).filter(holds).collect();
+                let is_safe = durable.len() >= needed
+                    || self
+                        .only_server(machine)
+                        .is_some_and(|it| durable.contains(&it));
                 // A disk that held the write may have been lost since.
-                if durable.len() < needed && underway.since > self.disk_lost {
+                if !is_safe && underway.since > self.disk_lost {
                     self.note_custody(&key, dot);
                     self.violate(Violation::NotArrived {
                         machine,

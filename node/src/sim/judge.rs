@@ -266,6 +266,13 @@ impl Inner {
         positions.dedup();
         let first = *members.first()?;
         let placement = self.machines[first].process.as_ref()?.node.placement();
+        let places_apart = |n: &&usize| {
+            let process = self.machines[**n].process.as_ref();
+            process.is_some_and(|it| it.node.placement().digest() != placement.digest())
+        };
+        if let Some(other) = members.iter().find(places_apart) {
+            return Some(format!("n{first} and n{other} place keys differently"));
+        }
         for position in positions {
             let replicas = placement.replicas(position.partition());
             let mut seen = None;

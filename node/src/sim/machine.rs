@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use meshwork_crdt::{CausalContext, ReplicaId};
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::{MemberRole, NodeId, Time};
 use meshwork_sync::{Key, Level, Origin, RequestId, Terms};
 use tokio::sync::{mpsc, watch};
 
@@ -29,6 +29,7 @@ pub(crate) struct Machine {
     pub(crate) origin: Origin,
     pub(crate) address: String,
     pub(crate) zone: String,
+    pub(crate) role: MemberRole,
     pub(crate) distance: Distance,
     pub(crate) disk: Disk,
     pub(crate) clock: MachineClock,

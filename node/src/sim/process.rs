@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
-use meshwork_membership::{Event as MemberEvent, Meta, NodeId, Spared};
+use meshwork_membership::{Event as MemberEvent, MemberRole, Meta, NodeId, Spared};
 use meshwork_strong::is_frame;
 use meshwork_sync::{Batch, Output as Replicated, Terms, says_complete};
 use rand::Rng;
@@ -64,6 +64,7 @@ impl Inner {
         let running = Running {
             id: target.id,
             mesh_name: "simulated".into(),
+            is_ephemeral: target.role == MemberRole::Ephemeral,
             folder: None,
             mesh_key: MESH_KEY,
             merges: self.merges.clone(),
@@ -135,6 +136,7 @@ impl Inner {
             zone: target.zone.clone(),
             weight: 64,
             roles: match target.battery {
+                _ if target.role == MemberRole::Ephemeral => 0,
                 // A voter constantly exchanges messages with the group, which would drain the
                 // battery.
                 Battery::InUse => roles::STORAGE,
@@ -153,6 +155,9 @@ impl Inner {
             if target.protocol > Terms::GROWN {
                 let protocol = target.protocol.to_string();
                 meta.set_field(Meta::PROTOCOL, &protocol).expect("digits");
+            }
+            if meta.knows_roles() {
+                meta.set_role(target.role).expect("letters");
             }
             target.battery.say_in(&mut meta);
         }

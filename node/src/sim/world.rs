@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use meshwork_crdt::{Merges, ReplicaId};
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::{MemberRole, NodeId, Time};
 use meshwork_sync::{Origin, Store, Terms};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -208,6 +208,14 @@ impl World {
         self.inner.borrow_mut().machines[machine].battery = battery;
     }
 
+    /// Sets the role of a machine, from the next start of its node.
+    ///
+    /// # Panics
+    /// If there is no such machine.
+    pub fn set_role(&self, machine: usize, role: MemberRole) {
+        self.inner.borrow_mut().machines[machine].role = role;
+    }
+
     /// Starts a node on a machine, with the data on its disk. Does nothing if a node runs there, or
     /// if the machine has left the mesh.
     ///
@@ -301,6 +309,7 @@ impl Inner {
             },
             address: format!("10.0.0.{machine}:4001"),
             zone: format!("zone-{}", machine % 3),
+            role: MemberRole::Member,
             distance,
             disk,
             clock: MachineClock::default(),

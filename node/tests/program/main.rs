@@ -31,6 +31,7 @@ mod namespaces;
 mod query;
 mod readme;
 mod released;
+mod roles;
 mod routers;
 mod service;
 mod sessions;

@@ -15,6 +15,7 @@ mod offline;
 #[cfg(feature = "planted")]
 mod planted;
 mod rest;
+mod roles;
 mod seeds;
 mod traces;
 mod turns;

@@ -53,7 +53,7 @@ impl AssignedMirrors {
     /// Computes all mirrors again.
     pub(super) fn reckon<'a>(
         &mut self,
-        (view, factor): (&View, usize),
+        (view, servers, factor): (&View, &BTreeSet<NodeId>, usize),
         settings: impl Iterator<Item = (&'a String, (bool, Option<u8>))>,
     ) {
         self.settings.clear();
@@ -65,7 +65,7 @@ impl AssignedMirrors {
             let factor = is_together.then_some(factor.min(copies_max));
             for copies in factor.into_iter().chain(copies.map(usize::from)) {
                 let known = self.placements.entry(copies);
-                known.or_insert_with(|| Placement::shared(&view, copies));
+                known.or_insert_with(|| Placement::shared_with_servers(&view, servers, copies));
             }
             let at = Position::of(name, &[]).partition();
             let keepers = factor.and_then(|factor| self.placements.get(&factor));

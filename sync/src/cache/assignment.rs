@@ -78,9 +78,10 @@ impl Cache {
         let settings = node.policies.gathered().take(GATHERED_MAX);
         let settings =
             settings.map(|(name, policy)| (name, (policy.is_together(), policy.copies())));
+        let servers = node.holdings.placement().servers();
         let factor = node.io.config.replication_factor;
         self.assigned
-            .reckon((node.holdings.view(), factor), settings);
+            .reckon((node.holdings.view(), servers, factor), settings);
         // A node that knows no other member has everything that exists, or has yet to learn of the
         // others.
         if node.holdings.view().nodes.len() <= 1 {

@@ -30,7 +30,12 @@ impl Cache {
         let is_all =
             node.holdings.others(position.partition()).is_empty() && node.storage.index.len() > 0;
         let is_known = node.is_current(position.partition()) || self.copies.is_whole(position);
-        if is_all || is_known {
+        // A single server is without a quorum for most of the day, and has to answer all the same.
+        let is_server = node.holdings.placement().servers().contains(&node.io.me);
+        let serves = is_server
+            && node.holdings.has_few_servers()
+            && node.holdings.is_whole(position.partition());
+        if is_all || is_known || serves {
             return true;
         }
         // A damaged object is present, and a read of it returns an error.

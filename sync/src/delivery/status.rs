@@ -1,4 +1,8 @@
 //! The delivery status of writes: whether each has reached a quorum of its replicas.
+//!
+//! A mesh with a single server often has no quorum, because its other replicas sleep. There, a write
+//! is also delivered once the server and all reachable replicas have it. A quorum without a reachable
+//! server is not enough, because its members may fall asleep next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +39,7 @@ impl Undelivered {
     }
 }
 
-/// A change that has not reached a quorum.
+/// A change that some replicas lack.
 #[derive(Debug)]
 struct Short {
     /// The position of the key. `None` for a partition that has to be synced.
@@ -43,23 +47,35 @@ struct Short {
     bytes: u64,
     /// The replicas that lack the change.
     lack: Vec<NodeId>,
+    /// The number of replicas that are known to have it.
+    copies: usize,
+    has_quorum: bool,
 }
 
 impl Short {
-    /// Returns the change if the replicas that have it are too few for a quorum.
-    fn of(
-        position: Option<Position>,
-        replicas: &[NodeId],
-        lack: &BTreeSet<NodeId>,
-    ) -> Option<Self> {
+    fn of(position: Option<Position>, replicas: &[NodeId], lack: &BTreeSet<NodeId>) -> Self {
         let lacks = |node: &NodeId| lack.contains(node);
         let lack: Vec<NodeId> = replicas.iter().copied().filter(lacks).collect();
-        let is_short = replicas.len() - lack.len() < Level::Quorum.needed(replicas.len());
-        is_short.then_some(Self {
+        let copies = replicas.len() - lack.len();
+        Self {
             position,
             bytes: 0,
             lack,
-        })
+            copies,
+            has_quorum: copies >= Level::Quorum.needed(replicas.len()),
+        }
+    }
+
+    fn is_delivered(&self, io: &Io, holdings: &Holdings) -> bool {
+        if !holdings.has_few_servers() {
+            return self.has_quorum;
+        }
+        let servers = holdings.placement().servers();
+        let is_awaited = |node: &NodeId| match self.has_quorum {
+            true => servers.contains(node) && io.is_connected(node),
+            false => servers.contains(node) || io.is_connected(node),
+        };
+        self.copies > 0 && !self.lack.iter().any(is_awaited)
     }
 }
 
@@ -73,7 +89,7 @@ impl Delivery {
     ) -> Undelivered {
         let mut found = Undelivered::default();
         let mut keys: BTreeSet<Position> = BTreeSet::new();
-        for short in self.short(prefix, io, storage, holdings) {
+        for short in self.outstanding(prefix, io, storage, holdings) {
             found.bytes += short.bytes;
             let is_new = match short.position {
                 Some(position) => keys.insert(position),
@@ -99,7 +115,33 @@ impl Delivery {
         storage: &Storage,
         holdings: &Holdings,
     ) -> bool {
-        self.short(prefix, io, storage, holdings).next().is_none()
+        self.outstanding(prefix, io, storage, holdings)
+            .next()
+            .is_none()
+    }
+
+    /// The lowest number of replicas that have a change, of all changes without a quorum.
+    pub(crate) fn copies_least(
+        &self,
+        prefix: Option<&Prefix>,
+        io: &Io,
+        storage: &Storage,
+        holdings: &Holdings,
+    ) -> Option<usize> {
+        let short = self.short(prefix, io, storage, holdings, |it| !it.has_quorum);
+        short.map(|short| short.copies).min()
+    }
+
+    fn outstanding(
+        &self,
+        prefix: Option<&Prefix>,
+        io: &Io,
+        storage: &Storage,
+        holdings: &Holdings,
+    ) -> impl Iterator<Item = Short> {
+        self.short(prefix, io, storage, holdings, |it| {
+            !it.is_delivered(io, holdings)
+        })
     }
 
     /// Whether all changes of one key have reached a quorum. This looks only at the deltas and hints
@@ -118,24 +160,31 @@ impl Delivery {
             lack.extend(holdings.uncompared_with(partition));
         }
         let mut deltas = self.outbox.waiting_at(position);
-        (lack.is_empty() || Short::of(Some(position), replicas, &lack).is_none())
+        (lack.is_empty() || Short::of(Some(position), replicas, &lack).has_quorum)
             && deltas.all(|delta| has_quorum(&delta, replicas, io))
     }
 
+    /// Returns the changes under a prefix that some replicas lack, as far as `is_wanted` selects them.
     fn short(
         &self,
         prefix: Option<&Prefix>,
         io: &Io,
         storage: &Storage,
         holdings: &Holdings,
+        is_wanted: impl Fn(&Short) -> bool,
     ) -> impl Iterator<Item = Short> {
         let partitions =
             core::iter::once_with(|| self.short_partitions(storage, holdings)).flatten();
-        let marked = core::iter::once_with(move || self.short_hints(prefix, io, storage, holdings))
-            .flatten();
-        partitions
-            .chain(self.short_deltas(prefix, io, storage, holdings))
-            .chain(marked)
+        let marked = core::iter::once_with(|| self.short_hints(holdings)).flatten();
+        let unnamed = |short| (short, None);
+        let all = partitions
+            .map(unnamed)
+            .chain(self.short_deltas(io, holdings))
+            .chain(marked.map(unnamed));
+        all.filter_map(move |(short, key)| {
+            let is_meant = |position| is_under(prefix, &position, key, io, storage);
+            (is_wanted(&short) && short.position.is_none_or(is_meant)).then_some(short)
+        })
     }
 
     fn short_partitions(
@@ -151,49 +200,39 @@ impl Delivery {
         for (peer, partition) in self.outbox.hints.all_partitions() {
             compared.entry(partition).or_default().insert(peer);
         }
-        compared.into_iter().filter_map(|(partition, lack)| {
+        compared.into_iter().map(|(partition, lack)| {
             let replicas = holdings.placement().replicas(partition);
             Short::of(None, replicas, &lack)
         })
     }
 
+    /// Returns the deltas, each with its key if that is in memory.
     fn short_deltas(
         &self,
-        prefix: Option<&Prefix>,
         io: &Io,
-        storage: &Storage,
         holdings: &Holdings,
-    ) -> impl Iterator<Item = Short> {
-        self.outbox.waiting_all().filter_map(move |delta| {
+    ) -> impl Iterator<Item = (Short, Option<&Key>)> {
+        self.outbox.waiting_all().map(move |delta| {
             let replicas = holdings.replicas(&delta.position);
-            if has_quorum(&delta, replicas, io)
-                || !is_under(prefix, &delta.position, delta.key, io, storage)
-            {
-                return None;
-            }
             let lack = delta.waiting.iter().copied();
-            Some(Short {
+            let short = Short {
                 position: Some(delta.position),
                 bytes: delta.bytes,
                 lack: lack.filter(|node| replicas.contains(node)).collect(),
-            })
+                copies: usize::from(replicas.contains(&io.me)) + delta.votes,
+                has_quorum: has_quorum(&delta, replicas, io),
+            };
+            (short, delta.key)
         })
     }
 
-    fn short_hints(
-        &self,
-        prefix: Option<&Prefix>,
-        io: &Io,
-        storage: &Storage,
-        holdings: &Holdings,
-    ) -> impl Iterator<Item = Short> {
+    fn short_hints(&self, holdings: &Holdings) -> impl Iterator<Item = Short> {
         let mut marked: BTreeMap<Position, BTreeSet<NodeId>> = BTreeMap::new();
         for (peer, position) in self.outbox.hints.all_keys() {
             marked.entry(position).or_default().insert(peer);
         }
-        marked.into_iter().filter_map(move |(position, lack)| {
-            let short = Short::of(Some(position), holdings.replicas(&position), &lack)?;
-            is_under(prefix, &position, None, io, storage).then_some(short)
+        marked.into_iter().map(move |(position, lack)| {
+            Short::of(Some(position), holdings.replicas(&position), &lack)
         })
     }
 }

@@ -57,6 +57,9 @@ impl Policy {
     /// is no view.
     pub(crate) const VIEW: u16 = 12;
 
+    /// The name of the role that an administrator has assigned to a member.
+    pub(crate) const ROLE: u16 = 24;
+
     /// Field numbers are smaller than this, also in later releases.
     const FIELDS_MAX: u16 = 32;
 

@@ -62,6 +62,8 @@ pub(crate) struct Holdings {
     me: NodeId,
     factor: usize,
     view: View,
+    /// The servers of the next view.
+    servers: BTreeSet<NodeId>,
     placement: Arc<Placement>,
     /// The partitions that are placed on this node.
     placed: Partitions,
@@ -121,6 +123,7 @@ impl Holdings {
             me,
             factor,
             view,
+            servers: BTreeSet::new(),
             placement,
             placed: Partitions::new(),
             complete,
@@ -191,6 +194,22 @@ impl Holdings {
         self.away.clone_from(away);
     }
 
+    /// Sets the members that get replicas first, from the next view on.
+    pub(crate) fn set_servers(&mut self, servers: BTreeSet<NodeId>) {
+        self.servers = servers;
+    }
+
+    /// Whether every member that may hold data is reachable.
+    pub(crate) fn reaches_all(&self, is_reached: impl Fn(&NodeId) -> bool) -> bool {
+        let mut nodes = self.placement.nodes();
+        self.away.is_empty() && nodes.all(|node| node == self.me || is_reached(&node))
+    }
+
+    /// Whether the servers have every key, but are too few for a quorum.
+    pub(crate) fn has_few_servers(&self) -> bool {
+        (1..=self.factor / 2).contains(&self.placement.servers().len())
+    }
+
     /// Updates the unreachable members. This is necessary before the result of a sync is evaluated.
     pub(crate) fn set_reached(&mut self, is_reached: impl Fn(&NodeId) -> bool) {
         let others = self.placement.nodes().filter(|node| *node != self.me);
@@ -210,10 +229,10 @@ impl Holdings {
 
     /// Sets a new view. Returns the previous placement, or `None` if the view has not changed.
     pub(crate) fn set_view(&mut self, view: View) -> Option<Arc<Placement>> {
-        if view == self.view {
+        if view == self.view && self.servers == *self.placement.servers() {
             return None;
         }
-        let new = Placement::shared(&view, self.factor);
+        let new = Placement::shared_with_servers(&view, &self.servers, self.factor);
         self.placed = new.held_by(self.me).clone();
         let old = core::mem::replace(&mut self.placement, new);
         self.view = view;
@@ -265,11 +284,13 @@ impl Holdings {
         // would be replicas without it.
         let mut view = self.view.clone();
         view.nodes.remove(&self.me);
-        let without_me = Placement::shared(&view, self.factor);
+        let without_me = Placement::shared_with_servers(&view, &self.servers, self.factor);
+        // Several servers may have taken over at once.
+        let without_roles = Placement::shared(&view, self.factor);
         let (me, placement, away) = (self.me, &self.placement, &self.away);
         let is_known = |node| placement.knows(node) || away.contains(&node);
         let (mut holders, mut parting) = (ByNode::default(), ByNode::default());
-        for placement in [old, &*without_me, placement] {
+        for placement in [old, &*without_me, &*without_roles, placement] {
             for node in placement
                 .nodes()
                 .filter(|node| *node != me && is_known(*node))

@@ -20,6 +20,7 @@ pub(crate) mod namespaces;
 pub(crate) mod removed_members;
 pub(crate) mod revoked_issuers;
 pub(crate) mod rights;
+mod roles;
 pub(crate) mod settings;
 pub(crate) mod token_ends;
 pub(crate) mod tokens;

@@ -95,6 +95,7 @@ impl Rights {
         let node = node_of(name)?;
         self.are_new |= self.doors.learn(node, policy);
         self.are_new |= self.shut_out.learn(node, policy);
+        self.are_new |= policy.said(Policy::ROLE).is_some();
         let grants = policy.grants();
         if self.limited.get(&node) == grants.as_ref() {
             return None;

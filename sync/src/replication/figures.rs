@@ -176,7 +176,16 @@ impl Replication {
         )
     }
 
-    /// Whether all changes have reached a quorum.
+    /// The lowest number of replicas that have a change of this node, or `None` if all changes have
+    /// reached a quorum.
+    #[must_use]
+    pub fn copies_least(&self, prefix: Option<&Prefix>) -> Option<usize> {
+        let node = &self.node;
+        node.delivery
+            .copies_least(prefix, &node.io, &node.storage, &node.holdings)
+    }
+
+    /// Whether all changes have reached a quorum, or else the only server and all reachable replicas.
     ///
     /// The search ends at the first one that has not.
     #[must_use]

@@ -44,6 +44,13 @@ impl Replication {
         }
     }
 
+    /// Sets the members that get replicas first.
+    ///
+    /// This takes effect with the next view, which must contain them.
+    pub fn set_servers(&mut self, servers: BTreeSet<NodeId>) {
+        self.node.holdings.set_servers(servers);
+    }
+
     /// Records the time of day, in milliseconds since 1970.
     ///
     /// Messages and writes bring the time of day with them and record it themselves.

@@ -171,9 +171,7 @@ impl Saving<'_> {
             false => output::line(said)?,
         }
         if stale {
-            output::note(
-                "# may be outdated: too few replicas can be reached. See which members are offline: `meshwork status`",
-            );
+            key::note_stale(self.door);
         }
         for lacking in &lacks {
             output::note(format_args!("# missing: {}", output::one_line(lacking)));

@@ -24,6 +24,19 @@ pub struct NamedMember {
     pub name: String,
 }
 
+/// The answer after a member was removed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MemberRemoved {
+    /// The id of the member.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Number of partitions, of 4,096, that have lost their last replica with it.
+    #[serde(default)]
+    pub lost_partitions: usize,
+}
+
 /// The answer after the rights of a member were set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -48,8 +61,13 @@ pub struct AddressForgotten {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeliveryStatus {
-    /// Whether more than half of the replicas of each key have its changes.
+    /// Whether more than half of the replicas of each key have its changes. With a single server,
+    /// that server and the reachable replicas are enough.
     pub synced: bool,
+    /// The lowest number of replicas that have a change. Present only if the changes are synced
+    /// without a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<usize>,
     /// True if this node has joined and has not met another member since. Otherwise absent.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub alone: bool,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use super::members::NamedMember;
-use crate::protocol::Status;
+use crate::protocol::{Availability, Status};
 use crate::sagas::FailingService;
 
 /// The answer to `GET /health`.
@@ -54,6 +54,9 @@ pub struct NodeReport {
     pub http: String,
     /// Members, partitions, objects and the outbox.
     pub status: Status,
+    /// The roles of the members, and the share of the keys that running members hold.
+    #[serde(default)]
+    pub availability: Availability,
     /// Traffic to and from other members.
     pub net: NetTraffic,
     /// Services that steps of sagas call and that do not work. Absent if there are none.

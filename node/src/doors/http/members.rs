@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use meshwork_membership::NodeId;
+use meshwork_membership::{MemberRole, NodeId};
 use meshwork_sync::Grant;
 use serde::Deserialize;
 
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::doctor::Diagnosis;
-use crate::doors::answers::members::{AddressForgotten, MemberList, MemberRights, NamedMember};
+use crate::doors::answers::members::{
+    AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
+};
 use crate::net::Address;
 use crate::protocol::MemberStatus;
 use crate::{RemoveError, RequestError};
@@ -53,7 +55,7 @@ const fn patience_s() -> u64 {
 pub(super) async fn remove(
     door: Door,
     Parsed(wanted): Parsed<MemberRemoval>,
-) -> JsonResult<NamedMember> {
+) -> JsonResult<MemberRemoved> {
     if wanted.patience_s > PATIENCE_S_MAX {
         let message = format!("patience_s must be at most {PATIENCE_S_MAX}");
         return Err(DoorFailure::bad("bad_duration", message));
@@ -61,10 +63,14 @@ pub(super) async fn remove(
     let status = door.status().await?;
     let member = status.find(&wanted.member)?;
     let id = id_of(member)?;
+    let shares = door.mesh.availability().await.unwrap_or_default().members;
+    let mut lost_partitions = shares.get(&member.id).map_or(0, |it| it.last_copies);
     if wanted.force {
         let patience = Duration::from_secs(wanted.patience_s);
         match door.mesh.dismiss_member(id, patience).await {
             Err(RequestError::Refused(RemoveError::Stays)) => door.mesh.shut_out_member(id).await?,
+            // A running member has handed its data over.
+            Ok(()) if member.state == "alive" => lost_partitions = 0,
             dismissed => dismissed?,
         }
     } else if wanted.at_once {
@@ -72,6 +78,32 @@ pub(super) async fn remove(
     } else {
         door.mesh.remove_member(id).await?;
     }
+    Ok(Json(MemberRemoved {
+        id: member.id.clone(),
+        name: member.name.clone(),
+        lost_partitions,
+    }))
+}
+
+/// The new role of a member.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedRole {
+    /// The name of the member, its id, or a unique prefix of the id.
+    member: String,
+    /// `server` for a machine that stays on, or `member`.
+    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["server", "member"])))]
+    role: MemberRole,
+}
+
+pub(super) async fn role(
+    door: Door,
+    Parsed(wanted): Parsed<WantedRole>,
+) -> JsonResult<NamedMember> {
+    let status = door.status().await?;
+    let member = status.find(&wanted.member)?;
+    door.mesh.set_role(id_of(member)?, wanted.role).await?;
     Ok(Json(NamedMember {
         id: member.id.clone(),
         name: member.name.clone(),

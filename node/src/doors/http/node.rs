@@ -58,6 +58,7 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         http: door.url.clone(),
         net: net(mesh.net_stats()),
         status,
+        availability: mesh.availability().await.unwrap_or_default(),
         failing_services: door.calls.caller().services().failing(),
     }))
 }
@@ -119,6 +120,9 @@ pub(super) struct Invitation {
     write: Vec<String>,
     /// Keys that the new machine may only read, by their beginnings.
     read: Vec<String>,
+    /// Admits a short-lived worker: it holds no replicas, delivers its writes when it stops, and then
+    /// disappears from the member list.
+    ephemeral: bool,
 }
 
 impl Default for Invitation {
@@ -127,6 +131,7 @@ impl Default for Invitation {
             valid_for_s: 3_600,
             write: Vec::new(),
             read: Vec::new(),
+            ephemeral: false,
         }
     }
 }
@@ -141,9 +146,10 @@ pub(super) async fn invite(
     }
     let valid_for = Duration::from_secs(wanted.valid_for_s);
     let grants = grants(&wanted.write, &wanted.read)?;
-    let ticket = match grants.is_empty() {
-        true => door.mesh.invite(valid_for).await?,
-        false => door.mesh.invite_limited(valid_for, grants).await?,
+    let ticket = match Some(grants).filter(|grants| !grants.is_empty()) {
+        limits if wanted.ephemeral => door.mesh.invite_ephemeral(valid_for, limits).await?,
+        None => door.mesh.invite(valid_for).await?,
+        Some(grants) => door.mesh.invite_limited(valid_for, grants).await?,
     };
     Ok(Json(InviteAnswer {
         ticket: ticket.to_string(),

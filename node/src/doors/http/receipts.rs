@@ -52,9 +52,14 @@ pub(super) async fn sync(
 ) -> JsonResult<DeliveryStatus> {
     let prefix = prefix.as_deref().map(parse).transpose()?;
     let patience = options(None, timeout_ms)?.timeout;
-    let shown = match door.mesh.synced_under(prefix, patience).await {
+    let shown = match door.mesh.synced_under(prefix.clone(), patience).await {
         Ok(()) => DeliveryStatus {
             synced: true,
+            copies: door
+                .mesh
+                .call(move |node, _| node.replication().copies_least(prefix.as_ref()))
+                .await
+                .flatten(),
             ..DeliveryStatus::default()
         },
         Err(RequestError::Refused(SyncError::Alone)) => DeliveryStatus {
@@ -84,6 +89,7 @@ fn waiting(undelivered: Undelivered, status: &Status) -> DeliveryStatus {
     });
     DeliveryStatus {
         synced: false,
+        copies: None,
         alone: false,
         keys,
         bytes,

@@ -170,7 +170,7 @@ impl Inner {
     fn change_releases(&mut self, pause: Duration) {
         let newest = Terms::NEWEST.version;
         let protocol = match self.machines[0].protocol == newest {
-            true => 1 + u16::from(self.process_rng.random_bool(0.5)),
+            true => self.process_rng.random_range(1..newest),
             false => newest,
         };
         self.restart_all(pause, Some(protocol));

@@ -15,7 +15,6 @@ use super::jobs::JobBook;
 use super::sagas::SagaBook;
 use super::schedule::{FaultKind, Planned, schedule};
 use super::transfers::TransferBook;
-use crate::Options;
 use crate::protocol::{Battery, LinkConfig};
 use crate::sim::judge::CONVERGE_MAX;
 use crate::sim::network::Distance;
@@ -30,6 +29,7 @@ use crate::sim::workload::{
 };
 use crate::sim::world::{Setup, World, random_stream};
 use crate::traces::Trace as History;
+use crate::{MemberRole, Options};
 
 /// A reproducible run. The same plan gives the same events, byte for byte.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,7 +196,11 @@ impl Plan {
     /// keys.
     fn placement(&self) -> Placement {
         let replicas = meshwork_sync::Config::default().replication_factor;
-        let moves = |planned: &Planned| planned.fault.harm().moves_data;
+        // Roles apply only while all members run a release that knows them.
+        let ends_roles =
+            |fault: &Fault| self.servers() > 0 && matches!(fault, Fault::Upgrade { .. });
+        let moves =
+            |planned: &Planned| planned.fault.harm().moves_data || ends_roles(&planned.fault);
         // A new node takes the place of one that is away for long. In a mesh of this size, that ends
         // the time in which every node has every key.
         let is_replaced = |planned: &Planned| matches!(planned.fault, Fault::Away { .. });
@@ -207,6 +211,16 @@ impl Plan {
             Placement::Everywhere { nodes: self.nodes }
         } else {
             Placement::Fixed { replicas }
+        }
+    }
+
+    /// The number of machines that are servers, which is 1 to 4 in every seventh seed.
+    fn servers(&self) -> usize {
+        match self.seed % 7 {
+            4 => random_stream(self.seed, 110)
+                .random_range(1..=4)
+                .min(self.nodes),
+            _ => 0,
         }
     }
 
@@ -289,6 +303,9 @@ impl Plan {
     ) -> Result<GoodEnd, Violation> {
         let on_battery = self.on_battery();
         world.begin_on_battery(&on_battery);
+        for machine in 0..self.servers() {
+            world.set_role(machine, MemberRole::Server);
+        }
         world.start(0);
         world.sleep(secs(1)).await;
         (1..self.nodes).for_each(|machine| world.start(machine));

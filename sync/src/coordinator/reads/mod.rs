@@ -319,11 +319,13 @@ impl Coordinator {
         // Planted bug: the first answer ends the read, whatever the level.
         let enough = pending.is_answered() || planted(Bug::FirstAnswerWins);
         // If all replicas are still backfilling, their copies together contain everything that
-        // exists.
+        // exists, unless they wait for a former replica that is unreachable.
         let others = node.holdings.others(pending.key.position().partition());
         let everybody = others
             .iter()
-            .all(|node| pending.versions.contains_key(node));
+            .all(|node| pending.versions.contains_key(node))
+            && (pending.best.counts()
+                || node.holdings.reaches_all(|peer| node.io.is_connected(peer)));
         if enough || (everybody && pending.may_end_short()) {
             if everybody {
                 pending.answered = pending.answered.max(1);

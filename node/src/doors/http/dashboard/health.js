@@ -1,18 +1,20 @@
 // ---- Health: the worst problem with its cure, then the others ----
 let members = new Map();
+let shares = {};
 let strongSpaces = new Set();
 const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, failing_services: failing = [] }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [] }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
   setText($('mesh'), mesh);
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
-  const problems = findProblems(status, there, failing).sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  shares = availability?.members ?? {};
+  const problems = findProblems(status, there, failing, availability).sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;
@@ -44,7 +46,7 @@ function showCure(place, { command, cure }) {
 }
 
 /** All that `meshwork status` warns of, and members that do not answer, each with its cure if there is one. */
-function findProblems(status, there, failing) {
+function findProblems(status, there, failing, availability) {
   const { strong, store, partitions_filling: filling, partitions_leaving: leaving } = status;
   const found = [];
   const add = (holds, level, text, cure = {}) => { if (holds) found.push({ level, text, ...cure }); };
@@ -56,6 +58,7 @@ function findProblems(status, there, failing) {
   there.filter(member => member.says_removed).slice(0, 1).forEach(({ name }) =>
     add(true, 'bad', `${name} reports that this machine was removed from the mesh. If that is right, leave the mesh and join it again with a new ticket.`, { command: 'meshwork leave' }));
   add(status.isolated, 'warn', 'This node reaches no other member. Its writes are stored here, and delivered later.', { cure: { label: 'Find the cause', act: diagnose } });
+  for (const { text, command } of availability?.problems ?? []) add(true, 'warn', `${text}:`, { command });
   add(strong.no_majority, 'warn', strong.no_majority);
   add(strong.group && strong.role !== 'none' && !strong.leader && !strong.no_majority, 'warn', 'The strong group is electing a leader. Strong keys and locks wait for it.');
   for (const { service, problem, since_ms: since } of failing) add(true, 'warn', `Sagas wait for the service ${service}, which has failed since ${clock(Number(since))}: ${problem}`);
@@ -89,7 +92,12 @@ function absence(member) {
   const kept = heir ? `${heir} has taken over its data.` : lag(member) ? `This node keeps ${lag(member)} for it.` : 'It gets all changes when it returns.';
   return { level: 'note', text: `${text} ${kept}`, away: name };
 }
-const removal = ({ id, name }) => ({ label: 'Remove it', of: id, question: `Remove ${shorten(name, 20)} for good?`, act: () => removeMember(id) });
+const removal = ({ id, name }) => ({ label: 'Remove it', of: `${id} ${shares[id]?.last_copies}`, question: removalQuestion({ id, name }), act: () => removeMember(id) });
+
+function removalQuestion({ id, name }) {
+  const lost = shares[id]?.last_copies;
+  return `Remove ${shorten(name, 20)} for good${lost ? `, and lose the last replica of ${many(lost, 'partition')}` : ''}?`;
+}
 
 function lag({ lag_deltas: deltas, lag_bytes: bytes, lag_partitions: partitions }) {
   const changes = deltas ? `${many(deltas, 'change')} (${size(bytes)})` : '';

@@ -44,6 +44,7 @@ function fillMember(item, member) {
     'Address': member.link?.address ?? member.addresses[0],
     'Partitions': member.storage && `${count(member.partitions)} of 4,096`,
     'To send': !member.me && (lag(member) || 'nothing'),
+    'Role': shares[member.id]?.role,
     'Zone': member.zone,
     'Power': member.battery && 'battery',
     'Rights': member.may && `${member.may.join(', ') || 'none'}${member.refused_changes ? `; ${many(member.refused_changes, 'change')} refused` : ''}`,
@@ -53,7 +54,10 @@ function fillMember(item, member) {
   const shown = Object.entries(rows).filter(([, text]) => text);
   keep(facts, shown.flatMap(([name, text]) => [[name, name], [`${name} is`, text]]), ([name]) => name, ([name]) => el(name.endsWith(' is') ? 'dd' : 'dt'), (cell, [, text]) => setText(cell, text));
   const canGo = !member.me && !isGone(member) && may('admin');
-  if (canGo !== Boolean(acts.firstChild)) acts.replaceChildren(...canGo ? [sureButton('Remove from the mesh', `Remove ${shorten(member.name, 20)} for good?`, () => removeMember(member.id))] : []);
+  const question = canGo ? removalQuestion(member) : '';
+  if (acts.dataset.question === question) return;
+  acts.dataset.question = question;
+  acts.replaceChildren(...canGo ? [sureButton('Remove from the mesh', question, () => removeMember(member.id))] : []);
 }
 
 /** Returns whether a member has a connection problem, and a description of its connection. */

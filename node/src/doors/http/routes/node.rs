@@ -15,7 +15,7 @@ use crate::doctor::Diagnosis;
 use crate::doors::answers::{
     Done,
     folders::{FolderStatus, SyncedFolderList},
-    members::{AddressForgotten, MemberList, MemberRights, NamedMember},
+    members::{AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember},
     node::{
         InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer, Readiness,
         UsageAnswer,
@@ -74,7 +74,15 @@ routes! {
     /// `member_limited`: this node is a limited member.
     POST "/v1/members/remove" => members::remove, Node, Everywhere(Admin), About::default()
         .body::<members::MemberRemoval>()
-        .answer::<NamedMember>("The member is removed.").fails(&[404, 504]);
+        .answer::<MemberRemoved>("The member is removed.").fails(&[404, 504]);
+
+    /// Make a member a server, or an ordinary member again
+    ///
+    /// Replicas are placed on servers first. A member that is offline takes the role on when it
+    /// returns. 409 `bad_role`: the member has left, is ephemeral, or holds no replicas.
+    POST "/v1/members/role" => members::role, Node, Everywhere(Admin), About::default()
+        .body::<members::WantedRole>()
+        .answer::<NamedMember>("The role is assigned.").fails(&[404, 507]);
 
     /// Limit the rights of a member
     ///

@@ -1,0 +1,80 @@
+//! Servers, sleeping laptops and ephemeral workers, on the command line.
+
+use crate::site::{Site, eventually};
+
+fn until_settled(sites: &[&Site]) {
+    for site in sites {
+        eventually("all members have their partitions", || {
+            let is_filled =
+                || site.json(&["status", "--json"])["status"]["partitions_filling"] == 0;
+            (site.alive() == sites.len() && is_filled()).then_some(())
+        });
+    }
+}
+
+fn until_shown(site: &Site, text: &str) {
+    eventually(text, || site.ok(&["status"]).contains(text).then_some(()));
+}
+
+#[test]
+fn a_server_without_its_laptops_takes_the_keys_and_files_of_a_worker_that_stops() {
+    let server = Site::with(&["init", "--mesh", "home", "--name", "nas", "--server"]);
+    let mut laptop = Site::joined("laptop", &server.invite());
+    until_settled(&[&server, &laptop]);
+    laptop.stop();
+    until_shown(&server, "all keys can be read");
+
+    let ticket = server.ok(&["invite", "--ephemeral"]);
+    Site::empty().refuses(&["join", &ticket, "--server"], 2, "ephemeral");
+    let mut worker = Site::joined("worker", &ticket);
+    until_shown(&server, "alive, ephemeral");
+    assert!(
+        server
+            .fails(&["members", "role", "worker", "server"])
+            .1
+            .contains("ticket")
+    );
+    let film = vec![7; 200_000];
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("film");
+    std::fs::write(&path, &film).unwrap();
+    worker.ok(&["files", "put", "out/", path.to_str().unwrap()]);
+    worker.ok(&["put", "results/1", "done", "--level", "local"]);
+    worker.signal("-TERM");
+    assert!(worker.ended().success());
+
+    let read = server.run(&["get", "results/1"]);
+    assert_eq!(read.stdout.trim_ascii_end(), b"done");
+    assert!(
+        String::from_utf8_lossy(&read.stderr).contains("1 of 2"),
+        "{read:?}"
+    );
+    assert!(server.run(&["files", "get", "out/film", "-o", "-"]).stdout == film);
+    server.ok(&["put", "results/2", "done"]);
+    assert_eq!(server.json(&["sync", "--json"])["copies"], 1);
+    server.shows(&["backup", "-", "results/"], "results/2");
+    server.shows(&["members"], "left");
+    worker.up();
+    until_shown(&server, "alive, ephemeral");
+}
+
+#[test]
+fn the_removal_of_the_last_replica_is_announced_and_reported() {
+    let mut nas = Site::founded("nas");
+    let worker = Site::joined("worker", &nas.ok(&["invite", "--ephemeral"]));
+    until_settled(&[&nas, &worker]);
+    worker.ok(&["members", "role", "nas", "server"]);
+    until_shown(&worker, "alive, server");
+    nas.stop();
+    until_shown(
+        &worker,
+        "100 % of the keys have no running replica: they are on nas",
+    );
+    worker.refuses(
+        &["members", "remove", "nas"],
+        2,
+        "4096 of 4096 partitions (100 % of the keys) would lose every replica",
+    );
+    let removed = worker.json(&["members", "remove", "nas", "--yes", "--json"]);
+    assert_eq!(removed["lost_partitions"], 4_096);
+}
