@@ -517,7 +517,7 @@ impl Builder {
             replica: adopted.replica,
             mesh_key: *member.mesh.as_bytes(),
             origin: adopted.origin,
-            founder: member.credential.founder().unwrap_or(id),
+            founder: member.credential.founder().unwrap_or(member.mesh.as_node()),
             config: self.config,
             merges: self.merges.clone(),
             seeds: seeds(&member),
@@ -602,7 +602,7 @@ fn open_node(
 ) -> Result<Node, OpenNode> {
     let mut node = Node::open(setup, store, Time::ZERO)?;
     node.set_sponsors(sponsors(credential));
-    node.note_lineage(wall_clock::now_ms(), credential.lineage().iter().flatten());
+    node.note_lineage(wall_clock::now_ms(), credential.lineage().iter());
     Ok(node)
 }
 
@@ -723,6 +723,8 @@ async fn adopt(
     };
     let origin = match (found, member.founder) {
         _ if came_back => meshwork_sync::Origin::Restored,
+        // No member has admitted this node, so there may be none left that could send the list.
+        _ if others == 0 && member.continues_mesh() => meshwork_sync::Origin::Restored,
         // Without other members, no node can have writes that an older state of the store lacks.
         (Origin::Copied(_), founder) if !founder || others > 1 => meshwork_sync::Origin::Restored,
         (Origin::New | Origin::Here | Origin::Copied(_), true) => meshwork_sync::Origin::Founder,

@@ -17,8 +17,8 @@ use self::rejoin::Former;
 pub use self::unused::{is_unused, leave_unused};
 use crate::address::Address;
 use crate::admission::{
-    CertificateRequest, Credential, IssueCredential, KeyFile, KeyPurpose, Keypair, MAY_ADMIT,
-    MeshId, NoEntropy, RejectCredential, Ticket,
+    CONTINUES_MESH, CertificateRequest, Credential, IssueCredential, KeyFile, KeyPurpose, Keypair,
+    MAY_ADMIT, MeshId, NoEntropy, RejectCredential, Ticket,
 };
 use crate::contacts;
 use crate::first_kept;
@@ -204,31 +204,61 @@ const HTTP_PORT: u16 = 7118;
 /// [`SetUp`]. The folder of an existing member is left unchanged.
 pub fn found(folder: &Path, mesh_name: &str, options: &SetupOptions) -> Result<Member, SetUp> {
     let opened = claim(folder)?;
-    let keypair = load_or_make(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
     let mesh_key = load_or_make(&folder.join(file::MESH_KEY), KeyPurpose::Mesh)?;
+    certify(&opened, &mesh_key, MAY_ADMIT, mesh_name, options)
+}
+
+/// Sets up a new administrator of an existing mesh with a saved copy of the file `mesh.key`.
+///
+/// The node starts without data, and is backfilled by the members that it finds. The key is not
+/// copied into the folder. Members refuse the node if the founder was removed or limited, because
+/// this revokes the mesh key.
+///
+/// # Errors
+/// [`SetUp`]. The folder of an existing member is left unchanged.
+pub fn continue_mesh(
+    folder: &Path,
+    mesh_name: &str,
+    key_file: &Path,
+    options: &SetupOptions,
+) -> Result<Member, SetUp> {
+    let mesh_key = Keypair::load(key_file, KeyPurpose::Mesh)?;
+    let roles = MAY_ADMIT | CONTINUES_MESH;
+    certify(&claim(folder)?, &mesh_key, roles, mesh_name, options)
+}
+
+/// Sets up a node whose certificate the mesh key signs.
+fn certify(
+    opened: &DataDir,
+    mesh_key: &Keypair,
+    roles: u32,
+    mesh_name: &str,
+    options: &SetupOptions,
+) -> Result<Member, SetUp> {
+    let folder = opened.folder();
+    let keypair = load_or_make(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
     let settings = options.settings(folder);
     let credential = Credential::issue_by_mesh(
-        &mesh_key,
+        mesh_key,
         CertificateRequest {
             subject: keypair.node_id(),
             name: settings.name.clone(),
             issued_s: wall_clock::now_s(),
             expires_s: None,
-            roles: MAY_ADMIT,
+            roles,
         },
     )
     .map_err(name_only)?;
     let member = Member {
         mesh: mesh_key.mesh_id(),
         mesh_name: checked_name(mesh_name)?,
-        founder: true,
+        founder: credential.founder().is_some(),
         keypair,
         credential,
         seeds: BTreeMap::new(),
         settings,
     };
     member.save(folder)?;
-    drop(opened);
     Ok(member)
 }
 
@@ -389,7 +419,7 @@ impl Member {
             .ok()
             .ok_or_else(damaged)?;
         credential
-            .verify(record.mesh, keypair.node_id(), wall_clock::now_s())
+            .verify_own(record.mesh, keypair.node_id(), wall_clock::now_s())
             .map_err(|source| LoadMember::Credential {
                 folder: folder.to_path_buf(),
                 source,
@@ -403,6 +433,12 @@ impl Member {
             seeds: record.seeds.into_iter().collect(),
             settings: Settings::read(folder)?,
         })
+    }
+
+    /// Whether [`continue_mesh`] has set up this node.
+    pub(crate) fn continues_mesh(&self) -> bool {
+        let own = self.credential.leaf();
+        own.is_some_and(|own| own.roles() & CONTINUES_MESH != 0)
     }
 
     fn save(&self, folder: &Path) -> Result<(), SetUp> {

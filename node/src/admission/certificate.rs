@@ -1,4 +1,7 @@
 //! Certificates. A node proves its membership by a chain of certificates that ends at the mesh key.
+//!
+//! A chain keeps only its newest certificates. A chain that was cut counts if it contains an
+//! *anchor*: a certificate that the verifying node knows from another chain or from an enrolment.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,6 +21,9 @@ pub struct MeshId([u8; 32]);
 
 /// The role bit that allows a member to issue certificates.
 pub const MAY_ADMIT: u32 = 1;
+
+/// The role bit of a node that continues an existing mesh from its key, and so is not its founder.
+pub(crate) const CONTINUES_MESH: u32 = 2;
 
 /// The contents of a new certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +66,7 @@ struct Body {
 }
 
 /// The certificate chain of a member: its own certificate, that of its issuer, and so on up to the
-/// one that the mesh key signed.
+/// one that the mesh key signed, or up to [`Credential::CERTIFICATES_MAX`].
 ///
 /// # Examples
 /// ```
@@ -82,7 +88,7 @@ struct Body {
 pub struct Credential(Vec<Certificate>);
 
 /// The members of a certificate chain, each with its issuer.
-pub type Lineage = [Option<(NodeId, NodeId)>; Credential::CERTIFICATES_MAX];
+pub type Lineage = Vec<(NodeId, NodeId)>;
 
 /// A certificate could not be issued, which is an error of the caller.
 ///
@@ -93,7 +99,7 @@ pub enum IssueCredential {
     /// The name is empty, longer than 64 bytes, or contains control characters.
     #[error("a name must have 1 to 64 bytes, and no control characters")]
     Name,
-    /// The chain of the issuer has the maximum length. Ask a member that is nearer to the mesh key.
+    /// The chain would be too long. This release cuts such a chain instead.
     #[error(
         "the chain would have more than {} certificates",
         Credential::CERTIFICATES_MAX
@@ -191,7 +197,7 @@ impl MeshId {
 
 impl MeshId {
     /// Returns the mesh key in the form of a node id, for certificate chains.
-    const fn as_node(&self) -> NodeId {
+    pub(crate) const fn as_node(&self) -> NodeId {
         NodeId::from_bytes(self.0)
     }
 }
@@ -309,12 +315,15 @@ impl Body {
 impl Credential {
     /// Maximum length of a chain.
     ///
-    /// Up to three members can thus stand between the mesh key and the last member.
-    pub const CERTIFICATES_MAX: usize = 4;
+    /// A node that was offline recognizes members that are up to 31 generations younger than the
+    /// last issuer that it knew.
+    pub const CERTIFICATES_MAX: usize = 32;
+    /// Maximum length of a chain that releases before protocol version 4 accept.
+    pub const SHORT_CERTIFICATES_MAX: usize = 4;
     /// Maximum size of an encoded chain, in bytes.
     ///
-    /// Four certificates with the longest names have about 1,000 bytes.
-    pub const BYTES_MAX: usize = 2_048;
+    /// A certificate with the longest name has about 250 bytes.
+    pub const BYTES_MAX: usize = 8_192;
 
     /// Admits a node with the mesh key.
     ///
@@ -355,16 +364,13 @@ impl Credential {
         if !name_is_fit(&request.name) {
             return Err(IssueCredential::Name);
         }
-        if self.0.len() >= Self::CERTIFICATES_MAX {
-            return Err(IssueCredential::ChainTooLong);
-        }
         let body = Body {
             mesh: own.mesh(),
             request,
             issuer: Issuer::Node(node.node_id()),
         };
         let mut chain = vec![Certificate::sign(body, node)];
-        chain.extend(self.0.iter().cloned());
+        chain.extend(self.0.iter().take(Self::CERTIFICATES_MAX - 1).cloned());
         Ok(Self(chain))
     }
 
@@ -382,29 +388,31 @@ impl Credential {
 
     /// Returns the founder of the mesh: the member that the mesh key admitted, and from which all
     /// others in the chain derive their rights.
+    ///
+    /// `None` if the chain was cut, or begins with a node that continued the mesh from its key.
     #[must_use]
     pub fn founder(&self) -> Option<NodeId> {
-        self.0.last().map(Certificate::subject)
+        let top = self.0.last().filter(|top| top.issuer() == Issuer::Mesh)?;
+        (top.roles() & CONTINUES_MESH == 0).then(|| top.subject())
     }
 
-    /// Whether the member can admit others, because it has the right and the chain is not full.
+    /// Whether the member has the right to admit others.
     #[must_use]
     pub fn may_admit(&self) -> bool {
         let may = |own: &Certificate| own.roles() & MAY_ADMIT != 0;
-        self.leaf().is_some_and(may) && self.0.len() < Self::CERTIFICATES_MAX
+        self.leaf().is_some_and(may)
     }
 
     /// Returns the members of the chain with their issuers, the member itself first.
     ///
-    /// The last one is the founder, whose issuer is the mesh key.
+    /// The last issuer is the mesh key, unless the chain was cut.
     #[must_use]
     pub fn lineage(&self) -> Lineage {
         let issued = |certificate: &Certificate| match certificate.issuer() {
             Issuer::Node(issuer) => (certificate.subject(), issuer),
             Issuer::Mesh => (certificate.subject(), certificate.mesh().as_node()),
         };
-        let mut issued = self.0.iter().map(issued);
-        core::array::from_fn(|_| issued.next())
+        self.0.iter().map(issued).collect()
     }
 
     /// Returns the earliest expiry time in the chain, in seconds since 1970.
@@ -415,7 +423,7 @@ impl Credential {
 
     /// Verifies that `subject` is a member of `mesh` at `now_s`, in seconds since 1970.
     ///
-    /// Cheap checks come first. At most four signatures are verified, which takes about 50 µs each.
+    /// Cheap checks come first. Each signature takes about 50 µs.
     ///
     /// # Errors
     /// The first [`RejectCredential`] that applies.
@@ -425,6 +433,36 @@ impl Credential {
         subject: NodeId,
         now_s: u64,
     ) -> Result<(), RejectCredential> {
+        self.verify_anchored(mesh, subject, now_s, |_, _| false)
+            .map(drop)
+    }
+
+    /// Verifies the chain of this node, which may be cut. It comes from the node's own disk, or from
+    /// a member that its ticket names.
+    pub(crate) fn verify_own(
+        &self,
+        mesh: MeshId,
+        subject: NodeId,
+        now_s: u64,
+    ) -> Result<(), RejectCredential> {
+        self.verify_anchored(mesh, subject, now_s, |_, _| true)
+            .map(drop)
+    }
+
+    /// Like [`verify`](Self::verify), but also accepts a cut chain with a certificate for whose
+    /// subject and issuer `is_anchor` holds.
+    ///
+    /// Returns the proved part of the chain. Certificates above the last anchor could be invented.
+    ///
+    /// # Errors
+    /// The first [`RejectCredential`] that applies.
+    pub fn verify_anchored(
+        &self,
+        mesh: MeshId,
+        subject: NodeId,
+        now_s: u64,
+        is_anchor: impl Fn(NodeId, NodeId) -> bool,
+    ) -> Result<Self, RejectCredential> {
         let certificates = self.0.len();
         if certificates > Self::CERTIFICATES_MAX {
             return Err(RejectCredential::ChainTooLong { certificates });
@@ -441,17 +479,31 @@ impl Credential {
         self.0
             .iter()
             .try_for_each(|certificate| certificate.check(now_s))?;
-        self.verify_links(mesh)
+        let is_known = |one: &Certificate| matches!(one.issuer(), Issuer::Node(issuer) if is_anchor(one.subject(), issuer));
+        let mut proved = self.clone();
+        let top = self.0.last().unwrap_or(leaf);
+        if top.issuer() != Issuer::Mesh {
+            let anchor = self.0.iter().rposition(is_known);
+            let anchor = anchor.filter(|_| certificates == Self::CERTIFICATES_MAX);
+            let subject = top.subject();
+            proved
+                .0
+                .truncate(anchor.ok_or(RejectCredential::BrokenChain { subject })? + 1);
+        }
+        proved.verify_links(mesh)?;
+        Ok(proved)
     }
 
+    /// Verifies the signatures from the trusted end, so that a forged chain fails early.
     fn verify_links(&self, mesh: MeshId) -> Result<(), RejectCredential> {
-        let issuers = self.0.iter().skip(1).map(Some).chain([None]);
-        for (certificate, above) in self.0.iter().zip(issuers) {
+        let issuers = [None].into_iter().chain(self.0.iter().rev().map(Some));
+        for (certificate, above) in self.0.iter().rev().zip(issuers) {
             let broken = RejectCredential::BrokenChain {
                 subject: certificate.subject(),
             };
             let signer = match (certificate.issuer(), above) {
                 (Issuer::Mesh, None) => *mesh.as_bytes(),
+                (Issuer::Node(issuer), None) => *issuer.as_bytes(),
                 (Issuer::Node(issuer), Some(above)) if above.subject() == issuer => {
                     if above.roles() & MAY_ADMIT == 0 {
                         return Err(RejectCredential::IssuerMayNotAdmit { issuer });
@@ -547,8 +599,27 @@ mod tests {
             assert_eq!(verify_at(&credential, length + 1, 50), Ok(()));
             assert_eq!(Credential::decode(&credential.encode()), Ok(credential));
         }
-        let full = chain(4).issue_by_node(&key(5), request(&key(6), 0));
-        assert_eq!(full, Err(IssueCredential::ChainTooLong));
+    }
+
+    #[test]
+    fn a_cut_chain_counts_only_up_to_a_genuine_anchor() {
+        let id = |n| key(n).node_id();
+        let proved = |credential: &Credential, known: u8| {
+            let anchor = (id(known), id(known - 1));
+            let is_anchor = |subject, issuer| (subject, issuer) == anchor;
+            let proved = credential.verify_anchored(key(1).mesh_id(), id(101), 50, is_anchor);
+            proved.ok().map(|proved| proved.0.len())
+        };
+        let mut last = chain(100);
+        assert_eq!(last.encode().len(), chain(33).encode().len());
+        assert_eq!(last.founder(), None);
+        assert!(verify_at(&last, 101, 50).is_err());
+        let lengths = [101, 70, 69].map(|known| proved(&last, known));
+        assert_eq!(lengths, [Some(1), Some(32), None]);
+        // A known member cannot give itself other roles.
+        last.0[0].body.request.roles = u32::MAX;
+        last.0[0] = Certificate::sign(last.0[0].body.clone(), &key(101));
+        assert_eq!(proved(&last, 101), None);
     }
 
     #[test]
@@ -556,7 +627,7 @@ mod tests {
         let mut asked = request(&key(2), u32::MAX);
         (asked.name, asked.issued_s, asked.expires_s) = ("x".repeat(64), u64::MAX, Some(u64::MAX));
         let mut credential = Credential::issue_by_mesh(&key(1), asked.clone()).unwrap();
-        for node in 2..=4 {
+        for node in 2..=40 {
             asked.subject = key(node + 1).node_id();
             credential = credential.issue_by_node(&key(node), asked.clone()).unwrap();
         }
@@ -577,8 +648,8 @@ mod tests {
         };
         is_refused(&good, 3, 100, expired);
         is_refused(&Credential(Vec::new()), 3, 1, RejectCredential::Empty);
-        let long = Credential(vec![good.0[0].clone(); 5]);
-        let too_long = RejectCredential::ChainTooLong { certificates: 5 };
+        let long = Credential(vec![good.0[0].clone(); 33]);
+        let too_long = RejectCredential::ChainTooLong { certificates: 33 };
         is_refused(&long, 3, 1, too_long);
         let cut = Credential(vec![good.0[0].clone()]);
         is_refused(&cut, 3, 1, RejectCredential::BrokenChain { subject });

@@ -19,7 +19,7 @@ use super::{
     CertificateRequest, Credential, IssueCredential, Keypair, TicketId, TicketSecret, encoding,
 };
 
-/// The invites that a node knows, at most [`Invites::OPEN_MAX`].
+/// The invites that a node knows: at most [`Invites::OPEN_MAX`] open and [`Invites::USED_MAX`] used.
 ///
 /// This type performs no I/O, so the caller stores the records.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ pub struct InviteRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IssueInvite {
-    /// There are [`Invites::OPEN_MAX`] invites that have not expired. Wait, or revoke some.
+    /// There are [`Invites::OPEN_MAX`] unused invites that have not expired. Wait, or revoke some.
     #[error(
         "the limit of {} open tickets is reached: wait until some expire",
         Invites::OPEN_MAX
@@ -115,19 +115,24 @@ pub struct Admission {
 pub struct DecodeInvite;
 
 impl Invites {
-    /// Maximum number of invites that are kept.
+    /// Maximum number of unused invites.
     ///
     /// Expired ones make room for new ones.
     pub const OPEN_MAX: usize = 1_024;
 
+    /// Maximum number of used invites.
+    ///
+    /// Those that expire first make room, and their tickets are then refused as unknown.
+    pub const USED_MAX: usize = 16_384;
+
     /// Creates the list from stored records.
     ///
-    /// If there are more than [`OPEN_MAX`](Self::OPEN_MAX), those that expire first are left out.
+    /// If there are too many, those that expire first are left out.
     #[must_use]
     pub fn from_records(records: impl IntoIterator<Item = InviteRecord>) -> Self {
         let mut records: Vec<_> = records.into_iter().collect();
         records.sort_by_key(|record| std::cmp::Reverse(record.expires_s));
-        let kept = records.into_iter().take(Self::OPEN_MAX);
+        let kept = records.into_iter().take(Self::OPEN_MAX + Self::USED_MAX);
         Self {
             records: kept.map(|record| (record.id, record)).collect(),
             dropped: Vec::new(),
@@ -156,27 +161,48 @@ impl Invites {
         [std::mem::take(&mut self.dropped), over].concat()
     }
 
-    /// Makes room by deleting expired invites.
-    fn make_room(&mut self, now_s: u64) {
+    /// Makes room by deleting expired and used invites. Returns whether fewer than `open_max` are
+    /// unused.
+    fn make_room(&mut self, now_s: u64, open_max: usize) -> bool {
+        if self.records.len() < open_max {
+            return true;
+        }
         let is_over = |_: &TicketId, record: &mut InviteRecord| record.expires_s <= now_s;
         let over = self.records.extract_if(.., is_over).map(|(id, _)| id);
         self.dropped.extend(over);
+        let used = self.records.values().filter(|it| it.used_by.is_some());
+        let used_count = used.clone().count();
+        let open = self.records.len() - used_count;
+        if used_count >= Self::USED_MAX
+            && let Some((_, first)) = used.map(|it| (it.expires_s, it.id)).min()
+        {
+            self.records.remove(&first);
+            self.dropped.push(first);
+        }
+        open < open_max
+    }
+
+    /// Returns this node's record if another member reports a used ticket as unused.
+    #[must_use]
+    pub fn missed_use(&self, told: &InviteRecord) -> Option<&InviteRecord> {
+        let known = self.records.get(&told.id);
+        known.filter(|known| known.used_by.is_some() && told.used_by.is_none())
     }
 
     /// Merges an invite that another member reported.
     ///
     /// Returns the record if it was new, so that the caller can store it and inform other members.
     pub fn learn(&mut self, told: InviteRecord, now_s: u64) -> Option<InviteRecord> {
-        // Invites of other members leave room for this node's own.
-        let others_max = Self::OPEN_MAX / 2;
-        if self.records.len() >= others_max {
-            self.make_room(now_s);
-        }
-        let has_room = self.records.len() < others_max;
         let Some(known) = self.records.get_mut(&told.id) else {
+            // An unknown invite of this node may have been used and deleted.
+            if told.inviter.is_some() && told.inviter == self.member {
+                return None;
+            }
             // An invite without an expiry would occupy its place forever.
             let lasts = now_s + 1..now_s.saturating_add(SHARED_FOR_MAX_S);
-            let is_news = lasts.contains(&told.expires_s) && has_room;
+            // Invites of other members leave room for this node's own.
+            let is_news =
+                lasts.contains(&told.expires_s) && self.make_room(now_s, Self::OPEN_MAX / 2);
             return is_news.then(|| self.records.entry(told.id).or_insert(told).clone());
         };
         if known.used_by.is_some() || known.secret_hash != told.secret_hash {
@@ -199,10 +225,7 @@ impl Invites {
         now_s: u64,
         expires_s: u64,
     ) -> Result<InviteRecord, IssueInvite> {
-        if self.records.len() >= Self::OPEN_MAX {
-            self.make_room(now_s);
-        }
-        if self.records.len() >= Self::OPEN_MAX {
+        if !self.make_room(now_s, Self::OPEN_MAX) {
             return Err(IssueInvite::Full);
         }
         if self.records.contains_key(&id) {
@@ -535,6 +558,29 @@ mod tests {
         assert!(issue(100).is_ok());
         assert_eq!(issue(100), Err(IssueInvite::Exists));
         assert_eq!(invites.records().count(), 1);
+    }
+
+    #[test]
+    fn used_tickets_level_off_and_never_work_again() {
+        let mut first = book();
+        let unused = first.records().next().unwrap().clone().told_by(BOB);
+        let used = first.redeem(ID, &secret(1), ALICE, 20).unwrap().record;
+        assert_eq!(first.missed_use(&unused), Some(&used));
+        let id = |n: usize| TicketId::from_bytes((n as u128).to_be_bytes());
+        let later = (1..Invites::USED_MAX).map(|n| InviteRecord {
+            id: id(n),
+            expires_s: 200,
+            ..used.clone()
+        });
+        let mut invites = Invites::from_records(later.chain([used.clone()])).of(BOB);
+        for id in (Invites::USED_MAX..).take(5).map(id) {
+            invites.issue(id, &secret(1), 20, 300).unwrap();
+            assert!(invites.redeem(id, &secret(1), ALICE, 20).is_ok());
+            assert_eq!(invites.records().count(), Invites::USED_MAX);
+        }
+        assert_eq!(invites.prune(20).len(), 5);
+        assert_eq!(invites.learn(unused, 20), None);
+        assert_eq!(refusal(&mut invites, BOB, 20), RefuseTicket::Unknown);
     }
 
     #[test]

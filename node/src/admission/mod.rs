@@ -15,7 +15,7 @@ mod invites;
 mod keypair;
 mod ticket;
 
-pub(crate) use certificate::name_is_fit;
+pub(crate) use certificate::{CONTINUES_MESH, name_is_fit};
 pub use certificate::{
     Certificate, CertificateRequest, Credential, DecodeCredential, IssueCredential, Issuer,
     Lineage, MAY_ADMIT, MeshId, RejectCredential,

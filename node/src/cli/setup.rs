@@ -1,7 +1,7 @@
 //! `meshwork init` and `meshwork join`: create a node in a data folder.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -23,13 +23,20 @@ Creates the mesh key, the key of this node, and its data folder. The mesh key (t
 can admit any machine: keep a copy in a safe place. Name, zone and addresses can be changed later \
 in settings.toml.
 
+With --mesh-key, the node becomes an administrator of the existing mesh of that key. Use this if \
+no remaining member can run `meshwork invite`. Removing or limiting the founder revokes the key.
+
 Examples:
   meshwork init --mesh home
-  meshwork init --mesh home --server --name cellar --zone house --dir /srv/meshwork")]
+  meshwork init --mesh home --server --name cellar --zone house --dir /srv/meshwork
+  meshwork init --mesh home --mesh-key /media/safe/mesh.key")]
 pub(crate) struct InitArgs {
     /// The name of the new mesh
-    #[arg(long, value_name = "NAME")]
-    mesh: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "mesh_key")]
+    mesh: Option<String>,
+    /// Continue an existing mesh with a saved copy of its file mesh.key
+    #[arg(long, value_name = "FILE")]
+    mesh_key: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -92,7 +99,12 @@ struct NodeArgs {
 }
 
 pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
-    let member = setup::found(folder, &args.mesh, &args.node.options()).map_err(failure)?;
+    let (mesh, options) = (args.mesh.as_deref().unwrap_or("mesh"), args.node.options());
+    let member = match &args.mesh_key {
+        Some(key_file) => setup::continue_mesh(folder, mesh, key_file, &options),
+        None => setup::found(folder, mesh, &options),
+    };
+    let member = member.map_err(failure)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
         return json(folder, &member);
@@ -102,6 +114,14 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
         output::one_line(&member.mesh_name),
         member.keypair.node_id(),
     );
+    if args.mesh_key.is_some() {
+        return output::line(format_args!(
+            "Continued mesh {mesh} with node {name}.
+  folder     {shown}
+  node id    {id}
+{NEXT} Then name a remaining member: `meshwork connect HOST:PORT`."
+        ));
+    }
     output::line(format_args!(
         "Founded mesh {mesh} with node {name}.
   mesh key   {shown}/mesh.key   keep a copy somewhere safe

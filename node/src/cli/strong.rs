@@ -90,6 +90,9 @@ copy of the folder is intact, use that instead. Never start the old folder again
 If the group has several voters, and a majority of them is lost for good, continue from this \
 node's copy instead: see `meshwork strong recover --help`.
 
+If the founder of the mesh is gone and no group forms, this command starts the first one. Run it \
+on one voter only.
+
 Example, on the node for which `meshwork strong status` suggests it:
   meshwork strong reset --yes
   meshwork strong restore bank-today.strong")]
@@ -208,7 +211,7 @@ fn id(folder: &Path, args: &IdArgs) -> Result<(), Failure> {
 
 fn summary(strong: &StrongStatus, members: &[MemberStatus]) -> Vec<String> {
     let Some(group) = &strong.group else {
-        return vec!["no strong group: strong keys, locks and queues need a node that was set up with --voter (`meshwork init --help`)".into()];
+        return vec!["no strong group: strong keys, locks and queues need a node that was set up with --voter (`meshwork init --help`). If there is one, and the founder of the mesh is gone: `meshwork strong reset --help`".into()];
     };
     let leader = strong.leader.as_deref();
     let leader = leader.map_or_else(|| "-".into(), |leader| name(members, leader));

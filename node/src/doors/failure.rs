@@ -339,6 +339,7 @@ impl From<InviteError> for DoorFailure {
     fn from(error: InviteError) -> Self {
         match error {
             InviteError::MayNotAdmit => Self::forbidden("may_not_admit", error),
+            InviteError::EarlierRelease => Self::conflict("old_release", error),
             InviteError::Issue(_) => Self::busy(error),
             InviteError::NoAddress => Self::conflict("no_address", error),
             InviteError::Entropy => Self::internal(error),

@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 
 use super::reply;
 use crate::admission::{
-    CertificateRequest, InviteRecord, Invites, IssueInvite, MAY_ADMIT, NoEntropy, Redeemed,
-    RefuseTicket, Ticket, TicketHost, TicketId, TicketSecret,
+    CertificateRequest, Credential, InviteRecord, Invites, IssueInvite, MAY_ADMIT, NoEntropy,
+    Redeemed, RefuseTicket, Ticket, TicketHost, TicketId, TicketSecret,
 };
 use crate::listen::{is_local, worth_inviting_to};
 use crate::net::{Address, JoinAnswer, JoinGrant, Net};
@@ -32,6 +32,11 @@ pub enum InviteError {
         "this node may not admit machines: run `meshwork invite` on another member, such as the one that founded the mesh"
     )]
     MayNotAdmit,
+    /// A running member has an earlier release, which would refuse the certificates of this node.
+    #[error(
+        "a member with an earlier release would refuse the machines that this node admits: upgrade it first. `meshwork members --json` shows the releases"
+    )]
+    EarlierRelease,
     /// Too many tickets are open.
     #[error(transparent)]
     Issue(#[from] IssueInvite),
@@ -111,6 +116,8 @@ impl Admit {
 
     /// Stores invites that another member has shared.
     pub(super) fn learn(&mut self, node: &mut Node, peer: NodeId, records: Vec<InviteRecord>) {
+        let missed = records.iter().filter_map(|told| self.book.missed_use(told));
+        self.net.share_invites(missed.cloned().collect());
         for record in records {
             let inviter = record.inviter().unwrap_or(peer);
             // Invites of members that may not admit nodes are ignored, and so are invites that such
@@ -160,6 +167,9 @@ impl Admit {
         {
             return Err(InviteError::MayNotAdmit);
         }
+        if !fits_mesh(node, member.credential.certificates().len()) && others.is_empty() {
+            return Err(InviteError::EarlierRelease);
+        }
         let told = node.meta().places();
         let told: Vec<Address> = told.filter_map(|address| address.parse().ok()).collect();
         let mut addresses = worth_inviting_to(told.iter().filter_map(Address::ip).collect());
@@ -205,7 +215,8 @@ impl Admit {
         }
         let reached = alive().filter_map(|other| {
             let path = self.net.path(other.id)?;
-            let admits = self.net.may_admit(other.id);
+            let certificates = self.net.lineage(other.id)?.len();
+            let admits = self.net.may_admit(other.id) && fits_mesh(node, certificates);
             let seen = Address::from(path.address);
             let told = other.meta.places();
             let told: Vec<Address> = told.filter_map(|at| at.parse().ok()).collect();
@@ -249,7 +260,8 @@ impl Admit {
             tracing::warn!(peer = %subject, "a ticket was refused: the member that created it may no longer admit nodes");
             return reply(answer, Err(RefuseTicket::Unknown));
         }
-        if !member.credential.may_admit() || !node.lets_in(member.keypair.node_id()) {
+        let fits = fits_mesh(node, member.credential.certificates().len());
+        if !fits || !member.credential.may_admit() || !node.lets_in(member.keypair.node_id()) {
             tracing::warn!(peer = %subject, "a ticket was not accepted here: this node may not admit other nodes");
             return reply(answer, Err(RefuseTicket::Unavailable));
         }
@@ -266,6 +278,7 @@ impl Admit {
                     tracing::warn!(peer = %subject, %error, "a node could not be admitted");
                     return reply(answer, Err(RefuseTicket::Unavailable));
                 }
+                node.enrol_member(clock, subject);
                 self.keep(
                     node,
                     record,
@@ -316,6 +329,11 @@ impl Admit {
             }
         }
     }
+}
+
+/// Whether all running members accept the certificates of an issuer with a chain of this length.
+fn fits_mesh(node: &Node, certificates: usize) -> bool {
+    certificates < Credential::SHORT_CERTIFICATES_MAX || !node.needs_short_chains()
 }
 
 fn grant(redeemed: Redeemed, name: String, member: &Member) -> JoinAnswer {

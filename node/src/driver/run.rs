@@ -298,6 +298,9 @@ impl Driver {
     /// to write: a leader waits for the disks of a majority, and those of the other voters are
     /// further away.
     async fn act(&mut self) {
+        if let Some(anchors) = self.node.take_anchors() {
+            self.net.set_anchors(anchors);
+        }
         let sent = self.drain();
         self.dispatcher.tell_followers(&self.node);
         if sent && !self.to_store.is_empty() {
@@ -485,8 +488,17 @@ impl Driver {
                 peer,
                 addr,
                 instance,
+                lineage,
+                may_admit,
                 ..
-            } => self.connected(peer, addr, instance),
+            } => {
+                let clock = self.clock.read();
+                let standing = match self.node.look_at_lineage(clock, peer, lineage.iter()) {
+                    Standing::Good if !may_admit => self.node.look_at_grants(clock.now, peer),
+                    standing @ (Standing::Good | Standing::Void) => standing,
+                };
+                self.connected(peer, addr, instance, standing);
+            }
             NetEvent::Down { peer, reason } => {
                 tracing::debug!(%peer, ?reason, "disconnected");
                 if reason == DownReason::Idle {
@@ -535,15 +547,11 @@ impl Driver {
     }
 
     /// Handles the first connection to a member, or one that replaces another.
-    fn connected(&mut self, peer: NodeId, addr: SocketAddr, instance: u64) {
+    fn connected(&mut self, peer: NodeId, addr: SocketAddr, instance: u64, standing: Standing) {
         tracing::debug!(%peer, %addr, "connected");
-        let clock = self.clock.read();
-        let now = clock.now;
-        let lineage = self.net.lineage(peer).unwrap_or_default();
-        let lineage = lineage.iter().flatten();
-        let standing = self.node.look_at_lineage(clock, peer, lineage);
+        let now = self.now();
         if standing == Standing::Void {
-            tracing::warn!(%peer, %addr, "a node was refused: the member that admitted it had been limited or removed before");
+            tracing::warn!(%peer, %addr, "a node was refused, and needs a new ticket: the member that admitted it had been limited or removed before, or the node is no longer a member");
             return self.node.handle_disconnected(now, peer);
         }
         self.net.trust(peer);

@@ -187,7 +187,7 @@ impl NetDriver {
         let Some((peer, path)) = self.conns.get(&id).map(|conn| (conn.peer, conn.path)) else {
             return;
         };
-        let (welcome, lanes) = match answer {
+        let (mut welcome, lanes) = match answer {
             Ok(answer) => *answer,
             Err(error) => {
                 match error {
@@ -210,7 +210,7 @@ impl NetDriver {
             self.drop_conn(id);
             return;
         }
-        if let Err(reason) = self.prove(peer, &welcome.credential) {
+        if let Err(reason) = self.prove(peer, &mut welcome.credential) {
             self.contact_settled(id, || Err(FailContact::NotAMember(reason)));
             self.count_refusal(peer, path.address, reason);
             self.slow_down(peer);
@@ -240,12 +240,12 @@ impl NetDriver {
         });
     }
 
-    fn on_hello(&mut self, id: ConnectionId, framed: Box<Framed>, hello: Box<Hello>) {
+    fn on_hello(&mut self, id: ConnectionId, framed: Box<Framed>, mut hello: Box<Hello>) {
         let Some(conn) = self.conns.get(&id) else {
             return;
         };
         let (peer, path) = (conn.peer, conn.path);
-        if let Err(reason) = self.prove(peer, &hello.credential) {
+        if let Err(reason) = self.prove(peer, &mut hello.credential) {
             self.refuse(id, *framed, reason);
             return;
         }
@@ -377,10 +377,11 @@ impl NetDriver {
         });
     }
 
-    /// Verifies that the certificate chain makes the peer a member.
-    fn prove(&self, peer: NodeId, credential: &Credential) -> Result<(), RefuseReason> {
-        credential
-            .verify(self.mesh, peer, now_s())
+    /// Verifies that the certificate chain makes the peer a member, and drops its unproved part.
+    fn prove(&self, peer: NodeId, credential: &mut Credential) -> Result<(), RefuseReason> {
+        let is_anchor = |subject, issuer| self.shared.anchors.lock().get(&subject) == Some(&issuer);
+        *credential = credential
+            .verify_anchored(self.mesh, peer, now_s(), is_anchor)
             .map_err(|reject| {
                 tracing::debug!(peer = %peer, %reject, "credential refused");
                 RefuseReason::from(&reject)

@@ -127,7 +127,7 @@ impl NetDriver {
         } = config;
         let me = keypair.node_id();
         credential
-            .verify(mesh, me, now_s())
+            .verify_own(mesh, me, now_s())
             .map_err(StartNet::Credential)?;
         let door = WebDoor::new(limits.certificate.clone()).map_err(StartNet::Certificate)?;
         let is_member: IsMember = {

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::refusal::RefuseReason;
 use super::wire::JoinGrant;
-use crate::admission::{InviteRecord, RefuseTicket, TicketId, TicketSecret};
+use crate::admission::{InviteRecord, Lineage, RefuseTicket, TicketId, TicketSecret};
 pub use crate::protocol::Class;
 
 /// An event of the network.
@@ -33,6 +33,10 @@ pub enum NetEvent {
         instance: u64,
         /// The display name from its certificate, without control characters.
         name: String,
+        /// The members in its certificate chain, with their issuers.
+        lineage: Lineage,
+        /// Whether its certificate lets it admit others. A ticket with limits gives no such right.
+        may_admit: bool,
     },
     /// A member is no longer connected. Frames that were queued or in transit may be lost.
     Down {

@@ -1,6 +1,6 @@
 //! The handle to the network.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -170,7 +170,9 @@ impl Net {
     /// Returns the members in the certificate chain of a connected peer, with their issuers.
     #[must_use]
     pub fn lineage(&self, peer: NodeId) -> Option<Lineage> {
-        self.shared.route(peer).map(|route| route.peer.lineage)
+        self.shared
+            .route(peer)
+            .map(|route| route.peer.lineage.clone())
     }
 
     /// Returns the reason why the last attempt to reach a peer failed, if there has been no link to
@@ -315,6 +317,11 @@ impl Net {
         let is_other = |known: &Address| known != address;
         self.shared
             .change(|desired| desired.contacts.retain(is_other));
+    }
+
+    /// Sets the known members with their issuers, at which the cut chain of a peer can end.
+    pub fn set_anchors(&self, anchors: BTreeMap<NodeId, NodeId>) {
+        *self.shared.anchors.lock() = anchors;
     }
 
     /// Sets the certificate chain that this node presents on new connections.

@@ -143,7 +143,7 @@ pub async fn join_mesh(
         mesh_name,
     } = grant;
     credential
-        .verify(ticket.mesh, keypair.node_id(), now_s())
+        .verify_own(ticket.mesh, keypair.node_id(), now_s())
         .map_err(JoinMesh::Credential)?;
     let host = ticket.hosts().find(|host| host.node == inviter);
     Ok(Joined {

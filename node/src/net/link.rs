@@ -182,6 +182,8 @@ impl MemberLink {
             addr: peer.path.address,
             instance: peer.instance,
             name: peer.name.clone(),
+            lineage: peer.lineage.clone(),
+            may_admit: peer.may_admit,
         };
         // The route must exist before the event is sent, so that the application can answer to
         // `Up`.

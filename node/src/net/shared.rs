@@ -22,7 +22,7 @@ use super::link::LinkPeer;
 use super::stats::Counters;
 use super::trial::Trial;
 use crate::address::Address;
-use crate::admission::{Credential, InviteRecord, TicketId};
+use crate::admission::{Credential, InviteRecord, Invites, TicketId};
 use crate::locked::Locked;
 use crate::wall_clock::now_s;
 
@@ -45,6 +45,8 @@ pub(super) struct NetShared {
     pub(super) changed: Notify,
     /// The certificate chain that this node presents.
     pub(super) credential: Locked<Credential>,
+    /// The known members with their issuers, at which a cut certificate chain can end.
+    pub(super) anchors: Locked<BTreeMap<NodeId, NodeId>>,
     /// Callers hold the lock only for a few instructions.
     pub(super) desired: Locked<Desired>,
     routes: RwLock<BTreeMap<NodeId, Arc<Route>>>,
@@ -112,6 +114,12 @@ impl Desired {
         self.invites.retain(|_, record| record.expires_s() > now_s);
         let records = records.iter().map(|record| (record.id(), record.clone()));
         self.invites.extend(records);
+        // Each connection begins with these invites. Older uses are reported only on demand.
+        let used = self.invites.values().filter(|it| it.used_by().is_some());
+        let used: BTreeSet<_> = used.map(|it| (it.expires_s(), it.id())).collect();
+        for (_, id) in used.iter().rev().skip(Invites::OPEN_MAX / 2) {
+            self.invites.remove(id);
+        }
     }
 
     pub(super) fn open_invites(&self) -> Vec<InviteRecord> {
@@ -159,6 +167,7 @@ impl NetShared {
             stop: CancellationToken::new(),
             placed: SetOnce::new(),
             changed: Notify::new(),
+            anchors: Locked::new(credential.lineage().into_iter().collect()),
             credential: Locked::new(credential),
             desired: Locked::default(),
             routes: RwLock::default(),

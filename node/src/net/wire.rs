@@ -160,7 +160,7 @@ pub(super) const VERSION: u16 = Terms::NEWEST.version;
 /// Maximum number of invites in a frame, which then has about 5 KB.
 const INVITES_AT_ONCE: usize = 64;
 /// Maximum size of a frame before membership is proved, in bytes.
-pub(super) const HANDSHAKE_BYTES_MAX: u32 = 4_096;
+pub(super) const HANDSHAKE_BYTES_MAX: u32 = 8_192;
 /// Maximum size of a frame when joining with a ticket, in bytes.
 pub(super) const JOIN_BYTES_MAX: u32 = 64 << 10;
 

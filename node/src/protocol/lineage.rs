@@ -2,7 +2,7 @@
 //!
 //! A certificate does not expire when its issuer is limited or removed. Honest certificates should
 //! remain valid, but anyone who holds the issuer's key can still sign new ones. Each node therefore
-//! remembers which certificates others presented, and when it first saw them. A record that all
+//! remembers which certificates were presented or enrolled, and since when. A record that all
 //! nodes merge states since when a member may not admit others, and each node adds the nodes that
 //! it knew by then (`sync/src/policy/revoked_issuers.rs`). Any other node with a certificate of
 //! this issuer is refused. If it is a member already, it is removed: it was admitted by nodes that
@@ -16,11 +16,18 @@ use meshwork_sync::{ReadStore, Space, Store, readable_records};
 
 use super::clock::Clock;
 use super::node::{Node, Output};
+use crate::admission::Credential;
 
-/// The issuer of each member, as far as certificates were presented to this node.
-#[derive(Debug, Default)]
+/// The issuer of each member, as far as certificates were presented to this node or enrolled.
+#[derive(Debug)]
 pub(super) struct Lineages {
+    /// The mesh key, which is the issuer of the founder.
+    pub(super) mesh: NodeId,
     came: BTreeMap<NodeId, Came>,
+    /// Whether [`Node::take_anchors`] has news.
+    has_new_anchors: bool,
+    /// Peers that were admitted with limits, whose certificates count only together with grants.
+    need_grants: BTreeSet<NodeId>,
     /// The certificate chains of nodes that were refused. Other members may still vouch that they
     /// knew these nodes in time.
     refused: BTreeMap<NodeId, Vec<(NodeId, NodeId)>>,
@@ -38,6 +45,9 @@ struct Came {
     by: NodeId,
     /// When this node first saw the certificate, in milliseconds since 1970.
     seen_ms: u64,
+    /// Whether the entry was in use during this run. Other entries are kept, because they may be the
+    /// only trace of a sleeping machine that an earlier release has admitted.
+    was_used: bool,
 }
 
 /// The result of checking the certificate chain of a connected node.
@@ -45,7 +55,8 @@ struct Came {
 pub enum Standing {
     /// The node is a member.
     Good,
-    /// A certificate in the chain was issued by a member that may no longer admit others.
+    /// A certificate in the chain was issued by a member that may no longer admit others, or the
+    /// membership of the node has ended.
     Void,
 }
 
@@ -53,8 +64,8 @@ pub enum Standing {
 /// when the certificate was first seen.
 const RECORD: &[u8] = b"came/";
 
-/// Maximum number of members with a remembered issuer, which is the maximum size of a mesh.
-const CAME_MAX: usize = 16_384;
+/// Maximum number of members with a remembered issuer. It exceeds the number of enrolments.
+const CAME_MAX: usize = 65_536;
 
 /// Maximum number of remembered nodes that were refused.
 const REFUSED_MAX: usize = 256;
@@ -69,7 +80,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const OTHERS_SPEAK: Duration = Duration::from_secs(60);
 
 impl Lineages {
-    pub(super) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
+    pub(super) fn restore(store: &dyn Store, mesh: [u8; 32]) -> Result<Self, ReadStore> {
         let read = |(key, value): &(Vec<u8>, Vec<u8>)| {
             let subject = key.strip_prefix(RECORD)?.try_into().ok()?;
             Some((NodeId::from_bytes(subject), Came::decode(value)?))
@@ -78,7 +89,13 @@ impl Lineages {
         let records = readable_records(store, Space::Meta, RECORD)?;
         Ok(Self {
             came: records.iter().filter_map(read).collect(),
-            ..Self::default()
+            mesh: NodeId::from_bytes(mesh),
+            has_new_anchors: true,
+            need_grants: BTreeSet::new(),
+            refused: BTreeMap::new(),
+            heard: BTreeMap::new(),
+            unadmitted: BTreeSet::new(),
+            look_at: Time::ZERO,
         })
     }
 
@@ -89,15 +106,14 @@ impl Lineages {
     }
 
     /// Returns the certificate chain of a node, as pairs of a member and its issuer.
-    fn of(&self, node: NodeId) -> impl Iterator<Item = (NodeId, NodeId)> {
+    pub(super) fn of(&self, node: NodeId) -> impl Iterator<Item = (NodeId, NodeId)> {
         let pair = |subject: NodeId| Some((subject, self.came.get(&subject)?.by));
         let above = core::iter::successors(pair(node), move |(_, by)| pair(*by));
         above.take(CHAIN_MAX)
     }
 }
 
-/// Longer than any chain of certificates.
-const CHAIN_MAX: usize = 8;
+pub(super) const CHAIN_MAX: usize = Credential::CERTIFICATES_MAX;
 
 impl Came {
     fn encode(self) -> Vec<u8> {
@@ -109,6 +125,7 @@ impl Came {
         Some(Self {
             by: NodeId::from_bytes(*by),
             seen_ms: u64::from_be_bytes(seen_ms.try_into().ok()?),
+            was_used: false,
         })
     }
 }
@@ -125,7 +142,12 @@ impl Node {
         peer: NodeId,
         lineage: impl Iterator<Item = &'a (NodeId, NodeId)>,
     ) -> Standing {
-        let lineage: Vec<(NodeId, NodeId)> = lineage.copied().collect();
+        let mut lineage: Vec<(NodeId, NodeId)> = lineage.copied().collect();
+        // A chain that was cut must not hide a void certificate above its end.
+        let policies = self.replication.policies();
+        let top = lineage.last().map(|(_, issuer)| *issuer);
+        let above = top.into_iter().flat_map(|top| self.lineages.of(top));
+        lineage.extend(above.filter(|(_, by)| policies.door_closed_ms(by).is_some()));
         let is_known = self.membership.member(peer);
         let is_known = is_known.is_some_and(|member| member.state != State::Left);
         // If the node is in the member list, another member may have known it in time.
@@ -133,7 +155,7 @@ impl Node {
         let is_void = |(subject, by): &(NodeId, NodeId)| {
             !self.replication.policies().has_let_in(by, subject) && !may_count(by)
         };
-        if lineage.iter().any(is_void) {
+        if lineage.iter().any(is_void) || policies.is_shut_out(&peer) {
             let refused = &mut self.lineages.refused;
             if refused.len() >= REFUSED_MAX {
                 refused.pop_first();
@@ -146,6 +168,66 @@ impl Node {
         Standing::Good
     }
 
+    /// Checks a connected node whose certificate shows that it was admitted with limits.
+    ///
+    /// The result has the same meaning as that of [`Node::look_at_lineage`].
+    pub fn look_at_grants(&mut self, now: Time, peer: NodeId) -> Standing {
+        self.lineages.need_grants.insert(peer);
+        if !self.replication.policies().lacks_grants(&peer) {
+            return Standing::Good;
+        }
+        self.tell_unadmitted(now);
+        Standing::Void
+    }
+
+    /// Returns the known members with their issuers, if these have changed since the last call.
+    ///
+    /// A chain that does not reach the mesh key must contain one of these certificates.
+    pub fn take_anchors(&mut self) -> Option<BTreeMap<NodeId, NodeId>> {
+        let anchors = self.lineages.came.iter().map(|(id, came)| (*id, came.by));
+        core::mem::take(&mut self.lineages.has_new_anchors).then(|| anchors.collect())
+    }
+
+    /// Treats new enrolments like presented certificates. The time of their arrival counts, because
+    /// an issuer could backdate them.
+    pub(super) fn note_enrolments(&mut self, now: Time) {
+        let mut has_news = false;
+        for (subject, by) in self.replication.administer().take_new_enrolments() {
+            let by = self.lineages.came.get(&subject).map_or(by, |came| came.by);
+            let wall_ms = self.replication.administer().wall_ms();
+            self.note_lineage(wall_ms, [(subject, by)].iter());
+            self.view_changed |= !self.replication.policies().has_let_in(&by, &subject)
+                || self.lineages.unadmitted.contains(&subject);
+            has_news = true;
+        }
+        if has_news {
+            self.follow_founder(now);
+        }
+    }
+
+    /// Forgets the issuers of machines that are gone and appear in no chain of another machine.
+    pub(super) fn collect_lineages(&mut self) {
+        let listed = self.all_members().map(|member| member.id);
+        let listed = listed.filter(|id| !self.is_removed(*id));
+        let known = self.lineages.came.keys().copied();
+        let connected = known.filter(|id| self.links.is_up(*id));
+        let chains = listed.chain(connected).flat_map(|id| self.lineages.of(id));
+        let enrolled = self.replication.policies().enrolled();
+        let used: BTreeSet<NodeId> = chains.map(|(id, _)| id).chain(enrolled).collect();
+        let lineages = &mut self.lineages;
+        lineages.need_grants.retain(|id| used.contains(id));
+        let is_full = lineages.came.len() >= CAME_MAX;
+        let is_over = |id: &NodeId, came: &mut Came| {
+            came.was_used |= used.contains(id);
+            !used.contains(id) && (came.was_used || is_full)
+        };
+        for (id, _) in lineages.came.extract_if(.., is_over) {
+            let key = [RECORD, id.as_bytes()].concat();
+            self.replication.put_record(Space::Meta, key, None);
+            lineages.has_new_anchors = true;
+        }
+    }
+
     /// Remembers the issuers of members, unless they are known already.
     pub fn note_lineage<'a>(
         &mut self,
@@ -156,10 +238,13 @@ impl Node {
             let came = Came {
                 by: *by,
                 seen_ms: wall_ms,
+                was_used: true,
             };
-            let known = self.lineages.came.get(subject);
-            let is_new = known.is_none_or(|known| known.by != *by);
-            if is_new && self.lineages.came.len() < CAME_MAX {
+            let known = self.lineages.came.get_mut(subject);
+            if let Some(known) = known.filter(|known| known.by == *by) {
+                known.was_used = true;
+            } else if self.lineages.came.len() < CAME_MAX {
+                self.lineages.has_new_anchors = true;
                 self.lineages.came.insert(*subject, came);
                 let key = [RECORD, subject.as_bytes()].concat();
                 self.replication
@@ -183,10 +268,14 @@ impl Node {
             let came = self.lineages.came.iter();
             let let_in = came.filter(|(_, came)| came.by == by);
             let mut let_in: BTreeSet<NodeId> = let_in.map(|(subject, _)| *subject).collect();
-            // The issuer of a member that never connected with this node is unknown, so such
-            // members count as admitted by this one. A new member has admitted no other.
+            // Earlier releases enrol no machines. A member with an unknown issuer therefore counts
+            // as admitted by this one. A new member has admitted no other.
             if self.membership.member(id).is_some() {
-                let others = self.membership.members().map(|member| member.id);
+                let policies = self.replication.policies();
+                let listed = self.membership.members().map(|member| member.id);
+                let others = listed.chain(policies.limited_members());
+                let others =
+                    others.filter(|id| policies.issuer_of(id).is_none() && !self.is_removed(*id));
                 let_in.extend(others.filter(|other| !self.lineages.came.contains_key(other)));
             }
             self.replication
@@ -206,65 +295,58 @@ impl Node {
     /// mesh, the mesh key, which is on its disk.
     fn keys_of(&self, id: NodeId) -> impl Iterator<Item = NodeId> + use<> {
         let by = self.lineages.came.get(&id).map(|came| came.by);
-        // The mesh key has no issuer, and is not a member.
-        let is_mesh = |by: &NodeId| {
-            !self.lineages.came.contains_key(by)
-                && self.membership.member(*by).is_none()
-                && *by != self.me
-        };
-        core::iter::once(id).chain(by.filter(is_mesh))
+        core::iter::once(id).chain(by.filter(|by| *by == self.lineages.mesh))
     }
 
     /// Vouches for the nodes that this node knew in time, for each issuer that may no longer admit
     /// others.
     pub(super) fn speak_for_known(&mut self, now: Time) {
         // Other nodes ignore this statement of a limited member.
-        if self.is_limited() {
-            return;
+        if !self.is_limited() {
+            self.vouch_for_known(now);
         }
-        let closed: Vec<NodeId> = self.replication.policies().closed_doors().collect();
-        self.lineages.heard.retain(|by, _| closed.contains(by));
-        for by in closed {
-            self.lineages.heard.entry(by).or_insert(now);
-            let Some(since_ms) = self.replication.policies().door_closed_ms(&by) else {
-                continue;
-            };
-            let slack_ms = u64::try_from(CLOCKS_DIFFER.as_millis()).unwrap_or_default();
-            let in_time = |came: &Came| came.by == by && came.seen_ms <= since_ms + slack_ms;
-            let came = self.lineages.came.iter();
-            let known = came.filter(|(subject, came)| {
-                in_time(came) && !self.replication.policies().has_let_in(&by, subject)
-            });
-            let known: BTreeSet<NodeId> = known.map(|(subject, _)| *subject).collect();
-            if !known.is_empty() {
-                self.replication.administer().vouch(&by, &known);
+        let policies = self.replication.policies();
+        let is_void = |(subject, by): &(NodeId, NodeId)| !policies.has_let_in(by, subject);
+        let refused = &mut self.lineages.refused;
+        refused.retain(|peer, lineage| lineage.iter().any(is_void) || policies.is_shut_out(peer));
+        self.tell_unadmitted(now);
+    }
+
+    fn vouch_for_known(&mut self, now: Time) {
+        let (policies, heard) = (self.replication.policies(), &mut self.lineages.heard);
+        heard.retain(|by, _| policies.door_closed_ms(by).is_some());
+        for by in policies.closed_doors() {
+            heard.entry(by).or_insert(now);
+        }
+        let slack_ms = u64::try_from(CLOCKS_DIFFER.as_millis()).unwrap_or_default();
+        let mut known: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
+        for (subject, came) in &self.lineages.came {
+            let since_ms = policies.door_closed_ms(&came.by);
+            let in_time = since_ms.is_some_and(|since_ms| came.seen_ms <= since_ms + slack_ms);
+            if in_time && !policies.has_let_in(&came.by, subject) {
+                known.entry(came.by).or_default().insert(*subject);
             }
         }
-        let Self {
-            lineages,
-            replication,
-            ..
-        } = self;
-        let is_void =
-            |(subject, by): &(NodeId, NodeId)| !replication.policies().has_let_in(by, subject);
-        lineages
-            .refused
-            .retain(|_, lineage| lineage.iter().any(is_void));
-        self.tell_unadmitted(now);
+        for (by, known) in known {
+            self.replication.administer().vouch(&by, &known);
+        }
     }
 
     /// Returns the members that were admitted too late, by nodes that had not heard of the limit
     /// yet. The result is empty until other members have had the time to vouch for them.
     fn late(&self, now: Time) -> BTreeSet<NodeId> {
         let lineages = &self.lineages;
-        let mut heard = lineages.heard.keys();
-        if !heard.any(|by| lineages.have_spoken_of(by, now)) {
+        let policies = self.replication.policies();
+        let is_late = |(subject, by): (NodeId, NodeId)| {
+            // An issuer on a revocation list has no record to which a member could add.
+            let is_final =
+                || lineages.have_spoken_of(&by, now) || policies.door_closed_ms(&by).is_none();
+            !policies.has_let_in(&by, &subject) && is_final()
+        };
+        let mut certificates = lineages.came.iter().map(|(id, came)| (*id, came.by));
+        if !certificates.any(is_late) {
             return BTreeSet::new();
         }
-        let is_late = |(subject, by): (NodeId, NodeId)| {
-            lineages.have_spoken_of(&by, now)
-                && !self.replication.policies().has_let_in(&by, &subject)
-        };
         let came = lineages.came.keys().copied();
         came.filter(|node| *node != self.me && lineages.of(*node).any(is_late))
             .collect()
@@ -288,6 +370,9 @@ impl Node {
     /// Informs the driver when the set of nodes with a void admission has changed.
     fn tell_unadmitted(&mut self, now: Time) {
         let refused = self.lineages.refused.keys().copied();
+        let policies = self.replication.policies();
+        let limited = self.lineages.need_grants.iter().copied();
+        let refused = refused.chain(limited.filter(|id| policies.lacks_grants(id)));
         let unadmitted: BTreeSet<NodeId> = refused.chain(self.late(now)).collect();
         if unadmitted != self.lineages.unadmitted {
             self.lineages.unadmitted.clone_from(&unadmitted);

@@ -101,7 +101,7 @@ impl Node {
     /// Whether a member was removed for good.
     #[must_use]
     pub fn is_removed(&self, id: NodeId) -> bool {
-        self.membership.is_removed(id)
+        self.membership.is_removed(id) || self.replication.policies().is_shut_out(&id)
     }
 
     /// Returns the number of other members, reachable or not.
@@ -114,7 +114,9 @@ impl Node {
     /// Returns the grants of a member, or `None` if it has no limits.
     #[must_use]
     pub fn grants_of(&self, id: NodeId) -> Option<&[Grant]> {
-        self.replication.policies().grants_of(&id)
+        // The grants of a refused node may have been collected.
+        let refused = || self.lineages.unadmitted.contains(&id).then_some(&[][..]);
+        self.replication.policies().grants_of(&id).or_else(refused)
     }
 
     /// Returns the grants of this node, or `None` if it has no limits.
@@ -181,7 +183,9 @@ impl Node {
             self.strong.handle_limits(now, &limited);
             self.membership.set_limited(limited);
         }
-        let shut_out: Vec<NodeId> = self.replication.policies().shut_out_members().collect();
+        let listed = self.membership.members().map(|member| member.id);
+        let policies = self.replication.policies();
+        let shut_out: Vec<NodeId> = listed.filter(|id| policies.is_shut_out(id)).collect();
         for id in shut_out {
             self.membership.shut_out(now, id);
         }

@@ -8,6 +8,7 @@ mod class;
 mod clock;
 mod config;
 mod disk;
+mod enrolment;
 mod follow;
 mod last_copies;
 mod lineage;

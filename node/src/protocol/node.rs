@@ -14,6 +14,7 @@ use super::batches::{SharedBatches, Whose};
 use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
+use super::enrolment::Departures;
 use super::last_copies::LastCopies;
 use super::lineage::Lineages;
 use super::links::Links;
@@ -47,6 +48,7 @@ pub struct Node {
     /// The removed members that the driver was told to refuse.
     pub(super) barred: BTreeSet<NodeId>,
     pub(super) lineages: Lineages,
+    pub(super) departures: Departures,
     /// When each removed member last tried to return.
     pub(super) knocks: BTreeMap<NodeId, Time>,
     pub(super) outputs: VecDeque<Output>,
@@ -75,8 +77,8 @@ pub struct NodeSetup {
     pub mesh_key: [u8; 32],
     /// The origin of the store.
     pub origin: Origin,
-    /// The founder of the mesh, according to this node's own certificates. Only the founder may
-    /// permit a node to form the strong group.
+    /// The founder of the mesh, according to this node's own certificates. It permits a node to
+    /// form the strong group. If the certificates name no founder, this is `mesh_key`.
     pub founder: NodeId,
     /// The settings of the cores.
     pub config: NodeConfig,
@@ -183,7 +185,7 @@ impl Node {
         store: Arc<dyn Store + Send + Sync>,
         now: Time,
     ) -> Result<Self, OpenNode> {
-        let remembered = remembered(&*store)?;
+        let mut remembered = remembered(&*store)?;
         let own = remembered.iter().find(|r| r.id == setup.id);
         let floor = own.map_or(0, |r| r.incarnation.saturating_add(1));
         // A node stores a record about itself once it has received the list of its mesh.
@@ -228,9 +230,9 @@ impl Node {
         let meta = with_assigned_role(&meta, setup.id, replication.policies()).unwrap_or(meta);
         let mut members =
             Membership::new(setup.id, meta, floor, membership, setup.random_seed, now)?;
-        let mut others = remembered;
-        others.retain(|other| other.id != setup.id);
-        let known = others.iter().map(|other| &other.id);
+
+        remembered.retain(|other| other.id != setup.id);
+        let known = remembered.iter().map(|other| &other.id);
         let seeds = setup.seeds.keys().chain(known).copied().collect();
         if is_newcomer {
             members.await_list();
@@ -238,8 +240,8 @@ impl Node {
             // A copied or restored store contains an outdated member list.
             members.seek_list();
         }
-        members.restore(now, others);
-        let lineages = Lineages::restore(&*store)?;
+        members.restore(now, remembered);
+        let lineages = Lineages::restore(&*store, setup.mesh_key)?;
         let strong = Strong::open(strong, Arc::clone(&store), now);
 
         let mut node = Self {
@@ -253,6 +255,7 @@ impl Node {
             wanted: BTreeMap::new(),
             barred: BTreeSet::new(),
             lineages,
+            departures: Departures::new(setup.founder, now),
             knocks: BTreeMap::new(),
             outputs: VecDeque::new(),
             view_changed: true,
@@ -371,6 +374,7 @@ impl Node {
         self.say_steady(now);
         self.say_disk(now);
         self.refuse_late(now);
+        self.collect_departed(now);
         self.after(now);
         self.report_majority();
     }
@@ -490,6 +494,7 @@ impl Node {
     pub(super) fn after(&mut self, now: Time) {
         self.links.now = now;
         self.pass_on(now);
+        self.note_enrolments(now);
         self.view_changed |= self.replication.administer().take_new_rights();
         while core::mem::take(&mut self.view_changed) {
             self.follow_members(now);

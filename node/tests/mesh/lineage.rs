@@ -1,5 +1,5 @@
-//! Members with a certificate from an issuer that was limited later. The cores run on virtual time,
-//! because the test takes minutes.
+//! Members with a certificate from an issuer that was limited later, and the records of departed
+//! members. The cores run on virtual time, because the tests take minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,12 +38,18 @@ const FOUNDER: usize = 0;
 const SECOND: usize = 1;
 const HONEST: usize = 2;
 const LATE: usize = 3;
+/// The first of the short-lived members.
+const WORKERS: usize = 4;
 
 fn id(n: usize) -> NodeId {
     NodeId::from_bytes([u8::try_from(n + 1).unwrap(); 32])
 }
 
+#[derive(Default)]
 struct Cores {
+    config: NodeConfig,
+    /// The time by which the wall clocks were advanced.
+    skipped_ms: u64,
     nodes: BTreeMap<usize, Node>,
     now: Time,
     /// The side of each node while the mesh is split.
@@ -66,6 +72,8 @@ impl Cores {
             ..Meta::default()
         };
         meta.set_field(Meta::RELEASE, "this").unwrap();
+        meta.set_field(Meta::PROTOCOL, &Terms::NEWEST.version.to_string())
+            .unwrap();
         let setup = NodeSetup {
             id: id(n),
             replica: ReplicaId::from_bytes(meta.replica),
@@ -76,9 +84,9 @@ impl Cores {
                 _ => Origin::Joiner,
             },
             founder: id(FOUNDER),
-            config: NodeConfig::default(),
+            config: self.config.clone(),
             merges: Merges::default(),
-            seeds: (0..n).map(|n| (id(n), Vec::new())).collect(),
+            seeds: self.nodes.keys().map(|n| (id(*n), Vec::new())).collect(),
             random_seed: 7,
         };
         let node = Node::open(setup, Arc::new(Nothing), self.now).unwrap();
@@ -89,7 +97,7 @@ impl Cores {
     fn clock(&self) -> Clock {
         Clock {
             now: self.now,
-            wall_ms: WALL_MS + self.now.0 / 1_000,
+            wall_ms: WALL_MS + self.skipped_ms + self.now.0 / 1_000,
         }
     }
 
@@ -98,17 +106,17 @@ impl Cores {
         let by_founder = |node| [(node, id(FOUNDER)), (id(FOUNDER), MESH)];
         match n {
             FOUNDER => vec![(id(FOUNDER), MESH)],
-            SECOND => by_founder(id(n)).to_vec(),
+            SECOND | WORKERS.. => by_founder(id(n)).to_vec(),
             _ => [&[(id(n), ISSUER)][..], &by_founder(ISSUER)].concat(),
         }
     }
 
     /// Connects all nodes that can reach each other and refuse none.
     fn connect(&mut self) {
-        for a in 0..4 {
+        for a in self.nodes.keys().copied().collect::<Vec<_>>() {
             for b in 0..a {
                 let run = self.nodes.contains_key(&a) && self.nodes.contains_key(&b);
-                let may = run && self.side[a] == self.side[b];
+                let may = run && self.side[a % 4] == self.side[b % 4];
                 if !may || self.refuse(a, b) || !self.links.insert((b, a)) {
                     continue;
                 }
@@ -175,7 +183,7 @@ impl Cores {
             self.connect();
             self.run_until(second);
             for (a, b) in self.links.clone() {
-                if self.side[a] != self.side[b] || self.refuse(a, b) {
+                if self.side[a % 4] != self.side[b % 4] || self.refuse(a, b) {
                     self.disconnect(a, b);
                 }
             }
@@ -219,6 +227,25 @@ impl Cores {
         }
     }
 
+    fn on<T>(&mut self, n: usize, call: impl FnOnce(&mut Node, Clock) -> T) -> T {
+        let clock = self.clock();
+        let result = call(self.nodes.get_mut(&n).unwrap(), clock);
+        self.drain(n);
+        result
+    }
+
+    /// Lets the founder admit a worker, which leaves after a few seconds.
+    fn pass_through(&mut self, worker: usize) {
+        self.on(FOUNDER, |node, clock| node.enrol_member(clock, id(worker)));
+        self.start(worker);
+        self.run_for(Duration::from_secs(2));
+        self.on(worker, |node, clock| node.leave(clock.now));
+        self.run_for(Duration::from_secs(1));
+        self.disconnect(FOUNDER, worker);
+        self.disconnect(SECOND, worker);
+        self.nodes.remove(&worker);
+    }
+
     fn has(&self, n: usize, member: usize) -> bool {
         let status = self.nodes[&n].status(self.now);
         let mut members = status.members.iter();
@@ -229,15 +256,7 @@ impl Cores {
 #[test]
 fn who_came_while_half_of_the_mesh_had_not_heard_of_the_limit_goes_and_who_came_before_stays() {
     let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
-    let mut cores = Cores {
-        nodes: BTreeMap::new(),
-        now: Time::ZERO,
-        side: [0; 4],
-        links: BTreeSet::new(),
-        refuses: BTreeMap::new(),
-        arriving: BTreeMap::new(),
-        count: 0,
-    };
+    let mut cores = Cores::default();
     cores.start(FOUNDER);
     cores.start(SECOND);
     cores.run_for(minutes(1));
@@ -262,5 +281,35 @@ fn who_came_while_half_of_the_mesh_had_not_heard_of_the_limit_goes_and_who_came_
         assert!(cores.has(n, HONEST), "n{n} lacks the earlier node");
         assert!(!cores.has(n, LATE), "n{n} has the later node");
         assert!(cores.nodes[&n].is_removed(id(LATE)), "it has no place");
+    }
+}
+
+#[test]
+fn departed_workers_leave_no_records_and_a_removal_outlasts_the_member_list() {
+    let mut cores = Cores::default();
+    cores.config.membership.forget_after = Duration::from_secs(30);
+    cores.config.membership.dead_remembered_max = 1;
+    cores.start(FOUNDER);
+    cores.start(SECOND);
+    let (removed, limited) = (id(WORKERS), id(WORKERS + 1));
+    cores.pass_through(WORKERS);
+    cores.on(FOUNDER, |node, clock| {
+        node.remove_member(clock, removed).unwrap();
+        node.limit_member(clock, limited, Some(&[])).unwrap();
+    });
+    for worker in WORKERS + 1..WORKERS + 6 {
+        cores.pass_through(worker);
+    }
+    for _ in 0..2 {
+        cores.run_for(Duration::from_secs(150));
+        cores.skipped_ms += 2 * 24 * 3_600_000;
+    }
+    for n in [FOUNDER, SECOND] {
+        cores.on(n, |node, clock| {
+            assert_eq!(node.take_anchors().unwrap().len(), 2);
+            assert_eq!(node.replication().policies().member_records(), 3);
+            assert!(node.member(removed).is_none() && node.is_removed(removed));
+            assert_eq!(node.look_at_grants(clock.now, limited), Standing::Void);
+        });
     }
 }

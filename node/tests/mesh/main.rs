@@ -10,6 +10,7 @@ mod early;
 mod elections;
 mod faults;
 mod first_program;
+mod generations;
 mod guesses;
 mod ids;
 mod kinds;

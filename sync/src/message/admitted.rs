@@ -9,7 +9,7 @@ use meshwork_membership::NodeId;
 pub(crate) type ShortNodeId = [u8; 12];
 
 /// Maximum number of members in one list. If there are more, the first ones count.
-const LET_IN_MAX: usize = 1_200;
+pub(crate) const LET_IN_MAX: usize = 1_200;
 
 /// The first byte of a list. Without it, the member may admit others.
 const CLOSED: u8 = 1;

@@ -11,8 +11,12 @@ use crate::key::Key;
 use crate::message::Message;
 use crate::message::policy::Policy;
 use crate::policy::namespaces::KEPT_FOR;
-use crate::policy::rights::{is_of_member, members_with_records};
-use crate::policy::token_ends::{MEMBERS_MAX, RECORDS_MAX, REVOKED_MAX, STORED_MAX};
+use crate::policy::removed_members::LIST_RECORD;
+use crate::policy::retention::COLLECTS_GRANTS;
+use crate::policy::rights::{is_of_member, record_of};
+use crate::policy::token_ends::{
+    LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, RECORDS_MAX, REVOKED_MAX,
+};
 use crate::policy::tokens::{FORGOTTEN_AFTER_MS, is_token};
 use crate::policy::{Administration, Policies};
 use crate::records;
@@ -42,7 +46,11 @@ impl Policies {
         policy: Policy,
         io: &mut Io,
     ) -> Option<(String, Policy)> {
-        let known = self.namespaces.records.entry(name.clone()).or_default();
+        let wall_ms = io.own_ms().unwrap_or_default();
+        if !self.namespaces.contains(&name) && self.is_collected(&name, &policy, wall_ms) {
+            return None;
+        }
+        let known = self.namespaces.entry(name.clone());
         let (was_gathered, kept_for) = (known.is_gathered(), known.history().unwrap_or(KEPT_FOR));
         let view_at = known.said_at(Policy::VIEW);
         if !known.merge(policy) {
@@ -90,9 +98,15 @@ impl Policies {
             io.hear_clock(from, wall_ms);
         }
         if self.namespaces.digest() != digest {
-            let known = self.namespaces.records.clone();
+            let mut known = self.namespaces.records.clone();
+            // A node that continues the mesh from its key may have no other source than a limited
+            // member, and stops listening to it at these records.
+            let last = [COLLECTS_GRANTS.to_owned(), record_of(&io.me)].into_iter();
+            let last = last.filter(|_| self.rights.are_limited(&io.me));
+            let last: Vec<_> = last.filter_map(|name| known.remove_entry(&name)).collect();
             let all: Vec<(String, Policy)> = known.into_iter().collect();
             send_policies(from, &all, io);
+            send_policies(from, &last, io);
         }
     }
 
@@ -142,8 +156,18 @@ impl Policies {
     /// Makes room for a record with this name. If the table is full, it removes the token that
     /// expired first. Returns whether there is room.
     pub(super) fn make_room(&mut self, name: &str, policy: Option<&Policy>, io: &mut Io) -> bool {
-        let stored = self.namespaces.len();
-        if stored < RECORDS_MAX || self.namespaces.contains(name) {
+        if self.namespaces.contains(name) {
+            return true;
+        }
+        if is_of_member(name) {
+            return self.namespaces.members < MEMBERS_MAX;
+        }
+        let lists = self.namespaces.named(LIST_RECORD).count();
+        if name.starts_with(LIST_RECORD) {
+            return lists < LISTS_MAX;
+        }
+        let stored = self.namespaces.len() - self.namespaces.members - lists;
+        if stored < RECORDS_MAX {
             return true;
         }
         let end = policy.and_then(Policy::token_end);
@@ -157,9 +181,11 @@ impl Policies {
             return true;
         }
         let revoked = self.namespaces.ends.revoked.min(REVOKED_MAX);
-        let members = members_with_records(&self.namespaces).min(MEMBERS_MAX);
-        let has_room = stored < RECORDS_MAX + revoked + members && ends_ms >= ended_ms;
-        has_room || (is_of_member(name) && stored < STORED_MAX)
+        stored < RECORDS_MAX + revoked && ends_ms >= ended_ms
+    }
+
+    pub(super) const fn has_room_to_enrol(&self) -> bool {
+        self.namespaces.members < MEMBERS_MAX - MEMBERS_RESERVED
     }
 
     /// Removes the records of tokens that expired long ago.
@@ -172,7 +198,7 @@ impl Policies {
         }
     }
 
-    fn forget_record(&mut self, name: &str, io: &mut Io) {
+    pub(super) fn forget_record(&mut self, name: &str, io: &mut Io) {
         self.namespaces.remove(name);
         let key = [meta::NAMESPACE, name.as_bytes()].concat();
         io.delete_meta(key);

@@ -6,7 +6,7 @@ use meshwork_crdt::Hlc;
 use meshwork_membership::NodeId;
 
 use crate::key::Prefix;
-use crate::message::admitted::{short, write};
+use crate::message::admitted::{LET_IN_MAX, short, write};
 use crate::message::history::HistoryOf;
 use crate::message::policy::{Policy, is_own};
 use crate::message::{Message, RejectMessage};
@@ -41,7 +41,7 @@ pub enum LimitMember {
     TooLong,
     /// The maximum number of records is reached.
     #[error(
-        "the limit of tokens, limited members and namespace settings is reached: revoke a token"
+        "too many machines have a record: remove unused members, or wait a day for the records of departed ones to expire"
     )]
     Full,
     /// The disk accepts no writes. Nothing has changed.
@@ -168,16 +168,18 @@ impl Policies {
     #[must_use]
     pub fn has_let_in(&self, issuer: &NodeId, subject: &NodeId) -> bool {
         let door = self.rights.doors.0.get(issuer);
-        door.is_none_or(|door| door.let_in.contains(&short(subject)))
+        let is_listed = door.is_none_or(|door| door.let_in.contains(&short(subject)));
+        (is_listed || self.rights.vouched.contains(subject))
+            && !self.rights.shut_out.is_revoked(issuer)
     }
 }
 
 impl Policies {
-    /// The removed members.
+    /// The removed members, except those that have moved to the revocation lists.
     ///
     /// They include this node if it was removed.
     pub fn shut_out_members(&self) -> impl Iterator<Item = NodeId> {
-        self.rights.shut_out.0.iter().copied()
+        self.rights.shut_out.recorded.iter().copied()
     }
 
     /// Whether a member was removed.
@@ -223,13 +225,14 @@ impl Administration<'_> {
         if self.policies.door_closed_ms(&node).is_none()
             && self.policies.make_room(&name, None, self.io)
         {
-            let let_in = let_in.iter().map(short).collect();
+            let listed = let_in.iter().map(short).collect();
             let now = self.io.stamp(wall_ms);
             let closed = self
                 .policies
                 .policy(&name)
-                .with(Policy::LET_IN, now, write(&let_in));
+                .with(Policy::LET_IN, now, write(&listed));
             self.policies.say(name, closed, self.io);
+            self.vouch_singly(&node, let_in);
         }
     }
 
@@ -250,9 +253,24 @@ impl Administration<'_> {
         let Some(door) = self.policies.rights.doors.0.get(issuer) else {
             return;
         };
-        let let_in = subjects.iter().map(short).collect();
+        let room = LET_IN_MAX.saturating_sub(door.let_in.len());
+        let let_in = subjects.iter().take(room).map(short).collect();
         let more = Policy::saying(Policy::LET_IN, door.since, write(&let_in));
         self.policies.say(record_of(issuer), more, self.io);
+        self.vouch_singly(issuer, subjects);
+    }
+
+    /// Marks the records of the subjects for which the list of `issuer` had no room.
+    fn vouch_singly(&mut self, issuer: &NodeId, subjects: &BTreeSet<NodeId>) {
+        for subject in subjects {
+            let name = record_of(subject);
+            if !self.policies.has_let_in(issuer, subject)
+                && self.policies.make_room(&name, None, self.io)
+            {
+                let vouched = Policy::saying(Policy::VOUCHED, Hlc::default(), Vec::new());
+                self.policies.say(name, vouched, self.io);
+            }
+        }
     }
 
     /// Restricts a member to these grants on every node.
@@ -282,7 +300,7 @@ impl Administration<'_> {
         if known == Policy::default() && grants.is_none() {
             return Ok(());
         }
-        if !self.policies.make_room(&name, None, self.io) {
+        if known == Policy::default() && !self.policies.has_room_to_enrol() {
             return Err(LimitMember::Full);
         }
         self.io.check_room(0)?;

@@ -14,14 +14,17 @@
 //! good.
 
 pub(crate) mod access;
+pub(crate) mod enrolments;
 pub(crate) mod gossip;
 pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod removed_members;
+pub(crate) mod retention;
 pub(crate) mod revoked_issuers;
 pub(crate) mod rights;
 mod roles;
 pub(crate) mod settings;
+pub(crate) mod tenure;
 pub(crate) mod token_ends;
 pub(crate) mod tokens;
 

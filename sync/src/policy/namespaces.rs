@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::message::policy::Policy;
 use crate::policy::Policies;
+use crate::policy::rights::is_of_member;
 use crate::policy::token_ends::{STORED_MAX, TokenEnds};
 use crate::records;
 use crate::records::meta;
@@ -26,6 +27,8 @@ use crate::store::{ReadStore, Space, Store};
 pub(super) struct Namespaces {
     pub(super) records: BTreeMap<String, Policy>,
     pub(super) ends: TokenEnds,
+    /// The number of records that belong to members.
+    pub(super) members: usize,
     /// Grows with every change of the definition of a view.
     pub(super) views_revision: u64,
 }
@@ -41,9 +44,17 @@ impl Namespaces {
         let mut namespaces = Self::default();
         for (name, policy) in found.iter().filter_map(read) {
             namespaces.ends.note(&name, &policy);
-            namespaces.records.insert(name, policy);
+            *namespaces.entry(name) = policy;
         }
         Ok(namespaces)
+    }
+
+    /// Returns a record, which is created if necessary.
+    pub(super) fn entry(&mut self, name: String) -> &mut Policy {
+        self.records.entry(name).or_insert_with_key(|name| {
+            self.members += usize::from(is_of_member(name));
+            Policy::default()
+        })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -55,7 +66,7 @@ impl Namespaces {
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        self.records.remove(name);
+        self.members -= usize::from(self.records.remove(name).is_some() && is_of_member(name));
         self.ends.remove(name);
     }
 

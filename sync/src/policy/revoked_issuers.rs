@@ -29,6 +29,10 @@ impl Policy {
     /// still has this right.
     pub(crate) const LET_IN: u16 = 8;
 
+    /// The member was admitted in time, but the list of its issuer is full. Only the presence of
+    /// the field counts.
+    pub(super) const VOUCHED: u16 = 18;
+
     fn revoked_issuer(&self) -> Option<RevokedIssuer> {
         let since = self.said_at(Self::LET_IN)?;
         let said = self.said(Self::LET_IN).filter(|said| !said.is_empty())?;

@@ -6,7 +6,7 @@
 //! not read. It holds no replicas. The others also ignore its statements about existing data,
 //! deletions, and the rights of members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::BASE32_NOPAD;
 use meshwork_membership::NodeId;
@@ -18,6 +18,7 @@ use crate::message::policy::Policy;
 use crate::policy::namespaces::Namespaces;
 use crate::policy::removed_members::RemovedMembers;
 use crate::policy::revoked_issuers::RevokedIssuers;
+use crate::policy::tenure::{Enrolment, Tenure};
 use crate::policy::tokens::{Grant, Right};
 use crate::records;
 
@@ -29,6 +30,11 @@ pub(crate) struct Rights {
     pub(super) refused: BTreeMap<NodeId, u64>,
     pub(super) doors: RevokedIssuers,
     pub(super) shut_out: RemovedMembers,
+    /// The members with the field [`Policy::VOUCHED`].
+    pub(super) vouched: BTreeSet<NodeId>,
+    pub(super) enrolments: BTreeMap<NodeId, Enrolment>,
+    /// The enrolments that the node has not asked for yet, as members with their issuers.
+    pub(super) new_enrolments: BTreeMap<NodeId, NodeId>,
     /// Whether the rights have changed since the node last asked for them.
     pub(super) are_new: bool,
     /// See [`Policies::access_revision`](crate::policy::Policies::access_revision).
@@ -60,12 +66,7 @@ pub(super) fn is_of_member(record: &str) -> bool {
     record.starts_with(MEMBER_RECORD)
 }
 
-/// The number of members that have a record.
-pub(super) fn members_with_records(namespaces: &Namespaces) -> usize {
-    namespaces.named(MEMBER_RECORD).count()
-}
-
-fn node_of(record: &str) -> Option<NodeId> {
+pub(super) fn node_of(record: &str) -> Option<NodeId> {
     let id = record.strip_prefix(MEMBER_RECORD)?.to_uppercase();
     let id = BASE32_NOPAD.decode(id.as_bytes()).ok()?;
     Some(NodeId::from_bytes(id.try_into().ok()?))
@@ -92,7 +93,15 @@ impl Rights {
     /// Reads a record of any kind. Returns the member to which it belongs, if the rights of this
     /// member have changed.
     pub(super) fn learn(&mut self, name: &str, policy: &Policy) -> Option<NodeId> {
+        self.are_new |= self.shut_out.learn_list(name, policy);
         let node = node_of(name)?;
+        if let Some(enrolment) = policy.enrolment() {
+            self.enrolments.insert(node, enrolment);
+            if enrolment.tenure != Tenure::Ended {
+                self.new_enrolments.insert(node, enrolment.issuer);
+            }
+        }
+        self.are_new |= policy.said(Policy::VOUCHED).is_some() && self.vouched.insert(node);
         self.are_new |= self.doors.learn(node, policy);
         self.are_new |= self.shut_out.learn(node, policy);
         self.are_new |= policy.said(Policy::ROLE).is_some();
@@ -107,6 +116,18 @@ impl Rights {
         self.are_new = true;
         self.revision += 1;
         Some(node)
+    }
+
+    /// Handles the deletion of the record of a member.
+    pub(super) fn forget(&mut self, node: &NodeId) {
+        self.limited.remove(node);
+        self.refused.remove(node);
+        self.doors.0.remove(node);
+        self.shut_out.recorded.remove(node);
+        self.vouched.remove(node);
+        self.enrolments.remove(node);
+        self.new_enrolments.remove(node);
+        self.are_new = true;
     }
 
     /// Handles a new or revoked token. Open streams check their tokens again.

@@ -26,20 +26,25 @@ pub(super) struct TokenEnd {
     pub(super) name: Option<String>,
 }
 
-/// Maximum number of records, without the additional room below. Further records from peers are
-/// refused.
+/// Maximum number of records of tokens and namespaces, without the additional room below. Further
+/// records from peers are refused.
 pub(super) const RECORDS_MAX: usize = 4_096;
 
 /// Additional room for revoked tokens that have not expired yet, because their records cannot be
 /// removed.
 pub(super) const REVOKED_MAX: usize = 3_072;
 
-/// Additional room for the records of members, so that an administrator can always limit or remove
-/// a member.
-pub(super) const MEMBERS_MAX: usize = 1_024;
+/// Maximum number of records of members.
+pub(super) const MEMBERS_MAX: usize = 32_768;
+
+/// The part of [`MEMBERS_MAX`] that admissions leave free, so that members can be removed.
+pub(super) const MEMBERS_RESERVED: usize = 2_048;
+
+/// Room for the revocation lists, and for other records about collected members.
+pub(super) const LISTS_MAX: usize = 512;
 
 /// Maximum number of stored records of all kinds.
-pub(super) const STORED_MAX: usize = RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX;
+pub(super) const STORED_MAX: usize = RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX + LISTS_MAX;
 
 impl TokenEnds {
     /// Updates the expiry after a record has changed.

@@ -60,7 +60,7 @@ pub use stale::Stale;
 pub use state::{ReadSnapshot, State};
 pub use status::{GroupMember, StrongStatus, Voters};
 pub use strong::{
-    Ability, CopyId, RecoverStrong, RejectStrong, ResetStrong, ResumeStrong, Stored, Strong,
-    StrongCopy, StrongOutput, StrongSetup,
+    Ability, CopyId, Electorate, FoundingAuthority, RecoverStrong, RejectStrong, ResetStrong,
+    ResumeStrong, Stored, Strong, StrongCopy, StrongOutput, StrongSetup,
 };
 pub use wire::RejectRaft;

@@ -58,6 +58,11 @@ pub(crate) enum Message {
     AskRoster,
     /// A message about the sleep of the group. Sent only over links of version 3 or later.
     Sleep(GroupId, SleepMessage),
+    /// Asks for consent to form the first group without the founder, and lists the members that may
+    /// vote. This message and the next are sent only over links of version 4 or later.
+    ProposeToForm(BTreeSet<NodeId>),
+    /// Consents to the proposal with these members.
+    ConsentToForm(BTreeSet<NodeId>),
 }
 
 /// A message with which the voters agree to sleep, or wake each other.
@@ -362,6 +367,7 @@ impl Message {
                 ..
             }
             | Self::Sleep(..) => Terms::V3,
+            Self::ProposeToForm(_) | Self::ConsentToForm(_) => Terms::V4,
             Self::Count { .. } | Self::Counted { .. } | Self::AskRoster => Terms::GROWN,
             Self::Raft(..)
             | Self::Fetch { .. }

@@ -2,6 +2,7 @@
 //! knowledge of the group.
 
 mod fence;
+mod founding;
 mod limited;
 mod majority;
 mod messages;
@@ -38,6 +39,7 @@ use super::records::VoterId;
 use super::request::{StrongDone, StrongError, StrongRequest};
 use super::sessions::Answer;
 use fence::CONTINUED;
+use founding::Founding;
 use majority::MajoritySeen;
 use participation::{AfterStop, Participation};
 use refused::RefusedAsks;
@@ -45,6 +47,7 @@ use rumour::Rumour;
 use sleep::Sleep;
 use survey::Surveys;
 
+pub use founding::{Electorate, FoundingAuthority};
 pub use messages::RejectStrong;
 pub use recover::{CopyId, RecoverStrong, StrongCopy};
 pub use reset::ResetStrong;
@@ -113,6 +116,7 @@ pub struct Strong {
     formed_by: Option<NodeId>,
     /// Whether the record of that node is being written.
     permit_under_way: bool,
+    founding: Founding,
     connected: BTreeSet<NodeId>,
     /// The members to which this node keeps connections, or `None` for all members.
     near: Option<BTreeSet<NodeId>>,
@@ -190,6 +194,7 @@ impl Strong {
             rumour: None,
             formed_by: None,
             permit_under_way: false,
+            founding: Founding::new(),
             connected: BTreeSet::new(),
             near: None,
             know_no_count: BTreeSet::new(),
@@ -236,6 +241,10 @@ impl Strong {
         if !terms.speaks(Terms::V3) {
             self.know_no_recovery.insert(peer);
         }
+        match terms.speaks(Terms::V4) {
+            true => self.founding.peers.insert(peer),
+            false => self.founding.peers.remove(&peer),
+        };
         self.client.handle_connected(now, peer);
         let is_near = self.near.as_ref().is_none_or(|near| near.contains(&peer));
         if is_near && let Some(roster) = self.roster.clone().filter(Roster::is_formed) {
@@ -276,6 +285,7 @@ impl Strong {
         self.connected.remove(&peer);
         self.know_no_count.remove(&peer);
         self.know_no_recovery.remove(&peer);
+        self.founding.peers.remove(&peer);
         self.refused.forget(&peer);
         self.client.handle_disconnected(now, peer);
         self.leader.forget(peer);

@@ -50,6 +50,8 @@ mod offline;
 #[cfg(test)]
 mod pace;
 #[cfg(test)]
+mod retention;
+#[cfg(test)]
 mod rights;
 #[cfg(test)]
 mod seen;

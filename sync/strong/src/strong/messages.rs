@@ -102,7 +102,11 @@ impl Strong {
             Message::Roster(roster) => self.hear_roster(now, from, *roster),
             Message::MayForm => self.asked_to_form(now, from),
             Message::Form if from != self.setup.founder => return Err(RejectStrong::Founder),
+            // A late permit must not compete with a candidate to which this node has consented.
+            Message::Form if self.founding.is_election() => {}
             Message::Form => self.form(now),
+            Message::ProposeToForm(voters) => self.hear_proposal(from, voters),
+            Message::ConsentToForm(voters) => self.hear_consent(now, from, &voters),
             Message::Ask { id, .. } if self.was_refused(from, id) => {
                 self.reply(from, id, Reply::NotLeader(None));
             }

@@ -12,7 +12,7 @@ use meshwork_sync::{Batch, ReadStore};
 use rand::Rng;
 
 use super::participation::Participation;
-use super::{Ability, Strong};
+use super::{Ability, FoundingAuthority, Strong};
 use crate::group::Group;
 use crate::message::Roster;
 use crate::records::{self, GroupId};
@@ -27,7 +27,9 @@ pub enum ResetStrong {
     #[error("this node was not set up to vote (`--voter`)")]
     Asks,
     /// The mesh has no strong group, or this node has not heard of it yet.
-    #[error("this node has no strong group to reset")]
+    #[error(
+        "this node has no strong group to reset. The founder of the mesh decides about the first group; if it is lost for good, remove it: `meshwork members remove NAME`"
+    )]
     NoGroup,
     /// This node takes part in the group.
     #[error(
@@ -51,7 +53,7 @@ pub enum ResetStrong {
 
 impl Strong {
     /// Begins a new, empty group in place of one that has lost its only voter, which was on this
-    /// node.
+    /// node. In a mesh without a founder, it also begins the first group.
     ///
     /// # Errors
     /// [`ResetStrong`]. Nothing has changed in this case.
@@ -59,20 +61,23 @@ impl Strong {
         if self.setup.ability != Ability::Votes {
             return Err(ResetStrong::Asks);
         }
-        let lost = self.roster.as_ref().ok_or(ResetStrong::NoGroup)?;
+        let lost = self.roster.as_ref();
+        if lost.is_none() && self.founding.authority == FoundingAuthority::Founder {
+            return Err(ResetStrong::NoGroup);
+        }
         if self.group().is_some() {
             return Err(ResetStrong::Alive);
         }
-        let others = lost.nodes.values().filter(|node| **node != self.setup.me);
-        if !lost.is_alone(self.setup.me) && others.into_iter().any(|node| self.growth.stays(*node))
+        let stays = |node: &NodeId| *node != self.setup.me && self.growth.stays(*node);
+        if lost.is_some_and(|lost| !lost.is_alone(self.setup.me) && lost.nodes.values().any(stays))
         {
             return Err(ResetStrong::Others);
         }
         if !self.participation.has_no_records() {
             return Err(ResetStrong::Restart);
         }
-        let era = lost.era + 1;
-        let namespaces = lost.namespaces.clone();
+        let era = lost.map_or(self.era_heard, |lost| lost.era) + 1;
+        let namespaces = lost.map(|lost| lost.namespaces.clone()).unwrap_or_default();
         self.forget_group()?;
         let group = self.draw_group_id();
         tracing::warn!(era, "the strong group is lost, and a new one begins");

@@ -135,6 +135,7 @@ impl Strong {
             return self.asked_to_form(now, self.setup.me);
         }
         self.send(self.setup.founder, &Message::MayForm);
+        self.propose_to_form(now);
     }
 
     /// Permits a node to form the group, if this node is the mesh's founder and has not permitted

@@ -4,6 +4,7 @@ mod backup;
 mod bounds;
 mod clocks;
 mod disk;
+mod founding;
 mod group;
 mod hostile;
 mod linear;

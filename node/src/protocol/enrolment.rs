@@ -1,0 +1,174 @@
+//! Keeps the shared enrolments in step with the member list, and collects the records of machines
+//! that are gone.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use meshwork_membership::{Member, Meta, NodeId, State, Time};
+use meshwork_strong::{Electorate, FoundingAuthority};
+use meshwork_sync::{MemberRetention, Terms};
+
+use super::clock::Clock;
+use super::config::roles;
+use super::lineage::CHAIN_MAX;
+use super::node::Node;
+
+/// The members whose records change when the member list forgets them.
+#[derive(Debug)]
+pub(super) struct Departures {
+    founder: NodeId,
+    /// Members that will not return.
+    passing: BTreeSet<NodeId>,
+    /// Members that the list marks as removed.
+    removed: BTreeSet<NodeId>,
+    collect_at: Time,
+}
+
+const COLLECT_EVERY: Duration = Duration::from_secs(60);
+
+const RETENTION: MemberRetention = MemberRetention {
+    issuers_max: CHAIN_MAX,
+    absent_max: 16_384,
+    removed_max: 1_024,
+};
+
+/// Number of member records from which machines are not enrolled while an earlier release is in the
+/// mesh. Further records would take the room for tokens on its nodes.
+const MIXED_RECORDS_MAX: usize = 1_024;
+
+impl Departures {
+    pub(super) fn new(founder: NodeId, now: Time) -> Self {
+        Self {
+            founder,
+            passing: BTreeSet::new(),
+            removed: BTreeSet::new(),
+            collect_at: now + COLLECT_EVERY,
+        }
+    }
+}
+
+impl Node {
+    /// Announces a machine that this node admits. Its limits must be set before.
+    pub fn enrol_member(&mut self, clock: Clock, id: NodeId) {
+        self.replication.look_at_clock(clock.now, clock.wall_ms);
+        self.note_lineage(clock.wall_ms, [(id, self.me)].iter());
+        if self.replication.grants_of(&id).is_some() {
+            self.replication.administer().enrol_limited(id, self.me);
+        }
+        self.enrol_chains([id]);
+        self.after(clock.now);
+    }
+
+    /// Enrols these members and their issuers, which earlier releases have not done.
+    fn enrol_chains(&mut self, members: impl IntoIterator<Item = NodeId>) {
+        let has_room = self.replication.policies().member_records() < MIXED_RECORDS_MAX;
+        if has_room || self.all_collect() {
+            for (subject, issuer) in members.into_iter().flat_map(|id| self.lineages.of(id)) {
+                self.replication.administer().enrol(subject, issuer);
+            }
+        }
+    }
+
+    /// Whether a running member has a release that refuses long certificate chains.
+    #[must_use]
+    pub fn needs_short_chains(&self) -> bool {
+        let mut members = self.members();
+        members.any(|member| member.state.is_live() && !knows_enrolments(member))
+    }
+
+    fn staying(&self) -> impl Iterator<Item = &Member> {
+        self.all_members().filter(|it| it.state != State::Left)
+    }
+
+    fn all_collect(&self) -> bool {
+        self.membership.has_list() && self.staying().all(knows_enrolments)
+    }
+
+    /// Records the departures that the member list shows.
+    pub(super) fn follow_departures(&mut self) {
+        if self.is_limited() {
+            return;
+        }
+        let passing = self.members().filter(|member| is_passing(member));
+        let passing = passing.map(|member| member.id).collect();
+        let passed = core::mem::replace(&mut self.departures.passing, passing);
+        for id in &passed | &self.departures.passing {
+            // A limited member cannot return without its record, so it gets the most time to refute
+            // a false report.
+            let has_left = |it: &Member| it.state == State::Left && self.grants_of(id).is_none();
+            if self.member(id).is_none_or(has_left) {
+                self.replication.administer().note_departure(id);
+            }
+        }
+        let removed = self.membership.removed().collect();
+        for id in core::mem::replace(&mut self.departures.removed, removed) {
+            // A removal by an operator must outlast its entry in the list.
+            let by_operator = self.replication.policies().door_closed_ms(&id).is_some();
+            if by_operator && self.member(id).is_none() {
+                self.replication.administer().shut_out(id);
+            }
+        }
+    }
+
+    /// Renews the enrolments of members and collects those of departed machines, if this is due.
+    pub(super) fn collect_departed(&mut self, now: Time) {
+        if now < self.departures.collect_at {
+            return;
+        }
+        self.departures.collect_at = now + COLLECT_EVERY;
+        // The list reports no event when it forgets a member that has left.
+        self.follow_departures();
+        let listed: BTreeSet<NodeId> = self.staying().map(|member| member.id).collect();
+        if !self.is_limited() && self.membership.has_list() {
+            self.enrol_chains(listed.iter().copied());
+            let running = self.staying().filter(|it| it.state == State::Alive);
+            for id in running.map(|member| member.id).collect::<Vec<_>>() {
+                self.replication.administer().renew_enrolment(id);
+            }
+            if self.all_collect() {
+                let mut records = self.replication.administer();
+                records.end_member_records(&listed, RETENTION);
+            }
+        }
+        let mut records = self.replication.administer();
+        records.collect_member_records(&listed);
+        self.collect_lineages();
+    }
+
+    /// Tells the strong group which authority decides about its first voter.
+    pub(super) fn follow_founder(&mut self, now: Time) {
+        let authority = self.founding_authority();
+        self.strong.handle_founding_authority(now, authority);
+    }
+
+    fn founding_authority(&self) -> FoundingAuthority {
+        let (founder, policies) = (self.departures.founder, self.replication.policies());
+        if founder == self.me || !self.membership.has_list() || self.is_limited() {
+            return FoundingAuthority::Founder;
+        }
+        let has_departed = policies.issuer_of(&founder).is_some() && !policies.is_present(&founder);
+        match self.member(founder) {
+            _ if founder == self.lineages.mesh => return FoundingAuthority::Operator,
+            _ if policies.door_closed_ms(&founder).is_some() => {}
+            Some(member) if member.state != State::Left => return FoundingAuthority::Founder,
+            None if !has_departed => return FoundingAuthority::Operator,
+            Some(_) | None => {}
+        }
+        let members = || self.staying().filter(|it| self.grants_of(it.id).is_none());
+        let voters = members().filter(|member| member.meta.roles & roles::VOTER != 0);
+        FoundingAuthority::Administrators(Electorate {
+            members: members().map(|member| member.id).collect(),
+            voters: voters.map(|member| member.id).collect(),
+        })
+    }
+}
+
+/// Whether a member will not return after the list has forgotten it.
+fn is_passing(member: &Member) -> bool {
+    member.state == State::Left
+}
+
+fn knows_enrolments(member: &Member) -> bool {
+    let version = member.meta.field(Meta::PROTOCOL);
+    version.and_then(|version| version.parse().ok()) >= Some(Terms::V4)
+}
