@@ -24,6 +24,11 @@ use crate::gc::tombstones::Tombstones;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 
+/// The number of attempts after which the pause begins to double.
+const PROMPT_ATTEMPTS: u32 = 10;
+
+const DOUBLINGS_MAX: u32 = 3;
+
 impl AntiEntropy {
     /// Whether a sync with a peer is in progress, whichever side began it.
     fn is_busy_with(&self, peer: &NodeId, node: &LocalNode) -> bool {
@@ -37,10 +42,20 @@ impl AntiEntropy {
 
     /// Sets a timer to sync the copies that are not current although their replicas are connected.
     pub(crate) fn seek_contact(&mut self, node: &mut LocalNode) {
-        if self.contact_due.is_none() && node.io.compares_in_time() {
-            let soon = node.io.now + node.io.contact_pause();
-            self.contact_due = Some(soon);
-            node.io.set_timer(soon, Timer::Contact);
+        self.contact_attempts = 0;
+        self.plan_contact(node);
+    }
+
+    /// Sets the timer, with exponential backoff after many attempts. Contact needs a peer with a
+    /// copy that counts, and that peer's backfill may wait for a dead node.
+    fn plan_contact(&mut self, node: &mut LocalNode) {
+        let doublings = self.contact_attempts.saturating_sub(PROMPT_ATTEMPTS);
+        let at = node.io.now + node.io.contact_pause() * (1 << doublings.min(DOUBLINGS_MAX));
+        if self.contact_due.is_none_or(|due| at < due) && node.io.compares_in_time() {
+            if let Some(later) = self.contact_due.replace(at) {
+                node.io.cancel_timer(later, Timer::Contact);
+            }
+            node.io.set_timer(at, Timer::Contact);
         }
     }
 
@@ -88,11 +103,13 @@ impl AntiEntropy {
                 asked.insert(*peer, node.holdings.placement().held_by(*peer) & &left);
             }
         }
+        let attempts = u32::from(!asked.is_empty());
+        self.contact_attempts = self.contact_attempts.saturating_add(attempts);
         for (peer, partitions) in asked {
             self.begin_session(peer, partitions, node, gc);
         }
         if is_open {
-            self.seek_contact(node);
+            self.plan_contact(node);
         }
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct AntiEntropy {
     rounds: Rounds,
     /// When copies that are not current are synced next.
     contact_due: Option<Time>,
+    /// The number of such syncs since the members, the connections or the contact last changed.
+    contact_attempts: u32,
 }
 
 impl AntiEntropy {

@@ -185,7 +185,7 @@ fn a_lost_put_reaches_all_replicas_without_regular_syncs() {
 }
 
 #[test]
-fn syncs_that_cannot_close_a_gap_do_not_become_more_frequent() {
+fn syncs_that_cannot_close_a_gap_become_rare() {
     let mut sim = start();
     lose_put(&mut sim);
     sim.crash(THIRD);
@@ -200,7 +200,7 @@ fn syncs_that_cannot_close_a_gap_do_not_become_more_frequent() {
         sim.core(HERE).counts().comparisons - before
     });
     assert_eq!(sim.core(HERE).open_gaps(), 1);
-    assert!(early < 60 && late <= early + 5, "{early} and {late} syncs");
+    assert!(early < 12 && late < 12, "{early} and {late} syncs");
 }
 
 #[test]
