@@ -150,7 +150,7 @@ impl SeenKeys {
         let mut bytes = HEAD_BYTES + size_of::<u64>();
         let mut latest: Vec<(&ShortKey, &SeenKey)> = self.old.iter().chain(&self.young).collect();
         latest.sort_unstable_by_key(|(_, seen)| Reverse(seen.used));
-        for (key, seen) in latest {
+        for (key, seen) in latest.into_iter().filter(|(_, it)| fits_token(&it.version)) {
             let known = record.replicas.len();
             let runs = seen.version.runs().map(|(replica, run)| {
                 let number = record.replicas.iter().position(|other| *other == replica);
@@ -177,6 +177,16 @@ impl SeenKeys {
         }
         record
     }
+}
+
+/// Whether a token has room for a version. A longer one would only displace all other keys.
+fn fits_token(version: &CausalContext) -> bool {
+    const BESIDE_BYTES: usize = 48;
+    let replicas = version.replicas().len();
+    let runs = version.runs().map(|(_, run)| {
+        serialized_size(&(replicas, run.end(), run.end() - run.start())).unwrap_or_default()
+    });
+    BESIDE_BYTES + replicas * size_of::<ReplicaId>() + runs.sum::<usize>() <= TOKEN_BYTES_MAX
 }
 
 impl SeenRecord {
@@ -377,6 +387,15 @@ mod tests {
             version: version(1, 2),
         };
         assert_eq!(seen, [expected]);
+    }
+
+    #[test]
+    fn a_key_with_too_many_writers_displaces_no_other_key() {
+        let session = ClientSession::default();
+        session.note(&key(1), &version(1, 1));
+        (0..=255).for_each(|replica| session.note(&key(2), &version(replica, 1 << 30)));
+        let there = ClientSession::of_token(&session.token(&MESH), &MESH).unwrap();
+        assert_eq!(there.version_of(&key(1)), version(1, 1));
     }
 
     #[test]
