@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meshwork_membership::NodeId;
+use meshwork_sync::{RefusedKey, Refuser};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -116,6 +117,13 @@ impl Mesh {
         found
             .advice
             .extend(problems.iter().map(ToString::to_string));
+        let refused = self.call(|node, _| {
+            let refused = node.replication().refused_keys().take(KEYS_NAMED);
+            refused.cloned().collect::<Vec<_>>()
+        });
+        for refused in refused.await? {
+            found.advice.push(advise_on_key(&refused, &status));
+        }
         Some(found)
     }
 }
@@ -237,6 +245,21 @@ fn advise_on_disks(status: &Status) -> Vec<String> {
     advice
 }
 
+/// Returns advice about a key that one replica refuses to take from another.
+fn advise_on_key(refused: &RefusedKey, status: &Status) -> String {
+    let RefusedKey { key, reason, .. } = refused;
+    let id = refused.peer.to_string();
+    let member = status.members.iter().find(|member| member.id == id);
+    let peer = member.map_or(&*id, |member| &member.name);
+    let (from, to) = match refused.by {
+        Refuser::Us => (peer, "this node"),
+        Refuser::Peer => ("this node", peer),
+    };
+    format!(
+        "the key {key} cannot be copied from {from} to {to}: {reason}. If {to} runs an earlier release, upgrade it. Otherwise save the value on {from}, and delete the key there"
+    )
+}
+
 /// Returns advice about files whose content is on too few machines for lack of room.
 fn advise_on_files(status: &Status) -> Option<String> {
     let short = status.files.short;
@@ -266,6 +289,8 @@ fn is_public_v6(address: IpAddr) -> bool {
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Number of addresses that are tested for a member. Its best addresses come first.
 const ADDRESSES_TRIED: usize = 4;
+/// Maximum number of refused keys that are named.
+const KEYS_NAMED: usize = 20;
 
 #[cfg(test)]
 mod tests {

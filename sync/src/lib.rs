@@ -48,6 +48,7 @@ mod request;
 mod storage;
 mod store;
 mod terms;
+mod version_limits;
 mod watch;
 
 pub use cache::assigned::GatheredNamespace;
@@ -63,6 +64,7 @@ pub use inspect::{
     stored_keys, stored_object, stored_outbox, stored_positions, stored_version,
 };
 pub use io::gate::{Gate, SMALL_BATCHES_MAX};
+pub use io::refused_keys::RefusedKey;
 pub use key::{InvalidKey, Key, Prefix};
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
@@ -98,6 +100,7 @@ pub use storage::names::stored_names;
 pub use storage::seen::stored_seen;
 pub use store::{Batch, Change, ReadStore, Record, Space, Store, readable_records};
 pub use terms::Terms;
+pub use version_limits::{CONTINUED_SUMS_FROM, VersionLimits};
 pub use watch::recent::{ChangedSince, Cursor, LostPlace, ParseCursor};
 pub use watch::topics::PublishError;
 

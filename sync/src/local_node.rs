@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshwork_crdt::{Object, ReplicaId};
+use meshwork_crdt::{CausalContext, Object, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
@@ -29,6 +29,7 @@ use crate::records::meta;
 use crate::request::{Level, StoreFailure};
 use crate::storage::Storage;
 use crate::store::{ReadStore, Space, Store};
+use crate::version_limits::CONTINUED_SUMS_FROM;
 use crate::watch::Watch;
 
 /// The state of this node that all protocols use.
@@ -74,6 +75,21 @@ impl LocalNode {
             true if planted(Bug::IsolatedIsCurrent) || is_in_touch() => CopyQuality::Current,
             true => CopyQuality::Isolated,
         }
+    }
+
+    /// Whether this node's copy of a key counts towards quorums although its partition is still in
+    /// backfill. This is so if all other replicas count, and only other keys were refused.
+    pub(crate) fn counts_beside_refused(&self, position: &Position) -> bool {
+        let partition = position.partition();
+        let is_synced = |peer: &NodeId| {
+            let link = self.io.peers.links.get(peer);
+            link.is_some_and(|it| it.refused.is_synced(position) && !it.unseen.contains(partition))
+        };
+        let replicas = self.holdings.replicas(position);
+        replicas.len() > 1
+            && replicas.iter().all(|it| *it == self.io.me || is_synced(it))
+            && self.holdings.is_replica(partition)
+            && !self.holdings.is_doubted(partition)
     }
 
     pub(crate) fn is_current(&self, partition: Partition) -> bool {
@@ -155,13 +171,19 @@ impl LocalNode {
 
     /// Whether all stores whose counter sums were removed by a deletion know of it, or are gone. A
     /// store that does not know of the deletion may still add to its sum.
-    pub(crate) fn all_know(&self, partition: Partition, sums: &BTreeSet<ReplicaId>) -> bool {
+    pub(crate) fn all_know(
+        &self,
+        partition: Partition,
+        dots: &CausalContext,
+        sums: &BTreeSet<ReplicaId>,
+    ) -> bool {
         let replicas = self.holdings.placement().replicas(partition);
         let stores = replicas.iter();
         let stores = stores.filter_map(|node| self.io.peers.stores.get(node));
         let stores: BTreeSet<&ReplicaId> = stores.collect();
         let mut sums = sums.iter();
-        sums.all(|store| stores.contains(store) || self.is_gone(store))
+        let has_ended = |id: &ReplicaId| self.is_gone(id) && dots.max_of(*id) < CONTINUED_SUMS_FROM;
+        sums.all(|store| stores.contains(store) || has_ended(store))
     }
 
     /// Whether no member has this store any more.

@@ -16,7 +16,7 @@ pub struct Limits {
     /// Nesting depth of values in maps, where the root has depth 1. The default is 64. Values above
     /// [`Limits::DEPTH_MAX`] have no effect.
     pub depth_max: usize,
-    /// Number of replicas in one context. The default is 10,000.
+    /// Number of replicas in one context. The default is 500,000.
     pub replicas_max: usize,
     /// Number of runs in one context. The default is 1,000,000.
     pub runs_max: usize,
@@ -36,7 +36,7 @@ impl Limits {
     pub const DEFAULT: Self = Self {
         bytes_max: 32 << 20,
         depth_max: Self::DEPTH_MAX,
-        replicas_max: 10_000,
+        replicas_max: 500_000,
         runs_max: 1_000_000,
         entries_max: 1_000_000,
         key_bytes_max: 64 << 10,

@@ -122,7 +122,7 @@ fn a_million_replicas_are_refused_before_they_are_read() {
     let refused = DecodeObject::TooLarge {
         bound: Bound::Replicas,
         found: 1_000_000,
-        max: 10_000,
+        max: 500_000,
     };
     assert_eq!(decode(&bytes), Err(refused));
 }

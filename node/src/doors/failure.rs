@@ -230,9 +230,10 @@ impl From<WriteError> for DoorFailure {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Apply(error) => error.into(),
-            WriteError::ValueTooLarge { .. } | WriteError::ObjectTooLarge { .. } => {
-                Self::too_large(error)
-            }
+            WriteError::ValueTooLarge { .. }
+            | WriteError::ObjectTooLarge { .. }
+            | WriteError::VersionTooLarge
+            | WriteError::NeedsUpgrade => Self::too_large(error),
             WriteError::Strong { .. } => Self::conflict(STRONG_NAMESPACE, error),
             WriteError::Lasting { .. } => Self::conflict("never_expires", error),
             WriteError::Reserved { .. } => Self::conflict("reserved", error),

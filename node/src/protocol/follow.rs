@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Member, NodeId, State, Time};
 use meshwork_strong::{Able, MemberCondition, VoterId};
+use meshwork_sync::Terms;
 
 use super::battery::is_on_battery;
 use super::config::roles;
+use super::links::spoken_version;
 use super::members::publishes_release;
 use super::node::Node;
 
@@ -28,6 +30,7 @@ impl Node {
         let short_of_room = self.short_of_room();
         self.replication.handle_short_of_room(now, short_of_room);
         self.replication.handle_stores(self.stores());
+        self.replication.handle_common_terms(self.common_terms());
         let left = self.membership.members();
         let left = left.filter(|member| member.state == State::Left);
         let gone = left.map(|member| member.id);
@@ -50,6 +53,13 @@ impl Node {
                 .collect(),
             false => BTreeMap::new(),
         }
+    }
+
+    /// Returns the terms of the member with the oldest release.
+    fn common_terms(&self) -> Terms {
+        let members = self.all_members().filter(|it| it.state != State::Left);
+        let oldest = members.map(|it| spoken_version(&it.meta)).min();
+        oldest.map_or(Terms::NEWEST, Terms::of_version)
     }
 
     /// Returns the members that are never selected as mirrors of a namespace. A node on battery

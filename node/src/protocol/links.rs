@@ -75,7 +75,7 @@ struct FarEnd {
 }
 
 /// Returns the newest protocol version that a member supports.
-fn spoken_version(meta: &Meta) -> u16 {
+pub(super) fn spoken_version(meta: &Meta) -> u16 {
     let said = meta
         .field(Meta::PROTOCOL)
         .and_then(|said| said.parse().ok());

@@ -50,6 +50,18 @@ impl AntiEntropy {
         let mut due = near.clone();
         due.retain(|peer| begins_with(peer, node));
         due.extend(self.next_far(node));
+        // Only the initiator of a sync learns that a refused key has been repaired.
+        for (peer, link) in &mut node.io.peers.links {
+            if link.refused.iter().next().is_some() {
+                let synced = &node.holdings.shared_with(*peer) | &node.holdings.due_with(*peer);
+                link.refused.retain(|partition| synced.contains(partition));
+                due.push(*peer);
+            }
+        }
+        let peers = &node.io.peers;
+        let is_member =
+            |peer: &NodeId| peers.stores.contains_key(peer) || peers.links.contains_key(peer);
+        self.sessions.differences.retain(|peer, _| is_member(peer));
         self.sync_with_all(|peer| due.contains(peer), node, gc);
         for peer in near {
             node.policies.compare_policies(peer, &mut node.io);

@@ -33,7 +33,7 @@ use crate::reconcile::{
 pub(super) struct SyncSessions {
     open: BTreeMap<NodeId, Session>,
     /// The number of differences in the last session with each peer.
-    differences: BTreeMap<NodeId, u32>,
+    pub(super) differences: BTreeMap<NodeId, u32>,
     /// The number of successive sessions with each peer that have made no progress, although
     /// something remained to be synced.
     pub(super) in_vain: BTreeMap<NodeId, u32>,
@@ -174,10 +174,14 @@ impl AntiEntropy {
         if is_idle || !node.storage.index.is_built() || node.io.store_failure().is_some() {
             return;
         }
+        // A set with a refused key never completes, so its partition is synced last, and alone.
+        let refused = &node.io.refused_with(&peer) & &partitions;
+        let alone = refused.iter().map(|it| Partitions::from_iter([it]));
+        let sets = alone.chain([&partitions - &refused]);
         let session = Session {
             peer,
             id: node.io.next_id(),
-            todo: vec![partitions],
+            todo: sets.filter(|set| !set.is_empty()).collect(),
             set: SyncedSet::default(),
             phase: Phase::Listing(Box::default()),
             differences: 0,
@@ -200,6 +204,7 @@ impl AntiEntropy {
                 last_hint: node.delivery.last_hint(),
                 seen: gc.ask_seen(peer, session.id, &set, node),
                 partitions: set,
+                began: node.io.now,
                 // If a set was halved, the peer's earlier statements about it remain.
                 ..session.set
             };
@@ -241,6 +246,9 @@ impl AntiEntropy {
     pub(crate) fn end_session(&mut self, peer: NodeId, node: &mut LocalNode) {
         self.sessions.in_vain.remove(&peer);
         self.take_session(peer, node);
+        if let Some(link) = node.io.peers.links.get_mut(&peer) {
+            link.refused.otherwise_synced = Partitions::new();
+        }
     }
 
     pub(crate) fn end_sessions(&mut self, node: &mut LocalNode) {
@@ -303,6 +311,8 @@ impl AntiEntropy {
             Step::Stop => self.stopped(session, node, gc),
             Step::Seen { records, last } => {
                 let heard = hear_seen(&mut session.set.seen, &records, node);
+                // Without these records, an old copy could bring a deleted key back.
+                session.set.short |= heard.is_err();
                 session.set.seen.is_told |= last;
                 self.keep_session(session, node);
                 return heard;
@@ -410,6 +420,7 @@ impl AntiEntropy {
         // This node accepts no objects in partitions that it hands off.
         let mut wanted = outcome.theirs.clone();
         wanted.retain(|id| node.holdings.is_replica(id.partition()));
+        session.set.wanted += wanted.len();
         // A peer on which the partition is not placed, as far as this node knows, needs no objects
         // of it.
         let mut given = outcome.mine.clone();

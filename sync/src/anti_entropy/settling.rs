@@ -10,7 +10,7 @@ use crate::gc::seen::take_seen;
 use crate::gc::tombstones::Tombstones;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
-use crate::placement::holdings::Settled;
+use crate::placement::holdings::{Claim, Settled};
 
 impl AntiEntropy {
     /// Updates the state of the copies after the sync of a set. Returns whether nothing of it has
@@ -26,6 +26,7 @@ impl AntiEntropy {
         if !set.stopped {
             node.io.begin_contact(peer, &set.partitions, &set.counting);
         }
+        settle_refused(peer, &set, node);
         if set.short {
             return false;
         }
@@ -115,4 +116,20 @@ fn settle_gaps(peer: NodeId, set: &SyncedSet, node: &mut LocalNode) -> bool {
     reservations.close_gaps(peer, &received, &node.io);
     let due = reservations.due_with(peer, &node.io, &node.holdings);
     (&due & &set.partitions).is_empty()
+}
+
+/// Drops the records of refused keys after a complete sync. After an incomplete one, records
+/// whether these keys were all that this node lacked.
+fn settle_refused(peer: NodeId, set: &SyncedSet, node: &mut LocalNode) {
+    let refused = &node.io.refused_with(&peer) & &set.partitions;
+    let counts = |partition: &_| matches!(set.claim(*partition, node), Claim::Counts);
+    let counting: Partitions = refused.iter().filter(counts).collect();
+    let Some(link) = node.io.peers.links.get_mut(&peer) else {
+        return;
+    };
+    if !set.short {
+        link.refused.retain(|it| !refused.contains(it));
+    } else if set.wanted == link.refused.refused_after(&refused, set.began) {
+        link.refused.otherwise_synced.extend(counting);
+    }
 }

@@ -1,6 +1,7 @@
 //! The partitions of a sync session, and the peer's statements about its copies of them.
 
 use meshwork_dht::{Partition, Partitions};
+use meshwork_membership::Time;
 
 use crate::gc::seen::SeenByPeer;
 use crate::local_node::LocalNode;
@@ -24,6 +25,9 @@ pub(super) struct SyncedSet {
     pub(super) stopped: bool,
     /// The latest hint in the outbox when the sync began. Later hints are not covered by it.
     pub(super) last_hint: u64,
+    pub(super) began: Time,
+    /// The number of objects that this node has requested.
+    pub(super) wanted: usize,
     pub(super) seen: SeenByPeer,
 }
 

@@ -63,6 +63,7 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
             Err(refusal) => {
                 node.io.counts.items_refused += 1;
                 node.io.lose_contact(from, item.key.position().partition());
+                node.io.note_refused(from, item.key, Refuser::Us, refusal);
                 // Release 0.1.0 does not know this reason.
                 let is_new = refusal == Refusal::NotAllowed && !knows_taken;
                 let refusal = if is_new { Refusal::Malformed } else { refusal };

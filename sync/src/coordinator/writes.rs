@@ -268,6 +268,7 @@ impl Coordinator {
         }
         let (brought, delta) = (draft.bytes(), draft.into_delta());
         check_brought(brought, node)?;
+        node.io.version_limits().check(&object, &delta)?;
         // This is the last check. After the merge, the write can no longer be refused.
         node.io.check_room(brought)?;
         if bytes + brought > node.io.config.object_bytes_max && !work.is_deletion() {
@@ -492,6 +493,7 @@ fn take_in(
         .shown(&position, node)
         .map_err(|error| write_error(error, node))?;
     check_size(&object, &delta, node)?;
+    node.io.version_limits().check(&object, &delta)?;
     node.io.check_room(delta.encode().len())?;
     drop(object);
     node.merge(key, &delta, None).map_err(not_merged)?;

@@ -15,6 +15,7 @@ use crate::delivery::outbox::{AWAY_PART, PushLimits};
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
+use crate::key::Key;
 use crate::message::{Exchange, Item, Message, Refusal, RejectMessage, TAKEN};
 use crate::output::Refuser;
 use crate::placement::holdings::Holdings;
@@ -26,6 +27,8 @@ use crate::store::ReadStore;
 #[derive(Debug)]
 struct Push {
     purpose: PushPurpose,
+    /// The keys of the items, unless they come from the outbox.
+    keys: Vec<Key>,
     bytes: usize,
     timer: Time,
 }
@@ -284,8 +287,10 @@ impl Delivery {
         if may_leave {
             self.deferrals.pace(peer).asked(id, io.now);
         }
+        let synced = items.iter().filter(|_| !delivers);
         let push = Push {
             purpose,
+            keys: synced.map(|item| item.key.clone()).collect(),
             bytes,
             timer,
         };
@@ -338,8 +343,7 @@ impl Delivery {
         if refused.is_empty() {
             self.deferrals.pace(from).answered(id, io.now);
         }
-        io.counts.items_refused_by_peers += refused.len() as u64;
-        io.tell_refusals(from, Refuser::Peer, refused.values().copied());
+        note_refusals(from, push.keys, &refused, io);
         match push.purpose {
             PushPurpose::Deliver(seqs) => {
                 for (at, seq) in (0u32..).zip(seqs) {
@@ -440,6 +444,17 @@ impl Delivery {
         }
         io.cancel_timer(push.timer, Timer::Push(peer, id));
         Some(push)
+    }
+}
+
+/// Counts and reports the items of a push that a peer has refused.
+fn note_refusals(peer: NodeId, keys: Vec<Key>, refused: &BTreeMap<u32, Refusal>, io: &mut Io) {
+    io.counts.items_refused_by_peers += refused.len() as u64;
+    io.tell_refusals(peer, Refuser::Peer, refused.values().copied());
+    for (at, key) in (0u32..).zip(keys) {
+        if let Some(reason) = refused.get(&at) {
+            io.note_refused(peer, key, Refuser::Peer, *reason);
+        }
     }
 }
 

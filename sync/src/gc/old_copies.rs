@@ -48,7 +48,9 @@ pub(crate) fn without_forgotten(
     let seen = node.storage.forgotten(partition);
     // Planted bug: every write in an old copy counts as new.
     let is_asked = is_replica && !planted(Bug::OldCopyBelieved);
-    let Some(mut seen) = seen.filter(|_| is_asked).cloned() else {
+    // The seen writes can be long, and are not copied for a write that they do not concern.
+    let is_new = |seen: &CausalContext| delta.has_value() && seen.is_disjoint(delta.version());
+    let Some(mut seen) = seen.filter(|seen| is_asked && !is_new(seen)).cloned() else {
         return Judged::New(delta);
     };
     let found = node.storage.load(position, &node.io);
@@ -73,7 +75,7 @@ pub(crate) fn without_forgotten(
     };
     if !is_here && !remaining.has_value() {
         let (dots, sums) = remaining.remains();
-        if seen.is_superset(&dots) && node.all_know(partition, &sums) {
+        if seen.is_superset(&dots) && node.all_know(partition, &dots, &sums) {
             return Judged::Known;
         }
     }

@@ -115,7 +115,7 @@ impl Tombstones {
 /// connection contain all of them.
 pub(crate) fn answer_seen(from: NodeId, session: u64, asked: &PartitionSet, node: &mut LocalNode) {
     let filling = asked.second_half();
-    let (mut pages, mut bytes) = (vec![Vec::new()], 0);
+    let mut records = Vec::new();
     for partition in asked.first_half() {
         let seen = node.storage.seen_in(partition, &node.holdings);
         // A node that backfills the partition needs the record only if tombstones were
@@ -123,16 +123,9 @@ pub(crate) fn answer_seen(from: NodeId, session: u64, asked: &PartitionSet, node
         if seen.context.is_empty() || (filling.contains(partition) && !seen.has_forgotten) {
             continue;
         }
-        let record = seen.record(partition);
-        bytes += record.context.len();
-        if bytes > node.io.config.push_bytes_max {
-            pages.push(Vec::new());
-            bytes = 0;
-        }
-        if let Some(page) = pages.last_mut() {
-            page.push(record);
-        }
+        records.push(seen.record(partition));
     }
+    let pages = pages_of(records, node.io.config.push_bytes_max);
     let count = pages.len();
     for (at, records) in pages.into_iter().enumerate() {
         let last = at + 1 == count;
@@ -142,6 +135,21 @@ pub(crate) fn answer_seen(from: NodeId, session: u64, asked: &PartitionSet, node
         // waits until all dots are durable, so that no peer counts such a dot as seen.
         node.io.send_durable(from, message);
     }
+}
+
+/// Divides records into at least one page, because those of all partitions may exceed a message.
+pub(super) fn pages_of(records: Vec<SeenRecord>, bytes_max: usize) -> Vec<Vec<SeenRecord>> {
+    let (mut pages, mut page, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for record in records {
+        bytes += record.context.len();
+        if bytes > bytes_max && !page.is_empty() {
+            pages.push(core::mem::take(&mut page));
+            bytes = record.context.len();
+        }
+        page.push(record);
+    }
+    pages.push(page);
+    pages
 }
 
 pub(crate) fn hear_seen(

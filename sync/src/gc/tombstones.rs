@@ -30,7 +30,7 @@ use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
-use crate::gc::seen::SeenByPeer;
+use crate::gc::seen::{SeenByPeer, pages_of};
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
@@ -190,8 +190,8 @@ impl Tombstones {
         seen: SeenByPeer,
         node: &mut LocalNode,
     ) {
-        if !seen.own.is_empty() {
-            let records = seen.own;
+        let pages = pages_of(seen.own, node.io.config.push_bytes_max);
+        for records in pages.into_iter().filter(|page| !page.is_empty()) {
             let message = Message::Held { records };
             // A dot that a crash undoes is drawn again, so no peer may count it as seen before it
             // is durable.
@@ -409,6 +409,11 @@ impl Tombstones {
             if !may_forget(partition, &seen, &dots, &sums, node) {
                 continue;
             }
+            // All members must be able to decode the seen writes afterwards.
+            let limits = node.io.version_limits();
+            if !seen.is_superset(&dots) && !limits.admit([&seen, &forgotten, &dots]) {
+                continue;
+            }
             let removed = node.storage.remove(position, &mut node.io);
             match removed {
                 Ok(digest) => {
@@ -520,5 +525,5 @@ fn may_forget(
     let mut unseen = dots.clone();
     unseen.subtract(seen);
     let mut left = unseen.replicas();
-    node.all_know(partition, sums) && left.all(|replica| node.is_gone(&replica))
+    node.all_know(partition, dots, sums) && left.all(|replica| node.is_gone(&replica))
 }

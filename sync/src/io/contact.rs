@@ -6,7 +6,11 @@ use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
 
 use crate::io::Io;
+use crate::io::refused_keys::RefusedKey;
 use crate::io::tasks::Task;
+use crate::key::Key;
+use crate::message::Refusal;
+use crate::output::Refuser;
 
 impl Io {
     pub(crate) fn is_connected(&self, peer: &NodeId) -> bool {
@@ -94,6 +98,27 @@ impl Io {
                 false => link.compared.extend(compared),
             }
         }
+    }
+
+    /// Records that this node or a peer has refused a key.
+    pub(crate) fn note_refused(&mut self, peer: NodeId, key: Key, by: Refuser, reason: Refusal) {
+        if let Some(link) = self.peers.links.get_mut(&peer) {
+            link.refused.note(
+                RefusedKey {
+                    key,
+                    peer,
+                    by,
+                    reason,
+                },
+                self.now,
+            );
+        }
+    }
+
+    /// The partitions with keys that cannot be copied between this node and a peer.
+    pub(crate) fn refused_with(&self, peer: &NodeId) -> Partitions {
+        let link = self.peers.links.get(peer);
+        link.map_or_else(Partitions::new, |link| link.refused.partitions())
     }
 
     /// Ends the contact with a peer for one partition, because this node has refused a write that

@@ -23,6 +23,7 @@ pub(crate) mod gate;
 pub(crate) mod journal;
 pub(crate) mod pace;
 pub(crate) mod peers;
+pub(crate) mod refused_keys;
 pub(crate) mod tasks;
 pub(crate) mod timers;
 
@@ -43,6 +44,7 @@ use crate::io::timers::Timer;
 use crate::message::{Message, RejectMessage, Step};
 use crate::output::Output;
 use crate::store::{Space, Store};
+use crate::version_limits::VersionLimits;
 
 /// The connections of the engine to its environment.
 pub(crate) struct Io {
@@ -84,10 +86,7 @@ impl Io {
             wall_ms: 0,
             journal: Journal::new(),
             peers: Peers::default(),
-            limits: Limits {
-                bytes_max: config.object_bytes_max,
-                ..Limits::default()
-            },
+            limits: VersionLimits::decoder(config.object_bytes_max),
             clock: HybridClock::new(Hlc::default(), drift_ms),
             clocks: WallClocks::default(),
             timers: BTreeSet::new(),
@@ -116,6 +115,11 @@ impl Io {
     pub(crate) fn decode_context(&self, bytes: &[u8]) -> Result<CausalContext, RejectMessage> {
         let context = CausalContext::decode(bytes, &self.limits).ok();
         context.ok_or(RejectMessage::OverLimit { what: "context" })
+    }
+
+    /// The limits within which all members can decode a version.
+    pub(crate) const fn version_limits(&self) -> VersionLimits {
+        VersionLimits::of(self.peers.common)
     }
 
     pub(crate) fn next_id(&mut self) -> u64 {

@@ -7,6 +7,7 @@ use meshwork_dht::Partitions;
 use meshwork_membership::{NodeId, Spared, Time};
 
 use crate::io::pace::Pace;
+use crate::io::refused_keys::RefusedKeys;
 use crate::message::{Message, Refusal};
 use crate::output::Refuser;
 use crate::terms::Terms;
@@ -34,6 +35,7 @@ pub(crate) struct Link {
     /// connected.
     pub(super) compared: Partitions,
     pub(super) pace: Pace,
+    pub(crate) refused: RefusedKeys,
 }
 
 impl Link {
@@ -49,6 +51,7 @@ impl Link {
             unseen: Partitions::new(),
             compared: Partitions::new(),
             pace: Pace::default(),
+            refused: RefusedKeys::default(),
         }
     }
 }
@@ -66,6 +69,8 @@ pub(crate) struct Peers {
     pub(crate) short: BTreeSet<NodeId>,
     /// The store of each member.
     pub(crate) stores: BTreeMap<NodeId, ReplicaId>,
+    /// The terms that all members speak, including those that are offline.
+    pub(crate) common: Terms,
 }
 
 impl Peers {

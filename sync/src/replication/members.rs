@@ -6,10 +6,12 @@ use meshwork_crdt::ReplicaId;
 use meshwork_dht::Partition;
 use meshwork_membership::{NodeId, Time};
 
+use crate::io::refused_keys::RefusedKey;
 use crate::message::policy::Policy;
 use crate::policy::tokens::Grant;
 use crate::policy::{Administration, Policies};
 use crate::replication::Replication;
+use crate::terms::Terms;
 
 impl Replication {
     /// The settings of namespaces, the tokens, and the rights of members.
@@ -105,6 +107,25 @@ impl Replication {
         {
             self.node.policies.compare_policies(peer, &mut self.node.io);
         }
+    }
+
+    /// Sets the terms that all members speak, including those that are offline.
+    ///
+    /// A write is refused if a member with these terms could not decode its key afterwards.
+    pub const fn handle_common_terms(&mut self, terms: Terms) {
+        self.node.io.peers.common = terms;
+    }
+
+    /// The terms that all members speak.
+    #[must_use]
+    pub const fn common_terms(&self) -> Terms {
+        self.node.io.peers.common
+    }
+
+    /// The keys that cannot be copied between this node and connected peers.
+    pub fn refused_keys(&self) -> impl Iterator<Item = &RefusedKey> {
+        let links = self.node.io.peers.links.values();
+        links.flat_map(|link| link.refused.iter())
     }
 
     /// Sets the store of each member.

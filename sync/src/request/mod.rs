@@ -234,6 +234,17 @@ pub enum WriteError {
         /// The limit.
         bytes_max: usize,
     },
+    /// The version of the key would become too long for peers to decode. Nothing has changed.
+    #[error(
+        "this key has had too many writers: copy its value to another key, and delete this one"
+    )]
+    VersionTooLarge,
+    /// A member with an earlier release could not decode the key after this write. Nothing has
+    /// changed.
+    #[error(
+        "this key has had more writers than members with an earlier release accept: upgrade all members, or use another key"
+    )]
+    NeedsUpgrade,
     /// Too many requests are in progress. Nothing has changed. Try again after a short time.
     #[error("this node has too many open requests: try again in a second")]
     Busy,

@@ -32,6 +32,8 @@ mod full_disk;
 #[cfg(test)]
 mod gathered;
 #[cfg(test)]
+mod growth;
+#[cfg(test)]
 mod history;
 #[cfg(test)]
 mod hostile;

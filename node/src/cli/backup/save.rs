@@ -310,7 +310,7 @@ impl Saving<'_> {
     fn chunks(&self, key: &Key) -> Result<Vec<String>, Failure> {
         let path = REACH.path_below(key, "missing");
         let bytes = self.door.post_bytes(path, b"")?;
-        let object = Object::decode(&bytes, &Limits::DEFAULT)?;
+        let object = Object::decode(&bytes, &Limits::LOCAL)?;
         let chunks = object.as_document().into_iter().flat_map(|of| of.chunks());
         Ok(chunks.map(|(_, chunk)| BASE64.encode(chunk)).collect())
     }

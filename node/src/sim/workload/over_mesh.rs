@@ -101,6 +101,8 @@ fn failed(error: WriteError) -> Failure {
         | WriteError::Apply(_)
         | WriteError::ValueTooLarge { .. }
         | WriteError::ObjectTooLarge { .. }
+        | WriteError::VersionTooLarge
+        | WriteError::NeedsUpgrade
         | WriteError::Busy
         | WriteError::OutboxFull { .. }
         | WriteError::Unavailable { .. }

@@ -495,7 +495,9 @@ fn merge_own(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache)
             pending.batch = pending.batch.max(batch);
             let lags = pending.needed <= 1 && node.io.lags();
             pending.best = node.quality(position.partition());
-            pending.answered = usize::from(pending.best.counts() && !lags);
+            let counts = pending.best.counts()
+                || (pending.needed > 1 && node.counts_beside_refused(&position));
+            pending.answered = usize::from(counts && !lags);
         }
         // This node's copy does not count, but the other replicas may have the key.
         Err(error) => pending.is_damaged = node.io.store_broke(error).is_none(),
@@ -574,8 +576,8 @@ pub(crate) fn receive_get(
     let partition = position.partition();
     // A superseded peer does not know yet that its copy is old. It would count its own copy in
     // addition to this one.
-    let complete =
-        node.holdings.is_whole(partition) && !node.displaced_of(from).contains(partition);
+    let counts = node.holdings.is_whole(partition) || node.counts_beside_refused(&position);
+    let complete = counts && !node.displaced_of(from).contains(partition);
     if node.io.journal.held_len() >= node.io.config.requests_max {
         // The disk is slow. The peer receives no answer, and asks another replica.
         return Ok(());
