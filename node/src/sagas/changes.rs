@@ -7,14 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meshwork_crdt::{CausalContext, Dot, Draft, Hlc, Limits, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_sync::{Expires, Item, Key, KeyChange, Level, Work, is_own};
+use meshwork_crdt::{CausalContext, Dot, Draft, Hlc, Limits, Merges, Object, Op, Stamp};
+use meshwork_sync::{Expires, Item, Key, KeyChange, Level, Terms, VersionLimits, Work, is_own};
 use serde::{Deserialize, Serialize};
 
 use super::plan::StepEnd;
-use super::records::SagaId;
+use super::writers::{BorrowedWriter, DotsFate, WriterScope};
 use crate::mesh::{Mesh, Options, RequestError};
-use crate::strong::Revision;
 
 /// A write of a transaction to an ordinary key. The order of the variants is part of the stored
 /// format.
@@ -29,6 +28,9 @@ pub(crate) enum KeyWrite {
 
 /// Maximum time for one key in an attempt.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Size of the metadata of a key up to which it shares the writers of its partition.
+const SHARED_BYTES_MAX: usize = 256;
 
 impl KeyWrite {
     /// Converts an operation. Returns `None` if transactions do not support it.
@@ -58,29 +60,45 @@ impl KeyWrite {
     }
 }
 
-/// Computes the deltas of these writes from the current values on this node. The saga and the
-/// revision at which its runner took it determine the replica id of the dots.
+/// The deltas of a transaction, and the writers that have drawn their dots.
+#[derive(Debug, Default)]
+pub(super) struct PlannedChanges {
+    pub(super) items: Vec<Item>,
+    writers: Vec<BorrowedWriter>,
+}
+
+impl PlannedChanges {
+    pub(super) fn set_fate(&mut self, fate: DotsFate) {
+        self.writers.iter_mut().for_each(|it| it.fate = fate);
+    }
+}
+
+/// Computes the deltas of these writes from the current values on this node.
 pub(super) async fn work_out(
     mesh: &Mesh,
-    saga: &SagaId,
-    taken: Revision,
     writes: &[(Key, KeyWrite)],
     now_ms: u64,
-) -> Result<Vec<Item>, StepEnd> {
+) -> Result<PlannedChanges, StepEnd> {
     let mut keys: BTreeMap<&Key, Vec<Op>> = BTreeMap::new();
     for (key, write) in writes {
         keys.entry(key).or_default().push(write.op());
     }
-    let mut next = Dot::new(replica(saga, taken), 1);
-    let (mut changes, merges) = (Vec::new(), Merges::default());
+    let (mut changes, merges) = (PlannedChanges::default(), Merges::default());
+    let common = mesh.call(|node, _| node.replication().common_terms());
+    let common = common.await.ok_or_else(stopped)?;
     for (key, ops) in keys {
         let wrong = |problem: &dyn std::fmt::Display| StepEnd::Refused(format!("{key}: {problem}"));
         let (object, lifetime_ms) = find(mesh, key).await?;
-        let hlc = Hlc::new(now_ms, 0).max(object.hlc_max().unwrap_or_default());
+        let scope = scope_of(key, &object, common);
+        let mut writer = BorrowedWriter::new(mesh, scope, object.version());
+        let after_last = |dots| Dot::new(writer.last.replica, writer.last.counter + dots);
+        // The writer of a partition must not continue a sum, because the tombstone of that sum may
+        // be collected before this delta arrives. A draft starts a new sum behind an unseen dot.
+        let skipped = matches!(scope, WriterScope::Partition(_)).then(|| after_last(1));
         let first = Stamp {
-            dot: next,
+            dot: after_last(1 + u64::from(skipped.is_some())),
             claim_after: None,
-            hlc,
+            hlc: Hlc::new(now_ms, 0).max(object.hlc_max().unwrap_or_default()),
         };
         let mut draft = Draft::new(&object, first, &merges);
         if object.expires_ms().is_some_and(|at_ms| at_ms <= now_ms) {
@@ -93,18 +111,40 @@ pub(super) async fn work_out(
             let at_ms = now_ms.saturating_add(lifetime_ms);
             draft.expire(at_ms).map_err(|error| wrong(&error))?;
         }
-        next = draft.next_dot();
-        changes.push(Item {
+        writer.drawn = draft.next_dot().counter - 1;
+        let mut delta = draft.into_delta();
+        delta.has_seen(&CausalContext::from_dots(skipped));
+        let fits = VersionLimits::of(common).check(&object, &delta);
+        fits.map_err(|error| wrong(&error))?;
+        changes.writers.push(writer);
+        changes.items.push(Item {
             key: key.clone(),
-            object: draft.into_delta().encode(),
+            object: delta.encode(),
         });
     }
     Ok(changes)
 }
 
+/// Gives a key its own writers once those of its partition have left many runs or sums in it.
+fn scope_of(key: &Key, object: &Object, common: Terms) -> WriterScope {
+    let metadata = match object.as_counter() {
+        Some(_) if common.speaks(Terms::V4) => object.encode().len(),
+        // An earlier release would collect the tombstone of a sum that is being continued.
+        Some(_) => 0,
+        None => object.version().encode().len(),
+    };
+    match metadata > SHARED_BYTES_MAX {
+        true => WriterScope::Key(key.position()),
+        false => WriterScope::Partition(key.position().partition()),
+    }
+}
+
+fn stopped() -> StepEnd {
+    StepEnd::NotDone("the node has stopped".into())
+}
+
 /// Returns the current object of a key, and its lifetime after a write.
 async fn find(mesh: &Mesh, key: &Key) -> Result<(Object, Option<u64>), StepEnd> {
-    let stopped = || StepEnd::NotDone("the node has stopped".into());
     let namespace = key.namespace();
     if is_own(namespace) {
         let problem = format!("{key}: this namespace is reserved for the mesh");
@@ -124,13 +164,6 @@ async fn find(mesh: &Mesh, key: &Key) -> Result<(Object, Option<u64>), StepEnd> 
     }
 }
 
-/// Returns a replica id that is used only once, because no revision occurs twice.
-fn replica(saga: &SagaId, taken: Revision) -> ReplicaId {
-    let name = format!("meshwork transaction {saga} {}", taken.0);
-    let [a, b, c, d, e, f, g, h, ..] = *blake3::hash(name.as_bytes()).as_bytes();
-    ReplicaId::from_bytes([a, b, c, d, e, f, g, h])
-}
-
 /// Applies the changes of a transaction that was decided.
 pub(crate) async fn write_all(mesh: &Mesh, changes: &[Item]) -> StepEnd {
     for Item { key, object } in changes {
@@ -147,7 +180,7 @@ pub(crate) async fn write_all(mesh: &Mesh, changes: &[Item]) -> StepEnd {
         match mesh.write_in_session(change).await {
             Some(Ok(_)) => {}
             Some(Err(error)) => return StepEnd::Unclear(format!("{key}: {error}")),
-            None => return StepEnd::NotDone("the node has stopped".into()),
+            None => return stopped(),
         }
     }
     StepEnd::Done("null".into())

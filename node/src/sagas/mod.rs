@@ -24,6 +24,7 @@ mod status;
 mod step;
 mod two_phase;
 mod worker;
+mod writers;
 
 pub use code::Saga;
 pub use definition::{InvalidSaga, SagaDefinition};

@@ -11,6 +11,7 @@ mod asleep;
 mod battery;
 mod files;
 mod keeping;
+mod long_life;
 mod offline;
 #[cfg(feature = "planted")]
 mod planted;

@@ -5,11 +5,12 @@ use meshwork_sync::Item;
 
 use super::HeldSaga;
 use crate::mesh::RequestError;
-use crate::sagas::changes::{work_out, write_all};
+use crate::sagas::changes::{PlannedChanges, work_out, write_all};
 use crate::sagas::definition::StepAction;
 use crate::sagas::handle::SagaError;
 use crate::sagas::plan::{StepAttempt, StepEnd};
 use crate::sagas::records::OpenSaga;
+use crate::sagas::writers::DotsFate;
 use crate::strong::records::{committed, decode, encode, is_expired, put, unchanged};
 use crate::strong::{Branch, KeyOp, Owner, StrongError, Transaction, unexpected};
 
@@ -37,7 +38,7 @@ impl HeldSaga {
             Some(_) => Err(StepEnd::NotDone("the saga was cancelled before".into())),
             None => {
                 let writes = self.begun.definition.writes();
-                work_out(&self.strong.mesh, &self.id, self.token, &writes, now_ms).await
+                work_out(&self.strong.mesh, &writes, now_ms).await
             }
         };
         let refused = match made {
@@ -47,7 +48,7 @@ impl HeldSaga {
                 let done = StepEnd::Done("null".into());
                 let definition = &self.begun.definition;
                 decided.progress.note(definition, attempt, done, now_ms);
-                self.keep_decision(decision, &changes, decided).await?
+                self.keep_decision(decision, changes, decided).await?
             }
         };
         self.ends.extend(refused.map(|end| (attempt, end)));
@@ -60,13 +61,18 @@ impl HeldSaga {
     async fn keep_decision(
         &mut self,
         mut decision: Transaction,
-        changes: &[Item],
+        mut changes: PlannedChanges,
         decided: OpenSaga,
     ) -> Result<Option<StepEnd>, SagaError> {
         let keys = [self.busy.clone(), self.id.open_key()];
         let [busy, key] = keys.clone();
-        let kept = put(&self.id.changes_key(), encode(&changes), Owner::Nobody);
-        let kept = (!changes.is_empty()).then_some(kept);
+        let kept = put(
+            &self.id.changes_key(),
+            encode(&changes.items),
+            Owner::Nobody,
+        );
+        let kept = (!changes.items.is_empty()).then_some(kept);
+        changes.set_fate(DotsFate::Unknown);
         // Planted bug: the decision is recorded before it is made.
         if planted(Bug::DecidedApart) {
             if let Some(since) = self.write(&decided, kept.into_iter().collect()).await? {
@@ -92,6 +98,7 @@ impl HeldSaga {
         };
         let (branch, revision, found) = committed(outcome)?;
         if branch == Branch::Then {
+            changes.set_fate(DotsFate::Used);
             (self.open, self.since) = (decided, revision);
             return Ok(None);
         }
@@ -100,6 +107,9 @@ impl HeldSaga {
         // If a person has changed the saga meanwhile, or the answer to the decision was lost, the
         // caller checks the new state.
         let unmet = || StepEnd::Refused("a condition does not hold".into());
+        if self.since == since {
+            changes.set_fate(DotsFate::Unused);
+        }
         Ok((self.since == since).then(unmet))
     }
 
