@@ -7,6 +7,7 @@ use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::{NodeId, Time};
 
 use crate::cache::Cache;
+use crate::cache::mirrors::due::SURVEY_AGAIN;
 use crate::cache::mirrors::{
     KeepNamespace, Kept, KeptNamespace, MirrorState, Mirrors, NAMESPACES_MAX, chosen_key,
     record_key,
@@ -289,6 +290,10 @@ impl Cache {
         digest: [u8; 32],
         node: &mut LocalNode,
     ) {
+        node.watch.end_unneeded_subscription(from, &mut node.io);
+        if self.mirrors.keeps(&key) {
+            self.survey_in(SURVEY_AGAIN, node);
+        }
         // A replica learns of changes to its own keys when it merges them.
         if node.holdings.is_replica(key.position().partition()) {
             return self.told_own(from, key, digest, node);

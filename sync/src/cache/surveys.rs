@@ -34,6 +34,9 @@ const SURVEY_SOON: Duration = Duration::from_secs(1);
 /// Time after which this node asks again for keys that it could not fetch.
 const SURVEY_RETRY: Duration = Duration::from_secs(5);
 
+/// Minimum time between two surveys of an idle mirror on battery. A question has up to 20 kB.
+const SURVEY_ON_BATTERY: Duration = Duration::from_secs(3_600);
+
 /// Time after which a question without an answer is given up.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -73,7 +76,16 @@ impl Cache {
         self.survey_in(SURVEY_SOON, node);
     }
 
+    /// Handles a gap in the reports of a peer, which matters only if the peer holds partitions.
+    pub(crate) fn catch_up_with(&mut self, peer: NodeId, node: &mut LocalNode) {
+        if !node.holdings.placement().held_by(peer).is_empty() {
+            node.watch.lapse(&mut node.io);
+            self.survey_soon(node);
+        }
+    }
+
     pub(super) fn survey_in(&mut self, wait: Duration, node: &mut LocalNode) {
+        self.mirrors.is_idle = false;
         let at = node.io.now + wait;
         if self.mirrors.namespaces.is_empty()
             || self.mirrors.survey_at.is_some_and(|known| known <= at)
@@ -94,7 +106,12 @@ impl Cache {
             self.mirrors.due.wait(node.io.now);
         }
         self.mirrors.due.forget_old(node.io.now);
-        self.survey_in(SURVEY_AGAIN, node);
+        let pause = match self.mirrors.is_idle && !node.io.journal.is_stuck() {
+            true => idle_pause(node),
+            false => SURVEY_AGAIN,
+        };
+        self.survey_in(pause, node);
+        self.mirrors.is_idle = true;
         let here: Partitions = Partition::all()
             .filter(|partition| node.holdings.is_whole(*partition))
             .collect();
@@ -459,6 +476,19 @@ impl Cache {
         }
         self.fetch_kept(node);
     }
+}
+
+/// The time between two surveys of an idle mirror. It grows with the number of resting links that a
+/// survey may wake, so that the traffic does not grow with the mesh.
+fn idle_pause(node: &LocalNode) -> Duration {
+    let (peers, placement) = (&node.io.peers, node.holdings.placement());
+    let rests = |peer: &&NodeId| !peers.is_near(peer) && !placement.held_by(**peer).is_empty();
+    let resting = peers.links.keys().filter(rests).count();
+    let pause = match peers.spared.is_everybody() {
+        true => SURVEY_ON_BATTERY,
+        false => SURVEY_AGAIN,
+    };
+    pause.saturating_mul(u32::try_from(resting).unwrap_or(u32::MAX).max(1))
 }
 
 fn objects_in(partition: Partition, node: &LocalNode) -> u64 {

@@ -181,7 +181,7 @@ pub enum Message {
     /// Subscribes to changes under these prefixes.
     ///
     /// A subscription replaces the previous one of the same peer, and ends after a minute unless it
-    /// is renewed.
+    /// is renewed or [confirmed](Message::Subscribed).
     Subscribe {
         /// The prefixes. An empty list ends the subscription.
         prefixes: Vec<Prefix>,
@@ -261,6 +261,14 @@ pub enum Message {
         /// The number of the question.
         id: u64,
     },
+    /// Confirms a [`Message::Subscribe`], which then lasts as long as the link, without renewals.
+    Subscribed {
+        /// The prefixes of the subscription.
+        prefixes: Vec<Prefix>,
+    },
+    /// Reports that a confirmed subscription has ended because the receiver was unreachable. The
+    /// receiver answers with [`Message::Subscribe`].
+    SubscriptionLost,
 }
 
 /// A step of a sync between an initiator and a responder.
@@ -355,6 +363,7 @@ impl Message {
             | Self::AllKnowDeleted(_) => Terms::GROWN,
             Self::AskHistory(_) | Self::History(_) => Terms::V3,
             Self::Expired { .. } | Self::Outdated { .. } => Terms::V3,
+            Self::Subscribed { .. } | Self::SubscriptionLost => Terms::V4,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }
@@ -436,7 +445,7 @@ impl Message {
             Self::Get { key, .. } | Self::Changed { key, .. } | Self::Expired { key } => {
                 limit(key.check().is_ok(), "key")
             }
-            Self::Subscribe { prefixes } => limit(
+            Self::Subscribe { prefixes } | Self::Subscribed { prefixes } => limit(
                 prefixes.iter().all(|prefix| prefix.check().is_ok()),
                 "prefix",
             ),
@@ -463,6 +472,7 @@ impl Message {
             | Self::Forgotten { .. }
             | Self::Outdated { .. }
             | Self::History(_)
+            | Self::SubscriptionLost
             | Self::DisplacementKnown => Ok(()),
         }
     }
@@ -511,6 +521,10 @@ mod tests {
             Message::DisplacementKnown,
             Message::Expired { key: key() },
             Message::Outdated { id: 7 },
+            Message::Subscribed {
+                prefixes: vec![Prefix::whole("notes")],
+            },
+            Message::SubscriptionLost,
         ] {
             assert_eq!(Message::decode(&message.encode()), Ok(message));
         }

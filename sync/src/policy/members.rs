@@ -112,6 +112,8 @@ impl Policies {
             | Message::Expired { .. }
             | Message::DisplacementKnown
             | Message::Subscribe { .. }
+            | Message::Subscribed { .. }
+            | Message::SubscriptionLost
             | Message::SameNamespaces { .. }
             | Message::Namespaces { .. } => true,
             Message::Get { key, .. } => self.rights.allow(from, Right::Read, key),

@@ -127,6 +127,8 @@ impl Replication {
             return;
         };
         node.watch.lapse(&mut node.io);
+        node.watch
+            .follow_placement(node.holdings.placement(), &mut node.io);
         self.gc.give_up_round();
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.superseded.note_displaced(&before, io, holdings);
@@ -165,7 +167,8 @@ impl Replication {
         // The peer may accept changes that it refused before, because it may have another release
         // or another disk.
         offer_again(peer, &mut node.io);
-        node.watch.lapse(&mut node.io);
+        cache.catch_up_with(peer, node);
+        node.watch.report_lost_subscription(peer, &mut node.io);
         node.watch.send_subscription(peer, &mut node.io);
         if node.io.peers.is_near(&peer) {
             node.policies.compare_policies(peer, &mut node.io);
@@ -174,7 +177,6 @@ impl Replication {
         self.anti_entropy.sync_what_is_due(peer, node, &self.gc);
         self.anti_entropy.sync_soon(peer, node);
         self.anti_entropy.seek_contact(node);
-        cache.survey_soon(node);
         self.gc.collect_soon();
         node.delivery.wake();
         self.carry_out();
@@ -193,7 +195,7 @@ impl Replication {
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.delivery.lend_instead_of(peer, io, holdings);
         node.io.journal.forget_peer(peer);
-        node.watch.forget_peer(&peer);
+        node.watch.forget_peer(&peer, &node.io);
         self.anti_entropy.forget_peer(peer, node);
         self.coordinator.ask_instead_of(peer, node, cache);
         self.coordinator.list_without(peer, node, cache);
@@ -266,6 +268,12 @@ impl Replication {
             Message::Subscribe { prefixes } => {
                 let (io, storage) = (&mut node.io, &mut node.storage);
                 return node.watch.receive_subscription(from, prefixes, io, storage);
+            }
+            Message::Subscribed { prefixes } => node.watch.receive_subscribed(from, &prefixes),
+            Message::SubscriptionLost => {
+                if node.watch.receive_subscription_lost(from, &mut node.io) {
+                    cache.catch_up_with(from, node);
+                }
             }
             Message::Changed { key, digest } => cache.receive_changed(from, key, digest, node),
             Message::Expired { key } => cache.receive_expired(from, key, node),

@@ -10,7 +10,10 @@ use crate::key::{Key, Prefix};
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     local: BTreeMap<Prefix, Watched>,
-    remote: BTreeMap<NodeId, (Time, Vec<Prefix>)>,
+    /// The subscription of each peer, with the end of its lease if it has a lease.
+    remote: BTreeMap<NodeId, (Option<Time>, Vec<Prefix>)>,
+    /// The peers that have lost a subscription without a lease, and the time of the loss.
+    lost: BTreeMap<NodeId, Time>,
     /// The latest version of each key that peers have reported, and the first peer that reported
     /// it.
     told: BTreeMap<Key, ([u8; 32], NodeId)>,
@@ -85,7 +88,8 @@ impl Feed {
         self.local.keys().any(|prefix| prefix.covers(key))
     }
 
-    pub(super) fn subscribe(&mut self, peer: NodeId, prefixes: Vec<Prefix>, until: Time) {
+    pub(super) fn subscribe(&mut self, peer: NodeId, prefixes: Vec<Prefix>, until: Option<Time>) {
+        self.lost.remove(&peer);
         if prefixes.is_empty() {
             self.remote.remove(&peer);
         } else {
@@ -93,12 +97,20 @@ impl Feed {
         }
     }
 
-    pub(super) fn forget_peer(&mut self, peer: &NodeId) {
-        self.remote.remove(peer);
+    pub(super) fn forget_peer(&mut self, peer: &NodeId, now: Time) {
+        if let Some((None, _)) = self.remote.remove(peer) {
+            self.lost.insert(*peer, now);
+        }
+    }
+
+    pub(super) fn has_lost(&self, peer: &NodeId) -> bool {
+        self.lost.contains_key(peer)
     }
 
     pub(super) fn expire(&mut self, now: Time) {
-        self.remote.retain(|_, (until, _)| *until > now);
+        self.remote
+            .retain(|_, (until, _)| until.is_none_or(|until| until > now));
+        self.lost.retain(|_, at| *at + LOST_FOR > now);
     }
 
     /// The peers that have subscribed to changes of `key`.
@@ -150,6 +162,10 @@ impl Feed {
 /// only the first report is passed on.
 const TOLD_MAX: usize = 4_096;
 
+/// Time for which a lost subscription is remembered. A peer that was unreachable for this long has
+/// ended its own side of the link.
+const LOST_FOR: core::time::Duration = core::time::Duration::from_hours(7 * 24);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,7 +195,7 @@ mod tests {
         assert!(!feed.unwatch(&prefix("a/")));
         let peer = NodeId::from_bytes([1; 32]);
         let key = Key::parse("a/k").unwrap();
-        feed.subscribe(peer, vec![prefix("a/")], Time(10));
+        feed.subscribe(peer, vec![prefix("a/")], Some(Time(10)));
         assert_eq!(feed.subscribers(&key), [peer]);
         feed.expire(Time(10));
         assert_eq!(feed.subscribers(&key), []);

@@ -1,6 +1,7 @@
 //! Subscriptions to changes, by applications on this node and by peers that hold no copy of the
 //! keys they watch.
 
+use meshwork_dht::Placement;
 use meshwork_membership::NodeId;
 
 use crate::io::Io;
@@ -10,9 +11,10 @@ use crate::output::Output;
 use crate::policy::Policies;
 use crate::policy::tokens::Right;
 use crate::storage::Storage;
+use crate::terms::Terms;
 use crate::watch::Watch;
 
-/// Time after which a peer's subscription ends unless it is renewed: three sweeps.
+/// Time after which an unconfirmed subscription ends unless it is renewed: three sweeps.
 const SUBSCRIPTION_LEASE: core::time::Duration = core::time::Duration::from_secs(60);
 
 impl Watch {
@@ -85,19 +87,25 @@ impl Watch {
         self.feed.forget_told(key);
     }
 
-    pub(crate) fn forget_peer(&mut self, peer: &NodeId) {
-        self.feed.forget_peer(peer);
+    pub(crate) fn forget_peer(&mut self, peer: &NodeId, io: &Io) {
+        self.feed.forget_peer(peer, io.now);
+        self.sources.forget(peer);
     }
 
-    /// Ends the subscriptions that peers have not renewed, and renews those of this node.
+    /// Tells a peer if its subscription has ended with an earlier link. The peer has not noticed
+    /// this if its own end of the link was resting.
+    pub(crate) fn report_lost_subscription(&self, peer: NodeId, io: &mut Io) {
+        if self.feed.has_lost(&peer) && io.peers.speaks(peer, Terms::V4) {
+            io.send(peer, Message::SubscriptionLost);
+        }
+    }
+
+    /// Ends the subscriptions that peers have not renewed, and repeats unanswered messages.
     pub(crate) fn renew_subscriptions(&mut self, io: &mut Io) {
         self.feed.expire(io.now);
-        if !self
-            .feed
-            .prefixes(io.config.watches_per_peer_max)
-            .is_empty()
-        {
-            self.send_subscriptions(io);
+        for peer in io.peers.links.keys().copied().collect::<Vec<_>>() {
+            self.report_lost_subscription(peer, io);
+            self.send_subscription(peer, io);
         }
     }
 
@@ -114,29 +122,77 @@ impl Watch {
             let what = "watched prefixes";
             return Err(RejectMessage::OverLimit { what });
         }
-        let until = io.now + SUBSCRIPTION_LEASE;
+        let lasts = io.peers.speaks(from, Terms::V4);
+        if lasts {
+            let prefixes = prefixes.clone();
+            io.send(from, Message::Subscribed { prefixes });
+        }
+        let until = (!lasts).then(|| io.now + SUBSCRIPTION_LEASE);
         self.feed.subscribe(from, prefixes, until);
         self.report_deadlines(io, storage);
         Ok(())
     }
+}
 
-    fn send_subscriptions(&self, io: &mut Io) {
-        let peers: Vec<NodeId> = io.peers.links.keys().copied().collect();
-        let prefixes = self.feed.prefixes(io.config.watches_per_peer_max);
-        for peer in peers {
-            io.send(
-                peer,
-                Message::Subscribe {
-                    prefixes: prefixes.clone(),
-                },
-            );
+// The subscriptions of this node at its sources.
+impl Watch {
+    /// Subscribes at the members that have received their first partitions.
+    pub(crate) fn follow_placement(&mut self, placement: &Placement, io: &mut Io) {
+        let holds = |node: &NodeId| !placement.held_by(*node).is_empty();
+        let holders = placement.nodes().filter(holds).collect();
+        let before = core::mem::replace(&mut self.sources.holders, holders);
+        for peer in &self.sources.holders - &before {
+            self.send_subscription(peer, io);
         }
     }
 
-    pub(crate) fn send_subscription(&self, peer: NodeId, io: &mut Io) {
-        let prefixes = self.feed.prefixes(io.config.watches_per_peer_max);
-        if !prefixes.is_empty() {
-            io.send(peer, Message::Subscribe { prefixes });
+    fn send_subscriptions(&mut self, io: &mut Io) {
+        for peer in io.peers.links.keys().copied().collect::<Vec<_>>() {
+            self.send_subscription(peer, io);
+        }
+    }
+
+    /// Subscribes at a peer that is a source of changes, unless it has confirmed the prefixes.
+    pub(crate) fn send_subscription(&mut self, peer: NodeId, io: &mut Io) {
+        if !io.is_connected(&peer) || !self.sources.includes(&peer, io) {
+            return;
+        }
+        let prefixes = self.prefixes_at(peer, io);
+        let is_known = match self.sources.subscribed.get(&peer) {
+            Some(sent) => sent.prefixes == prefixes && sent.is_confirmed == Some(true),
+            None => prefixes.is_empty(),
+        };
+        if !is_known {
+            self.sources.send(peer, prefixes, io);
+        }
+    }
+
+    /// Ends the subscription at a peer that has sent a report which this node does not need. A peer
+    /// that stops being a source is not dialled for this.
+    pub(crate) fn end_unneeded_subscription(&mut self, peer: NodeId, io: &mut Io) {
+        if !self.sources.subscribed.contains_key(&peer) || !self.sources.includes(&peer, io) {
+            self.sources.send(peer, self.prefixes_at(peer, io), io);
+        }
+    }
+
+    pub(crate) fn receive_subscribed(&mut self, from: NodeId, prefixes: &[Prefix]) {
+        if let Some(sent) = self.sources.subscribed.get_mut(&from) {
+            sent.is_confirmed = Some(sent.prefixes == prefixes);
+        }
+    }
+
+    /// Subscribes again at a peer that has dropped the subscription. Returns whether this node has
+    /// relied on the subscription, and may have missed reports.
+    pub(crate) fn receive_subscription_lost(&mut self, from: NodeId, io: &mut Io) -> bool {
+        let lost = self.sources.subscribed.remove(&from);
+        self.sources.send(from, self.prefixes_at(from, io), io);
+        lost.is_some_and(|sent| sent.is_confirmed.is_some())
+    }
+
+    fn prefixes_at(&self, peer: NodeId, io: &Io) -> Vec<Prefix> {
+        match self.sources.includes(&peer, io) {
+            true => self.feed.prefixes(io.config.watches_per_peer_max),
+            false => Vec::new(),
         }
     }
 }

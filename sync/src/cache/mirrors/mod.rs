@@ -44,6 +44,8 @@ pub(super) struct Mirrors {
     pub(super) is_behind: bool,
     /// When the replicas are surveyed next.
     pub(super) survey_at: Option<Time>,
+    /// Whether no change was reported, and nothing else called for a survey, since the last survey.
+    pub(super) is_idle: bool,
     /// Grows whenever a namespace is mirrored to another extent.
     pub(super) revision: u64,
 }
