@@ -16,7 +16,7 @@
 //! * Claims that a member was removed for good have rules of their own, in `removing.rs`. So do
 //!   claims about a member that is down on both nodes, in `down.rs`.
 //! * If this node considers a member to be anything but `Alive`, it tells this member, so that the
-//!   member can refute.
+//!   member can refute. In a large mesh, only its neighbours do so (`far.rs`).
 //! * A refutation contains a hash of the metadata instead of the metadata. A node that knows other
 //!   metadata asks the member itself.
 //! * Claims from comparing lists are not spread as news. They are new only to this node, and other
@@ -192,7 +192,7 @@ impl Membership {
             None if claim.described == record.described => false,
             // The member has changed its metadata, and this node has missed that. Only the member
             // itself may report them.
-            None => return self.charge(now, claim.id),
+            None => return self.charge_if_linked(now, claim.id),
         };
         if !known.state.is_live() && !self.make_room_for(now, from, &claim) {
             self.counters.members_refused += 1;
@@ -240,7 +240,8 @@ impl Membership {
             };
             known.state != State::Alive || (claim.id == from && !described)
         });
-        if differs {
+        // A member that is down has no neighbours on this side of a split that would tell it.
+        if differs && (self.table.down().contains(&claim.id) || self.is_linked(claim.id)) {
             self.charge(now, claim.id);
         }
     }
@@ -258,7 +259,9 @@ impl Membership {
         if claim.id == from || silent || record.case_mut().left_by.add(from, enough) >= enough {
             self.bury(now, claim.id, claim.incarnation, State::Left);
         } else {
-            self.charge_with(now, claim.clone());
+            if self.is_linked(claim.id) {
+                self.charge_with(now, claim.clone());
+            }
             // Other members may have received the same claim.
             self.unsettle(now, self.config.gossip_period);
         }

@@ -27,6 +27,9 @@ impl Meta {
 
     /// Marks a machine that runs on battery, and should be woken rarely.
     ///
+    /// A machine on a metered network has this field too. The value names the reasons: `1` for the
+    /// battery, `m` for the network.
+    ///
     /// Written since release 0.2.0.
     pub const BATTERY: &'static str = "battery";
 

@@ -78,6 +78,7 @@ mod role;
 mod time;
 
 mod config;
+mod far;
 mod fields;
 mod meta;
 

@@ -40,7 +40,9 @@ pub struct Membership {
     pub(crate) expired: BTreeMap<NodeId, Tombstone>,
     pub(crate) ring: Ring,
     /// The members that this node probes and sends news to, or `None` for all.
-    near: Option<BTreeSet<NodeId>>,
+    pub(crate) near: Option<BTreeSet<NodeId>>,
+    /// The member that was last dialled for a probe on behalf of others, and the time of the dial.
+    pub(crate) far_probe: Option<(NodeId, Time)>,
     pub(crate) spared: Spared,
     pub(crate) round: Round,
     pub(crate) gossip: GossipQueue,
@@ -147,6 +149,7 @@ impl Membership {
             expired: BTreeMap::new(),
             ring: Ring::default(),
             near: None,
+            far_probe: None,
             spared: Spared::default(),
             round: Round::default(),
             gossip: GossipQueue::default(),
@@ -253,6 +256,9 @@ impl Membership {
         self.admit(now, from, &purpose)?;
         let via = via(&purpose);
         self.clocks.now = now;
+        if let Some(record) = self.table.get_mut(from) {
+            record.dealings_mut().heard = Some(now);
+        }
         let before = self.table.sum();
         let repeats = self.timing.retransmits(self.size());
         for claim in claims {

@@ -94,6 +94,9 @@ impl Questions {
 
 impl Membership {
     pub(crate) fn relay_ping(&mut self, now: Time, origin: NodeId, sequence: u64, target: NodeId) {
+        if !self.permit_probe(target) {
+            return self.tell(origin, Purpose::PingReqNack { sequence });
+        }
         let question = Question::Relay {
             origin,
             sequence,

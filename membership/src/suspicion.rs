@@ -54,8 +54,12 @@ impl Membership {
     /// Probes a suspect soon, with a probability that makes a few of all informed members do so.
     /// This yields independent evidence at a cost that does not grow with the mesh.
     fn verify(&mut self, id: NodeId) {
-        let others = self.size().saturating_sub(2).max(1);
-        if self.rng.random_range(0..others) < VERIFIERS {
+        // The neighbours of the suspect need no dial, so a few of them are among the verifiers.
+        let others = match self.near.as_ref().filter(|near| near.contains(&id)) {
+            Some(near) => near.len(),
+            None => self.size().saturating_sub(2).max(1),
+        };
+        if self.rng.random_range(0..others) < VERIFIERS && self.permit_probe(id) {
             self.ring.hurry(id);
         }
     }
@@ -90,7 +94,7 @@ impl Membership {
                 self.emit(Event::Suspected(id));
             }
             self.spread_state_of(now, id);
-            self.charge(now, id);
+            self.charge_if_linked(now, id);
         } else if known.state == State::Suspect
             && incarnation == known.incarnation
             && self.add_accusers(now, id, accusers)

@@ -641,6 +641,9 @@ fn meta(settings: &Settings, role: MemberRole, instance: u64, replica: ReplicaId
     if settings.battery {
         Battery::InUse.say_in(&mut meta);
     }
+    if settings.metered {
+        crate::NetworkCost::Metered.say_in(&mut meta);
+    }
     meta.set_places(settings.told().map(|address| address.to_string()));
     meta
 }

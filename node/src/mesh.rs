@@ -582,7 +582,8 @@ impl Mesh {
     ///
     /// An application calls this when the machine changes between Wi-Fi and a mobile network. Keys
     /// are in sync on both. The content of [files](Self::files) waits for an unmetered network,
-    /// unless it is read on this node. The initial value comes from `settings.toml`.
+    /// unless it is read on this node. On a metered network, the node also keeps as few connections
+    /// as [on battery](Self::set_battery). The initial value comes from `settings.toml`.
     pub fn set_network_cost(&self, cost: NetworkCost) {
         if let Some(contents) = &self.running.contents {
             contents.traffic().set_cost(cost);

@@ -108,6 +108,8 @@ impl HolderService {
     pub(super) async fn run(mut self, mut errands: mpsc::Receiver<HolderErrand>) {
         let contents = self.tools.contents.clone();
         let (stop, mut cost) = (contents.stopping(), contents.traffic().follow_cost());
+        // The application may have changed the cost before this task began.
+        cost.mark_changed();
         loop {
             self.begin_due();
             self.carry_out();
@@ -120,7 +122,11 @@ impl HolderService {
                     Some(errand) => self.handle_errand(errand),
                     None => return,
                 },
-                Ok(()) = cost.changed() => self.schedule.retry(Instant::now()),
+                Ok(()) = cost.changed() => {
+                    let cost = *cost.borrow_and_update();
+                    self.tools.publish_cost(cost).await;
+                    self.schedule.retry(Instant::now());
+                }
                 () = contents.members_changed() => self.survey_soon(),
                 Some(ended) = self.tasks.join_next() => match ended {
                     Ok(event) => self.handle_event(event),

@@ -135,6 +135,14 @@ impl HolderTools {
         })
     }
 
+    /// Tells the core, and thus the other members, whether the network is metered.
+    pub(super) async fn publish_cost(&self, cost: crate::NetworkCost) {
+        if let Some(mesh) = self.mesh.upgrade() {
+            let set = mesh.call(move |node, clock| node.set_network_cost(clock.now, cost));
+            set.await.unwrap_or_default();
+        }
+    }
+
     /// Asks a member about contents, and wakes its link before if it rests.
     pub(super) async fn ask(self, asked: AskedMember) -> ServiceEvent {
         let member = asked.member;

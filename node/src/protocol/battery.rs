@@ -6,6 +6,8 @@
 //! keep messages that can wait until then. All its other links rest, as in a large mesh: a message
 //! over such a link wakes the node, directly or through a host.
 //!
+//! A node on a metered network behaves in the same way, because this also saves traffic.
+//!
 //! Members of release 0.1.0 do not support this. They stay connected with the node, and wake it.
 
 use std::collections::BTreeSet;
@@ -15,6 +17,7 @@ use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
 use super::members::publishes_release;
 use super::near::{Beside, RELAYS, hosts_of};
 use super::node::{Node, Output};
+use crate::NetworkCost;
 
 /// Whether a machine runs on battery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,20 +33,43 @@ pub enum Battery {
 impl Battery {
     /// Publishes this state in the description of a node.
     pub(crate) fn say_in(self, meta: &mut Meta) {
-        let value = match self {
-            Self::InUse => "1",
-            Self::NotInUse => "",
-        };
-        let said = meta.set_field(Meta::BATTERY, value);
-        said.expect("a digit stands between no fields");
+        say_reason(meta, BATTERY, (self == Self::InUse).then_some(BATTERY));
     }
+}
+
+impl NetworkCost {
+    /// Publishes this state in the description of a node.
+    pub(crate) fn say_in(self, meta: &mut Meta) {
+        say_reason(meta, METERED, (self == Self::Metered).then_some(METERED));
+    }
+}
+
+// The reasons in `Meta::BATTERY`. Earlier releases spare a member for any value of the field.
+const BATTERY: char = '1';
+const METERED: char = 'm';
+
+/// Replaces a reason to be spared, and keeps the other reason.
+fn say_reason(meta: &mut Meta, old: char, new: Option<char>) {
+    let reasons = meta.field(Meta::BATTERY).unwrap_or_default().chars();
+    let reasons: BTreeSet<char> = reasons.filter(|it| *it != old).chain(new).collect();
+    let said = meta.set_field(Meta::BATTERY, &String::from_iter(reasons));
+    said.expect("letters and digits separate no fields");
 }
 
 impl Node {
     /// Sets whether this machine runs on battery.
     pub fn set_battery(&mut self, now: Time, battery: Battery) {
+        self.change_reasons(now, |meta| battery.say_in(meta));
+    }
+
+    /// Sets whether the network of this machine is metered.
+    pub(crate) fn set_network_cost(&mut self, now: Time, cost: NetworkCost) {
+        self.change_reasons(now, |meta| cost.say_in(meta));
+    }
+
+    fn change_reasons(&mut self, now: Time, change: impl FnOnce(&mut Meta)) {
         let mut meta = self.meta().clone();
-        battery.say_in(&mut meta);
+        change(&mut meta);
         // `set_meta` drops addresses in favour of fields, so there is room for this one.
         let kept = self.set_meta(now, meta);
         debug_assert!(kept.is_ok(), "a field of a few letters breaks no limit");
@@ -133,6 +159,31 @@ fn is_member(member: &Member) -> bool {
     member.state != State::Left
 }
 
+/// Whether a member really runs on battery, and is not only spared because of its network.
+pub(super) fn uses_battery(member: &Member) -> bool {
+    let reasons = member.meta.field(Meta::BATTERY);
+    reasons.is_some_and(|reasons| reasons.contains(BATTERY))
+}
+
+/// Whether a member is treated as on battery, which includes members on a metered network.
 pub(super) fn is_on_battery(member: &Member) -> bool {
     member.meta.field(Meta::BATTERY).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_spared_until_both_reasons_have_ended() {
+        let mut meta = Meta::default();
+        NetworkCost::Metered.say_in(&mut meta);
+        Battery::NotInUse.say_in(&mut meta);
+        assert_eq!(meta.field(Meta::BATTERY), Some("m"));
+        Battery::InUse.say_in(&mut meta);
+        NetworkCost::Unmetered.say_in(&mut meta);
+        assert_eq!(meta.field(Meta::BATTERY), Some("1"));
+        Battery::NotInUse.say_in(&mut meta);
+        assert_eq!(meta.field(Meta::BATTERY), None);
+    }
 }

@@ -18,6 +18,7 @@ use meshwork_sync::Terms;
 use super::class::Class;
 use super::near::{Beside, RELAYS, beside, relays_of};
 use super::node::{Node, Output};
+use super::pacing::{DialPacer, WAKES_WITHIN};
 
 /// Settings that determine when links may rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +49,17 @@ pub(super) struct Links {
     pub(super) now: Time,
     /// Connected members.
     up: BTreeMap<NodeId, FarEnd>,
+    /// When data was last sent on each connection that may become idle.
+    sent_at: BTreeMap<NodeId, Time>,
+    pacer: DialPacer,
     resting: BTreeMap<NodeId, Resting>,
     /// Members that are alive according to others, but lost their connection or did not answer when
     /// their link was woken.
     missed: BTreeSet<NodeId>,
+    /// When each missed member is suspected unless it has connected.
+    suspect_at: BTreeMap<NodeId, Time>,
+    /// Whether this node has connections in a large mesh, and is not on battery.
+    is_paced: bool,
     /// The members with which this node stays connected. `None` in a small mesh, where these are
     /// all members.
     near: Option<BTreeSet<NodeId>>,
@@ -108,12 +116,14 @@ struct Resting {
 struct Waking {
     until: Time,
     is_slow: bool,
+    /// Whether the link is needed for data, and not only for gossip.
+    is_urgent: bool,
     frames: Vec<(Class, Vec<u8>)>,
     bytes: usize,
 }
 
-/// Time to establish a connection. Any reachable member answers sooner, also through a relay.
-const WAKES_WITHIN: Duration = Duration::from_secs(5);
+/// Time before the closing of an idle connection in which a frame may have been sent in vain.
+const CLOSES_WITHIN: Duration = Duration::from_secs(3);
 /// Maximum size of the frames that wait for a connection, in bytes. It equals the limit of an open
 /// connection. A single frame may be longer.
 const WAITING_BYTES_MAX: usize = 8 << 20;
@@ -127,6 +137,7 @@ impl Waking {
         Self {
             until: now + WAKES_WITHIN,
             is_slow: false,
+            is_urgent: false,
             frames: Vec::new(),
             bytes: 0,
         }
@@ -147,8 +158,12 @@ impl Links {
             config,
             now,
             up: BTreeMap::new(),
+            sent_at: BTreeMap::new(),
+            pacer: DialPacer::default(),
             resting: BTreeMap::new(),
             missed: BTreeSet::new(),
+            suspect_at: BTreeMap::new(),
+            is_paced: false,
             near: None,
             reach: 1,
             widen_at: None,
@@ -182,9 +197,12 @@ impl Links {
             return true;
         };
         let wakes = |link: &Resting| link.waking.is_some();
-        near.contains(&member.id)
+        let is_due = match self.pacer.is_waiting(member.id) {
+            true => self.pacer.has_turn(self.now, member.id),
+            false => near.contains(&member.id) || self.missed.contains(&member.id),
+        };
+        is_due
             || self.helpers.contains(&member.id)
-            || self.missed.contains(&member.id)
             || self.resting.get(&member.id).is_some_and(wakes)
     }
 
@@ -194,7 +212,11 @@ impl Links {
             .values()
             .filter_map(|link| link.waking.as_ref());
         let waking = waking.map(Waking::due).min();
-        [waking, self.widen_at].into_iter().flatten().min()
+        let suspect_at = self.suspect_at.values().copied().min();
+        [waking, suspect_at, self.widen_at, self.pacer.poll_timeout()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Stores the selected neighbours of this node.
@@ -212,14 +234,28 @@ impl Links {
         }
     }
 
-    /// Returns the members that should be connected and are not.
-    fn unreached(&self) -> impl Iterator<Item = NodeId> {
-        let near = self.near.iter().flatten().copied();
-        let near = near.filter(|peer| !self.is_up(*peer) && self.widen_at.is_some());
-        let slow = |link: &Resting| link.waking.as_ref().is_some_and(|waking| waking.is_slow);
-        let slow = self.resting.iter().filter(move |(_, link)| slow(link));
-        near.chain(self.missed.iter().copied())
-            .chain(slow.map(|(peer, _)| *peer))
+    /// Selects the relays through which this node seeks the members that it has not reached.
+    fn choose_helpers(&mut self, relays: &BTreeSet<NodeId>, suspects: &BTreeSet<NodeId>) {
+        let near = self.near.iter().flatten();
+        let near = near.filter(|peer| !self.is_up(**peer) && self.widen_at.is_some());
+        let unreached = near.chain(self.missed.difference(suspects));
+        let mut helpers: BTreeSet<NodeId> = unreached
+            .flat_map(|peer| relays_of(*peer, relays))
+            .collect();
+        for (peer, link) in &self.resting {
+            let Some(waking) = link.waking.as_ref().filter(|waking| waking.is_slow) else {
+                continue;
+            };
+            let mut relays = relays_of(*peer, relays);
+            if !waking.is_urgent {
+                // A single relay is tried, if possible without a further dial.
+                let fits = |relay: &NodeId| !suspects.contains(peer) && !suspects.contains(relay);
+                let best = relays.into_iter().filter(fits);
+                relays = best.max_by_key(|it| self.is_up(*it)).into_iter().collect();
+            }
+            helpers.extend(relays);
+        }
+        self.helpers = &helpers - suspects;
     }
 }
 
@@ -236,6 +272,7 @@ impl Node {
             self.begin_link(now, peer, terms);
         } else {
             self.links.missed.remove(&peer);
+            self.links.suspect_at.remove(&peer);
             let rested = self.links.resting.remove(&peer);
             if self.seeds.remove(&peer) {
                 self.membership.join(now, peer);
@@ -270,7 +307,8 @@ impl Node {
             // On battery, the connections to the relays that helped to find the member are closed
             // at once.
             let lets_go = was_slow && self.links.spared.is_everybody();
-            if was_alone || lets_go || self.links.is_near(peer) {
+            let was_paced = self.links.pacer.connected(peer);
+            if was_alone || lets_go || was_paced || self.links.is_near(peer) {
                 self.follow_links(now);
             } else if self.links.near.is_some() && !self.links.helpers.contains(&peer) {
                 // The driver closes this connection after a while without traffic.
@@ -283,11 +321,13 @@ impl Node {
     /// Handles the loss of a connection to a member.
     pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
         self.links.now = now;
+        self.links.sent_at.remove(&peer);
         if self.links.up.remove(&peer).is_some() {
             self.membership.handle_unreachable(now, peer);
             self.end_link(now, peer);
             if self.links.near.is_some() {
                 self.links.missed.insert(peer);
+                self.links.suspect_at.insert(peer, now + WAKES_WITHIN);
                 self.follow_links(now);
             }
         }
@@ -304,6 +344,12 @@ impl Node {
         }
         if let Some(other) = self.links.up.remove(&peer) {
             self.rest(peer, other);
+            let sent_at = self.links.sent_at.remove(&peer);
+            if sent_at.is_some_and(|at| at + CLOSES_WITHIN > now) {
+                // The frame may be lost, and reports of changes are not acknowledged.
+                self.end_link(now, peer);
+                self.begin_link(now, peer, other.terms);
+            }
             if self.links.up.is_empty() {
                 self.follow_links(now);
             }
@@ -341,7 +387,7 @@ impl Node {
 
     /// Updates the links after a change of the live members or of the connections.
     pub(super) fn follow_links(&mut self, now: Time) {
-        self.choose_links(now);
+        let waiting = self.choose_links(now);
         let live = self.membership.members();
         let live = live.filter(|member| member.state.is_live());
         let live = live.map(|member| (member.id, self.presumed(member)));
@@ -353,7 +399,7 @@ impl Node {
         let may_rest = links.near.is_some() && !links.up.is_empty();
         let stays = |peer: &NodeId, link: &Resting| match link.counts {
             true => {
-                may_rest
+                !links.up.is_empty()
                     && live
                         .get(peer)
                         .is_some_and(|now| link.other.instance == now.instance)
@@ -380,8 +426,9 @@ impl Node {
             self.begin_link(now, peer, other.terms);
         }
         let links = &mut self.links;
-        for peer in links.near.iter().flatten() {
-            if let Some(link) = links.resting.get_mut(peer) {
+        let turns = links.pacer.plan(now, waiting, links.up.len());
+        for (peer, link) in &mut links.resting {
+            if turns.contains(peer) || links.near.as_ref().is_none_or(|near| near.contains(peer)) {
                 // This link has become one that stays connected.
                 link.waking.get_or_insert_with(|| Waking::new(now));
             }
@@ -389,19 +436,14 @@ impl Node {
         self.follow_wants();
     }
 
-    /// Selects the members with which this node stays connected.
-    fn choose_links(&mut self, now: Time) {
+    /// Selects the members with which this node stays connected. Returns those that have to wait
+    /// for their turn to be dialled.
+    fn choose_links(&mut self, now: Time) -> BTreeMap<NodeId, State> {
         let is_member = |member: &&Member| member.state != State::Left;
         self.follow_batteries();
         let links = &mut self.links;
         let before = links.near.clone();
-        let members = self.membership.members().filter(is_member).count();
-        let is_small = members < links.config.all_connected_max;
-        if is_small && links.spared == Spared::default() {
-            (links.near, links.widen_at, links.reach) = (None, None, 1);
-            links.helpers.clear();
-            return self.tell_near(now, before.as_ref());
-        }
+        let count = self.membership.members().filter(is_member).count();
         // A node without any connection may wrongly believe that all other members are dead.
         let alone = links.up.is_empty();
         let sleeps = |member: &&Member| links.spared.speaks_first(&member.id);
@@ -409,6 +451,17 @@ impl Node {
         let members = members.filter(|member| alone || member.state.is_live());
         let members = members.filter(|member| !sleeps(member));
         let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
+        let unconnected = members.iter().filter(|id| !links.is_up(**id)).count();
+        links.pacer.count_members(now, count, unconnected);
+        // A mesh that grows quickly may be large in a moment.
+        let is_small = count < links.config.all_connected_max && !links.pacer.is_surge();
+        links.is_paced = !is_small && !alone && !links.spared.is_everybody();
+        if is_small && links.spared == Spared::default() {
+            (links.near, links.widen_at, links.reach) = (None, None, 1);
+            links.helpers.clear();
+            self.tell_near(now, before.as_ref());
+            return BTreeMap::new();
+        }
         let steady = self.steady();
         let steady = &steady & &members;
         let relays = if steady.len() < RELAYS {
@@ -422,18 +475,51 @@ impl Node {
         };
         let links = &self.links;
         let (rings, reach) = (links.config.rings, links.reach);
-        let mut beside = match is_small || links.spared.is_everybody() {
-            true => self.beside_batteries(),
-            false => beside(self.me, &members, rings, reach, |id| links.is_up(*id)),
+        let (mut waiting, mut suspects) = (BTreeMap::new(), BTreeSet::new());
+        let mut beside = if is_small || links.spared.is_everybody() {
+            self.beside_batteries()
+        } else if alone {
+            beside(self.me, &members, rings, reach, |_| false)
+        } else {
+            let all = self.membership.members();
+            let all = all.filter(|it| it.state == State::Suspect && !links.is_up(it.id));
+            suspects = all.map(|member| member.id).collect();
+            let beside;
+            (beside, waiting) = self.paced_neighbours(&members, &own, &suspects);
+            beside
         };
-        beside.near.extend(own);
-        beside.near.extend(self.guests());
-        let links = &mut self.links;
-        links.set_near(now, beside, members.len());
-        let unreached = links.unreached();
-        let helpers = unreached.flat_map(|peer| relays_of(peer, relays));
-        links.helpers = helpers.filter(|helper| *helper != self.me).collect();
+        let own = own.into_iter().filter(|it| !waiting.contains_key(it));
+        beside.near.extend(own.chain(self.guests()));
+        self.links.set_near(now, beside, members.len());
+        self.links.choose_helpers(relays, &suspects);
         self.tell_near(now, before.as_ref());
+        waiting
+    }
+
+    /// Returns the neighbours of a connected node in a large mesh, and the members to dial in turn.
+    ///
+    /// A neighbour is not probed before it was dialled. Until then, the next connected member on
+    /// the ring takes its place.
+    fn paced_neighbours(
+        &self,
+        members: &BTreeSet<NodeId>,
+        relays: &BTreeSet<NodeId>,
+        suspects: &BTreeSet<NodeId>,
+    ) -> (Beside, BTreeMap<NodeId, State>) {
+        let (links, rings) = (&self.links, self.links.config.rings);
+        let may_answer = |id: &NodeId| !links.missed.contains(id) && !suspects.contains(id);
+        let mut wanted = beside(self.me, members, rings, members.len(), may_answer).near;
+        wanted.extend(relays);
+        let up = members.iter().copied().filter(|id| links.is_up(*id));
+        let mut beside = beside(self.me, &up.collect(), rings, 1, |_| true);
+        beside.lacks = false;
+        beside.near.extend(wanted.intersection(&links.missed));
+        let waits = |id: &NodeId| match suspects.contains(id) {
+            true => Some((*id, State::Suspect)),
+            false => (may_answer(id) && !links.is_up(*id)).then_some((*id, State::Alive)),
+        };
+        let waiting = wanted.union(&links.missed).filter_map(waits).collect();
+        (beside, waiting)
     }
 
     /// Informs the parts of this node when the set of permanently connected members has changed.
@@ -457,7 +543,9 @@ impl Node {
     /// Wakes the link to a member if it rests.
     pub(crate) fn wake(&mut self, now: Time, peer: NodeId) {
         if let Some(link) = self.links.resting.get_mut(&peer) {
-            link.waking.get_or_insert_with(|| Waking::new(now));
+            link.waking
+                .get_or_insert_with(|| Waking::new(now))
+                .is_urgent = true;
             self.follow_wants();
         }
     }
@@ -509,7 +597,11 @@ impl Node {
         class: Class,
         frame: Vec<u8>,
     ) -> Option<Output> {
-        if self.links.is_up(to) || self.links.near.is_none() {
+        let links = &mut self.links;
+        if links.is_up(to) || (links.near.is_none() && !links.rests(to)) {
+            if links.near.is_some() && class != Class::Gossip {
+                links.sent_at.insert(to, links.now);
+            }
             return Some(Output::Send { to, class, frame });
         }
         let member = self.membership.member(to)?;
@@ -530,6 +622,7 @@ impl Node {
         let waking = link
             .waking
             .get_or_insert_with(|| Waking::new(self.links.now));
+        waking.is_urgent |= class != Class::Gossip;
         if waking.bytes > 0 && waking.bytes + frame.len() > WAITING_BYTES_MAX {
             self.handle_unsent(self.links.now, to, class, &frame);
         } else {
@@ -558,8 +651,14 @@ impl Node {
         for (peer, link) in late {
             if link.counts {
                 self.links.missed.insert(peer);
+                self.links.suspect_at.insert(peer, now);
                 self.membership.handle_unreachable(now, peer);
                 self.end_link(now, peer);
+            }
+        }
+        for (peer, _) in self.links.suspect_at.extract_if(.., |_, at| *at <= now) {
+            if self.links.is_paced && self.links.missed.contains(&peer) {
+                self.membership.handle_unanswered(now, peer);
             }
         }
         if self.links.widen_at.is_some_and(|at| at <= now) {

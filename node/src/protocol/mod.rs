@@ -18,6 +18,7 @@ mod members;
 mod near;
 mod news;
 mod node;
+mod pacing;
 mod places;
 mod requests;
 mod room;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Member, Meta, NodeId, State, Time};
 
-use super::battery::is_on_battery;
+use super::battery::uses_battery;
 use super::config::roles;
 use super::node::Node;
 
@@ -108,7 +108,7 @@ impl Node {
         RoomSurvey {
             offers: full.filter_map(offer).collect(),
             servers: self.placement().servers().clone(),
-            is_on_battery: is_on_battery(self.membership.me()),
+            is_on_battery: uses_battery(self.membership.me()),
         }
     }
 

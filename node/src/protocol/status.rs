@@ -7,7 +7,7 @@ use meshwork_membership::{Counters, Meta, NodeId, State, Time};
 use meshwork_sync::{Counts, Grant, Lag, StoreFailure};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::battery::is_on_battery;
+use super::battery::uses_battery;
 use super::node::Node;
 use super::room::MemberRoom;
 use meshwork_strong::StrongStatus;
@@ -407,7 +407,7 @@ impl Node {
                     partitions: placement.partitions_of(id).len(),
                     connected: self.links.is_up(id) || self.links.rests(id),
                     rests: self.links.rests(id),
-                    battery: is_on_battery(member),
+                    battery: uses_battery(member),
                     room_bytes: room.map(|room| room.mib.saturating_mul(1 << 20)),
                     room_is_full: room.is_some_and(|room| room.is_full),
                     disk: member.meta.field(Meta::DISK).map(str::to_owned),

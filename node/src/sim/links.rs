@@ -59,6 +59,7 @@ impl Inner {
             }
             return;
         };
+        self.machines[machine].meter.dialled(self.now, peer);
         let other = &self.machines[found];
         let there = addresses.contains(&other.address) && !other.is_frozen();
         if let Some(other_run) = other.running().filter(|_| there)
@@ -132,7 +133,7 @@ impl Inner {
         };
         let (a_instance, b_instance) = (instance(a), instance(b));
         for (machine, peer, instance) in [(a, b_id, b_instance), (b, a_id, a_instance)] {
-            self.machines[machine].meter.connected(now);
+            self.machines[machine].meter.connected(now, peer);
             self.on(machine, |process| {
                 process.node.handle_connected(now, peer, terms, instance);
             });

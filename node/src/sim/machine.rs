@@ -32,6 +32,8 @@ pub(crate) struct Machine {
     pub(crate) role: MemberRole,
     pub(crate) distance: Distance,
     pub(crate) disk: Disk,
+    /// Whether the node offers to store replicas and to vote.
+    pub(crate) stores: bool,
     pub(crate) clock: MachineClock,
     pub(crate) meter: Meter,
     /// Whether the node reports that it is on battery. The next node on this machine starts with

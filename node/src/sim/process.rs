@@ -136,7 +136,7 @@ impl Inner {
             zone: target.zone.clone(),
             weight: 64,
             roles: match target.battery {
-                _ if target.role == MemberRole::Ephemeral => 0,
+                _ if !target.stores || target.role == MemberRole::Ephemeral => 0,
                 // A voter constantly exchanges messages with the group, which would drain the
                 // battery.
                 Battery::InUse => roles::STORAGE,

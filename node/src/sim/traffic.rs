@@ -1,8 +1,9 @@
 //! The traffic of a machine, and how often it wakes the machine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meshwork_membership::Time;
+use meshwork_membership::{NodeId, Time};
 
 use super::world::World;
 
@@ -31,12 +32,29 @@ pub(crate) struct Meter {
     /// The frames about the strong group among those that the machine sent.
     strong_frames: u64,
     latest: Time,
+    dials: u64,
+    /// The start of each dial that has not led to a connection.
+    dialled: BTreeMap<NodeId, Time>,
 }
 
 /// The time that a radio stays awake after its last use.
 const STAYS_AWAKE: Duration = Duration::from_secs(1);
 
+/// The time for which a real dial repeats its packets. Simulated attempts in it count as one dial.
+const DIAL_LASTS: Duration = Duration::from_secs(5);
+
 impl Meter {
+    pub(crate) fn dialled(&mut self, now: Time, peer: NodeId) {
+        if self
+            .dialled
+            .get(&peer)
+            .is_none_or(|at| *at + DIAL_LASTS <= now)
+        {
+            self.dialled.insert(peer, now);
+            self.dials += 1;
+        }
+    }
+
     pub(crate) fn sent(&mut self, now: Time, bytes: usize) {
         self.so_far.frames_sent += 1;
         self.so_far.bytes_sent += bytes as u64;
@@ -57,7 +75,8 @@ impl Meter {
         self.used(now);
     }
 
-    pub(crate) fn connected(&mut self, now: Time) {
+    pub(crate) fn connected(&mut self, now: Time, peer: NodeId) {
+        self.dialled.remove(&peer);
         self.so_far.connections += 1;
         self.used(now);
     }
@@ -69,6 +88,24 @@ impl Meter {
 }
 
 impl World {
+    /// The number of connections that a machine has tried to open so far, with or without success.
+    ///
+    /// # Panics
+    /// If there is no such machine.
+    #[must_use]
+    pub fn dials(&self, machine: usize) -> u64 {
+        self.inner.borrow().machines[machine].meter.dials
+    }
+
+    /// Makes a machine a member that neither stores replicas nor votes, from the next start of its
+    /// node.
+    ///
+    /// # Panics
+    /// If there is no such machine.
+    pub fn store_nothing(&self, machine: usize) {
+        self.inner.borrow_mut().machines[machine].stores = false;
+    }
+
     /// The traffic of a machine so far, across restarts of its process.
     ///
     /// # Panics

@@ -312,6 +312,7 @@ impl Inner {
             role: MemberRole::Member,
             distance,
             disk,
+            stores: true,
             clock: MachineClock::default(),
             meter: Meter::default(),
             battery: Battery::NotInUse,

@@ -13,7 +13,8 @@ use crate::settings::Settings;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NetworkCost {
     /// The traffic is paid for by its amount, as on many mobile networks. The node sends no content
-    /// of files, and fetches only the content that a user asks for.
+    /// of files, and fetches only the content that a user asks for. It contacts other members as
+    /// rarely as a node on battery.
     Metered,
     /// The amount of traffic does not matter.
     #[default]

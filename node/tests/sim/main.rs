@@ -15,6 +15,7 @@ mod long_life;
 mod offline;
 #[cfg(feature = "planted")]
 mod planted;
+mod quiet;
 mod rest;
 mod roles;
 mod seeds;
