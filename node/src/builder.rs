@@ -602,7 +602,7 @@ fn open_node(
 ) -> Result<Node, OpenNode> {
     let mut node = Node::open(setup, store, Time::ZERO)?;
     node.set_sponsors(sponsors(credential));
-    node.note_lineage(wall_clock::now_ms(), credential.lineage().iter());
+    node.note_lineage(wall_clock::now_ms(), credential.links().iter());
     Ok(node)
 }
 

@@ -88,7 +88,10 @@ struct Body {
 pub struct Credential(Vec<Certificate>);
 
 /// The members of a certificate chain, each with its issuer.
-pub type Lineage = Vec<(NodeId, NodeId)>;
+pub type ChainLinks = Vec<(NodeId, NodeId)>;
+
+/// The same as [`ChainLinks`], with a fixed length.
+pub type Lineage = [Option<(NodeId, NodeId)>; Credential::CERTIFICATES_MAX];
 
 /// A certificate could not be issued, which is an error of the caller.
 ///
@@ -407,12 +410,19 @@ impl Credential {
     ///
     /// The last issuer is the mesh key, unless the chain was cut.
     #[must_use]
-    pub fn lineage(&self) -> Lineage {
+    pub fn links(&self) -> ChainLinks {
         let issued = |certificate: &Certificate| match certificate.issuer() {
             Issuer::Node(issuer) => (certificate.subject(), issuer),
             Issuer::Mesh => (certificate.subject(), certificate.mesh().as_node()),
         };
         self.0.iter().map(issued).collect()
+    }
+
+    /// The same as [`links`](Self::links), with a fixed length.
+    #[must_use]
+    pub fn lineage(&self) -> Lineage {
+        let mut links = self.links().into_iter();
+        core::array::from_fn(|_| links.next())
     }
 
     /// Returns the earliest expiry time in the chain, in seconds since 1970.

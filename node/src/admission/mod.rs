@@ -17,8 +17,8 @@ mod ticket;
 
 pub(crate) use certificate::{CONTINUES_MESH, name_is_fit};
 pub use certificate::{
-    Certificate, CertificateRequest, Credential, DecodeCredential, IssueCredential, Issuer,
-    Lineage, MAY_ADMIT, MeshId, RejectCredential,
+    Certificate, CertificateRequest, ChainLinks, Credential, DecodeCredential, IssueCredential,
+    Issuer, Lineage, MAY_ADMIT, MeshId, RejectCredential,
 };
 pub use invites::{
     Admission, DecodeInvite, InviteRecord, Invites, IssueInvite, Redeemed, RefuseTicket,

@@ -76,7 +76,10 @@ impl Leaving {
             None if node.is_handed_over() || now >= self.deadline => {
                 self.said_goodbye = Some(now);
                 farewell(node);
-                node.leave(now);
+                // A worker with undelivered writes has to return.
+                if !node.is_ephemeral() || node.is_handed_over() {
+                    node.leave(now);
+                }
             }
             Some(at) if now >= at + GOODBYE => {
                 if let Some(answer) = self.answer.take() {

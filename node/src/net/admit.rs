@@ -458,7 +458,7 @@ fn link_peer(peer: NodeId, path: LinkPath, instance: u64, credential: &Credentia
         name,
         expires_s: credential.expires_s(),
         may_admit: credential.may_admit(),
-        lineage: credential.lineage(),
+        lineage: credential.links(),
         version: VERSION_MIN,
         dialed: false,
     }

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::refusal::RefuseReason;
 use super::wire::JoinGrant;
-use crate::admission::{InviteRecord, Lineage, RefuseTicket, TicketId, TicketSecret};
+use crate::admission::{ChainLinks, InviteRecord, RefuseTicket, TicketId, TicketSecret};
 pub use crate::protocol::Class;
 
 /// An event of the network.
@@ -34,7 +34,7 @@ pub enum NetEvent {
         /// The display name from its certificate, without control characters.
         name: String,
         /// The members in its certificate chain, with their issuers.
-        lineage: Lineage,
+        lineage: ChainLinks,
         /// Whether its certificate lets it admit others. A ticket with limits gives no such right.
         may_admit: bool,
     },

@@ -25,7 +25,7 @@ use super::stats::NetStats;
 use super::trial::{Transport, Trial};
 use super::web::ReadCertificate;
 use crate::address::Address;
-use crate::admission::{Credential, InviteRecord, Lineage, RejectCredential};
+use crate::admission::{ChainLinks, Credential, InviteRecord, RejectCredential};
 use crate::locked::Locked;
 
 /// A running network.
@@ -169,7 +169,7 @@ impl Net {
 
     /// Returns the members in the certificate chain of a connected peer, with their issuers.
     #[must_use]
-    pub fn lineage(&self, peer: NodeId) -> Option<Lineage> {
+    pub fn lineage(&self, peer: NodeId) -> Option<ChainLinks> {
         self.shared
             .route(peer)
             .map(|route| route.peer.lineage.clone())

@@ -20,7 +20,7 @@ use super::path::LinkPath;
 use super::refusal::RefuseReason;
 use super::shared::{LaneEnd, NetShared};
 use super::wire::Kind;
-use crate::admission::Lineage;
+use crate::admission::ChainLinks;
 
 /// The part of a link that the driver keeps.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ pub(super) struct LinkPeer {
     /// Whether the peer can admit others.
     pub(super) may_admit: bool,
     /// The members in the certificate chain of the peer, with their issuers.
-    pub(super) lineage: Lineage,
+    pub(super) lineage: ChainLinks,
     /// The protocol version of the link.
     pub(super) version: u16,
     /// Whether this node dialled the peer.

@@ -167,7 +167,7 @@ impl NetShared {
             stop: CancellationToken::new(),
             placed: SetOnce::new(),
             changed: Notify::new(),
-            anchors: Locked::new(credential.lineage().into_iter().collect()),
+            anchors: Locked::new(credential.links().into_iter().collect()),
             credential: Locked::new(credential),
             desired: Locked::default(),
             routes: RwLock::default(),

@@ -4,9 +4,9 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use meshwork_membership::{Member, Meta, NodeId, State, Time};
+use meshwork_membership::{Member, MemberRole, NodeId, State, Time};
 use meshwork_strong::{Electorate, FoundingAuthority};
-use meshwork_sync::{MemberRetention, Terms};
+use meshwork_sync::MemberRetention;
 
 use super::clock::Clock;
 use super::config::roles;
@@ -72,16 +72,18 @@ impl Node {
     /// Whether a running member has a release that refuses long certificate chains.
     #[must_use]
     pub fn needs_short_chains(&self) -> bool {
-        let mut members = self.members();
-        members.any(|member| member.state.is_live() && !knows_enrolments(member))
+        self.without_roles().any(|member| member.state.is_live())
     }
 
-    fn staying(&self) -> impl Iterator<Item = &Member> {
-        self.all_members().filter(|it| it.state != State::Left)
+    /// Whether a member's record can go once the list has forgotten the member. A limited worker that
+    /// is only cut off needs its record to return.
+    fn is_passing(&self, member: &Member) -> bool {
+        let is_worker = member.meta.role() == MemberRole::Ephemeral;
+        member.state == State::Left || is_worker && self.grants_of(member.id).is_none()
     }
 
     fn all_collect(&self) -> bool {
-        self.membership.has_list() && self.staying().all(knows_enrolments)
+        self.membership.has_list() && self.without_roles().next().is_none()
     }
 
     /// Records the departures that the member list shows.
@@ -89,7 +91,7 @@ impl Node {
         if self.is_limited() {
             return;
         }
-        let passing = self.members().filter(|member| is_passing(member));
+        let passing = self.members().filter(|member| self.is_passing(member));
         let passing = passing.map(|member| member.id).collect();
         let passed = core::mem::replace(&mut self.departures.passing, passing);
         for id in &passed | &self.departures.passing {
@@ -118,10 +120,10 @@ impl Node {
         self.departures.collect_at = now + COLLECT_EVERY;
         // The list reports no event when it forgets a member that has left.
         self.follow_departures();
-        let listed: BTreeSet<NodeId> = self.staying().map(|member| member.id).collect();
+        let listed: BTreeSet<NodeId> = self.present_members().map(|member| member.id).collect();
         if !self.is_limited() && self.membership.has_list() {
             self.enrol_chains(listed.iter().copied());
-            let running = self.staying().filter(|it| it.state == State::Alive);
+            let running = self.present_members().filter(|it| it.state == State::Alive);
             for id in running.map(|member| member.id).collect::<Vec<_>>() {
                 self.replication.administer().renew_enrolment(id);
             }
@@ -154,21 +156,14 @@ impl Node {
             None if !has_departed => return FoundingAuthority::Operator,
             Some(_) | None => {}
         }
-        let members = || self.staying().filter(|it| self.grants_of(it.id).is_none());
+        let members = || {
+            self.present_members()
+                .filter(|it| self.grants_of(it.id).is_none())
+        };
         let voters = members().filter(|member| member.meta.roles & roles::VOTER != 0);
         FoundingAuthority::Administrators(Electorate {
             members: members().map(|member| member.id).collect(),
             voters: voters.map(|member| member.id).collect(),
         })
     }
-}
-
-/// Whether a member will not return after the list has forgotten it.
-fn is_passing(member: &Member) -> bool {
-    member.state == State::Left
-}
-
-fn knows_enrolments(member: &Member) -> bool {
-    let version = member.meta.field(Meta::PROTOCOL);
-    version.and_then(|version| version.parse().ok()) >= Some(Terms::V4)
 }

@@ -46,7 +46,7 @@ impl Node {
 
     /// Returns the replica id of each member, if all members run a release that can use it.
     fn stores(&self) -> BTreeMap<NodeId, ReplicaId> {
-        let members = || self.all_members().filter(|it| it.state != State::Left);
+        let members = || self.present_members();
         match members().all(publishes_release) {
             true => members()
                 .map(|member| (member.id, ReplicaId::from_bytes(member.meta.replica)))

@@ -90,6 +90,30 @@ pub struct NodeSetup {
     pub random_seed: u64,
 }
 
+impl NodeSetup {
+    const fn identity(&self) -> meshwork_sync::Identity {
+        meshwork_sync::Identity {
+            node: self.id,
+            replica: self.replica,
+            mesh_key: self.mesh_key,
+            origin: self.origin,
+        }
+    }
+
+    fn strong(&self) -> StrongSetup {
+        StrongSetup {
+            me: self.id,
+            replica: self.replica,
+            origin: self.origin,
+            founder: self.founder,
+            ability: ability(self.meta.roles),
+            config: self.config.strong.clone(),
+            // The strong group gets a different random sequence.
+            random_seed: !self.random_seed,
+        }
+    }
+}
+
 /// An action that the driver must perform.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -193,43 +217,28 @@ impl Node {
         // A node that was admitted by another one and knows no members has lost its list, and
         // stopped before it received another.
         let has_lost_list = remembered.len() < 2 && setup.founder != setup.id;
+        let (identity, strong) = (setup.identity(), setup.strong());
         let mut meta = setup.meta;
         if let Some(store) = own.and_then(|own| own.meta.field(Meta::INSTEAD_OF)) {
             meta.set_field(Meta::INSTEAD_OF, store)?;
         }
-        let NodeConfig {
-            membership,
-            replication,
-            strong,
-            links,
-        } = setup.config;
-        let strong = StrongSetup {
-            me: setup.id,
-            replica: setup.replica,
-            origin: setup.origin,
-            founder: setup.founder,
-            ability: ability(meta.roles),
-            config: strong,
-            // The strong group gets a different random sequence.
-            random_seed: !setup.random_seed,
-        };
-
-        let identity = meshwork_sync::Identity {
-            node: setup.id,
-            replica: setup.replica,
-            mesh_key: setup.mesh_key,
-            origin: setup.origin,
-        };
+        let config = setup.config;
         let replication = Replication::open(
             &identity,
-            replication,
+            config.replication,
             setup.merges,
             Arc::clone(&store),
             now,
         )?;
         let meta = with_assigned_role(&meta, setup.id, replication.policies()).unwrap_or(meta);
-        let mut members =
-            Membership::new(setup.id, meta, floor, membership, setup.random_seed, now)?;
+        let mut members = Membership::new(
+            setup.id,
+            meta,
+            floor,
+            config.membership,
+            setup.random_seed,
+            now,
+        )?;
 
         remembered.retain(|other| other.id != setup.id);
         let known = remembered.iter().map(|other| &other.id);
@@ -250,7 +259,7 @@ impl Node {
             replication,
             strong,
             batches: SharedBatches::default(),
-            links: Links::new(links, now),
+            links: Links::new(config.links, now),
             seeds,
             wanted: BTreeMap::new(),
             barred: BTreeSet::new(),
