@@ -20,6 +20,9 @@ pub enum SyncError {
     /// This node has not reached any member since it joined.
     #[error("this node has not reached another member since it joined")]
     Alone,
+    /// All keys have arrived, but the content of this number of files has not.
+    #[error("the content of {0} files has yet to be copied to other members")]
+    Files(usize),
 }
 
 /// Pause between two checks, which doubles up to the maximum.
@@ -36,11 +39,26 @@ impl Mesh {
     }
 
     async fn is_synced_under(&self, prefix: Option<Prefix>) -> Result<(), RequestError<SyncError>> {
+        let files = self.undelivered_files(prefix.as_ref()).await;
         let undelivered = self.call(move |node, _| node.undelivered(prefix.as_ref()));
         match undelivered.await.ok_or(RequestError::Stopped)? {
+            Some(undelivered) if undelivered.is_empty() && files > 0 => {
+                Err(SyncError::Files(files).into())
+            }
             Some(undelivered) if undelivered.is_empty() => Ok(()),
             Some(undelivered) => Err(SyncError::Waiting(undelivered).into()),
             None => Err(SyncError::Alone.into()),
+        }
+    }
+
+    /// Contents have no names, so they count only without a prefix.
+    async fn undelivered_files(&self, prefix: Option<&Prefix>) -> usize {
+        let has_servers = self.call(|node, _| !node.placement().servers().is_empty());
+        match &self.running.contents {
+            Some(contents) if prefix.is_none() && has_servers.await == Some(true) => {
+                contents.undelivered().await
+            }
+            Some(_) | None => 0,
         }
     }
 
@@ -48,7 +66,7 @@ impl Mesh {
     /// before a phone sleeps.
     ///
     /// In a mesh with a single [server](crate::Builder::server), it does not wait for sleeping
-    /// replicas once the server has the writes.
+    /// replicas once the server has the writes. With servers, it also waits for the content of files.
     ///
     /// # Errors
     /// The same as for [`is_synced`](Self::is_synced), if `patience` ends first. The writes are
@@ -73,7 +91,9 @@ impl Mesh {
         loop {
             let asked = prefix.clone();
             let arrived = self.call(move |node, _| node.has_arrived(asked.as_ref()));
-            if arrived.await.ok_or(RequestError::Stopped)? {
+            if arrived.await.ok_or(RequestError::Stopped)?
+                && self.undelivered_files(prefix.as_ref()).await == 0
+            {
                 return Ok(());
             }
             let left = until.saturating_duration_since(Instant::now());

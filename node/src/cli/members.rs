@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meshwork::MemberRole;
 use meshwork::internals::doors::answers::members::{
     MemberList, MemberRemoved, MemberRights, NamedMember,
 };
@@ -53,7 +54,7 @@ enum MembersCommand {
 #[command(after_help = "\
 One server stores every key. With three servers, other members store only their mirrors and caches, \
 so they can sleep at any time. The role overrides `server` in the settings of the machine. Keep the \
-other members running until `meshwork status` on a new server shows no more copying.
+other members running until `meshwork sync` succeeds on them and on the new server.
 
 Examples:
   meshwork members role cellar server
@@ -179,18 +180,25 @@ fn role(folder: &Path, args: &RoleArgs) -> Result<(), Failure> {
 /// Describes the data that the removal of a member would lose or endanger.
 fn loss(door: &NodeClient, node: &str) -> Option<String> {
     let report: NodeReport = door.get("status").ok()?;
-    let share = report
-        .availability
-        .members
-        .get(&report.status.find(node).ok()?.id)?;
+    let (id, shares) = (
+        &report.status.find(node).ok()?.id,
+        &report.availability.members,
+    );
+    let share = shares.get(id)?;
     let losses = [
         (share.last_copies, "would lose every replica"),
         (share.at_risk, "would remain only on members that are down"),
     ];
     let losses = losses.iter().filter(|(count, _)| *count > 0);
-    let losses: Vec<String> = losses
+    let mut losses: Vec<String> = losses
         .map(|(count, fate)| format!("{} {fate}", partitions(*count)))
         .collect();
+    let servers = shares
+        .iter()
+        .filter(|(_, it)| it.role == MemberRole::Server);
+    if servers.map(|(id, _)| id).eq([id]) {
+        losses.push("the mesh would lose the keys and files that its only server stored while the other members were off".into());
+    }
     (!losses.is_empty()).then(|| losses.join("; "))
 }
 

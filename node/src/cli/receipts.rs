@@ -94,6 +94,12 @@ pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
 }
 
 fn waiting(answer: &DeliveryStatus) -> String {
+    if let Some(files) = answer.files {
+        return format!(
+            "not copied yet: the content of {}",
+            output::counted(files, "file")
+        );
+    }
     if answer.alone {
         return "this node has not reached another member since it joined".into();
     }

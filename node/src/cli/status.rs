@@ -355,12 +355,15 @@ mod tests {
             replaced_by: Some("d".into()),
             ..member("c", "down", 0)
         };
-        assert_eq!(row(&replaced)[2], "down for 1m 1s, replaced by d");
+        assert_eq!(
+            row(&replaced, MemberRole::Member)[2],
+            "down for 1m 1s, replaced by d"
+        );
         let full = MemberStatus {
             disk: Some("full".into()),
             ..member("c", "alive", 1)
         };
-        assert_eq!(row(&full)[2], "alive, disk full");
+        assert_eq!(row(&full, MemberRole::Member)[2], "alive, disk full");
         let shown = table(&[member("\u{1b}[2J", "down", 2), member("a", "alive", 0)]);
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(

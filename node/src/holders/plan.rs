@@ -365,7 +365,8 @@ impl HolderPlan {
             };
         }
         let server = asking.next_of(&asking.servers);
-        if kept >= asking.copies && server.is_none() {
+        let server_takes = asking.servers.iter().any(|it| asking.taking.contains(it));
+        if kept >= asking.copies && server.is_none() && !server_takes {
             return self.end(id, CareResult::Safe);
         }
         let (others, taking) = (asking.keep.len(), asking.taking.len());

@@ -285,6 +285,29 @@ impl CareSchedule {
         alone.count() + self.urgent.len() + self.working.len() + self.sweep.listed.len()
     }
 
+    /// Returns the number of contents that are being copied, or that fewer than `others_min` other
+    /// members keep. A caller waits for them, so they are examined again soon.
+    pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
+        let is_open = |short: &ShortContent| short.taking > 0 || short.others < others_min;
+        let (soon, mut open) = (now + RETRY_FIRST, 0);
+        for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
+            open += 1;
+            if short.due > soon && self.due.remove(&(short.due, *id)) {
+                short.due = soon;
+                self.due.insert((soon, *id));
+            }
+        }
+        let is_new = |(content, aim): &&(ListedContent, HolderAim)| {
+            *aim != HolderAim::Free && !self.short.contains_key(&content.id)
+        };
+        let unexamined = self
+            .urgent
+            .iter()
+            .chain(self.working.values())
+            .filter(is_new);
+        (open + unexamined.count()).max(usize::from(self.sweep.is_urgent))
+    }
+
     /// Whether all contents were looked after since the last change of members.
     pub(super) fn is_examined(&self) -> bool {
         let sweep = &self.sweep;

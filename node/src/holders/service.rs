@@ -355,6 +355,7 @@ impl HolderService {
                 let holders = self.plan.likely_holders(id);
                 reply(answer, holders);
             }
+            HolderErrand::Undelivered(answer) => reply(answer, self.undelivered()),
             HolderErrand::HandOver { patience, answer } => self.leave(patience, answer),
         }
     }
@@ -385,6 +386,19 @@ impl HolderService {
             }
         }
         self.survey = Some(survey);
+    }
+
+    fn undelivered(&mut self) -> usize {
+        let servers = self.survey.as_ref().map(|survey| &survey.servers);
+
+        // A server does not wait for sleeping laptops.
+        let is_server = servers.is_some_and(|servers| servers.contains(&self.me));
+        let now = Instant::now();
+        // Other members may have to hold the contents after a change that is not surveyed yet.
+        let is_outdated = self.survey_at <= now + SURVEY_PAUSE;
+        self.schedule
+            .undelivered(now, usize::from(!is_server))
+            .max(is_outdated.into())
     }
 
     /// Looks at the members soon, because there are news about them.

@@ -122,7 +122,8 @@ impl Node {
             }
         }
         let problems = [
-            self.unreadable(&found, &shares),
+            self.unreadable(&found, &shares)
+                .or_else(|| self.servers_down()),
             self.overdue(now),
             self.roles_on_hold(),
         ];
@@ -162,6 +163,20 @@ impl Node {
                 "{percent} % of the keys have no running replica: they are on {holders}. {step}"
             ),
             command: command.into(),
+        })
+    }
+
+    fn servers_down(&self) -> Option<ReplicaProblem> {
+        let servers = self.placement().servers();
+        if servers.iter().any(|id| self.is_running(*id)) {
+            return None;
+        }
+        let down = names(servers.iter().filter_map(|id| self.member(*id)))?;
+        Some(ReplicaProblem {
+            text: format!(
+                "No server is running, so reads may miss writes from a time when other members were off. On {down}, run"
+            ),
+            command: "meshwork up".into(),
         })
     }
 

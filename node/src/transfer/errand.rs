@@ -48,6 +48,8 @@ pub(crate) enum HolderErrand {
         id: ContentId,
         answer: oneshot::Sender<Vec<NodeId>>,
     },
+    /// Count the contents that are on their way to other members, or that wait for one.
+    Undelivered(oneshot::Sender<usize>),
     /// The node is about to leave the mesh: let other members keep its contents. The answer is the
     /// number of contents that only this node has.
     HandOver {
@@ -82,6 +84,13 @@ impl Contents {
         let errand = |answer| HolderErrand::Holders { id, answer };
         let holders = run_errand(&self.0.errands, errand).await;
         holders.unwrap_or_default()
+    }
+
+    /// Returns the number of contents that this node still has to copy to other members.
+    pub(crate) async fn undelivered(&self) -> usize {
+        run_errand(&self.0.errands, HolderErrand::Undelivered)
+            .await
+            .unwrap_or_default()
     }
 
     /// Lets other members keep the contents of this node, because it is about to leave. Returns the

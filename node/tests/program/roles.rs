@@ -78,3 +78,25 @@ fn the_removal_of_the_last_replica_is_announced_and_reported() {
     let removed = worker.json(&["members", "remove", "nas", "--yes", "--json"]);
     assert_eq!(removed["lost_partitions"], 4_096);
 }
+
+#[test]
+fn sync_waits_for_the_content_of_files_and_the_only_server_goes_with_a_warning() {
+    let mut server = Site::with(&["init", "--mesh", "home", "--name", "nas", "--server"]);
+    let laptop = Site::joined("laptop", &server.invite());
+    until_settled(&[&server, &laptop]);
+    let film = vec![7; 4_000_000];
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("film");
+    std::fs::write(&path, &film).unwrap();
+    eventually("the laptop offers room", || {
+        server.json(&["members", "--json"])[1]
+            .get("room_bytes")
+            .map(drop)
+    });
+    server.ok(&["files", "put", "out/", path.to_str().unwrap()]);
+    server.ok(&["sync", "--wait", "40s"]);
+    server.kill();
+    until_shown(&laptop, "No server is running");
+    assert!(laptop.run(&["files", "get", "out/film", "-o", "-"]).stdout == film);
+    laptop.refuses(&["members", "remove", "nas"], 2, "its only server");
+}

@@ -73,7 +73,11 @@ pub struct DeliveryStatus {
     pub alone: bool,
     /// Keys with changes that wait for other replicas.
     pub keys: u64,
-    /// The size of these changes.
+    /// Files with content that waits for other members, once all keys have arrived. Only meshes with
+    /// servers count them. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<usize>,
+    /// The size of the changes of keys.
     pub bytes: u64,
     /// Partitions to sync with other replicas first.
     pub partitions: u64,

@@ -62,6 +62,10 @@ pub(super) async fn sync(
                 .flatten(),
             ..DeliveryStatus::default()
         },
+        Err(RequestError::Refused(SyncError::Files(files))) => DeliveryStatus {
+            files: Some(files),
+            ..DeliveryStatus::default()
+        },
         Err(RequestError::Refused(SyncError::Alone)) => DeliveryStatus {
             alone: true,
             ..DeliveryStatus::default()
@@ -90,6 +94,7 @@ fn waiting(undelivered: Undelivered, status: &Status) -> DeliveryStatus {
     DeliveryStatus {
         synced: false,
         copies: None,
+        files: None,
         alone: false,
         keys,
         bytes,

@@ -303,9 +303,7 @@ impl Plan {
     ) -> Result<GoodEnd, Violation> {
         let on_battery = self.on_battery();
         world.begin_on_battery(&on_battery);
-        for machine in 0..self.servers() {
-            world.set_role(machine, MemberRole::Server);
-        }
+        (0..self.servers()).for_each(|machine| world.set_role(machine, MemberRole::Server));
         world.start(0);
         world.sleep(secs(1)).await;
         (1..self.nodes).for_each(|machine| world.start(machine));
