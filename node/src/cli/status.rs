@@ -349,8 +349,11 @@ mod tests {
             round_trip_ms: Some(12.5),
             ..member("c", "alive", 1)
         };
-        assert_eq!(row(&linked(None))[7], "direct, 12.5 ms");
-        assert_eq!(row(&linked(Some("cellar")))[7], "through cellar, 12.5 ms");
+        assert_eq!(row(&linked(None), MemberRole::Member)[7], "direct, 12.5 ms");
+        assert_eq!(
+            row(&linked(Some("cellar")), MemberRole::Member)[7],
+            "through cellar, 12.5 ms"
+        );
         let replaced = MemberStatus {
             replaced_by: Some("d".into()),
             ..member("c", "down", 0)
@@ -364,7 +367,10 @@ mod tests {
             ..member("c", "alive", 1)
         };
         assert_eq!(row(&full, MemberRole::Member)[2], "alive, disk full");
-        let shown = table(&[member("\u{1b}[2J", "down", 2), member("a", "alive", 0)]);
+        let shown = table(
+            &[member("\u{1b}[2J", "down", 2), member("a", "alive", 0)],
+            &Availability::default(),
+        );
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(
             lines,
