@@ -78,23 +78,24 @@ impl Reach {
 
 /// Warns on standard error that an answer may be outdated.
 pub(crate) fn note_stale(door: &NodeClient) {
-    output::note(format_args!(
-        "# may be outdated: {}",
-        too_few_replicas(door)
-    ));
+    note_few_replicas(door, "may be outdated");
 }
 
-/// Says that too few replicas can be reached, and how many are running.
-pub(crate) fn too_few_replicas(door: &NodeClient) -> String {
+/// Warns of the effect of too few reachable replicas, and says how many are running.
+pub(crate) fn note_few_replicas(door: &NodeClient, effect: &str) {
+    output::note(format_args!(
+        "# {effect}: too few replicas can be reached (see `meshwork status`)"
+    ));
     let found = door
         .get("status")
         .map(|it: NodeReport| it.availability)
         .ok();
-    let found = found.filter(|it| it.partitions_without_quorum > 0);
-    let copies = found.map_or_else(String::new, |it| {
-        format!(", for some keys {} of {}", it.running_least, it.replicas)
-    });
-    format!("too few replicas can be reached{copies} (see `meshwork status`)")
+    if let Some(found) = found.filter(|it| it.partitions_without_quorum > 0) {
+        let (running, replicas) = (found.running_least, found.replicas);
+        output::note(format_args!(
+            "# some keys have {running} of {replicas} replicas running"
+        ));
+    }
 }
 
 /// Bytes in JSON, as the API reads and writes them.

@@ -95,10 +95,7 @@ pub(crate) fn run(folder: &Path, args: &LsArgs) -> Result<(), Failure> {
             "# list may be incomplete: no reachable replica has all keys of {missing} of 4096 partitions. See which members are offline: `meshwork status`"
         ));
     } else if stale {
-        output::note(format_args!(
-            "# list may be incomplete: {}",
-            super::key::too_few_replicas(&door)
-        ));
+        super::key::note_few_replicas(&door, "list may be incomplete");
     }
     Ok(())
 }
