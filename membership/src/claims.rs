@@ -322,7 +322,10 @@ impl Membership {
         while self.table.gone() > self.config.dead_remembered_max {
             // Members that are down may return, so removed members must leave room for them.
             let removed_max = self.config.dead_remembered_max / 2;
-            let Some(id) = self.table.least_worth_remembering(removed_max) else {
+            let Some(id) = self
+                .table
+                .least_worth_remembering(removed_max, &self.pinned)
+            else {
                 return;
             };
             match self.table.down().contains(&id) {

@@ -9,10 +9,13 @@
 //!   incarnation, so the later deadline wins on all nodes.
 //! * An expired member leaves a tombstone with its last incarnation. A peer that still reports the
 //!   member is told of the expiry. If the member is alive, it refutes this like any accusation.
+//!   The tombstone also overrules a node that wants to keep the member: the other nodes did not need
+//!   it, and a laptop with an old list must not bring it back.
 //!
 //! Ephemeral members hold no data. They expire within minutes and leave no tombstone.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use crate::message::{Claim, INCARNATION_MAX, Message, Purpose};
 use crate::{Event, MemberRole, Membership, Meta, NodeId, State, Time};
@@ -75,6 +78,12 @@ impl Membership {
             self.postpone(now, id);
             self.spread_dead(now, id);
         }
+    }
+
+    /// Sets the dead members that stay in the list beyond
+    /// [`Config::dead_remembered_max`](crate::Config::dead_remembered_max). The caller bounds their number.
+    pub fn set_pinned(&mut self, members: BTreeSet<NodeId>) {
+        self.pinned = members;
     }
 
     /// Returns for how long a member stays in the list after it has gone down or left.

@@ -38,6 +38,8 @@ pub struct Membership {
     pub(crate) rng: ChaCha8Rng,
     pub(crate) table: Table,
     pub(crate) expired: BTreeMap<NodeId, Tombstone>,
+    /// Dead members that stay although the list of gone members is full.
+    pub(crate) pinned: BTreeSet<NodeId>,
     pub(crate) ring: Ring,
     /// The members that this node probes and sends news to, or `None` for all.
     pub(crate) near: Option<BTreeSet<NodeId>>,
@@ -147,6 +149,7 @@ impl Membership {
             clocks: Clocks::new(&config, now, &mut rng),
             table: Table::default(),
             expired: BTreeMap::new(),
+            pinned: BTreeSet::new(),
             ring: Ring::default(),
             near: None,
             far_probe: None,

@@ -70,10 +70,13 @@ impl Meta {
     /// members. Both came with version 4 of the protocol.
     #[must_use]
     pub fn knows_roles(&self) -> bool {
-        let version = self
-            .field(Self::PROTOCOL)
-            .and_then(|text| text.parse::<u16>().ok());
-        version >= Some(4)
+        self.protocol() >= Some(4)
+    }
+
+    /// Returns the newest protocol version of the member, if it publishes one.
+    #[must_use]
+    pub fn protocol(&self) -> Option<u16> {
+        self.field(Self::PROTOCOL)?.parse().ok()
     }
 }
 

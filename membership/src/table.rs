@@ -297,8 +297,12 @@ impl Table {
     ///
     /// Removed members come last, because a member can return after it was
     /// dropped. If there are more than `removed_max` of them, the one that was removed first is
-    /// dropped instead.
-    pub(crate) fn least_worth_remembering(&self, removed_max: usize) -> Option<NodeId> {
+    /// dropped instead. `pinned` members are never dropped.
+    pub(crate) fn least_worth_remembering(
+        &self,
+        removed_max: usize,
+        pinned: &BTreeSet<NodeId>,
+    ) -> Option<NodeId> {
         let first_removed = || self.removed().min_by_key(|record| record.member.since);
         if self.removed().count() > removed_max {
             return first_removed().map(|record| record.member.id);
@@ -306,12 +310,14 @@ impl Table {
         let gone = || {
             self.deadlines
                 .iter()
+                .filter(|(_, id)| !pinned.contains(id))
                 .filter_map(|(_, id)| self.records.get(id))
                 .filter(|record| !record.member.state.is_live())
         };
         gone()
             .find(|record| record.member.meta.role() == MemberRole::Ephemeral)
             .or_else(|| gone().find(|record| !record.was_heard()))
+            .or_else(|| gone().find(|record| record.member.state == State::Left))
             .or_else(|| gone().next())
             .or_else(first_removed)
             .map(|record| record.member.id)

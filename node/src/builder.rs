@@ -416,8 +416,7 @@ impl Builder {
 
     /// Reads the node in the folder, and applies its settings.
     fn load(&mut self) -> Result<Member, LoadMember> {
-        let mut member = Member::load(&self.folder)?;
-        let (_, role) = Settings::read_with_role(&self.folder)?;
+        let (mut member, role) = Member::load_with_role(&self.folder)?;
         if role != MemberRole::Member {
             self.role = role;
         }

@@ -453,6 +453,14 @@ impl Mesh {
             Some(contents) => contents.hand_over(patience / 4 * 3).await?,
             None => 0,
         };
+        // A worker with undelivered files has to return, so it announces no departure.
+        if self.running.is_ephemeral && files_left > 0 {
+            self.halt().await;
+            return Some(Departure {
+                handed_over: false,
+                files_left,
+            });
+        }
         let patience = patience.saturating_sub(begun.elapsed());
         let are_keys = self.ask(|answer| Command::Leave { patience, answer }).await;
         if are_keys.is_some() || self.status().await.is_none() {

@@ -407,6 +407,11 @@ impl Member {
     /// # Errors
     /// [`LoadMember`].
     pub fn load(folder: &Path) -> Result<Self, LoadMember> {
+        Ok(Self::load_with_role(folder)?.0)
+    }
+
+    /// The same as [`load`](Self::load), and returns the role in the settings.
+    pub(crate) fn load_with_role(folder: &Path) -> Result<(Self, MemberRole), LoadMember> {
         let record = Record::read(folder)?;
         let damaged = || LoadMember::Damaged {
             path: folder.join(file::MEMBER),
@@ -424,15 +429,17 @@ impl Member {
                 folder: folder.to_path_buf(),
                 source,
             })?;
-        Ok(Self {
+        let (settings, role) = Settings::read_with_role(folder)?;
+        let member = Self {
             keypair,
             mesh: record.mesh,
             mesh_name: record.mesh_name,
             founder: record.founder,
             credential,
             seeds: record.seeds.into_iter().collect(),
-            settings: Settings::read(folder)?,
-        })
+            settings,
+        };
+        Ok((member, role))
     }
 
     /// Whether [`continue_mesh`] has set up this node.

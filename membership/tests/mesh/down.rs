@@ -187,3 +187,17 @@ fn newer_metadata_do_not_lower_the_incarnation_of_a_dead_member() {
     tell(&mut sim, State::Alive, 70, meta);
     assert_eq!(sim.state(2, 0), Some(State::Down));
 }
+
+#[test]
+fn a_pinned_member_stays_in_a_full_list() {
+    let config = Config {
+        dead_remembered_max: 1,
+        ..Config::lan()
+    };
+    let mut sim = Sim::settled(1, 3, config);
+    kill(&mut sim, 1);
+    sim.act(0, |core, _| core.set_pinned([id(1)].into()));
+    sim.crash(2);
+    sim.run_until(secs(120), |sim| sim.state(2, 0).is_none());
+    assert_eq!(sim.state(1, 0), Some(State::Down));
+}

@@ -196,7 +196,7 @@ fn loss(door: &NodeClient, node: &str) -> Option<String> {
     let servers = shares
         .iter()
         .filter(|(_, it)| it.role == MemberRole::Server);
-    if servers.map(|(id, _)| id).eq([id]) {
+    if share.was_sole_server || servers.map(|(id, _)| id).eq([id]) {
         losses.push("the mesh would lose the keys and files that its only server stored while the other members were off".into());
     }
     (!losses.is_empty()).then(|| losses.join("; "))

@@ -333,7 +333,7 @@ impl Admit {
 
 /// Whether all running members accept the certificates of an issuer with a chain of this length.
 fn fits_mesh(node: &Node, certificates: usize) -> bool {
-    certificates < Credential::SHORT_CERTIFICATES_MAX || !node.needs_short_chains()
+    certificates < Credential::SHORT_CERTIFICATES_MAX || !node.runs_earlier_release()
 }
 
 fn grant(redeemed: Redeemed, name: String, member: &Member) -> JoinAnswer {

@@ -42,6 +42,9 @@ pub struct MemberShare {
     pub last_copies: usize,
     /// Number of further partitions of the member that have all other replicas on dead members.
     pub at_risk: usize,
+    /// Whether the member was the only server, so that it may have writes that no other member has.
+    #[serde(default)]
+    pub was_sole_server: bool,
 }
 
 /// A problem of the placement, and its cure.
@@ -76,6 +79,7 @@ impl Node {
                 it.id,
                 MemberShare {
                     role: it.meta.role(),
+                    was_sole_server: self.last_copies.sole_servers.contains(&it.id),
                     ..MemberShare::default()
                 },
             )
@@ -126,6 +130,7 @@ impl Node {
                 .or_else(|| self.servers_down()),
             self.overdue(now),
             self.roles_on_hold(),
+            self.unguarded(),
         ];
         found.problems = problems.into_iter().flatten().collect();
         found.members = shares
@@ -168,13 +173,18 @@ impl Node {
 
     fn servers_down(&self) -> Option<ReplicaProblem> {
         let servers = self.placement().servers();
-        if servers.iter().any(|id| self.is_running(*id)) {
-            return None;
-        }
-        let down = names(servers.iter().filter_map(|id| self.member(*id)))?;
+        let (servers, cause) = match servers.iter().any(|id| self.is_running(*id)) {
+            true => (
+                &self.last_copies.sole_servers,
+                "The server that was the only one is down",
+            ),
+            false => (servers, "No server is running"),
+        };
+        let servers = servers.iter().filter_map(|id| self.member(*id));
+        let down = names(servers.filter(|it| it.state == State::Down))?;
         Some(ReplicaProblem {
             text: format!(
-                "No server is running, so reads may miss writes from a time when other members were off. On {down}, run"
+                "{cause}, so reads may miss writes from a time when other members were off. On {down}, run"
             ),
             command: "meshwork up".into(),
         })
@@ -190,6 +200,14 @@ impl Node {
             ),
             command: "meshwork members remove NODE".into(),
         })
+    }
+
+    fn unguarded(&self) -> Option<ReplicaProblem> {
+        let earlier = names(self.without_roles())?;
+        self.replication.policies().has_collected_rights().then(|| ReplicaProblem {
+        text: format!("The release on {earlier} gives all rights to limited or removed machines after their records were collected. Upgrade each of these machines, or remove it"),
+        command: "meshwork members remove NODE".into(),
+    })
     }
 
     fn roles_on_hold(&self) -> Option<ReplicaProblem> {

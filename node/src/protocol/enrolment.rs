@@ -69,9 +69,10 @@ impl Node {
         }
     }
 
-    /// Whether a running member has a release that refuses long certificate chains.
+    /// Whether a running member has a release before protocol version 4. Such a member refuses long
+    /// certificate chains, and renews no dead member.
     #[must_use]
-    pub fn needs_short_chains(&self) -> bool {
+    pub fn runs_earlier_release(&self) -> bool {
         self.without_roles().any(|member| member.state.is_live())
     }
 

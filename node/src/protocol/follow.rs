@@ -57,7 +57,7 @@ impl Node {
 
     /// Returns the terms of the member with the oldest release.
     fn common_terms(&self) -> Terms {
-        let members = self.all_members().filter(|it| it.state != State::Left);
+        let members = self.present_members();
         let oldest = members.map(|it| spoken_version(&it.meta)).min();
         oldest.map_or(Terms::NEWEST, Terms::of_version)
     }

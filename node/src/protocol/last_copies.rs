@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_dht::{Partition, Partitions};
 
-use meshwork_membership::{NodeId, State, Time};
+use meshwork_membership::{Member, NodeId, State, Time};
 use meshwork_sync::{Level, ReadStore, Space, Store, readable_records};
 
 use super::node::Node;
@@ -20,6 +20,9 @@ pub(super) struct LastCopies {
     /// The replicas of these partitions at the time when the last of them went down. The present
     /// replicas may be other members, which wait for the data.
     pub(super) holders: BTreeMap<NodeId, Partitions>,
+    /// Members that were the only server, and have not run beside another one since. Such a server
+    /// acknowledges writes that no other member has.
+    pub(super) sole_servers: BTreeSet<NodeId>,
     /// When this node last decided about expiring members.
     reviewed_at: Option<Time>,
 }
@@ -31,8 +34,13 @@ impl LastCopies {
             let id = key.strip_prefix(RECORD)?.try_into().ok()?;
             Some((NodeId::from_bytes(id), Partitions::from_bits(bits)))
         });
+        let records = readable_records(store, Space::Meta, SOLE_SERVER)?;
+        let ids = records
+            .iter()
+            .filter_map(|(key, _)| key.strip_prefix(SOLE_SERVER)?.try_into().ok());
         Ok(Self {
             holders: holders.collect(),
+            sole_servers: ids.map(NodeId::from_bytes).collect(),
             reviewed_at: None,
         })
     }
@@ -76,6 +84,51 @@ impl Node {
                 .put_record(Space::Meta, key, bits.map(Partitions::to_bits));
         }
         self.last_copies.holders = holders;
+        self.follow_sole_servers();
+        let needed = self
+            .last_copies
+            .holders
+            .keys()
+            .chain(&self.last_copies.sole_servers);
+        self.membership.set_pinned(needed.copied().collect());
+    }
+
+    /// Records the only server of the present placement, and drops servers that are no longer members.
+    fn follow_sole_servers(&mut self) {
+        let servers = self.placement().servers();
+        let sole = servers
+            .first()
+            .copied()
+            .filter(|id| servers.len() == 1 && *id != self.me);
+        if let Some(id) = sole
+            && self.last_copies.sole_servers.insert(id)
+        {
+            let key = [SOLE_SERVER, id.as_bytes()].concat();
+            self.replication
+                .put_record(Space::Meta, key, Some(Vec::new()));
+        }
+        self.drop_sole_servers(|node, id| node.member(id).is_none_or(|it| it.state == State::Left));
+    }
+
+    fn drop_sole_servers(&mut self, is_dropped: impl Fn(&Self, NodeId) -> bool) {
+        for id in self.last_copies.sole_servers.clone() {
+            if is_dropped(self, id) {
+                self.last_copies.sole_servers.remove(&id);
+                let key = [SOLE_SERVER, id.as_bytes()].concat();
+                self.replication.put_record(Space::Meta, key, None);
+            }
+        }
+    }
+
+    /// Whether a member is alive beside another server that has had the time to sync with it.
+    fn has_second_server(&self, now: Time, id: NodeId) -> bool {
+        let is_settled =
+            |it: &Member| it.state == State::Alive && it.since + SERVERS_SYNC_WITHIN <= now;
+        let servers = self.placement().servers();
+        let mut others = self
+            .all_members()
+            .filter(|it| it.id != id && servers.contains(&it.id));
+        self.member(id).is_some_and(is_settled) && (servers.is_empty() || others.any(is_settled))
     }
 
     /// Renews the dead members that are about to expire and are still needed.
@@ -93,6 +146,9 @@ impl Node {
         self.last_copies.reviewed_at = Some(now);
         // After a start or a sleep, the member list is outdated.
         let has_slept = pause.is_none_or(|pause| pause > notice.max(SLEEP_MIN));
+        if !has_slept {
+            self.drop_sole_servers(|node, id| node.has_second_server(now, id));
+        }
         let expiring: Vec<(NodeId, Time)> = self.membership.expiring(now).collect();
         for (id, _) in expiring {
             if has_slept {
@@ -110,7 +166,7 @@ impl Node {
     /// Whether a dead member may hold acknowledged writes that no remaining replica has.
     pub(super) fn must_keep(&self, now: Time, id: NodeId) -> bool {
         // Earlier releases drop the member in any case, and all members must agree on the placement.
-        if self.without_roles().any(|it| it.state.is_live()) {
+        if self.runs_earlier_release() {
             return false;
         }
         let placement = self.placement();
@@ -121,11 +177,12 @@ impl Node {
                 .filter(|it| self.membership.is_long_down(now, **it));
             absent.count() >= Level::Quorum.needed(replicas.len())
         };
-        // A single server acknowledges writes that no other member has.
+
         let servers = placement.servers();
         let is_last_server =
             servers.contains(&id) && !servers.iter().any(|it| self.is_running(*it));
         is_last_server
+            || self.last_copies.sole_servers.contains(&id)
             || self.last_copies.holders.contains_key(&id)
             || self.replication.held_up_by().contains_key(&id)
             || placement.partitions_of(id).iter().any(is_at_risk)
@@ -142,6 +199,10 @@ fn union<'a>(sets: impl Iterator<Item = &'a Partitions>) -> Partitions {
 
 /// The prefix of the records, which the id of a holder follows.
 const RECORD: &[u8] = b"sole-copies/";
+/// The same for a sole server.
+const SOLE_SERVER: &[u8] = b"sole-server/";
+/// Several rounds of anti-entropy.
+const SERVERS_SYNC_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How often an expiring member is examined.
 const REVIEWS: u32 = 60;
 /// A node that is awake handles a timeout more often than this, even on battery.

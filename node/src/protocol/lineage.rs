@@ -344,7 +344,7 @@ impl Node {
             !policies.has_let_in(&by, &subject) && is_final()
         };
         let mut certificates = lineages.came.iter().map(|(id, came)| (*id, came.by));
-        if !certificates.any(is_late) {
+        if !policies.has_revoked_issuers() || !certificates.any(is_late) {
             return BTreeSet::new();
         }
         let came = lineages.came.keys().copied();

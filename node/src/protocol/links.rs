@@ -84,14 +84,11 @@ struct FarEnd {
 
 /// Returns the newest protocol version that a member supports.
 pub(super) fn spoken_version(meta: &Meta) -> u16 {
-    let said = meta
-        .field(Meta::PROTOCOL)
-        .and_then(|said| said.parse().ok());
     let by_release = || match meta.field(Meta::RELEASE) {
         Some(_) => Terms::GROWN,
         None => Terms::FIRST.version,
     };
-    said.unwrap_or_else(by_release)
+    meta.protocol().unwrap_or_else(by_release)
 }
 
 impl FarEnd {

@@ -196,7 +196,7 @@ fn a_single_dead_member_expires_also_on_a_laptop_that_slept_through_its_week() {
         assert_eq!(seen_by(&world, 0).await.members.len(), 4);
         world.start(3);
         world.sleep(secs(60)).await;
-        assert_eq!(seen_by(&world, 3).await, seen_by(&world, 0).await);
+        assert_eq!(seen_by(&world, 3).await, seen_by(&world, 1).await);
         assert_eq!(read(Level::All, &world, 3, "notes").await, (KEYS, 0));
     });
 }
@@ -222,4 +222,27 @@ fn the_last_copies_are_known_after_other_removals_and_a_restart() {
         }
         assert_eq!(seen_by(&world, 0).await.problems, []);
     });
+}
+
+#[test]
+fn the_only_server_stays_a_member_unless_it_has_run_beside_its_successor() {
+    for overlaps in [false, true] {
+        run(1, 3, move |world| async move {
+            let old = world.mesh(0).unwrap().id().to_string();
+            if !overlaps {
+                switch_off(&world, 0..1).await;
+            }
+            add(&world, MemberRole::Server).await;
+            world.sleep(secs(330)).await;
+            if overlaps {
+                world.kill(0);
+            }
+            world.sleep(WEEK + WEEK / 3).await;
+            let kept = seen_by(&world, 1).await.members.remove(&old);
+            assert_eq!(
+                kept.map(|it| it.was_sole_server),
+                (!overlaps).then_some(true)
+            );
+        });
+    }
 }

@@ -206,23 +206,27 @@ impl Delivery {
         })
     }
 
-    /// Returns the deltas, each with its key if that is in memory.
+    /// Returns the deltas that may be undelivered, each with its key if that is in memory.
     fn short_deltas(
         &self,
         io: &Io,
         holdings: &Holdings,
     ) -> impl Iterator<Item = (Short, Option<&Key>)> {
-        self.outbox.waiting_all().map(move |delta| {
+        self.outbox.waiting_all().filter_map(move |delta| {
             let replicas = holdings.replicas(&delta.position);
+            let has_quorum = has_quorum(&delta, replicas, io);
+            if has_quorum && !holdings.has_few_servers() {
+                return None;
+            }
             let lack = delta.waiting.iter().copied();
             let short = Short {
                 position: Some(delta.position),
                 bytes: delta.bytes,
                 lack: lack.filter(|node| replicas.contains(node)).collect(),
                 copies: usize::from(replicas.contains(&io.me)) + delta.votes,
-                has_quorum: has_quorum(&delta, replicas, io),
+                has_quorum,
             };
-            (short, delta.key)
+            Some((short, delta.key))
         })
     }
 

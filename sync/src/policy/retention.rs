@@ -71,6 +71,18 @@ impl Policies {
             && record().is_none_or(|record| record.said(Policy::GRANTS).is_none())
     }
 
+    /// Whether the mesh collects records on which earlier releases rely to restrict a machine.
+    #[must_use]
+    pub fn has_collected_rights(&self) -> bool {
+        self.namespaces.named(LIST_RECORD).next().is_some()
+    }
+
+    /// Whether any issuer has lost the right to admit machines.
+    #[must_use]
+    pub fn has_revoked_issuers(&self) -> bool {
+        !self.rights.doors.0.is_empty() || self.has_collected_rights()
+    }
+
     /// Whether this record of a member is no longer stored.
     pub(super) fn is_collected(&self, name: &str, record: &Policy, wall_ms: u64) -> bool {
         let Some(node) = node_of(name) else {
