@@ -77,7 +77,7 @@ pub struct SetupOptions {
 #[non_exhaustive]
 pub enum SetUp {
     /// The folder already belongs to a member. Use this member, or choose another folder.
-    #[error("{} is already a node of mesh {mesh_name:?}. To start it, run `meshwork up`; for another node, name another folder with --dir. A node that was removed learns this at its next start, and can then join again", folder.display())]
+    #[error("{} is already a node of mesh {mesh_name:?}. To start it, run `meshwork up`; for another node, name another folder with --dir. A node that was removed can join again after `meshwork up` has ended with code 7, or after `meshwork leave`", folder.display())]
     Member {
         /// The folder.
         folder: PathBuf,

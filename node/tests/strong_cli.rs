@@ -347,13 +347,23 @@ fn what_was_backed_up_is_there_in_a_new_mesh_and_tokens_go_on() {
 
 #[test]
 fn an_only_voter_whose_folder_was_restored_begins_anew_from_a_backup() {
+    begins_anew(&["strong"]);
+}
+
+#[test]
+fn a_backup_of_the_whole_mesh_fills_a_group_that_was_reset() {
+    begins_anew(&[]);
+}
+
+/// `group` precedes the commands `backup` and `restore`.
+fn begins_anew(group: &[&str]) {
     let mut voter = Site::voter();
     let other = Site::joined("two", &voter.invite());
     voter.ok(&["namespace", "create", "bank", "--strong"]);
     voter.ok(&["put", "bank/alice", "100"]);
     let backup = voter.root.path().join("bank.strong");
     let backup = backup.to_str().unwrap();
-    voter.ok(&["strong", "backup", backup]);
+    voter.ok(&[group, &["backup", backup]].concat());
     voter.refuses(&["strong", "reset", "--yes"], 6, "is part of");
     eventually("both have heard of each other and the group", || {
         let heard = other.ok(&["namespace", "list"]) == "bank\n";
@@ -388,7 +398,7 @@ fn an_only_voter_whose_folder_was_restored_begins_anew_from_a_backup() {
         assert_ne!(code, 0, "{said}");
         said.contains("namespace").then_some(())
     });
-    voter.ok(&["strong", "restore", backup]);
+    voter.ok(&[group, &["restore", backup]].concat());
     assert_eq!(other.ok(&["get", "bank/alice"]), "100");
     assert!(fencing_token(&other) > token);
 }

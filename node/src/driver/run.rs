@@ -593,7 +593,12 @@ impl Driver {
     }
 
     fn refused(&mut self, peer: NodeId, addr: SocketAddr, reason: RefuseReason) {
-        tracing::warn!(%peer, %addr, ?reason, "a member refused this node");
+        match reason == RefuseReason::Removed {
+            true => {
+                tracing::warn!(%peer, %addr, "a member refused this node as removed: to return, run `meshwork leave`, and join with a new ticket")
+            }
+            false => tracing::warn!(%peer, %addr, ?reason, "a member refused this node"),
+        }
         if reason == RefuseReason::DuplicateIdentity {
             let since = *self.doubted_since.get_or_insert_with(Instant::now);
             if since.elapsed() > DOUBT_MAX && self.net.connected().is_empty() {

@@ -81,7 +81,8 @@ pub struct NetLimits {
     /// First pause before a peer is dialled again; 50 ms by default. It doubles each time, with
     /// jitter.
     pub backoff_min: Duration,
-    /// Maximum length of this pause; 5 s by default.
+    /// Maximum length of this pause; 5 s by default. For a peer that stays away, the pause grows
+    /// further to an eighth of its absence, up to a minute.
     pub backoff_max: Duration,
     /// Whether to listen on the same port by TCP as well, for members whose network blocks UDP;
     /// true by default.

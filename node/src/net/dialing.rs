@@ -30,6 +30,8 @@ use crate::splitmix::{STEP, mix};
 #[derive(Debug, Clone)]
 pub(super) struct Backoff {
     next: Duration,
+    /// When the first dial failed.
+    failing_since: Option<Instant>,
 }
 
 /// A portable random generator (SplitMix64) for jitter. It is not suited for secrets.
@@ -192,7 +194,9 @@ impl NetDriver {
             return;
         };
         let wait = match &entry.link {
-            None => entry.backoff.wait(max, &mut self.jitter),
+            None => entry
+                .backoff
+                .wait_for_peer(Instant::now(), max, &mut self.jitter),
             Some(link) if link.peer.path.through.is_some() => direct_again,
             Some(_) => return,
         };
@@ -333,7 +337,10 @@ impl Peer {
 
 impl Backoff {
     pub(super) const fn new(min: Duration) -> Self {
-        Self { next: min }
+        Self {
+            next: min,
+            failing_since: None,
+        }
     }
 
     /// Returns the next pause.
@@ -341,6 +348,13 @@ impl Backoff {
         let whole = self.next.min(max);
         self.next = (whole * 2).min(max);
         whole - whole.mul_f64(jitter.fraction() / 2.0)
+    }
+
+    /// The same for a peer. During a long absence, the pause grows beyond `max` to an eighth of this
+    /// absence, because a machine that wakes or moves dials by itself.
+    fn wait_for_peer(&mut self, now: Instant, max: Duration, jitter: &mut Jitter) -> Duration {
+        let absent = now - *self.failing_since.get_or_insert(now);
+        self.wait(max.max((absent / 8).min(SELDOM)), jitter)
     }
 
     /// Selects the maximum pause, because a peer that has refused this node will probably do so
@@ -363,7 +377,8 @@ impl Jitter {
 }
 
 const DIRECT_AGAIN: Duration = Duration::from_secs(60);
-/// Minimum pause between dials to an unreachable peer on a machine on battery.
+/// Minimum pause between dials to an unreachable peer on a machine on battery, and the longest
+/// pause on other machines.
 const SELDOM: Duration = Duration::from_secs(60);
 /// Lifetime after which the end of a link is not attributed to the cause of earlier failures.
 const LASTING: Duration = Duration::from_secs(1);
@@ -371,6 +386,19 @@ const LASTING: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_that_sleeps_for_an_hour_is_dialled_seldom() {
+        let (mut backoff, mut jitter) = (Backoff::new(Duration::from_millis(50)), Jitter::new(1));
+        let begun = Instant::now();
+        let dials = std::iter::successors(Some(begun), |at| {
+            Some(*at + backoff.wait_for_peer(*at, Duration::from_secs(5), &mut jitter))
+        });
+        let dials = dials
+            .take_while(|at| *at < begun + Duration::from_hours(1))
+            .count();
+        assert!((60..130).contains(&dials), "{dials}");
+    }
 
     #[test]
     fn waits_double_from_min_to_max_and_keep_at_least_half() {

@@ -131,6 +131,7 @@ impl Node {
             self.overdue(now),
             self.roles_on_hold(),
             self.unguarded(),
+            self.unlisted(),
         ];
         found.problems = problems.into_iter().flatten().collect();
         found.members = shares
@@ -200,6 +201,16 @@ impl Node {
             ),
             command: "meshwork members remove NODE".into(),
         })
+    }
+
+    fn unlisted(&self) -> Option<ReplicaProblem> {
+        let waits = !self.membership.has_list() && self.others() > 0;
+        let issuer = self
+            .issuer()
+            .filter(|id| waits && self.member(*id).is_none() && !self.is_removed(*id))?;
+        Some(ReplicaProblem {
+text: "This node shares no data yet, because it has reached only other new members. Start an older member. If all of them are lost for good, connect the new ones, and remove their issuer".into(),
+command: format!("meshwork members remove {issuer}") })
     }
 
     fn unguarded(&self) -> Option<ReplicaProblem> {

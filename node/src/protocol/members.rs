@@ -64,7 +64,13 @@ impl Node {
             return Err(ShutOutMember::NotAllowed);
         }
         if self.membership.member(id).is_none() {
-            return Err(ShutOutMember::Unknown);
+            if self.issuer() != Some(id) {
+                return Err(ShutOutMember::Unknown);
+            }
+            // The issuer was lost before it could send the list, so the other new members have to do.
+            if !self.membership.has_list() {
+                self.membership.seek_list();
+            }
         }
         // The admission record comes first, so that it covers all certificates that the member
         // signs from now on.
@@ -72,6 +78,12 @@ impl Node {
         let has_room = self.replication.administer().shut_out(id);
         self.after(clock.now);
         has_room.then_some(()).ok_or(ShutOutMember::Full)
+    }
+
+    /// Returns the member that has admitted this node.
+    pub(super) fn issuer(&self) -> Option<NodeId> {
+        let (_, by) = self.lineages.of(self.me).next()?;
+        (by != self.lineages.mesh).then_some(by)
     }
 
     /// Asks a live member to hand over its data and leave for good.

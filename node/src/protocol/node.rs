@@ -241,7 +241,11 @@ impl Node {
         )?;
 
         remembered.retain(|other| other.id != setup.id);
-        let known = remembered.iter().map(|other| &other.id);
+        // A seed is dialled even after it has left the list, and a worker does not return to its address.
+        let lasting = remembered
+            .iter()
+            .filter(|it| it.meta.role() != meshwork_membership::MemberRole::Ephemeral);
+        let known = lasting.map(|other| &other.id);
         let seeds = setup.seeds.keys().chain(known).copied().collect();
         if is_newcomer {
             members.await_list();

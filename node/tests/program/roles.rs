@@ -1,6 +1,6 @@
 //! Servers, sleeping laptops and ephemeral workers, on the command line.
 
-use crate::site::{Site, eventually};
+use crate::site::{PATIENCE, Site, eventually, free_address, within};
 
 fn until_settled(sites: &[&Site]) {
     for site in sites {
@@ -99,4 +99,44 @@ fn sync_waits_for_the_content_of_files_and_the_only_server_goes_with_a_warning()
     until_shown(&laptop, "No server is running");
     assert!(laptop.run(&["files", "get", "out/film", "-o", "-"]).stdout == film);
     laptop.refuses(&["members", "remove", "nas"], 2, "its only server");
+}
+
+#[test]
+fn new_members_continue_after_the_removal_of_an_issuer_that_they_never_met() {
+    let mut founder = Site::founded("laptop");
+    let mut new = ["a", "b"].map(|name| {
+        let (site, address) = (Site::empty(), free_address().to_string());
+        site.ok(&[
+            "join",
+            &founder.invite(),
+            "--name",
+            name,
+            "--voter",
+            "--listen",
+            &address,
+            "--http",
+            "127.0.0.1:0",
+        ]);
+        (site, address)
+    });
+    founder.kill();
+    new.iter_mut().for_each(|(site, _)| site.up());
+    let [(one, _), (two, address)] = &new;
+    one.ok(&["connect", address]);
+    let issuer = eventually("the status names the issuer", || {
+        let status = one.json(&["status", "--json"]);
+        let command = status["availability"]["problems"][0]["command"].as_str()?;
+        Some(command.rsplit(' ').next()?.to_owned())
+    });
+    one.ok(&["members", "remove", &issuer, "--yes"]);
+    within(4 * PATIENCE, "a quorum exists", || {
+        two.run(&["put", "notes/a", "1", "--level", "quorum"])
+            .status
+            .success()
+            .then_some(())
+    });
+    two.until_ok(
+        "a group exists",
+        &["namespace", "create", "bank", "--strong"],
+    );
 }

@@ -241,7 +241,8 @@ impl Restoring<'_> {
     fn strong(&mut self, backup: &Backup, bytes: &[u8]) -> Result<(), Failure> {
         let (door, is_dry) = (&self.door, self.args.dry_run);
         let mut there = strong_namespaces(door)?;
-        if self.only.is_empty() && there.is_empty() && !is_dry {
+        // After a reset the group is empty, although the mesh still lists its namespaces.
+        if self.only.is_empty() && !is_dry {
             match door.upload::<Json>("strong/restore", bytes, bytes.len() as u64) {
                 Ok(_) => {
                     self.all.restored += backup.keys.len();

@@ -61,7 +61,18 @@ pub(super) async fn remove(
         return Err(DoorFailure::bad("bad_duration", message));
     }
     let status = door.status().await?;
-    let member = status.find(&wanted.member)?;
+    let found = status.find(&wanted.member);
+    // The issuer of a new node may be lost before it appears in the list.
+    if let (Err(_), Ok(id)) = (&found, wanted.member.parse())
+        && door.mesh.shut_out_member(id).await.is_ok()
+    {
+        return Ok(Json(MemberRemoved {
+            id: wanted.member,
+            name: "the issuer".into(),
+            lost_partitions: 0,
+        }));
+    }
+    let member = found?;
     let id = id_of(member)?;
     let shares = door.mesh.availability().await.unwrap_or_default().members;
     let mut lost_partitions = shares.get(&member.id).map_or(0, |it| it.last_copies);
