@@ -12,7 +12,7 @@ use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
 use super::upload::{FileUpload, ReceivedFile};
-use crate::content::PinnedContent;
+use crate::content::{ContentId, PinnedContent};
 use crate::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
@@ -62,6 +62,10 @@ pub(crate) enum FileRule {
     /// There is no condition. The write replaces exactly the versions with these dots, and others
     /// stay as siblings.
     Over(CausalContext),
+    /// The latest version must not be later than this time, in seconds since 1970.
+    UnmodifiedSince(u64),
+    /// The inner condition applies. The write replaces only the versions with one of these hashes.
+    OverContents(Vec<[u8; 32]>, Box<Self>),
 }
 
 /// The result of a change function.
@@ -102,11 +106,34 @@ impl FoundFile {
     }
 }
 
+impl NewVersion {
+    fn new(id: ContentId, body: FileBody, properties: &NewFile) -> Self {
+        let file = FileValue {
+            root: id.root,
+            bytes: id.bytes,
+            modified_ms: properties.modified_ms(),
+            executable: properties.executable,
+            content_type: properties.content_type(),
+            body,
+            properties: Vec::new(),
+        };
+        Self { file, pinned: None }
+    }
+}
+
 impl FileRule {
-    fn allows(&self, latest: Option<&FileValue>) -> bool {
+    /// Lets a write replace only the versions with these hashes.
+    pub(crate) fn over(self, roots: impl IntoIterator<Item = [u8; 32]>) -> Self {
+        Self::OverContents(roots.into_iter().collect(), Box::new(self))
+    }
+
+    pub(crate) fn allows(&self, latest: Option<&FileValue>) -> bool {
         let is_in = |roots: &[[u8; 32]]| latest.is_some_and(|file| roots.contains(&file.root));
         match self {
             Self::None | Self::Over(_) => true,
+            Self::OverContents(_, rule) => rule.allows(latest),
+            Self::UnmodifiedSince(since) => latest
+                .is_none_or(|file| u64::try_from(file.modified_ms / 1_000).unwrap_or(0) <= *since),
             Self::Absent => latest.is_none(),
             Self::Present => latest.is_some(),
             Self::OneOf(roots) => is_in(roots),
@@ -243,32 +270,36 @@ impl FileEntry {
     /// Creates a version of the file, which [`write`](Self::write) stores. Its content is on this
     /// node.
     pub(crate) fn version(&self, content: ReceivedFile, properties: &NewFile) -> NewVersion {
-        let (root, bytes, body, pinned) = match content {
+        match content {
             ReceivedFile::Short(content) => {
-                let root = *blake3::hash(&content).as_bytes();
-                let bytes = content.len() as u64;
-                (root, bytes, FileBody::Inline(content), None)
+                let id = ContentId {
+                    root: *blake3::hash(&content).as_bytes(),
+                    bytes: content.len() as u64,
+                };
+                NewVersion::new(id, FileBody::Inline(content), properties)
             }
             ReceivedFile::Stored(content) => {
-                let (id, reference) = (content.id(), self.mesh.new_reference());
-                (
-                    id.root,
-                    id.bytes,
-                    FileBody::Stored(reference),
-                    Some(content),
-                )
+                let version = self.version_with(content.id(), properties);
+                NewVersion {
+                    pinned: Some(content),
+                    ..version
+                }
             }
+        }
+    }
+
+    /// Creates a version with a long content that some member has.
+    pub(crate) fn version_with(&self, id: ContentId, properties: &NewFile) -> NewVersion {
+        NewVersion::new(id, FileBody::Stored(self.mesh.new_reference()), properties)
+    }
+
+    /// Creates the empty file that marks a directory. Its key ends with a slash.
+    pub(crate) fn directory(&self) -> NewVersion {
+        let properties = NewFile {
+            content_type: "inode/directory".to_owned(),
+            ..NewFile::default()
         };
-        let file = FileValue {
-            root,
-            bytes,
-            modified_ms: properties.modified_ms(),
-            executable: properties.executable,
-            content_type: properties.content_type(),
-            body,
-            properties: Vec::new(),
-        };
-        NewVersion { file, pinned }
+        self.version(ReceivedFile::Short(Vec::new()), &properties)
     }
 
     /// Creates a version with the content and the properties of another file. No bytes are copied.
@@ -402,13 +433,21 @@ fn replace(
     }
     let is_other = versions.is_empty() && draft.object().has_value();
     let seen = match rule {
-        FileRule::Over(seen) => Some(seen),
+        FileRule::Over(seen) => Some(seen.clone()),
+        FileRule::OverContents(roots, _) => {
+            let meant = versions
+                .iter()
+                .filter(|(_, file)| roots.contains(&file.root));
+            Some(CausalContext::from_dots(meant.map(|(dot, _)| *dot)))
+        }
         FileRule::None
+        | FileRule::UnmodifiedSince(_)
         | FileRule::Absent
         | FileRule::Present
         | FileRule::OneOf(_)
         | FileRule::NoneOf(_) => None,
     };
+    let seen = seen.as_ref();
     if is_other && (value.is_none() || seen.is_some()) {
         return Ok(FileChange::OtherValue);
     }

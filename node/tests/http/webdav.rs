@@ -477,3 +477,79 @@ async fn names_with_accents_are_found_in_both_forms() {
     dav.close().await;
     home.close().await;
 }
+
+const LOCK_INFO: &str = "<lockinfo xmlns='DAV:'><lockscope><exclusive/></lockscope></lockinfo>";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_survives_a_restart_and_no_request_replaces_an_unseen_version() {
+    let home = Home::open().await;
+    let dav = Dav::open(&home);
+    dav.expects(&[("MKCOL docs", &[], 201), ("MKCOL docs/d", &[], 201)])
+        .await;
+    dav.put("docs/d/a.partial", "opened").await;
+    let locked = dav.ask("LOCK docs/d/a.partial", &[], LOCK_INFO).await;
+    let token = locked
+        .head
+        .split("lock-token: <")
+        .nth(1)
+        .unwrap()
+        .split('>')
+        .next()
+        .unwrap();
+    dav.close().await;
+    let dav = Dav::open(&home);
+    let address = dav.apps.0.address();
+    let head = client::head(
+        address,
+        &dav.token,
+        "PUT",
+        "/v1/files/docs/d/a.partial",
+        "Content-Length: 6\r\n",
+    );
+    assert_eq!(client::raw(address, &head, b"unseen").await.status, 200);
+    let held = format!("If: (<{token}>)");
+    assert_eq!(
+        dav.ask("PUT docs/d/a.partial", &[&held], "saved")
+            .await
+            .status,
+        204
+    );
+    let patch = "<propertyupdate xmlns='DAV:'><set><prop><lastmodified>9</lastmodified></prop></set></propertyupdate>";
+    assert_eq!(
+        dav.ask("PROPPATCH docs/d/a.partial", &[&held], patch)
+            .await
+            .status,
+        207
+    );
+    let (wrong, to) = ("If-Match: \"other\"", "Destination: /files/docs/a.pdf");
+    dav.expects(&[
+        ("PUT docs/d/a.partial", &[], 423),
+        ("MOVE docs/d", &[&held, "Destination: /files/docs/e"], 201),
+        ("MOVE docs/e/a.partial", &[wrong, to], 412),
+        ("MOVE docs/e/a.partial", &[to], 201),
+        ("GET docs/a.pdf", &[wrong, "Range: bytes=0-1"], 412),
+        (
+            "GET docs/a.pdf",
+            &["If-Modified-Since: Sun, 06 Nov 1994 08:49:37 GMT"],
+            200,
+        ),
+        (
+            "PUT docs/a.pdf",
+            &["If-Unmodified-Since: Thu, 01 Jan 1970 00:00:01 GMT"],
+            412,
+        ),
+    ])
+    .await;
+    assert_eq!(
+        dav.property("docs/a.pdf", "getcontenttype").await,
+        "application/pdf"
+    );
+    for content in ["saved", "unseen"] {
+        assert_eq!(
+            dav.ask("GET docs/a.pdf", &[], "").await.body,
+            content.as_bytes()
+        );
+        dav.expects(&[("DELETE docs/a.pdf", &[], 204)]).await;
+    }
+    dav.close().await;
+}

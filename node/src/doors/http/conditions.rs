@@ -100,8 +100,22 @@ impl FileState {
                 Tag::Other => false,
             });
         }
-        let since = date(headers.get(header::IF_MODIFIED_SINCE));
-        since.is_some_and(|since| self.seconds() <= since)
+        // An older file can take the name of a newer one.
+        date(headers.get(header::IF_MODIFIED_SINCE)) == Some(self.seconds())
+    }
+
+    /// Whether this is the version that `If-Match` or `If-Unmodified-Since` demands.
+    pub(super) fn is_expected(&self, headers: &HeaderMap) -> bool {
+        match rule(headers) {
+            FileRule::OneOf(hashes) => hashes.contains(&self.hash),
+            FileRule::UnmodifiedSince(since) => self.seconds() <= since,
+            FileRule::None
+            | FileRule::Absent
+            | FileRule::Present
+            | FileRule::NoneOf(_)
+            | FileRule::Over(_)
+            | FileRule::OverContents(..) => true,
+        }
     }
 
     /// Returns the part that the client wants. Several ranges in one request are not supported, and
@@ -154,7 +168,8 @@ pub(super) fn rule(headers: &HeaderMap) -> FileRule {
         }
     }
     match (is_some, is_any) {
-        (false, _) => FileRule::None,
+        (false, _) => date(headers.get(header::IF_UNMODIFIED_SINCE))
+            .map_or(FileRule::None, FileRule::UnmodifiedSince),
         (true, true) => FileRule::Absent,
         (true, false) => FileRule::NoneOf(hashes),
     }

@@ -142,6 +142,9 @@ pub(super) async fn send(
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<Response, DoorFailure> {
+    if !state.is_expected(headers) {
+        return Err(FileError::Changed.into());
+    }
     let part = state.part(headers);
     let mut response = if state.is_known(headers) {
         StatusCode::NOT_MODIFIED.into_response()

@@ -9,7 +9,7 @@ use crate::doors::access::{Access, Need, with_key};
 use crate::doors::failure::DoorFailure;
 use crate::doors::http::Door;
 use crate::file_value::{FileBody, FileValue};
-use crate::{FileError, FileInfo, FileReader, Mesh, Names, NewFile, Options};
+use crate::{FileError, FileInfo, FileReader, Mesh, Names, Options};
 
 /// A client with its rights.
 #[derive(Clone, Debug)]
@@ -36,9 +36,6 @@ pub(super) enum FolderView {
     /// The files with these prefixes, in their order.
     Parts(Vec<Prefix>),
 }
-
-/// The media type of the empty file that marks a folder.
-const FOLDER: &str = "inode/directory";
 
 impl DavClient {
     pub(super) fn mesh(&self) -> &Mesh {
@@ -225,12 +222,7 @@ impl DavClient {
     /// Writes the marker of a folder, so that it exists without files. An existing marker stays.
     pub(super) async fn create_marker(&self, folder: &DavPlace) -> Result<(), DoorFailure> {
         let entry = self.entry(folder.marker()?);
-        let properties = NewFile {
-            content_type: FOLDER.to_owned(),
-            ..NewFile::default()
-        };
-        let nothing = entry.upload()?.finish().await?;
-        match entry.put(nothing, &properties, FileRule::Absent).await {
+        match entry.write(entry.directory(), FileRule::Absent).await {
             Ok(_) | Err(FileError::Changed) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -70,6 +70,11 @@ pub(super) async fn put(
         Some(file) if shown.has_version => FileRule::OneOf(vec![file.root]),
         Some(_) | None => rule(headers),
     };
+    // A client with a lock has opened the file, and has not seen later versions of other machines.
+    let opened = client.door.webdav.locks.lock().opened(place, &shown);
+    let replaced = opened
+        .filter(|_| rule == FileRule::None)
+        .or(before.as_ref().map(|file| file.root));
     let status = match before {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,
@@ -86,7 +91,8 @@ pub(super) async fn put(
             // Another client may have locked the file during a long upload.
             client.check_locks(place, change, &shown)?;
             let entry = client.entry(DavClient::file_key(place)?);
-            let (info, _) = entry.write(version, rule).await?;
+            let (info, _) = entry.write(version, rule.over(replaced)).await?;
+            client.door.webdav.locks.lock().reopen(place, info.hash);
             info
         }
     };
@@ -155,7 +161,7 @@ fn properties(place: &DavPlace, headers: &HeaderMap) -> NewFile {
 }
 
 /// Returns the media type that the name of a file suggests.
-fn type_of(place: &DavPlace) -> &'static str {
+pub(super) fn type_of(place: &DavPlace) -> &'static str {
     content_type_of(Path::new(place.last()))
 }
 

@@ -83,10 +83,7 @@ impl DavClient {
         let mut conditions = list.conditions.iter();
         Ok(conditions.all(|condition| {
             let is_so = match &condition.state {
-                ExpectedState::Lock(token) => {
-                    let mut locks = locks.at(Instant::now(), &place);
-                    locks.any(|lock| lock.token == *token)
-                }
+                ExpectedState::Lock(token) => locks.has_token(Instant::now(), &place, token),
                 ExpectedState::Version(expected) => tag.as_ref() == Some(expected),
             };
             is_so != condition.is_not
@@ -158,6 +155,11 @@ pub(super) async fn lock(
         client: client.access.client().to_owned(),
         lasts,
         ends: Instant::now() + lasts,
+        opened: if let DavTarget::File(file) = &found {
+            Some(file.root)
+        } else {
+            None
+        },
     };
     add(client, &new)?;
     if found != DavTarget::Missing {
@@ -193,7 +195,8 @@ pub(super) fn unlock(client: &DavClient, place: &DavPlace, headers: &HeaderMap) 
     let token = headers
         .get(LOCK_TOKEN)
         .and_then(|token| token.to_str().ok());
-    let token = token.and_then(|token| token.trim().strip_prefix('<')?.strip_suffix('>'));
+    // Windows may omit the brackets.
+    let token = token.map(|token| token.trim().trim_matches(['<', '>']));
     let token = token
         .ok_or_else(|| DoorFailure::bad("bad_token", "the header Lock-Token must be <token>"))?;
     let now = Instant::now();

@@ -7,14 +7,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
+
 use super::place::DavPlace;
 
 /// All locks on this node, by their tokens.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LockTable(BTreeMap<String, DavLock>);
 
 /// A lock on a file or folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DavLock {
     /// The secret by which the client shows that it has the lock.
     pub(super) token: String,
@@ -26,10 +28,13 @@ pub(super) struct DavLock {
     /// The client that may use the lock, as in [`Access::client`](crate::doors::access::Access).
     pub(super) client: String,
     pub(super) lasts: Duration,
+    #[serde(skip, default = "Instant::now")]
     pub(super) ends: Instant,
+    /// The hash of the version that the client has opened, or written last.
+    pub(super) opened: Option<[u8; 32]>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum LockReach {
     /// The file, or the members that a folder has.
     Place,
@@ -37,7 +42,7 @@ pub(super) enum LockReach {
     Tree,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum LockScope {
     Exclusive,
     /// Several clients can have such a lock.
@@ -97,9 +102,43 @@ impl LockTable {
         locks.filter(move |lock| lock.ends > now && lock.covers(place))
     }
 
+    /// Whether a lock with this token protects a place or something below it. macOS sends the tokens of
+    /// open files without their addresses when it renames their folder.
+    pub(super) fn has_token(&self, now: Instant, place: &DavPlace, token: &str) -> bool {
+        self.0.get(token).is_some_and(|lock| {
+            lock.ends > now && (lock.covers(place) || place.contains(&lock.place))
+        })
+    }
+
+    /// Returns the hash of the version from which the holder of a lock has made its change.
+    pub(super) fn opened(&self, place: &DavPlace, shown: &ShownLocks) -> Option<[u8; 32]> {
+        self.0
+            .values()
+            .find(|lock| lock.place == *place && shown.has(lock))?
+            .opened
+    }
+
+    /// Records the version that the holder of a lock has written.
+    pub(super) fn reopen(&mut self, place: &DavPlace, root: [u8; 32]) {
+        for lock in self.0.values_mut().filter(|lock| lock.place == *place) {
+            lock.opened = Some(root);
+        }
+    }
+
+    /// Gives all locks their whole time, because their clients could not renew them during a restart.
+    pub(super) fn resume(&mut self, now: Instant) {
+        self.0
+            .values_mut()
+            .for_each(|lock| lock.ends = now + lock.lasts);
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, lock| lock.ends > now);
+    }
+
     /// Adds a lock.
     pub(super) fn lock(&mut self, now: Instant, new: DavLock) -> Result<(), RefuseLock> {
-        self.0.retain(|_, lock| lock.ends > now);
+        self.expire(now);
         let meets = |lock: &&DavLock| {
             lock.covers(&new.place) || (new.reach == LockReach::Tree && new.covers(&lock.place))
         };
@@ -191,6 +230,7 @@ mod tests {
             client: "ann".into(),
             lasts: MINUTE,
             ends: now + MINUTE,
+            opened: None,
         }
     }
 

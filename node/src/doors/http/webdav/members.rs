@@ -174,8 +174,8 @@ impl FolderMembers {
         };
         let place = self.folder.child(part);
         match end {
-            // Other programs may have stored such files.
-            _ if place.is_of_desktop() => {}
+            // Other programs may have stored such files, and synced folders have hidden ones.
+            _ if place.is_of_desktop() || part == ".meshwork" => {}
             None => self.named.push_back(MemberName::Key(place)),
             Some(end) if end + 1 == below.len() => {
                 self.last_folder = Some(place.clone());

@@ -23,6 +23,7 @@ mod content;
 mod desktop;
 mod if_header;
 mod listing;
+mod lock_file;
 mod locking;
 mod locks;
 mod members;
@@ -55,6 +56,7 @@ use place::DavPlace;
 #[derive(Debug, Default)]
 pub(super) struct DavState {
     locks: Locked<locks::LockTable>,
+    lock_file: lock_file::LockFile,
     desktop: desktop::DesktopFiles,
 }
 
@@ -125,7 +127,14 @@ pub(super) async fn answer(door: Door, request: Request) -> Response {
     let access = parts.extensions.get::<Access>().cloned();
     let access = access.unwrap_or_else(|| Access::Nobody("the request has no token".into()));
     let client = DavClient { door, access };
+    let (state, folder) = (&client.door.webdav, client.mesh().running.folder.as_ref());
+    if let Some(folder) = folder {
+        state.lock_file.restore(folder, &state.locks).await;
+    }
     let answered = carry_out(&client, &parts, body).await;
+    if let Some(folder) = folder {
+        state.lock_file.save(folder, &state.locks).await;
+    }
     answered.unwrap_or_else(|refusal| *refusal.0)
 }
 

@@ -10,8 +10,9 @@ use super::place::DavPlace;
 use super::properties::{APACHE, PropertyName, write_properties};
 use super::xml::{self, DAV, DECLARATION, MULTISTATUS, MULTISTATUS_END, bad, parse};
 use super::{DavResult, short_body, text_of};
-use crate::attachments::FileRule;
+use crate::attachments::{FileError, FileRule};
 use crate::doors::failure::DoorFailure;
+use crate::doors::http::conditions::rule;
 use crate::file_value::{FileProperty, FileValue};
 use crate::wall_clock;
 
@@ -53,6 +54,9 @@ pub(super) async fn patch(
         DavTarget::Missing | DavTarget::Value => return Err(DoorFailure::not_found().into()),
     };
     client.check_locks(place, DavChange::Content, &shown)?;
+    if !rule(headers).allows(Some(&before)) {
+        return Err(FileError::Changed.into());
+    }
     let mut after = before.clone();
     let statuses: Vec<StatusCode> = changes
         .iter()
@@ -64,7 +68,10 @@ pub(super) async fn patch(
         client.door.webdav.desktop.write(place, after);
     } else if is_changed {
         let entry = client.entry(key?);
-        let (rule, version) = (FileRule::OneOf(vec![before.root]), entry.copy_of(&after));
+        let (rule, version) = (
+            FileRule::OneOf(vec![before.root]).over([before.root]),
+            entry.copy_of(&after),
+        );
         entry.write(version, rule).await?;
     }
     let mut text = format!("{DECLARATION}{MULTISTATUS}<D:response><D:href>");

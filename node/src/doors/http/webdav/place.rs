@@ -14,7 +14,9 @@ use crate::doors::failure::DoorFailure;
 /// name in it.
 ///
 /// Names that no client can use as a path, such as `a//b` and `../a`, have no place.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub(super) struct DavPlace {
     /// Empty for the folder of all namespaces.
     namespace: String,

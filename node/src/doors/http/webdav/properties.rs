@@ -71,7 +71,16 @@ const SUPPORTED_LOCKS: &str = "<D:lockentry><D:lockscope><D:exclusive/></D:locks
 const NAMES_BYTES_MAX: usize = 16 << 10;
 
 impl DavItem {
-    pub(super) fn file(place: DavPlace, file: FileValue) -> Self {
+    pub(super) fn file(place: DavPlace, mut file: FileValue) -> Self {
+        // Other clients change the time of the file without this property of Windows.
+        let state = FileState::for_webdav(&FileInfo::of(&file));
+        for time in file
+            .properties
+            .iter_mut()
+            .filter(|it| it.name == "Win32LastModifiedTime")
+        {
+            time.value = state.last_modified();
+        }
         Self {
             place,
             is_folder: false,

@@ -13,7 +13,7 @@ use meshwork_sync::{Key, Prefix};
 use tokio::sync::oneshot;
 
 use super::client::{DavClient, DavTarget, FolderView, check_complete};
-use super::content::write_bytes;
+use super::content::{type_of, write_bytes};
 use super::locks::DavChange;
 use super::place::DavPlace;
 use super::{DavRefusal, DavResult, short_body, xml};
@@ -168,6 +168,9 @@ async fn transfer(
     }
     let shown = client.shown_locks(from, headers).await?;
     let source = client.find(from).await?;
+    if matches!(&source, DavTarget::File(file) if !rule(headers).allows(Some(file))) {
+        return Err(FileError::Changed.into());
+    }
     match kind {
         TransferKind::Move => {
             check_removal(client, from, &source)?;
@@ -259,16 +262,12 @@ impl DavTransfer {
             DavTarget::File(_) if from.is_of_desktop() => {
                 client.door.webdav.desktop.remove(from);
             }
-            DavTarget::File(file) => {
-                // A newer version of the file stays under the old name.
-                let rule = FileRule::OneOf(vec![file.root]);
-                match client.entry(from.key()?).delete(rule).await {
-                    Ok(_) | Err(FileError::Changed) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
+            DavTarget::File(_) => remove_moved(client, from.key()?, to.key()?).await?,
             DavTarget::Folder => {
-                let moved = |key| remove_moved_key(client, key, from, to);
+                let moved = |key: Key| async move {
+                    let copy = moved_key(&key, from, to)?;
+                    remove_moved(client, key, copy).await
+                };
                 for_each_key(client, from, moved).await?;
                 client.door.webdav.desktop.rename(from, to);
             }
@@ -290,7 +289,7 @@ impl DavTransfer {
             remove(client, to, &self.replaced, FileRule::None).await?;
         }
         match &self.source {
-            DavTarget::File(file) => copy_file(client, from, to, file).await,
+            DavTarget::File(file) => self.copy_file(file).await,
             DavTarget::Folder if self.kind == TransferKind::CopyAlone => {
                 client.create_marker(to).await
             }
@@ -303,24 +302,40 @@ impl DavTransfer {
             DavTarget::Missing | DavTarget::Value => Err(DoorFailure::not_found()),
         }
     }
-}
 
-/// Copies a file under another name.
-async fn copy_file(
-    client: &DavClient,
-    from: &DavPlace,
-    to: &DavPlace,
-    file: &FileValue,
-) -> Result<(), DoorFailure> {
-    if let (true, FileBody::Inline(content)) = (from.is_of_desktop(), &file.body) {
-        return write_bytes(client, to, content.clone(), FileRule::None).await;
+    /// Copies a file with all its versions. This replaces the version that the client has seen there.
+    async fn copy_file(&self, file: &FileValue) -> Result<(), DoorFailure> {
+        let Self {
+            client, from, to, ..
+        } = self;
+        if let (true, FileBody::Inline(content)) = (from.is_of_desktop(), &file.body) {
+            return write_bytes(client, to, content.clone(), FileRule::None).await;
+        }
+        let mut replaced = if let DavTarget::File(shown) = &self.replaced {
+            Some(shown.root)
+        } else {
+            None
+        };
+        let found = read(client, from.key()?)
+            .await?
+            .ok_or_else(DoorFailure::not_found)?;
+        let entry = client.entry(DavClient::file_key(to)?);
+        for version in found.versions().iter().rev() {
+            let mut copy = entry.copy_of(version);
+            // Programs save under a temporary name.
+            if ["", "application/octet-stream", type_of(from)].contains(&&*version.content_type) {
+                copy.file.content_type = type_of(to).to_owned();
+            }
+            entry
+                .write(copy, FileRule::None.over(replaced.take()))
+                .await?;
+        }
+        client.door.webdav.locks.lock().reopen(to, file.root);
+        Ok(())
     }
-    let entry = client.entry(DavClient::file_key(to)?);
-    entry.write(entry.copy_of(file), FileRule::None).await?;
-    Ok(())
 }
 
-/// Copies the file under one key to another folder. Values that are no files are left out.
+/// Copies the versions under one key to another folder. Values that are no files are left out.
 async fn copy_key(
     client: &DavClient,
     key: Key,
@@ -329,26 +344,23 @@ async fn copy_key(
 ) -> Result<(), DoorFailure> {
     let entry = client.entry(moved_key(&key, from, to)?);
     if let Some(found) = read(client, key).await? {
-        let copy = entry.copy_of(found.latest());
-        entry.write(copy, FileRule::None).await?;
+        for version in found.versions().iter().rev() {
+            entry
+                .write(entry.copy_of(version), FileRule::None.over([version.root]))
+                .await?;
+        }
     }
     Ok(())
 }
 
-/// Removes a file after it was copied. A newer version, which was not copied, stays.
-async fn remove_moved_key(
-    client: &DavClient,
-    key: Key,
-    from: &DavPlace,
-    to: &DavPlace,
-) -> Result<(), DoorFailure> {
-    let copied = read(client, moved_key(&key, from, to)?).await?;
-    let Some(copied) = copied else {
+/// Removes the versions of a file that its copy has. A newer version stays.
+async fn remove_moved(client: &DavClient, key: Key, copy: Key) -> Result<(), DoorFailure> {
+    let Some(copied) = read(client, copy).await? else {
         return Ok(());
     };
-    let rule = FileRule::OneOf(vec![copied.latest().root]);
+    let rule = FileRule::None.over(copied.versions().iter().map(|it| it.root));
     match client.entry(key).delete(rule).await {
-        Ok(_) | Err(FileError::Changed | FileError::NotAFile) => Ok(()),
+        Ok(_) | Err(FileError::NotAFile) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -385,8 +397,11 @@ async fn remove(
     if *found == DavTarget::Folder {
         return for_each_key(client, place, |key| remove_key(client, key)).await;
     }
-    if !was_of_desktop {
-        let deleted = client.entry(place.key()?).delete(rule).await?;
+    if let (false, DavTarget::File(shown)) = (was_of_desktop, found) {
+        let deleted = client
+            .entry(place.key()?)
+            .delete(rule.over([shown.root]))
+            .await?;
         deleted.ok_or_else(DoorFailure::not_found)?;
     }
     Ok(())
