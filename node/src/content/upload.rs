@@ -182,7 +182,6 @@ impl NewContent {
             let group = std::mem::take(&mut self.rest);
             self.add_group(&group);
         }
-        self.flush()?;
         let hashes_bytes = self.groups() * HASH_BYTES;
         let tree = std::mem::take(&mut self.tree).end();
         let tree = tree.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
@@ -194,7 +193,10 @@ impl NewContent {
         let known = self.store.find(id)?;
         // A user may upload a file again because the disk has damaged its content.
         if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
-            self.append_hashes(hashes_bytes)?;
+            // The last hashes need no file of their own, so that one flush serves a short upload.
+            let stored = hashes_bytes - self.fresh.len() as u64;
+            self.append_hashes(stored)?;
+            self.data.write_at(&self.fresh, self.bytes + stored)?;
             let above = self.bytes + hashes_bytes;
             self.data.write_at(&tree.above, above)?;
             self.data.sync()?;
