@@ -13,7 +13,7 @@ mod paths;
 mod reader;
 mod upload;
 
-pub(crate) use entry::{FileEntry, FileRule, FileVersions, FoundFile, NewVersion, files_in};
+pub(crate) use entry::{FileEntry, FileRule, FoundFile, NewVersion, files_in};
 pub use error::FileError;
 pub use files::Files;
 pub use info::{FileInfo, FileProgress, NewFile, time_of};

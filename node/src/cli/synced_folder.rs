@@ -34,6 +34,7 @@ Examples:
   meshwork folder stop ~/Album        the files stay
   meshwork folder confirm ~/Album     delete the missing files everywhere
   meshwork folder undo ~/Album        or bring them back
+  meshwork folder resolve ~/Album/letter.txt
   meshwork folder fetch ~/Album/holiday.mp4
   meshwork folder free ~/Album/holiday.mp4
   meshwork folder trash ~/Album
@@ -56,6 +57,8 @@ pub(crate) enum FolderCommand {
     Confirm(FolderArgs),
     /// Bring these files back instead
     Undo(FolderArgs),
+    /// Keep this version of a file, and delete the versions beside it
+    Resolve(FolderFilesArgs),
     /// Get the content of placeholders
     Fetch(FolderFilesArgs),
     /// Free the space of files: placeholders stay
@@ -129,7 +132,7 @@ pub(crate) struct FolderLsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FolderFilesArgs {
-    /// Files, or folders with all files below them
+    /// Files; `fetch` and `free` also take folders
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -151,6 +154,7 @@ pub(crate) fn run(folder: &Path, command: &FolderCommand) -> Result<(), Failure>
         FolderCommand::Stop(args) => change(folder, args, "stop"),
         FolderCommand::Confirm(args) => change(folder, args, "confirm"),
         FolderCommand::Undo(args) => change(folder, args, "undo"),
+        FolderCommand::Resolve(args) => show(&NodeClient::open(folder)?, args, "resolve"),
         FolderCommand::Fetch(args) => show(&NodeClient::open(folder)?, args, "fetch"),
         FolderCommand::Free(args) => show(&NodeClient::open(folder)?, args, "free"),
     }
@@ -184,7 +188,7 @@ fn change(folder: &Path, args: &FolderArgs, change: &str) -> Result<(), Failure>
     Ok(())
 }
 
-/// Shows files with their content, or as placeholders.
+/// Applies a change to some files.
 fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), Failure> {
     let SyncedFolderList { folders } = door.get("folders")?;
     let mut changed = Vec::new();
@@ -252,6 +256,10 @@ fn status(door: &NodeClient, args: &FolderStatusArgs) -> Result<(), Failure> {
     }
     if let Some(wait) = args.patience.wait {
         for folder in &folders {
+            // A node of an earlier release has no such request, and reports no interval.
+            if folder.scan_seconds > 0 {
+                door.post::<Value>("folders/scan", &json!({"folder": folder.folder}))?;
+            }
             wait_for(door, &folder.folder, wait)?;
         }
         return Ok(());
@@ -277,13 +285,17 @@ fn folders(door: &NodeClient) -> Result<Vec<WithJson<FolderStatus>>, Failure> {
 fn summary(folder: &FolderStatus) -> String {
     let state = match folder.state {
         SyncState::Synced => match folder.problem_count {
-            0 => "in sync".to_owned(),
+            0 if folder.conflicts.is_empty() => "in sync".to_owned(),
+            0 => "in sync, with conflicts".to_owned(),
             count => format!("{} not in sync", counted(count, "file")),
         },
         SyncState::Working if folder.left == 0 => "looks for changes".to_owned(),
         SyncState::Working => {
             let left = counted(folder.left, "file");
             format!("{left} left, {}", HumanBytes(folder.left_bytes))
+        }
+        SyncState::Waiting if folder.undelivered => {
+            "waits to exchange changes with another machine".to_owned()
         }
         SyncState::Waiting => "waits for other members".to_owned(),
         SyncState::Asking => "asks about deleted files".to_owned(),
@@ -310,6 +322,12 @@ fn details(folder: &FolderStatus) -> Vec<String> {
         files += &format!(", quota {}", HumanBytes(quota_bytes));
     }
     lines.push(files);
+    if !folder.watched && folder.scan_seconds > 0 {
+        let seconds = folder.scan_seconds;
+        lines.push(format!(
+            "  the system does not report all changes here: the node polls every {seconds} s"
+        ));
+    }
     if let Some(deleted) = &folder.deleted {
         lines.push(format!(
             "  {} of {} are missing here, such as {}",
@@ -322,6 +340,9 @@ fn details(folder: &FolderStatus) -> Vec<String> {
     }
     let conflicts = folder.conflicts.iter();
     lines.extend(conflicts.map(|file| format!("  several versions: {}", one_line(file))));
+    if !folder.conflicts.is_empty() {
+        lines.push("  to keep one version: `meshwork folder resolve FILE`".to_owned());
+    }
     let problems = folder.problems.iter();
     lines.extend(problems.map(|problem| {
         let (file, reason) = (one_line(&problem.file), one_line(&problem.reason));
@@ -426,6 +447,7 @@ mod tests {
             details[4..],
             [
                 "  several versions: a\\n.jpg",
+                "  to keep one version: `meshwork folder resolve FILE`",
                 "  not in sync: c: a link",
                 "  and 2 more are not in sync"
             ]

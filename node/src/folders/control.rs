@@ -8,14 +8,14 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 
-use meshwork_folder::FolderPath;
+use meshwork_folder::{FolderAge, FolderPath};
 use serde::{Deserialize, Serialize};
 
-use super::beneath::{Beneath, is_absent};
 use super::problem::FolderFailure;
+use super::system::{Beneath, is_absent};
 
 /// The name of the hidden folder. It is never synced.
-pub(super) const CONTROL: &str = ".meshwork";
+const CONTROL: &str = ".meshwork";
 
 const MARKER: &str = ".meshwork/folder.json";
 const LOCK: &str = ".meshwork/lock";
@@ -36,6 +36,11 @@ pub(super) struct SyncMarker {
     pub(super) target: String,
     /// The replica id of the store to which the records belong.
     pub(super) replica: String,
+    #[serde(default)]
+    pub(super) age: FolderAge,
+    /// The time of the disk up to which all changes were examined, in nanoseconds since 1970.
+    #[serde(default)]
+    pub(super) checked_ns: Option<i64>,
 }
 
 const NOTE: &str = "This folder is in sync with a mesh. Without this file, Meshwork neither \
@@ -48,6 +53,8 @@ impl SyncMarker {
             mesh,
             target,
             replica,
+            age: FolderAge::Joining,
+            checked_ns: None,
         }
     }
 
@@ -128,6 +135,14 @@ pub(super) fn staged(number: u64) -> FolderPath {
 /// The path of a file with which the properties of the disk are found out.
 pub(super) fn probe(name: &str) -> FolderPath {
     fixed(&format!("{NEW}/{name}"))
+}
+
+/// The name in the mesh that keeps the content of a placeholder after it has left the folder.
+pub(super) fn kept_content(hash: &[u8; 32]) -> FolderPath {
+    fixed(&format!(
+        "{CONTROL}/placeholders/{}",
+        blake3::Hash::from(*hash)
+    ))
 }
 
 /// The folder for files on their way.

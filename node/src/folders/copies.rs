@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meshwork_folder::{AgreedFile, Content, FileForm, FolderPath, Step};
+use meshwork_folder::{Content, FileForm, FolderPath, Step};
 use tokio::time::Instant;
 
 use crate::file_value::INLINE_BYTES_MAX;
@@ -42,30 +42,21 @@ impl PossibleRenames {
 }
 
 /// Returns the new files in a plan with content that the folder has under another name.
-pub(super) fn copies_in<'a>(
-    steps: &[Step],
-    agreed: impl Iterator<Item = &'a AgreedFile>,
-) -> BTreeSet<FolderPath> {
-    let mut new: BTreeMap<Content, Vec<&FolderPath>> = BTreeMap::new();
-    for step in steps {
-        if let Step::Show(file) = step
-            && file.form == FileForm::Whole
-            && file.version.content.bytes > INLINE_BYTES_MAX as u64
-        {
-            new.entry(file.version.content).or_default().push(&file.to);
-        }
-    }
-    if new.is_empty() {
-        return BTreeSet::new();
-    }
-    let whole = agreed.filter(|file| file.form == FileForm::Whole);
-    let copies = whole.filter_map(|file| new.get(&file.content));
-    copies.flatten().map(|path| (*path).clone()).collect()
+pub(super) fn copies_in(steps: &[Step], has: impl Fn(&Content) -> bool) -> BTreeSet<FolderPath> {
+    let copies = steps.iter().filter_map(|step| {
+        let Step::Show(file) = step else {
+            return None;
+        };
+        let content = &file.version.content;
+        let is_long = file.form == FileForm::Whole && content.bytes > INLINE_BYTES_MAX as u64;
+        (is_long && !file.is_fetched && has(content)).then(|| file.to.clone())
+    });
+    copies.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use meshwork_folder::{FileFacts, NewFile, ShownVersion};
+    use meshwork_folder::{NewFile, ShownVersion};
 
     use super::*;
 
@@ -104,18 +95,9 @@ mod tests {
             show("new", 2, 1 << 20),
             show("short", 3, 10),
         ];
-        let agreed = [(1, 1 << 20), (3, 10)].map(|(number, bytes)| AgreedFile {
-            path: path("old"),
-            name: path("old"),
-            versions: Vec::new(),
-            content: content(number, bytes),
-            facts: FileFacts::default(),
-            form: FileForm::Whole,
-            wish: None,
-            is_leaving: false,
-            is_fresh: false,
+        let copies = copies_in(&steps, |it| {
+            [content(1, 1 << 20), content(3, 10)].contains(it)
         });
-        let copies = copies_in(&steps, agreed.iter());
         assert_eq!(copies, [path("renamed")].into());
         let (mut renames, now, all) = (PossibleRenames::default(), Instant::now(), steps.clone());
         renames.hold_back(&mut steps, &copies, now);

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use meshwork_crdt::CausalContext;
+
 use meshwork_folder::{Content, FileVersion, FolderPath};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::open::{OpenFolder, dot_of, id_of_dot};
+use super::open::{OpenFolder, id_of_dot};
+use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
-use super::state::FolderState;
-use crate::attachments::{FileError, FileVersions};
+use crate::attachments::FileError;
 use crate::{CursorEvent, CursorWatch, WatchStart};
 
 /// Keeps the tree of the files in the mesh up to date.
@@ -89,12 +89,16 @@ impl MeshFollower {
         loop {
             let has_written = !self.folder.state.lock().written.is_empty();
             let has_rest = has_written || !self.unread.is_empty() || self.is_listed;
+            let pause = match self.unread.is_empty() && has_written {
+                true => LOOK_EVERY,
+                false => RETRY_AFTER,
+            };
             let event = match next.take() {
                 Some(event) => Some(event),
                 None => tokio::select! {
                     event = watch.next() => event,
                     () = self.folder.written.notified() => continue,
-                    () = sleep(RETRY_AFTER), if has_rest => {
+                    () = sleep(pause), if has_rest => {
                         let mut unread = std::mem::take(&mut self.unread);
                         unread.extend(self.folder.state.lock().written.keys().cloned());
                         self.read(unread).await;
@@ -144,20 +148,21 @@ impl MeshFollower {
         }
         let folder = &self.folder;
         let reads = stream::iter(names).map(|name| async move {
+            let written = folder.state.lock().written.get(&name).copied();
             let read = read_versions(folder, &name).await;
-            (name, read)
+            (name, written, read)
         });
         let mut reads = reads.buffer_unordered(READS_AT_ONCE);
-        while let Some((name, read)) = reads.next().await {
+        while let Some((name, written, read)) = reads.next().await {
             let mut state = folder.state.lock();
             match read {
-                Ok((versions, seen)) => {
-                    let written = state.written.get(&name).zip(seen.as_ref());
-                    // A read that has begun before the last write of the folder is outdated.
-                    if written.is_none_or(|(id, seen)| seen.contains(dot_of(id))) {
-                        self.unread.remove(&name);
-                        state.note_versions(name, versions);
-                    }
+                // A read that has begun before the last write of the folder is outdated. The version of the key
+                // cannot show this, because it loses the dot of a deletion with the tombstone.
+                Ok(_) if state.written.get(&name) != written.as_ref() => {}
+                Ok((versions, private)) => {
+                    self.unread.remove(&name);
+                    state.note_private(&name, private);
+                    state.note_versions(name, versions);
                 }
                 Err(error) => {
                     tracing::debug!(%name, %error, "a file in the mesh is read again later");
@@ -165,6 +170,7 @@ impl MeshFollower {
                 }
             }
         }
+        folder.state.lock().has_unread = !self.unread.is_empty();
         self.news.notify_one();
     }
 
@@ -175,8 +181,13 @@ impl MeshFollower {
         }
         if let Some(listed) = &self.listed {
             let mut state = self.folder.state.lock();
-            let FolderState { mesh, written, .. } = &mut *state;
-            mesh.retain(|name, _| listed.contains(name) || written.contains_key(name));
+            let deleted = state
+                .mesh
+                .keys()
+                .filter(|name| !listed.contains(*name) && !state.written.contains_key(*name));
+            for name in deleted.cloned().collect::<Vec<_>>() {
+                state.note_versions(name, Vec::new());
+            }
         }
         let folder = Arc::clone(&self.folder);
         match spawn_blocking(move || folder.take_over_records()).await {
@@ -192,30 +203,35 @@ impl MeshFollower {
     }
 }
 
-/// Reads the versions of a file, the latest first, and the dots of all writes that they include.
-/// The dots are unknown if the key has another value.
+/// Reads the versions of a file, the latest first, and the parts that any of them marks as private.
 async fn read_versions(
     folder: &OpenFolder,
     name: &FolderPath,
-) -> Result<(Vec<FileVersion>, Option<CausalContext>), SyncFailure> {
+) -> Result<(Vec<FileVersion>, PrivateParts), SyncFailure> {
     let entry = folder.entry(name)?;
-    match entry.versions().await {
-        Ok((versions, seen)) => Ok((described(versions), Some(seen))),
+    let versions = match entry.versions().await {
         // The folder shows no other values.
-        Err(FileError::NotAFile | FileError::LaterRelease) => Ok((Vec::new(), None)),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn described(versions: FileVersions) -> Vec<FileVersion> {
-    let versions = versions.into_iter().map(|(dot, file)| FileVersion {
-        id: id_of_dot(dot),
-        content: Content {
-            hash: file.root,
-            bytes: file.bytes,
+        Err(FileError::NotAFile | FileError::LaterRelease) => Vec::new(),
+        read => read?.0,
+    };
+    let is_directory = name.marked_directory().is_some();
+    let private = versions
+        .iter()
+        .map(|(_, file)| PrivateParts::of(entry.key(), file));
+    let described = versions.iter().map(|(dot, file)| FileVersion {
+        id: id_of_dot(*dot),
+        content: match is_directory {
+            true => Content::DIRECTORY,
+            false => Content {
+                hash: file.root,
+                bytes: file.bytes,
+            },
         },
         modified_ms: file.modified_ms,
-        executable: file.executable,
+        executable: file.executable && !is_directory,
     });
-    versions.collect()
+    Ok((
+        described.collect(),
+        private.fold(PrivateParts::NONE, PrivateParts::with),
+    ))
 }

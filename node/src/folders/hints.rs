@@ -1,5 +1,6 @@
 //! Hints of the system about changed files. They only say where to look: the scan decides.
 
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Wa
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::control::{CONTROL, is_control};
+use super::control::is_control;
 use super::state::ScannedPart;
 use crate::locked::Locked;
 
@@ -31,6 +32,9 @@ struct HintedPart {
     times: Option<(Instant, Instant)>,
     /// Whether the folder itself was moved, after which the system may not watch it any more.
     has_moved: bool,
+    /// The files that programs have closed after writing. A write to mapped memory causes no other
+    /// event, and may leave the date as it is.
+    closed: BTreeSet<FolderPath>,
 }
 
 /// Programs often change several files in a row, or the same one. The scan waits for a pause of
@@ -54,14 +58,10 @@ impl ChangeHints {
         let hints = Arc::clone(self);
         let config = Config::default()
             .with_follow_symlinks(false)
-            .with_event_kinds(EventKindMask::CORE);
+            .with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE);
         let take_in = move |event: notify::Result<Event>| hints.take_in(event);
         let mut watcher = RecommendedWatcher::new(take_in, config)?;
         watcher.watch(&self.path, RecursiveMode::Recursive)?;
-        // The sync itself changes the hidden folder several times for each file.
-        if let Err(error) = watcher.unwatch(&self.path.join(CONTROL)) {
-            tracing::trace!(%error, "the system also reports changes in the hidden folder");
-        }
         Ok(watcher)
     }
 
@@ -84,6 +84,16 @@ impl ChangeHints {
         let mut hinted = self.hinted.lock();
         hinted.times = None;
         std::mem::take(&mut hinted.part)
+    }
+
+    /// Takes the closed files in a part of the folder.
+    pub(super) fn take_closed(&self, part: &ScannedPart) -> BTreeSet<FolderPath> {
+        let mut hinted = self.hinted.lock();
+        let is_pending = hinted.times.is_some();
+        hinted
+            .closed
+            .extract_if(.., |path| !is_pending || part.covers(path))
+            .collect()
     }
 
     /// Whether the folder has to be watched anew.
@@ -111,6 +121,9 @@ impl ChangeHints {
             }
             Ok(_) => hints = ScannedPart::all(),
             Err(error) => {
+                // A new folder may have got no watch, because the system has too few.
+                self.hinted.lock().has_moved |=
+                    matches!(error.kind, notify::ErrorKind::MaxFilesWatch);
                 let path = self.path.display();
                 tracing::debug!(%path, %error, "hints about changed files were lost");
                 hints = ScannedPart::all();
@@ -150,7 +163,12 @@ impl ChangeHints {
         }
         hints.flat.insert(path.parent());
         let is_content = matches!(kind, EventKind::Modify(ModifyKind::Data(_)));
-        if !is_content {
+        if kind.is_access() {
+            let closed = &mut self.hinted.lock().closed;
+            if closed.len() < HINTS_MAX {
+                closed.insert(path);
+            }
+        } else if !is_content {
             // If this is a folder, all files in it may have come or gone.
             hints.deep.insert(Some(path));
         }

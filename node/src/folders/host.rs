@@ -7,19 +7,18 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::sync::Arc;
 
-use futures::FutureExt;
 use meshwork_crdt::CausalContext;
 use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath,
     FolderRecord, NewFile, NewVersion, Removal, VersionId,
 };
-use rustix::fs::FileType;
 
-use super::beneath::{DiskEntry, is_absent, set_executable};
 use super::content::{id_of, is_short};
 use super::open::{OpenFolder, dot_of};
+use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
 use super::stage::StagedFile;
+use super::system::{DiskEntry, EntryType, is_absent, set_executable, set_private};
 use super::trash;
 use crate::attachments::{FileError, FileRule};
 use crate::content::PinnedContent;
@@ -31,9 +30,17 @@ impl FolderHost for OpenFolder {
 
     fn look(&self, path: &FolderPath) -> Result<Option<DiskFile>, SyncFailure> {
         self.go_on()?;
+        if let Some(directory) = path.marked_directory() {
+            return match self.folder.folder(Some(&directory)) {
+                Err(error) if is_absent(&error) => Ok(None),
+                opened => Ok(self
+                    .files()
+                    .marker(&directory, &self.folder.names(opened?)?)),
+            };
+        }
         let found = self.folder.entry(path)?;
         // A user may have replaced a file by a folder with the same name.
-        let found = found.filter(|entry| entry.kind != FileType::Directory);
+        let found = found.filter(|entry| entry.kind != EntryType::Directory);
         Ok(found.map(|entry| self.files().describe(path.clone(), &entry)))
     }
 
@@ -53,8 +60,11 @@ impl FolderHost for OpenFolder {
         }
         let mut source = self.folder.open_file(&file.path)?;
         self.expect(&source, file)?;
+        let entry = DiskEntry::of_file(&source)?;
         let content = self.read_content(&mut source, file)?;
         self.expect(&source, file)?;
+        self.state.lock().change_times.note(&file.path, &entry);
+        self.recall(&file.path, &content);
         Ok(content)
     }
 
@@ -74,22 +84,32 @@ impl FolderHost for OpenFolder {
         let may_change = self.go_on();
         let moved = staged.into_iter().map(|(mut staged, to)| {
             may_change.clone()?;
+            let _turn = self.directories_turn.read();
+            staged.private.protect_directories(&self.folder, to)?;
+            if let Some(directory) = to.marked_directory() {
+                self.folder.create_parents(to)?;
+                return Ok(directory);
+            }
             staged.move_by(|from| self.move_unflushed(from, to))?;
-            Ok(to)
+            Ok(to.clone())
         });
         // All files are moved first, so that one flush of a folder serves all its new names.
-        let moved: Vec<Result<&FolderPath, SyncFailure>> = moved.collect();
+        let moved: Vec<Result<FolderPath, SyncFailure>> = moved.collect();
         let mut flushed: BTreeMap<Option<FolderPath>, Result<(), SyncFailure>> = BTreeMap::new();
         let placed = moved.into_iter().map(|to| {
             let to = to?;
-            let flush = || self.flush_name(to);
+            let flush = || self.flush_name(&to);
             flushed.entry(to.parent()).or_insert_with(flush).clone()
         });
         placed.collect()
     }
 
     fn replace(&self, mut staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
-        self.go_on()?;
+        self.check_unused(over)?;
+        staged
+            .private
+            .protect_directories(&self.folder, &over.path)?;
+        let _turn = self.trash.enter(&self.folder);
         let find_place = || trash::place_for(&self.folder, &over.path);
         let trashed = find_place()?;
         staged.move_by(|from| self.folder.rename_new(from, &trashed))?;
@@ -125,14 +145,25 @@ impl FolderHost for OpenFolder {
     }
 
     fn rename(&self, file: &DiskFile, to: &FolderPath) -> Result<(), SyncFailure> {
-        self.move_new(&file.path, to)?;
-        self.flush_name(&file.path)?;
-        self.folder.remove_empty_parents(&file.path);
-        Ok(())
+        self.check_unused(file)?;
+        let turn = self.directories_turn.read();
+        match to.marked_directory() {
+            Some(_) => self.folder.create_parents(to)?,
+            None => self.move_unflushed(&file.path, to)?,
+        }
+        self.remove_empty_parents(&file.path);
+        drop(turn);
+        self.flush_name(to)?;
+        self.flush_name(&file.path)
     }
 
     fn remove(&self, file: &DiskFile, removal: Removal) -> Result<(), SyncFailure> {
-        self.go_on()?;
+        self.check_unused(file)?;
+        if file.path.marked_directory().is_some() {
+            let _turn = self.directories_turn.read();
+            self.remove_empty_parents(&file.path);
+            return self.flush_name(&file.path);
+        }
         if removal == Removal::Free {
             let source = self.folder.open_file(&file.path)?;
             self.expect(&source, file)?;
@@ -141,6 +172,8 @@ impl FolderHost for OpenFolder {
                 return Err(SyncFailure::Changed);
             }
         }
+        let _trash_turn = self.trash.enter(&self.folder);
+        let turn = self.directories_turn.read();
         let trashed = match removal {
             Removal::Trash => trash::place_for(&self.folder, &file.path)?,
             Removal::Placeholder | Removal::Free => {
@@ -158,6 +191,8 @@ impl FolderHost for OpenFolder {
             }
             return Err(SyncFailure::Changed);
         }
+        self.remove_empty_parents(&file.path);
+        drop(turn);
         self.flush_name(&trashed)?;
         self.flush_name(&file.path)?;
         match removal {
@@ -170,7 +205,6 @@ impl FolderHost for OpenFolder {
                 }
             }
         }
-        self.folder.remove_empty_parents(&file.path);
         Ok(())
     }
 
@@ -187,12 +221,7 @@ impl FolderHost for OpenFolder {
             return Ok(true);
         }
         // The part of the node that looks after contents keeps enough copies of each.
-        let (contents, id) = (self.contents()?, id_of(content));
-        if contents.store().has_whole(id) {
-            return Ok(true);
-        }
-        let places = self.wait(contents.places(&[id]).map(Ok::<_, SyncFailure>))?;
-        Ok(places.iter().any(|places| places.others > 0))
+        self.wait(self.is_stored(content))
     }
 
     fn last_writes(&self, names: &[&FolderPath]) -> Vec<Result<u64, SyncFailure>> {
@@ -206,6 +235,7 @@ impl FolderHost for OpenFolder {
     }
 
     fn delete(&self, name: &FolderPath, versions: &[VersionId]) -> Result<(), SyncFailure> {
+        self.wait(self.keep_for_placeholder(name, versions))?;
         let entry = self.entry(name)?;
         let seen = CausalContext::from_dots(versions.iter().map(dot_of));
         match self.wait(entry.delete(FileRule::Over(seen))) {
@@ -225,6 +255,11 @@ impl FolderHost for OpenFolder {
     }
 
     fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), SyncFailure> {
+        for record in &records {
+            if let FolderRecord::Agreed(file) = record {
+                self.complete(file);
+            }
+        }
         Ok(self.append(records)?)
     }
 
@@ -246,10 +281,79 @@ impl OpenFolder {
         self.check().map_err(|_no_marker| SyncFailure::NotMounted)
     }
 
+    /// Refuses to take a file away that a program has open for writing, or may have changed unnoticed.
+    pub(super) fn check_unused(&self, file: &DiskFile) -> Result<(), SyncFailure> {
+        self.go_on()?;
+        let Some(entry) = self
+            .folder
+            .entry(&file.path)?
+            .filter(|_| file.form == FileForm::Whole)
+        else {
+            return Ok(());
+        };
+        if self.writers.lock().has(&file.path, &entry) {
+            return Err(SyncFailure::InUse);
+        }
+        match self
+            .state
+            .lock()
+            .change_times
+            .is_unchecked(&file.path, &entry)
+        {
+            true => Err(SyncFailure::Changed),
+            false => Ok(()),
+        }
+    }
+
+    /// Applies the private modes of a new version, and notes the change time of a file that a step has placed.
+    fn complete(&self, file: &AgreedFile) {
+        let slot = self.disk.rules.slot(&file.path);
+        let (private, is_placed) = {
+            let state = self.state.lock();
+            let is_new = state
+                .records
+                .agreed
+                .get(&slot)
+                .is_none_or(|known| known.versions != file.versions);
+            let applies =
+                is_new && self.disk.rules.has_modes && !state.records.sending.contains_key(&slot);
+            (
+                match applies {
+                    true => state.private_parts(&file.name),
+                    false => PrivateParts::NONE,
+                },
+                state.records.placing.contains_key(&slot),
+            )
+        };
+        let protected = private
+            .protect_directories(&self.folder, &file.path)
+            .and_then(|()| {
+                match private.has_file(&file.path) && file.content != Content::DIRECTORY {
+                    true => set_private(&self.folder.open_file(&file.path)?),
+                    false => Ok(()),
+                }
+            });
+        if let Err(error) = protected {
+            tracing::warn!(path = %file.path, %error, "a private file keeps its mode: change it with `chmod`");
+        }
+        if is_placed && let Ok(Some(entry)) = self.folder.entry(&file.path) {
+            self.state.lock().change_times.note(&file.path, &entry);
+        }
+    }
+
+    /// Removes the empty directories above a path, unless they have a marker.
+    fn remove_empty_parents(&self, path: &FolderPath) {
+        self.folder.remove_empty_parents(path, |directory| {
+            let (marker, state) = (directory.marker(), self.state.lock());
+            let known = state.records.agreed.get(&self.disk.rules.slot(&marker));
+            state.mesh.contains_key(&marker) || known.is_some_and(|it| !it.is_leaving)
+        });
+    }
+
     /// Checks that an open file is still the one that was planned for.
     fn expect(&self, opened: &File, file: &DiskFile) -> Result<(), SyncFailure> {
         let entry = DiskEntry::of_file(opened)?;
-        match entry.kind == FileType::RegularFile && self.disk.facts(&entry) == file.facts {
+        match entry.kind == EntryType::File && self.disk.facts(&entry) == file.facts {
             true => Ok(()),
             false => Err(SyncFailure::Changed),
         }
@@ -258,9 +362,8 @@ impl OpenFolder {
     /// Whether a file that was moved has these facts.
     fn has_facts(&self, place: &FolderPath, facts: &FileFacts) -> bool {
         let found = self.folder.entry(place).ok().flatten();
-        found.is_some_and(|found| {
-            found.kind == FileType::RegularFile && self.disk.facts(&found) == *facts
-        })
+        found
+            .is_some_and(|found| found.kind == EntryType::File && self.disk.facts(&found) == *facts)
     }
 
     /// Makes the name of a file durable after a move, or its absence.
@@ -299,11 +402,20 @@ impl OpenFolder {
 
 /// The contents of files in the folder.
 impl OpenFolder {
-    /// Whether a file of the folder has this content in the mesh.
+    /// Whether the folder knows a long content, or a reachable member has it.
     fn has_in_mesh(&self, content: &Content) -> bool {
-        let state = self.state.lock();
-        let mut versions = state.mesh.values().flatten();
-        versions.any(|version| version.content == *content)
+        let is_known = self.state.lock().past.has_had_content(content);
+        is_known || self.wait(self.is_stored(content)) == Ok(true)
+    }
+
+    /// Whether this node or a reachable member has a long content.
+    pub(super) async fn is_stored(&self, content: &Content) -> Result<bool, SyncFailure> {
+        let (contents, id) = (self.contents()?, id_of(content));
+        if is_short(id.bytes) || !id.is_valid() {
+            return Ok(false);
+        }
+        Ok(contents.store().has_whole(id)
+            || contents.places(&[id]).await.iter().any(|it| it.others > 0))
     }
 
     /// Reads a file. If its content is not in the mesh yet, this node takes a copy of it.
@@ -338,6 +450,7 @@ impl OpenFolder {
         bytes: u64,
     ) -> Result<PinnedContent, SyncFailure> {
         let store = Arc::clone(self.contents()?.store());
+        self.trash.make_room(&self.folder, bytes);
         store.check_room(bytes).map_err(FileError::from)?;
         let mut new = store.receive(None).map_err(FileError::from)?;
         while new.copy_from(source).map_err(FileError::from)? > 0 {

@@ -5,9 +5,9 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use meshwork_folder::{DiskRules, FolderRecord, FolderRecords};
 
-use super::beneath::{Beneath, is_absent};
 use super::control;
 use super::state::FolderState;
+use super::system::{Beneath, DiskEntry, ProbedDisk, is_absent};
 use crate::locked::Locked;
 
 /// The file with the records of a folder. Several threads append records, and wait together until
@@ -74,6 +74,17 @@ impl RecordFile {
             true => self.flush(number),
             false => Ok(()),
         }
+    }
+
+    /// Whether another program has replaced the file, as the restore of a backup does.
+    pub(super) fn is_replaced(&self, folder: &Beneath, disk: &ProbedDisk) -> io::Result<bool> {
+        let file = self.file.lock();
+        let own = (
+            disk.facts(&DiskEntry::of_file(&file.file)?).inode,
+            file.bytes,
+        );
+        let found = folder.entry(&control::records())?;
+        Ok(found.map(|it| (disk.facts(&it).inode, it.bytes)) != Some(own))
     }
 
     /// Waits until so many records are durable. One flush serves all threads that wait for it.

@@ -67,7 +67,7 @@ impl ManagedFolder {
         self.state.lock().open.clone()
     }
 
-    /// Describes the folder. This reads all of its records.
+    /// Describes the folder. This blocks.
     pub(super) fn status(&self) -> Option<FolderStatus> {
         let (status, open) = {
             let state = self.state.lock();
@@ -78,12 +78,17 @@ impl ManagedFolder {
             (status, state.open.clone().filter(|_| !listed.paused))
         };
         let has_requests = self.requests.are_open();
-        let mut status = match open {
-            Some(open) => status.with(&open),
+        let mut status = match &open {
+            Some(open) => status.with(open),
             None => status,
         };
         if has_requests && status.state == SyncState::Synced {
             status.state = SyncState::Working;
+        }
+        if status.state == SyncState::Synced
+            && open.is_some_and(|open| !open.runtime.block_on(open.is_delivered()))
+        {
+            (status.state, status.undelivered) = (SyncState::Waiting, true);
         }
         Some(status)
     }
@@ -107,7 +112,7 @@ impl ManagedFolder {
                 let mut state = self.state.lock();
                 state.open = None;
                 // Otherwise, the run has ended because the entry has changed.
-                if !ends.is_cancelled() {
+                if !ends.is_cancelled() && failure != FolderFailure::Replaced {
                     let path = self.path.display();
                     tracing::debug!(%path, error = %failure, "a folder is not in sync");
                     state.failure = Some(failure);

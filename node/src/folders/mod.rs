@@ -14,17 +14,18 @@
 //! * In each synced folder, the hidden folder [`.meshwork`](control) has a marker, the records and
 //!   the [trash]. Without the marker, nothing in the folder is changed, and nothing counts as
 //!   deleted.
-//! * Many steps with short files run in [batches](queue), which share a [flush] of the disk.
-//! * All access to the folder is [beneath] it: no link is followed, and no path leads out.
+//! * Many steps with short files run in [batches](queue), which share a flush of the disk.
+//! * All access to the folder goes through [system]: no link is followed, and no path leads out.
 //! * The loop runs in the node, so that it continues after a restart, and with the rights of the
 //!   node's user.
 
-mod beneath;
+mod busy_files;
+mod change_times;
 mod content;
 mod control;
 mod copies;
 mod deletions;
-mod flush;
+mod delivery;
 mod follow;
 mod hints;
 mod host;
@@ -32,8 +33,10 @@ mod journal;
 mod list;
 mod managed;
 mod open;
+mod past;
 mod placeholder;
-mod probe;
+mod planning;
+mod privacy;
 mod problem;
 mod queue;
 mod quota;
@@ -44,7 +47,9 @@ mod send;
 mod stage;
 mod state;
 mod status;
+mod system;
 mod trash;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -106,6 +111,10 @@ pub(crate) enum FolderChange {
     Fetch,
     /// Let files become placeholders.
     Free,
+    /// Keep these versions of files, and delete the others.
+    Resolve,
+    /// Look for changes now.
+    Scan,
 }
 
 /// Keeps the listed folders of a node in sync until the token is cancelled.
@@ -230,14 +239,9 @@ impl SyncedFolders {
         let path = absolute(path)?;
         let folder = self.folders.lock().get(&path).cloned();
         let Some(folder) = folder else {
-            return match change {
-                FolderChange::Stop => off_runtime(move || stop_unlisted(&path)).await,
-                FolderChange::Pause
-                | FolderChange::Resume
-                | FolderChange::Confirm
-                | FolderChange::Undo
-                | FolderChange::Fetch
-                | FolderChange::Free => Err(FolderFailure::Unknown(path)),
+            return match change == FolderChange::Stop {
+                true => off_runtime(move || stop_unlisted(&path)).await,
+                false => Err(FolderFailure::Unknown(path)),
             };
         };
         let mut status = status_of(Arc::clone(&folder)).await?;
@@ -273,6 +277,11 @@ impl SyncedFolders {
                 });
                 return Ok(status);
             }
+            FolderChange::Scan => {
+                folder.requests.add(FolderRequest::Retry);
+                return Ok(status);
+            }
+            FolderChange::Resolve => return resolve(&folder, files).await.map(|()| status),
             FolderChange::Fetch => FileForm::Whole,
             FolderChange::Free => FileForm::Placeholder,
         };
@@ -280,17 +289,25 @@ impl SyncedFolders {
             return Err(FolderFailure::HasAllFiles);
         }
         for file in files {
-            let file = match file.as_str() {
-                "" => None,
-                file => Some(
-                    FolderPath::new(file.as_bytes())
-                        .map_err(|_invalid| FolderFailure::NotAPath(file.into()))?,
-                ),
-            };
+            let file = (!file.is_empty()).then(|| path_of(file)).transpose()?;
             folder.requests.add(FolderRequest::Show(file, form));
         }
         Ok(status)
     }
+}
+
+fn path_of(file: &str) -> Result<FolderPath, FolderFailure> {
+    FolderPath::new(file.as_bytes()).map_err(|_invalid| FolderFailure::NotAPath(file.into()))
+}
+
+async fn resolve(folder: &ManagedFolder, files: &[String]) -> Result<(), FolderFailure> {
+    for file in files {
+        let found = folder.open().zip(path_of(file).ok());
+        let (open, path) = found.ok_or_else(|| FolderFailure::NoConflict(file.clone()))?;
+        off_runtime(move || open.resolve(&path)).await?;
+    }
+    folder.requests.add(FolderRequest::Retry);
+    Ok(())
 }
 
 /// Stores the entry of a folder in the list, or removes it.

@@ -1,6 +1,6 @@
 //! An open folder: its disk, its files in the mesh, and its records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -11,25 +11,28 @@ use data_encoding::HEXLOWER;
 use futures::{StreamExt, stream};
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_folder::{
-    AgreedFile, Content, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX, IGNORE_FILE,
-    IgnoreRules, VersionId,
+    AgreedFile, Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX,
+    IGNORE_FILE, IgnoreRules, VersionId,
 };
 use meshwork_sync::{Key, Prefix, ReadError};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::beneath::{Beneath, is_absent};
+use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
-use super::probe::ProbedDisk;
+use super::past::PastVersions;
 use super::problem::{FolderFailure, SyncFailure};
 use super::scan::{FolderFiles, FolderScan};
 use super::state::{FolderState, ScannedPart};
+use super::system::{Beneath, EntryType, OpenWriters, ProbedDisk, disk_time, is_absent};
+use super::trash::TrashSpace;
 use crate::attachments::{FileEntry, FileError};
 use crate::content::PinnedContent;
 use crate::locked::Locked;
 use crate::mesh::{Mesh, Options, RequestError};
+use crate::text::{DecodeText, decode_text};
 use crate::transfer::Contents;
 
 /// The parts of an open folder, which its tasks share.
@@ -51,6 +54,12 @@ pub(super) struct OpenFolder {
     pub(super) written: Notify,
     /// The number of the last file on its way into the folder.
     pub(super) staged: AtomicU64,
+    pub(super) writers: Locked<OpenWriters>,
+    /// Held while the marker is changed.
+    marker_turn: Locked<()>,
+    pub(super) trash: TrashSpace,
+    /// Held for writing during a scan, which must not see a directory that a step has emptied or just created.
+    pub(super) directories_turn: RwLock<()>,
     pub(super) runtime: Handle,
     /// Cancelled when the folder is paused or the node stops.
     pub(super) stop: CancellationToken,
@@ -81,22 +90,37 @@ impl OpenFolder {
         clean(&folder);
         let disk = ProbedDisk::probe(&folder)?;
         let (records, restored) = RecordFile::open(&folder, &disk.rules)?;
+        let own = mesh.replica();
+        let mut past = PastVersions::open(
+            &super::data_folder(&mesh)?,
+            &own.to_string(),
+            &marker.target,
+        )?;
+        past.age = match marker.replica == own.to_string() {
+            true => marker.age,
+            false => FolderAge::Joining,
+        };
+        let mut state = FolderState::new(restored, past, own.to_bytes());
+        state
+            .change_times
+            .advance(disk_time(&lock)?.min(marker.checked_ns.unwrap_or(i64::MAX)));
         let opened = Self {
             // Each read shows at least the versions that earlier ones have shown.
             mesh: mesh.with_new_session(),
             target,
             folder: Arc::new(folder),
             disk,
-            state: Locked::new(FolderState {
-                records: restored,
-                ..FolderState::default()
-            }),
+            state: Locked::new(state),
             records,
             ignore: RwLock::default(),
             lock,
             pinned: Locked::default(),
             written: Notify::new(),
             staged: AtomicU64::default(),
+            writers: Locked::default(),
+            marker_turn: Locked::default(),
+            trash: TrashSpace::default(),
+            directories_turn: RwLock::default(),
             runtime: Handle::current(),
             stop,
         };
@@ -114,9 +138,14 @@ impl OpenFolder {
         }
     }
 
-    /// Looks at the files in a part of the folder.
-    pub(super) fn scan(&self, part: ScannedPart) -> Result<(), FolderFailure> {
+    /// Looks at the files in a part of the folder. Programs have written to the `closed` files.
+    pub(super) fn scan(
+        &self,
+        part: ScannedPart,
+        closed: BTreeSet<FolderPath>,
+    ) -> Result<(), FolderFailure> {
         self.check()?;
+        let _turn = self.directories_turn.write();
         self.state.lock().begin_scan();
         let ignore = self.ignore_rules();
         let scan = FolderScan {
@@ -126,9 +155,14 @@ impl OpenFolder {
             clock: &self.lock,
             stop: &self.stop,
         };
-        let found = scan.run(part)?;
+        let mut found = scan.run(part)?;
+        found.doubted.extend(closed);
         // If the disk was unmounted meanwhile, the files only seem to be absent.
         self.check()?;
+        if self.records.is_replaced(&self.folder, &self.disk)? {
+            self.store_age(FolderAge::Restored);
+            return Err(FolderFailure::Replaced);
+        }
         self.state.lock().end_scan(found, &self.disk.rules);
         Ok(())
     }
@@ -148,31 +182,92 @@ impl OpenFolder {
 
     /// Reads the patterns of the folder. Returns whether they have changed.
     pub(super) fn load_ignore_rules(&self) -> io::Result<bool> {
-        let path = FolderPath::new(IGNORE_FILE.as_bytes()).map_err(io::Error::other)?;
-        let read = self.folder.open_file(&path).and_then(|file| {
-            let mut text = Vec::new();
-            file.take(IGNORE_BYTES_MAX).read_to_end(&mut text)?;
-            Ok(text)
-        });
-        let text = match read {
-            Ok(text) => text,
-            Err(error) if is_absent(&error) || error.kind() == io::ErrorKind::IsADirectory => {
-                Vec::new()
-            }
-            Err(error) => return Err(error),
-        };
-        let new = IgnoreRules::new(&String::from_utf8_lossy(&text));
-        let has_changed = *self.ignore_rules() != new;
-        if has_changed {
-            let mut rules = self.ignore.write().unwrap_or_else(PoisonError::into_inner);
-            *rules = Arc::new(new);
+        let text = self.read_patterns()?;
+        if self.ignore_rules().text() == text {
+            return Ok(false);
         }
-        Ok(has_changed)
+        let new = IgnoreRules::new(&text);
+        if let Some(problem) = new.problem() {
+            return Err(bad_patterns(problem));
+        }
+        *self.ignore.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        Ok(true)
+    }
+
+    /// Returns the text of the patterns, with that of concurrent versions before it.
+    pub(super) fn read_patterns(&self) -> io::Result<String> {
+        let main = FolderPath::new(IGNORE_FILE.as_bytes()).map_err(io::Error::other)?;
+        let further: Vec<FolderPath> = {
+            let state = self.state.lock();
+            let alike = state
+                .records
+                .agreed
+                .range(main.clone()..)
+                .take_while(|(slot, _)| slot.as_bytes().starts_with(main.as_bytes()));
+            alike
+                .filter(|(_, it)| it.name == main && it.path != main)
+                .map(|(_, it)| it.path.clone())
+                .collect()
+        };
+        let mut text = String::new();
+        for path in further.iter().chain([&main]) {
+            match self.folder.entry(path)?.map(|found| found.kind) {
+                None | Some(EntryType::Directory) => continue,
+                Some(EntryType::Symlink | EntryType::Special) => {
+                    return Err(bad_patterns("links are not followed: replace it by a file"));
+                }
+                Some(EntryType::File) => {}
+            }
+            let mut bytes = Vec::new();
+            self.folder
+                .open_file(path)?
+                .take(IGNORE_BYTES_MAX + 1)
+                .read_to_end(&mut bytes)?;
+            if bytes.len() as u64 > IGNORE_BYTES_MAX {
+                return Err(bad_patterns("it is longer than 1 MiB"));
+            }
+            text += &match decode_text(bytes.clone()) {
+                // Comments may have any encoding, and the parser reports such patterns.
+                Err(DecodeText::Encoding { .. }) => {
+                    String::from_utf8_lossy(&bytes).replace('\u{feff}', "")
+                }
+                decoded => decoded.map_err(bad_patterns)?,
+            };
+            text.push('\n');
+        }
+        Ok(text)
+    }
+
+    /// Changes the marker of the folder.
+    pub(super) fn update_marker(
+        &self,
+        change: impl FnOnce(&mut SyncMarker),
+    ) -> Result<(), FolderFailure> {
+        let _turn = self.marker_turn.lock();
+        let mut marker = SyncMarker::read(&self.folder)?.ok_or(FolderFailure::NoMarker)?;
+        change(&mut marker);
+        self.go_on()?;
+        Ok(marker.write(&self.folder)?)
+    }
+
+    /// Stores the age of the folder for the next run. A full disk does not stop this one.
+    pub(super) fn store_age(&self, age: FolderAge) {
+        let path = self.folder.path().display();
+        if age == FolderAge::Restored {
+            tracing::warn!(%path, "a folder was restored from a backup: newer files return, and outdated ones go to its trash");
+        }
+        if let Err(error) = self.update_marker(|marker| marker.age = age) {
+            tracing::debug!(%path, %error, "the age of a folder was not stored");
+        }
     }
 
     /// Returns the file in the mesh with this name.
     pub(super) fn entry(&self, name: &FolderPath) -> Result<FileEntry, SyncFailure> {
-        let key = [self.target.name.as_slice(), name.as_bytes()].concat();
+        let key = match name.marked_directory() {
+            // WebDAV marks directories in the same way.
+            Some(directory) => [&self.target.name, directory.as_bytes(), b"/"].concat(),
+            None => [self.target.name.as_slice(), name.as_bytes()].concat(),
+        };
         let key = Key::new(&self.target.namespace, &key).map_err(FileError::from)?;
         Ok(FileEntry::new(self.mesh.clone(), key, Options::default()))
     }
@@ -181,6 +276,12 @@ impl OpenFolder {
     /// would be no valid path, or is ignored.
     pub(super) fn name_of(&self, key: &Key) -> Option<FolderPath> {
         let name = key.name().strip_prefix(self.target.name.as_slice())?;
+        if let Some(directory) = name.strip_suffix(b"/") {
+            let directory = FolderPath::new(directory)
+                .ok()
+                .filter(|it| !is_control(it))?;
+            return (!self.ignore_rules().ignores_folder(&directory)).then(|| directory.marker());
+        }
         let name = FolderPath::new(name).ok()?;
         let is_synced = !is_control(&name) && !self.ignore_rules().ignores(&name);
         is_synced.then_some(name)
@@ -254,6 +355,20 @@ impl OpenFolder {
         let own = self.mesh.replica();
         let settled = records.settle(|name, after| {
             let number = self.wait(self.writes_to(name))?.max_of(own);
+            // Another client of this node may have written the file instead.
+            let (versions, _) = self.wait(self.entry(name)?.versions()).unwrap_or_default();
+            let is_sent = |file| {
+                records
+                    .sending
+                    .values()
+                    .any(|it| is_of(file, &it.file.content))
+            };
+            if versions
+                .iter()
+                .any(|(dot, file)| *dot == Dot::new(own, number) && !is_sent(file))
+            {
+                return Ok(None);
+            }
             let version = VersionId {
                 writer: own.to_bytes(),
                 number,
@@ -269,7 +384,7 @@ impl OpenFolder {
     /// Versions that only the other store has known are forgotten. Their files count as new, and
     /// not as deleted ones.
     pub(super) fn take_over_records(&self) -> Result<(), FolderFailure> {
-        let Some(mut marker) = SyncMarker::read(&self.folder)? else {
+        let Some(marker) = SyncMarker::read(&self.folder)? else {
             return Err(FolderFailure::NoMarker);
         };
         let own = self.mesh.replica().to_string();
@@ -292,9 +407,14 @@ impl OpenFolder {
                 self.append(vec![FolderRecord::Gone(file.path)])?;
             }
         }
-        marker.replica = own;
-        Ok(marker.write(&self.folder)?)
+        self.update_marker(|marker| (marker.replica, marker.age) = (own, FolderAge::Joining))
     }
+}
+
+fn bad_patterns(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!(
+        "nothing is synced until {IGNORE_FILE} is corrected: {reason}"
+    ))
 }
 
 /// Opens a folder on the disk.

@@ -21,6 +21,9 @@ pub(crate) enum FolderFailure {
         "the file .meshwork/folder.json is missing, so nothing is changed or deleted here. Mount the disk of the folder, or begin anew with `meshwork folder sync`"
     )]
     NoMarker,
+    /// The records were restored from a backup, so the folder has to be opened again.
+    #[error("the records of this folder were replaced")]
+    Replaced,
     /// Another process syncs the folder.
     #[error("another node already syncs this folder")]
     InUse,
@@ -51,6 +54,9 @@ pub(crate) enum FolderFailure {
         "this folder has no placeholders, because it syncs the content of all files: run `meshwork folder sync` with --on-demand to change this"
     )]
     HasAllFiles,
+    /// A file has no other version to delete.
+    #[error("{0} is not one of several versions of a file: see `meshwork folder status`")]
+    NoConflict(String),
     /// No synced folder has this path.
     #[error("{} is not in sync: see `meshwork folder list`", .0.display())]
     Unknown(PathBuf),
@@ -75,6 +81,7 @@ impl From<SyncFailure> for FolderFailure {
             SyncFailure::Interrupted => Self::Stopped,
             SyncFailure::Changed
             | SyncFailure::NoContent
+            | SyncFailure::InUse
             | SyncFailure::Metered
             | SyncFailure::Unflushed(_)
             | SyncFailure::File(_)
@@ -106,6 +113,11 @@ pub(crate) enum SyncFailure {
         "the content is fetched when the network is not metered any more, or by `meshwork files get`"
     )]
     Metered,
+    /// A local program has the file open for writing.
+    #[error(
+        "a program has this file open for writing: the change from another machine waits until it is closed"
+    )]
+    InUse,
     /// The folder is not mounted any more.
     #[error("the folder is not mounted")]
     NotMounted,

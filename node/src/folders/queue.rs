@@ -29,7 +29,7 @@ pub(super) struct StepQueue {
     /// The bytes of the steps that have not ended.
     left_bytes: u64,
     /// The number of steps of the latest plan that were left out, because their file has just
-    /// changed.
+    /// changed or their queue is full.
     postponed: usize,
 }
 
@@ -37,13 +37,13 @@ pub(super) struct StepQueue {
 struct DueStep {
     step: Step,
     /// The slots and the names that the step touches.
-    claims: BTreeSet<FolderPath>,
+    claims: Box<[FolderPath]>,
 }
 
 #[derive(Debug)]
 struct RunningBatch {
     /// The claims of each step.
-    claims: Vec<BTreeSet<FolderPath>>,
+    claims: Vec<Box<[FolderPath]>>,
     bytes: u64,
     size: StepSize,
 }
@@ -69,6 +69,8 @@ pub(super) enum StepResult {
     Done,
     /// A user has changed the file meanwhile.
     Changed,
+    /// A program has the file open.
+    InUse,
     Failed,
 }
 
@@ -79,6 +81,8 @@ const SLOW_BATCHES_MAX: usize = 12;
 const LONG_BATCHES_MAX: usize = 4;
 /// Maximum number of steps in a batch.
 const BATCH_STEPS_MAX: usize = 256;
+/// Maximum number of steps in each queue. Later plans contain the others.
+const QUEUED_MAX: usize = 1 << 16;
 /// The length from which a file is long.
 const LONG_BYTES: u64 = 4 << 20;
 /// The time for which a file rests after a failure. It doubles up to the maximum.
@@ -111,7 +115,13 @@ impl StepQueue {
                 _ => &mut self.medium,
             };
             self.left_bytes += step.bytes();
-            steps.push_back(DueStep { step, claims });
+            match steps.len() < QUEUED_MAX {
+                true => steps.push_back(DueStep {
+                    step,
+                    claims: claims.into_iter().collect(),
+                }),
+                false => self.postponed += 1,
+            }
         }
         // Few steps are faster side by side.
         self.batch_steps = (self.quick.len() / BATCHES_MAX).min(BATCH_STEPS_MAX);
@@ -175,6 +185,7 @@ impl StepQueue {
         let rest = match result {
             StepResult::Done => return,
             StepResult::Changed => REST_CHANGED,
+            StepResult::InUse => REST_FIRST,
             StepResult::Failed => (REST_FIRST * 2_u32.saturating_pow(failures)).min(REST_MAX),
         };
         let resting = RestingFile {
@@ -183,6 +194,11 @@ impl StepQueue {
             result,
         };
         self.resting.insert(claim, resting);
+    }
+
+    /// Ends the rest of a file that a user has written.
+    pub(super) fn retry_file(&mut self, slot: &FolderPath) {
+        self.resting.remove(slot);
     }
 
     /// Tries everything again at once.

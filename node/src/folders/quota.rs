@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use meshwork_folder::{AgreedFile, FileForm, FolderHost, FolderRecord};
 
-use super::beneath::disk_time;
 use super::open::OpenFolder;
 use super::problem::SyncFailure;
+use super::system::disk_time;
 use crate::file_value::INLINE_BYTES_MAX;
 
 /// The time for which a file stays after its last use, whatever the quota.

@@ -7,22 +7,26 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use meshwork_crdt::ReplicaId;
 use meshwork_folder::{
-    AgreedFile, DeletionQuestion, FileForm, FolderPath, FolderPlan, FolderRecord, FolderRules,
-    FolderView, Step, carry_out, placeholder_of,
+    AgreedFile, FileForm, FolderAge, FolderPath, FolderPlan, FolderRecord, Step, carry_out,
+    placeholder_of,
 };
 use notify::RecommendedWatcher;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use super::copies::{PossibleRenames, copies_in};
+use super::busy_files::BusyFiles;
+use super::control::is_control;
+use super::copies::PossibleRenames;
 use super::deletions::UserDeletions;
 use super::follow::MeshFollower;
 use super::hints::ChangeHints;
 use super::open::OpenFolder;
+use super::planning::Planning;
 use super::problem::{FolderFailure, SyncFailure};
 use super::queue::{StepQueue, StepResult};
 use super::state::ScannedPart;
+use super::system::disk_time;
 use super::{off_runtime, quota, repair, trash};
 use crate::file_value::INLINE_BYTES_MAX;
 use crate::locked::Locked;
@@ -41,6 +45,9 @@ pub(super) struct FolderRunner {
     steps: JoinSet<EndedBatch>,
     deletions: UserDeletions,
     renames: PossibleRenames,
+    busy: BusyFiles,
+    /// The time of the disk before the last scan of the whole folder, until its changes are examined.
+    scanned_ns: Option<i64>,
     /// The names of nodes by replica id.
     writers: BTreeMap<[u8; 8], String>,
     times: RunnerTimes,
@@ -156,6 +163,8 @@ impl FolderRunner {
             steps: JoinSet::new(),
             deletions: UserDeletions::default(),
             renames: PossibleRenames::default(),
+            busy: BusyFiles::default(),
+            scanned_ns: None,
             writers: BTreeMap::new(),
             times: RunnerTimes {
                 scan: now,
@@ -222,12 +231,32 @@ impl FolderRunner {
             self.deletions.due_at(),
             self.renames.due_after(self.times.planned),
             self.hints.due_at(),
+            self.busy.due_at(),
         ];
-        let is_current = !self.times.is_outdated && looks_again == [None; 4];
+        let is_current = !self.times.is_outdated && looks_again == [None; 5];
+        if is_current && self.queue.left().0 == 0 {
+            self.end_check().await;
+        }
         let mut state = self.folder.state.lock();
         (state.progress.files, state.progress.bytes) = self.queue.left();
         state.progress.is_at_rest = is_current && state.progress.files == 0;
         Ok(())
+    }
+
+    /// Records that the changes which the last scan of the whole folder has found are examined.
+    async fn end_check(&mut self) {
+        let has_failed = !self.folder.state.lock().failed.is_empty();
+        let Some(checked_ns) = self.scanned_ns.take().filter(|_| !has_failed) else {
+            return;
+        };
+        self.folder.state.lock().change_times.advance(checked_ns);
+        let folder = Arc::clone(&self.folder);
+        let stored = off_runtime(move || {
+            folder.update_marker(|marker| marker.checked_ns = Some(checked_ns))
+        });
+        if let Err(error) = stored.await {
+            tracing::debug!(%error, "some files are read again after the next start");
+        }
     }
 
     /// Returns when something is due without news.
@@ -263,6 +292,7 @@ impl FolderRunner {
         let rest = self.queue.rests_until(planned);
         rest.into_iter()
             .chain(self.renames.due_after(planned))
+            .chain(self.busy.due_at())
             .min()
     }
 
@@ -286,30 +316,40 @@ impl FolderRunner {
             return Ok(());
         }
         let folder = Arc::clone(&self.folder);
+        let closed = self.hints.take_closed(&part);
+        for path in &closed {
+            self.queue.retry_file(&folder.disk.rules.slot(path));
+        }
         let scan = off_runtime(move || {
+            let begun_ns = disk_time(&folder.lock)? - folder.disk.tick_ns;
             let has_new_rules = folder.load_ignore_rules()?;
             if has_new_rules {
                 // Until the files in the mesh are listed again, none of them counts as deleted.
                 folder.state.lock().is_mesh_complete = false;
             }
-            folder.scan(if has_new_rules {
+            let part = if has_new_rules {
                 ScannedPart::all()
             } else {
                 part
-            })?;
-            Ok(has_new_rules)
+            };
+            folder.scan(part, closed)?;
+            Ok((has_new_rules, begun_ns))
         });
-        if scan.await? {
+        let (has_new_rules, begun_ns) = scan.await?;
+        if has_new_rules {
             self.follower.abort();
             self.follower = follow(&self.folder, &self.requests);
         }
         self.deletions.note_scan(now);
         if is_whole {
-            let every = match self.watcher {
-                Some(_) => SCAN_EVERY,
-                None => SCAN_EVERY_UNWATCHED,
+            let mut state = self.folder.state.lock();
+            let every = match state.is_watched {
+                true => SCAN_EVERY,
+                false => SCAN_EVERY_UNWATCHED,
             };
-            self.times.scan = Instant::now() + every.max(SCAN_PAUSES * now.elapsed());
+            state.scans_every = every.max(SCAN_PAUSES * now.elapsed());
+            self.times.scan = Instant::now() + state.scans_every;
+            self.scanned_ns = Some(begun_ns);
         }
         self.times.is_outdated = true;
         Ok(())
@@ -329,7 +369,11 @@ impl FolderRunner {
         part.flat
             .extend(self.deletions.due(now).map(FolderPath::parent));
         if self.times.look.take_if(|look| *look <= now).is_some() {
-            let fresh = state.disk.files.values().filter(|file| !file.is_settled);
+            let files = state
+                .differing
+                .iter()
+                .filter_map(|slot| state.disk.files.get(slot));
+            let fresh = files.filter(|file| !file.is_settled);
             part.flat.extend(fresh.map(|file| file.path.parent()));
         }
         part
@@ -345,7 +389,8 @@ impl FolderRunner {
             }
             Err(error) => tracing::debug!(%error, "a synced folder is watched later"),
         }
-        self.folder.state.lock().is_watched = self.watcher.is_some();
+        self.folder.state.lock().is_watched =
+            self.watcher.is_some() && !self.folder.folder.is_remote();
     }
 
     /// Plans the next steps, if something has changed.
@@ -377,6 +422,7 @@ impl FolderRunner {
         }
         self.deletions.hold_back(&mut plan, now);
         self.renames.hold_back(&mut plan.steps, &copies, now);
+        self.busy.hold_back(&mut plan.steps, now);
         self.take_in(plan, now);
         let steps = u32::try_from(self.queue.quick_steps()).unwrap_or(u32::MAX);
         let pause = (PLAN_PAUSES * took).saturating_sub(STEP_SHORTENS * steps);
@@ -395,6 +441,8 @@ impl FolderRunner {
                 "a large part of a folder was deleted: see `meshwork folder status`"
             );
         }
+        // Only a plan ends a join or a restore.
+        self.times.is_outdated |= state.is_mesh_complete && state.past.age != FolderAge::Current;
         state.question = plan.question;
         state.progress.waiting = plan.waiting;
         if !state.failed.is_empty() {
@@ -440,7 +488,10 @@ impl FolderRunner {
                 tracing::debug!(path = %ended.path, error = %failure, "a file is not in sync");
                 let mut state = self.folder.state.lock();
                 state.failed.insert(ended.path, failure.to_string());
-                StepResult::Failed
+                match failure == SyncFailure::InUse {
+                    true => StepResult::InUse,
+                    false => StepResult::Failed,
+                }
             }
         }
     }
@@ -475,6 +526,7 @@ impl FolderRunner {
                     }
                 }
                 FolderRequest::Retry => {
+                    self.busy.hurry();
                     self.queue.retry();
                     self.times.scan = Instant::now();
                 }
@@ -529,8 +581,15 @@ impl FolderRunner {
         }
         let quota_bytes = self.options.quota_bytes.filter(|_| self.queue.is_idle());
         let folder = Arc::clone(&self.folder);
+        let hints = Arc::clone(&self.hints);
         let upkeep = off_runtime(move || {
             folder.check()?;
+            // Writes to mapped memory cause no hints.
+            let open = folder.writers.lock().within(&folder.folder);
+            open.iter()
+                .filter(|path| !is_control(path))
+                .for_each(|path| hints.add_file(path));
+            folder.trash.tidy(&folder.folder);
             repair::repair_contents(&folder)?;
             if expires {
                 trash::expire(&folder.folder)?;
@@ -551,51 +610,6 @@ impl FolderRunner {
     }
 }
 
-/// The parts of a plan that the runner knows.
-#[derive(Debug)]
-struct Planning {
-    folder: Arc<OpenFolder>,
-    on_demand_above: Option<u64>,
-    writers: BTreeMap<[u8; 8], String>,
-    deleted_lately: usize,
-    confirmed: BTreeSet<FolderPath>,
-}
-
-impl Planning {
-    /// Plans, and returns the new files in the plan that may be renamed ones.
-    fn run(&self) -> (FolderPlan, BTreeSet<FolderPath>) {
-        let rules = FolderRules {
-            disk: self.folder.disk.rules,
-            on_demand_above: self.on_demand_above,
-        };
-        let state = self.folder.state.lock();
-        let view = FolderView {
-            rules: &rules,
-            mesh: &state.mesh,
-            is_mesh_complete: state.is_mesh_complete,
-            disk: &state.disk,
-            records: &state.records,
-            writers: &self.writers,
-            deleted_lately: self.deleted_lately,
-            is_deletion_confirmed: false,
-        };
-        let mut plan = view.plan();
-        let is_confirmed = |question: &DeletionQuestion| {
-            let mut deleted = question.deleted.iter();
-            deleted.all(|path| self.confirmed.contains(path))
-        };
-        if plan.question.as_ref().is_some_and(is_confirmed) {
-            let view = FolderView {
-                is_deletion_confirmed: true,
-                ..view
-            };
-            plan = view.plan();
-        }
-        let copies = copies_in(&plan.steps, state.records.agreed.values());
-        (plan, copies)
-    }
-}
-
 /// Begins to follow the files in the mesh.
 fn follow(folder: &Arc<OpenFolder>, requests: &FolderRequests) -> JoinHandle<()> {
     let follower = MeshFollower::new(Arc::clone(folder), Arc::clone(&requests.news));
@@ -608,7 +622,7 @@ fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {
         EndedStep {
             path: places.next().expect("each step has a place"),
             others: places.collect(),
-            is_deletion: matches!(step, Step::Delete(_)),
+            is_deletion: matches!(step, Step::Delete(file) if file.path.marked_directory().is_none()),
             result: Ok(()),
         }
     });

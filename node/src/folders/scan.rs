@@ -6,14 +6,12 @@ use std::io::{self, Read};
 use meshwork_folder::{
     Content, DiskFile, EntryKind, FileForm, FolderPath, IgnoreRules, PLACEHOLDER,
 };
-use rustix::fs::FileType;
 use tokio_util::sync::CancellationToken;
 
-use super::beneath::{Beneath, DiskEntry, disk_time, is_absent};
 use super::control::is_control;
 use super::placeholder::{PLACEHOLDER_BYTES_MAX, content_of};
-use super::probe::ProbedDisk;
 use super::state::{FolderState, ScannedFiles, ScannedPart};
+use super::system::{Beneath, DiskEntry, EntryType, ProbedDisk, disk_time, is_absent};
 use crate::locked::Locked;
 
 /// The files of a folder on its disk.
@@ -66,6 +64,17 @@ impl FolderFiles<'_> {
         }
     }
 
+    /// Returns the marker of a directory with these entries. It gets one while it is empty, and keeps it.
+    pub(super) fn marker(&self, directory: &FolderPath, names: &[Vec<u8>]) -> Option<DiskFile> {
+        let marker = DiskFile::marker(directory);
+        (names.is_empty()
+            || self
+                .state
+                .lock()
+                .has_record(&self.disk.rules.slot(&marker.path)))
+        .then_some(marker)
+    }
+
     /// Returns the content for which a file stands, or `None` if the file is no placeholder.
     pub(super) fn read_placeholder(&self, path: &FolderPath, bytes: u64) -> Option<Content> {
         if bytes > PLACEHOLDER_BYTES_MAX {
@@ -81,8 +90,16 @@ impl FolderFiles<'_> {
 
 impl FolderScan<'_> {
     /// Looks at a part of the folder.
-    pub(super) fn run(&self, part: ScannedPart) -> io::Result<ScannedFiles> {
+    pub(super) fn run(&self, mut part: ScannedPart) -> io::Result<ScannedFiles> {
         let begun_ns = disk_time(self.clock)?;
+        // A hint can name a new folder that is ignored.
+        let is_synced = |folder: &Option<FolderPath>| {
+            folder
+                .as_ref()
+                .is_none_or(|it| !self.ignore.ignores_folder(it))
+        };
+        part.flat.retain(is_synced);
+        part.deep.retain(is_synced);
         let mut found = ScannedFiles::default();
         let mut deep: Vec<Option<FolderPath>> = part.deep.iter().cloned().collect();
         for folder in &part.flat {
@@ -149,6 +166,9 @@ impl FolderScan<'_> {
             found.left_out.push((folder.clone(), NESTED));
             return Ok(Vec::new());
         }
+        found
+            .files
+            .extend(folder.and_then(|folder| self.files.marker(folder, &names)));
         let mut below = Vec::new();
         for path in paths {
             match self.files.folder.entry_in(&opened, path.file_name()) {
@@ -167,29 +187,32 @@ impl FolderScan<'_> {
         found: &mut ScannedFiles,
         below: &mut Vec<FolderPath>,
     ) {
-        let kind = match entry.kind {
-            FileType::Directory => EntryKind::Folder,
-            FileType::RegularFile
-            | FileType::Symlink
-            | FileType::Fifo
-            | FileType::Socket
-            | FileType::CharacterDevice
-            | FileType::BlockDevice
-            | FileType::Unknown => EntryKind::File,
+        let kind = match entry.kind == EntryType::Directory {
+            true => EntryKind::Folder,
+            false => EntryKind::File,
         };
         if self.ignore.ignores_entry(&path, kind) {
             return found.ignored.push(path);
         }
+        if self
+            .files
+            .state
+            .lock()
+            .change_times
+            .is_unchecked(&path, entry)
+        {
+            found.doubted.insert(path.clone());
+            let disk = self.files.disk;
+            if entry.is_private() && disk.rules.has_modes && !disk.is_all_private {
+                found.made_private.push(path.clone());
+            }
+        }
         let reason = match entry.kind {
-            FileType::Directory => return below.push(path),
-            FileType::RegularFile if path.as_bytes().len() > self.path_bytes_max => TOO_LONG,
-            FileType::RegularFile => return found.files.push(self.files.describe(path, entry)),
-            FileType::Symlink => LINK,
-            FileType::Fifo
-            | FileType::Socket
-            | FileType::CharacterDevice
-            | FileType::BlockDevice
-            | FileType::Unknown => SPECIAL,
+            EntryType::Directory => return below.push(path),
+            EntryType::File if path.as_bytes().len() > self.path_bytes_max => TOO_LONG,
+            EntryType::File => return found.files.push(self.files.describe(path, entry)),
+            EntryType::Symlink => LINK,
+            EntryType::Special => SPECIAL,
         };
         found.left_out.push((path, reason));
     }

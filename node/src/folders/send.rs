@@ -9,8 +9,9 @@ use meshwork_folder::{
     VersionId,
 };
 
-use super::content::{is_of, is_short};
+use super::content::{id_of, is_of, is_short};
 use super::open::{OpenFolder, dot_of, id_of_dot};
+use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
 use crate::attachments::{
     self, FileEntry, FileRule, NewFile as FileProperties, ReceivedFile, content_type_of, time_of,
@@ -21,7 +22,7 @@ impl OpenFolder {
     /// Writes files of the folder to the mesh, and cancels the records of those that certainly were
     /// not written.
     pub(super) fn send_all(&self, new: &[&NewVersion]) -> Vec<Result<VersionId, SyncFailure>> {
-        let sent = match self.go_on() {
+        let sent = match self.go_on().and_then(|()| self.check_patterns()) {
             Ok(()) => self.wait_all(new.iter().map(|new| self.write_version(new))),
             Err(failure) => vec![Err(failure); new.len()],
         };
@@ -37,10 +38,35 @@ impl OpenFolder {
         ended.collect()
     }
 
+    /// Refuses to send files after the patterns have changed, until a scan has applied them.
+    fn check_patterns(&self) -> Result<(), SyncFailure> {
+        match self.read_patterns()? == self.ignore_rules().text() {
+            true => Ok(()),
+            false => Err(SyncFailure::Changed),
+        }
+    }
+
+    /// Returns the private parts of a new version. Where the disk cannot tell, the earlier version does.
+    fn private_parts(&self, new: &NewVersion) -> PrivateParts {
+        let before = self.state.lock().private_parts(&new.name);
+        let here = || PrivateParts::on_disk(&self.folder, &new.file.path);
+        match (self.disk.rules.has_modes, self.disk.is_all_private) {
+            (true, false) => here(),
+            (true, true) if new.seen.is_empty() && new.instead_of.is_none() => {
+                here().without_directories()
+            }
+            _ => before,
+        }
+    }
+
     /// Writes a file of the folder to the mesh.
     async fn write_version(&self, new: &NewVersion) -> Result<VersionId, SyncFailure> {
         let entry = self.entry(&new.name)?;
-        let version = self.version_of(&entry, new).await?;
+        // The patterns may have changed since the plan.
+        self.name_of(entry.key()).ok_or(SyncFailure::Changed)?;
+        let mut version = self.version_of(&entry, new).await?;
+        let private = self.private_parts(new);
+        private.write(entry.key(), &mut version.file);
         let (modified_ms, executable) = (version.file.modified_ms, version.file.executable);
         let seen = CausalContext::from_dots(new.seen.iter().map(dot_of));
         let (_, written) = entry.write(version, FileRule::Over(seen)).await?;
@@ -52,6 +78,13 @@ impl OpenFolder {
             executable,
         };
         self.note_write((&new.name, written.dot), &new.seen, Some(version));
+        let mut state = self.state.lock();
+        state.note_private(&new.name, private);
+        let renamed = new
+            .instead_of
+            .iter()
+            .filter(|old| old.form == FileForm::Placeholder);
+        state.renamed.extend(renamed.map(|old| old.name.clone()));
         Ok(id)
     }
 
@@ -75,6 +108,9 @@ impl OpenFolder {
         entry: &FileEntry,
         new: &NewVersion,
     ) -> Result<attachments::NewVersion, SyncFailure> {
+        if new.content == Content::DIRECTORY {
+            return Ok(entry.directory());
+        }
         let name = String::from_utf8_lossy(new.name.file_name());
         let content_type = content_type_of(Path::new(name.as_ref())).to_owned();
         let modified_ms = new.file.facts.modified_ns.div_euclid(1_000_000);
@@ -101,6 +137,10 @@ impl OpenFolder {
             return Ok(entry.version(ReceivedFile::Short(content), &properties));
         }
         let Some(file) = self.value_elsewhere(&new.content).await? else {
+            // The placeholder comes from another folder, or returns to this one.
+            if new.file.form == FileForm::Placeholder && self.is_stored(&new.content).await? {
+                return Ok(entry.version_with(id_of(&new.content), &properties));
+            }
             return Err(self.forget_content(new));
         };
         let mut copy = entry.copy_of(&file);
@@ -137,7 +177,7 @@ impl OpenFolder {
     }
 
     /// Returns the version of a file in the mesh with this content.
-    async fn value_of(
+    pub(super) async fn value_of(
         &self,
         name: &FolderPath,
         content: &Content,

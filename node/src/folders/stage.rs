@@ -10,13 +10,15 @@ use std::time::Duration;
 use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderPath, NewFile};
 use tokio::time::sleep;
 
-use super::beneath::{Beneath, DiskEntry, disk_time, set_executable, set_permissions};
 use super::content::{id_of, is_of, is_short};
 use super::control;
-use super::flush::FileFlush;
 use super::open::OpenFolder;
 use super::placeholder::text_of;
+use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
+use super::system::{
+    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_permissions, set_private,
+};
 use crate::attachments::{FileProgress, FileReader, time_of};
 
 /// A file that lies ready outside of the places of the folder.
@@ -29,6 +31,7 @@ pub(super) struct StagedFile {
     modified_ns: i64,
     /// Whether another change of the file would get another time.
     is_settled: bool,
+    pub(super) private: PrivateParts,
 }
 
 /// A file in the hidden folder. It is removed with this value, unless it has got its place.
@@ -55,6 +58,9 @@ impl Drop for TemporaryFile {
 impl StagedFile {
     /// Returns the file as a scan will find it in its place.
     pub(super) fn found_at(&self, to: &FolderPath) -> DiskFile {
+        if let Some(directory) = to.marked_directory() {
+            return DiskFile::marker(&directory);
+        }
         DiskFile {
             path: to.clone(),
             facts: self.facts,
@@ -81,6 +87,11 @@ impl OpenFolder {
         if let Err(failure) = self.go_on() {
             return new.iter().map(|_| Err(failure.clone())).collect();
         }
+        let whole = new.iter().filter(|new| new.form == FileForm::Whole);
+        self.trash.make_room(
+            &self.folder,
+            whole.map(|new| new.version.content.bytes).sum(),
+        );
         let flush = FileFlush::begin(&self.folder, new.len());
         let staged = self.wait_all(new.iter().map(|new| self.stage_one(new, &flush)));
         let now_ns = flush.end().and_then(|()| disk_time(&self.lock));
@@ -100,10 +111,17 @@ impl OpenFolder {
     }
 
     async fn stage_one(&self, new: &NewFile, flush: &FileFlush) -> Result<StagedFile, SyncFailure> {
+        new.over
+            .iter()
+            .try_for_each(|over| self.check_unused(over))?;
+        let private = match self.disk.rules.has_modes {
+            true => self.state.lock().private_parts(&new.name),
+            false => PrivateParts::NONE,
+        };
         // The file is opened after this wait, so that a batch has only one short file open.
-        let content = match new.form {
-            FileForm::Whole => Some(self.open_version(new).await?),
-            FileForm::Placeholder => None,
+        let content = match new.form == FileForm::Whole && new.to.marked_directory().is_none() {
+            true => Some(self.open_version(new).await?),
+            false => None,
         };
         let place = self.new_place();
         // Usually, the folder exists and the place is free.
@@ -121,6 +139,9 @@ impl OpenFolder {
             None => file.write_all(text_of(&new.version.content).as_bytes())?,
         }
         self.set_properties(&file, new)?;
+        if private.has_file(&new.to) {
+            set_private(&file)?;
+        }
         flush.add(&file)?;
         let entry = DiskEntry::of_file(&file)?;
         Ok(StagedFile {
@@ -129,6 +150,7 @@ impl OpenFolder {
             form: new.form,
             modified_ns: entry.modified_ns,
             is_settled: false,
+            private,
         })
     }
 

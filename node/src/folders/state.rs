@@ -1,11 +1,18 @@
 //! The state of a synced folder in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::{Duration, SystemTime};
 
 use meshwork_folder::{
-    AgreedFile, Content, DeletionQuestion, DiskFile, DiskRules, DiskTree, FileFacts, FileForm,
-    FileVersion, FolderPath, FolderRecord, FolderRecords, MeshTree, VersionId,
+    AgreedFile, ChangedPaths, Content, DeletionQuestion, DiskFile, DiskRules, DiskTree, FileFacts,
+    FileForm, FileVersion, FolderPath, FolderRecord, FolderRecords, MeshTree, VersionId,
 };
+
+use super::change_times::ChangeTimes;
+use super::content::is_short;
+use super::past::PastVersions;
+use super::privacy::PrivateParts;
 
 /// The trees of a folder, and the reasons why some files are not in sync.
 #[derive(Debug, Default)]
@@ -32,6 +39,47 @@ pub(super) struct FolderState {
     pub(super) progress: SyncProgress,
     /// Whether the system reports changed files.
     pub(super) is_watched: bool,
+    /// The interval between two scans of the whole folder.
+    pub(super) scans_every: Duration,
+    /// The paths that the next plan examines.
+    pub(super) differing: ChangedPaths,
+    pub(super) totals: FolderTotals,
+    pub(super) past: PastVersions,
+    /// When the folder began to judge old files, and when it last found one.
+    pub(super) judging: Option<(SystemTime, SystemTime)>,
+    pub(super) change_times: ChangeTimes,
+    /// The names in the mesh that have private parts.
+    pub(super) private: BTreeMap<FolderPath, PrivateParts>,
+    /// The slots of files and directories that a user may have made private.
+    pub(super) made_private: BTreeSet<FolderPath>,
+    /// The replica id of this node.
+    pub(super) writer: [u8; 8],
+    /// The long versions by this node of which no other member is known to have the content.
+    pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
+    /// The old names of placeholders that have a new name already, and are deleted next.
+    pub(super) renamed: BTreeSet<FolderPath>,
+    /// Whether some changed keys could not be read yet.
+    pub(super) has_unread: bool,
+}
+
+/// The sums over the agreed files.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FolderTotals {
+    pub(super) files: u64,
+    pub(super) bytes: u64,
+    pub(super) placeholders: u64,
+}
+
+impl FolderTotals {
+    fn count(&mut self, file: &AgreedFile, sum: fn(u64, u64) -> u64) {
+        match file.form {
+            _ if file.content == Content::DIRECTORY => {}
+            FileForm::Whole => {
+                (self.files, self.bytes) = (sum(self.files, 1), sum(self.bytes, file.content.bytes))
+            }
+            FileForm::Placeholder => self.placeholders = sum(self.placeholders, 1),
+        }
+    }
 }
 
 /// The steps that are left.
@@ -64,6 +112,9 @@ pub(super) struct ScannedFiles {
     pub(super) left_out: Vec<(FolderPath, &'static str)>,
     /// The ignored entries.
     pub(super) ignored: Vec<FolderPath>,
+    /// The files that have to be read even if their facts are unchanged.
+    pub(super) doubted: BTreeSet<FolderPath>,
+    pub(super) made_private: Vec<FolderPath>,
 }
 
 impl ScannedPart {
@@ -106,7 +157,33 @@ impl ScannedPart {
         }
     }
 
-    fn covers(&self, path: &FolderPath) -> bool {
+    /// Returns the keys of a tree that are in this part.
+    fn keys_in<T>(&self, tree: &BTreeMap<FolderPath, T>) -> Vec<FolderPath> {
+        let mut keys: Vec<FolderPath> = self.deep.iter().flatten().cloned().collect();
+        for folder in &self.deep {
+            keys.extend(below(tree, folder.as_ref()).map(|(key, _)| key.clone()));
+        }
+        for folder in &self.flat {
+            let begin = begin_of(folder.as_ref());
+            let mut next = begin.clone();
+            while let Some((key, _)) = from(tree, &next).next()
+                && let Some(rest) = key.as_bytes().strip_prefix(&*begin)
+            {
+                let name = rest.split(|byte| *byte == b'/').next().unwrap_or_default();
+                // `0` follows the slash, so this skips a subfolder.
+                next = [
+                    begin.as_slice(),
+                    name,
+                    if name == rest { b"\0" } else { b"0" },
+                ]
+                .concat();
+                keys.extend((name == rest).then(|| key.clone()));
+            }
+        }
+        keys
+    }
+
+    pub(super) fn covers(&self, path: &FolderPath) -> bool {
         if self.deep.contains(&None) || self.flat.contains(&path.parent()) {
             return true;
         }
@@ -122,6 +199,21 @@ impl ScannedPart {
 }
 
 impl FolderState {
+    pub(super) fn new(records: FolderRecords, past: PastVersions, writer: [u8; 8]) -> Self {
+        let mut state = Self {
+            records,
+            past,
+            writer,
+            ..Self::default()
+        };
+        for (slot, file) in &state.records.agreed {
+            state.differing.add(slot);
+            state.totals.count(file, u64::wrapping_add);
+            state.past.add_file(file);
+        }
+        state
+    }
+
     /// Begins a scan.
     pub(super) fn begin_scan(&mut self) {
         self.changed = Some(BTreeSet::new());
@@ -131,17 +223,35 @@ impl FolderState {
     pub(super) fn end_scan(&mut self, found: ScannedFiles, rules: &DiskRules) {
         let changed = self.changed.take().unwrap_or_default();
         let part = found.part.slots(rules);
-        let mut files = Vec::with_capacity(found.files.len());
+        let mut present = Vec::with_capacity(found.files.len());
         for mut file in found.files {
             let slot = rules.slot(&file.path);
-            if !changed.contains(&slot) {
+            present.push(slot.clone());
+            if changed.contains(&slot) {
+                continue;
+            }
+            if file.content.is_some() || !found.doubted.contains(&file.path) {
                 self.remember(&slot, &mut file);
-                files.push((slot, file));
+            } else if let Some(known) = self.records.agreed.get_mut(&slot) {
+                known.is_fresh = true;
+                self.differing.add(&slot);
+            }
+            if self.disk.files.get(&slot) != Some(&file) {
+                self.differing.add(&slot);
+                self.disk.files.insert(slot, file);
             }
         }
-        let is_outdated = |slot: &FolderPath| part.covers(slot) && !changed.contains(slot);
-        self.disk.files.retain(|slot, _| !is_outdated(slot));
-        self.disk.files.extend(files);
+        present.sort_unstable();
+        for slot in part.keys_in(&self.disk.files) {
+            if present.binary_search(&slot).is_err()
+                && !changed.contains(&slot)
+                && self.disk.files.remove(&slot).is_some()
+            {
+                self.differing.add(&slot);
+            }
+        }
+        self.made_private
+            .extend(found.made_private.iter().map(|path| rules.slot(path)));
         self.disk.unknown.retain(|slot| !part.covers(slot));
         self.left_out
             .retain(|path, _| !part.covers(&rules.slot(path)));
@@ -188,6 +298,9 @@ impl FolderState {
         match &record {
             FolderRecord::Agreed(file) => {
                 let slot = rules.slot(&file.path);
+                self.retire(&slot);
+                self.totals.count(file, u64::wrapping_add);
+                self.past.add_file(file);
                 if self.records.placing.contains_key(&slot) {
                     self.note_change(&slot);
                     self.disk.files.insert(slot, as_found(file));
@@ -195,13 +308,15 @@ impl FolderState {
             }
             FolderRecord::Gone(path) => {
                 let slot = rules.slot(path);
+                self.retire(&slot);
                 let known = self.records.agreed.get(&slot);
-                if known.is_some_and(|known| known.is_leaving) {
+                if known.is_none_or(|known| known.is_leaving) {
                     self.note_change(&slot);
                     self.disk.files.remove(&slot);
                 }
             }
-            FolderRecord::Placing(_) | FolderRecord::Sending(_) | FolderRecord::Cancelled(_) => {}
+            FolderRecord::Placing(file) => self.differing.add(&rules.slot(&file.path)),
+            FolderRecord::Sending(_) | FolderRecord::Cancelled(_) => {}
         }
         self.records.apply(record, rules);
     }
@@ -214,24 +329,67 @@ impl FolderState {
         replaced: &[VersionId],
         new: Option<FileVersion>,
     ) {
-        let versions = self.mesh.entry(name.clone()).or_default();
-        versions.retain(|version| version.id != id && !replaced.contains(&version.id));
-        if let Some(new) = new {
-            versions.insert(0, new);
-        }
-        if versions.is_empty() {
-            self.mesh.remove(name);
-        }
+        let versions = self.mesh.get(name).into_iter().flatten().copied();
+        let others = versions.filter(|version| version.id != id && !replaced.contains(&version.id));
+        self.note_versions(name.clone(), new.into_iter().chain(others).collect());
         self.written.insert(name.clone(), id);
     }
 
     /// Takes over the versions of a file that were read in the mesh.
-    pub(super) fn note_versions(&mut self, name: FolderPath, versions: Vec<FileVersion>) {
+    pub(super) fn note_versions(&mut self, name: FolderPath, mut versions: Vec<FileVersion>) {
         self.written.remove(&name);
+        let before = self.mesh.get(&name).map_or(&[][..], Vec::as_slice);
+        if before == versions {
+            return;
+        }
+        // The trees share the memory of a path.
+        let name = self
+            .records
+            .agreed
+            .get_key_value(&name)
+            .map_or(name, |(slot, _)| slot.clone());
+        for old in before {
+            self.undelivered.remove(&(name.clone(), old.content));
+        }
+        let own = versions
+            .iter()
+            .filter(|it| it.id.writer == self.writer && !is_short(it.content.bytes));
+        self.undelivered
+            .extend(own.map(|it| (name.clone(), it.content)));
+        self.differing.add(&name);
+        versions.shrink_to_fit();
         match versions.is_empty() {
             true => self.mesh.remove(&name),
             false => self.mesh.insert(name, versions),
         };
+    }
+
+    pub(super) fn private_parts(&self, name: &FolderPath) -> PrivateParts {
+        self.private.get(name).copied().unwrap_or_default()
+    }
+
+    pub(super) fn note_private(&mut self, name: &FolderPath, parts: PrivateParts) {
+        match parts {
+            PrivateParts::NONE => self.private.remove(name),
+            _ => self.private.insert(name.clone(), parts),
+        };
+    }
+
+    /// Whether a file has a record, also one of an unfinished step.
+    pub(super) fn has_record(&self, slot: &FolderPath) -> bool {
+        let records = &self.records;
+        records.agreed.contains_key(slot)
+            || records.placing.contains_key(slot)
+            || records.sending.contains_key(slot)
+    }
+
+    /// Takes the agreed file at a slot out of the sums, before it is replaced or removed.
+    fn retire(&mut self, slot: &FolderPath) {
+        self.differing.add(slot);
+        if let Some(known) = self.records.agreed.get(slot) {
+            self.differing.add(&known.name);
+            self.totals.count(known, u64::wrapping_sub);
+        }
     }
 
     /// Remembers the content of a file.
@@ -242,9 +400,17 @@ impl FolderState {
     }
 
     fn note_change(&mut self, slot: &FolderPath) {
+        self.differing.add(slot);
         if let Some(changed) = &mut self.changed {
             changed.insert(slot.clone());
         }
+    }
+
+    /// Returns the agreed files that the next plan examines.
+    pub(super) fn differing_files(&self) -> impl Iterator<Item = &AgreedFile> {
+        self.differing
+            .iter()
+            .filter_map(|slot| self.records.agreed.get(slot))
     }
 
     /// Returns the files that the folder has with their content.
@@ -252,6 +418,28 @@ impl FolderState {
         let files = self.records.agreed.values();
         files.filter(|file| file.form == FileForm::Whole)
     }
+}
+
+/// Returns the entries of a tree below a folder, or all of them.
+pub(super) fn below<'a, T>(
+    tree: &'a BTreeMap<FolderPath, T>,
+    folder: Option<&FolderPath>,
+) -> impl Iterator<Item = (&'a FolderPath, &'a T)> + use<'a, T> {
+    let begin = begin_of(folder);
+    from(tree, &begin).take_while(move |(key, _)| key.as_bytes().starts_with(&begin))
+}
+
+fn from<'a, T>(
+    tree: &'a BTreeMap<FolderPath, T>,
+    first: &[u8],
+) -> impl Iterator<Item = (&'a FolderPath, &'a T)> + use<'a, T> {
+    tree.range::<[u8], _>((Bound::Included(first), Bound::Unbounded))
+}
+
+fn begin_of(folder: Option<&FolderPath>) -> Vec<u8> {
+    folder
+        .map(|it| [it.as_bytes(), b"/"].concat())
+        .unwrap_or_default()
 }
 
 /// Returns an agreed file as the next scan will find it.
@@ -266,131 +454,4 @@ fn as_found(file: &AgreedFile) -> DiskFile {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn path(text: &str) -> FolderPath {
-        FolderPath::new(text.as_bytes()).unwrap()
-    }
-
-    fn file(name: &str, bytes: u64) -> DiskFile {
-        DiskFile {
-            path: path(name),
-            facts: FileFacts {
-                bytes,
-                ..FileFacts::default()
-            },
-            form: FileForm::Whole,
-            content: None,
-            is_settled: true,
-        }
-    }
-
-    fn scan(state: &mut FolderState, part: ScannedPart, files: &[(&str, u64)]) {
-        let files = files.iter().map(|(name, bytes)| file(name, *bytes));
-        let found = ScannedFiles {
-            part,
-            files: files.collect(),
-            ..ScannedFiles::default()
-        };
-        state.end_scan(found, &DiskRules::default());
-    }
-
-    fn names(state: &FolderState) -> Vec<String> {
-        state.disk.files.keys().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn a_scan_does_not_overrule_a_later_step() {
-        let (mut state, rules) = (FolderState::default(), DiskRules::default());
-        state.begin_scan();
-        let agreed = |name: &str, is_leaving| AgreedFile {
-            path: path(name),
-            name: path(name),
-            versions: Vec::new(),
-            content: Content {
-                hash: [7; 32],
-                bytes: 1,
-            },
-            facts: FileFacts::default(),
-            form: FileForm::Whole,
-            wish: None,
-            is_leaving,
-            is_fresh: false,
-        };
-        for record in [
-            FolderRecord::Placing(agreed("new", false)),
-            FolderRecord::Agreed(agreed("new", false)),
-            FolderRecord::Agreed(agreed("old", true)),
-            FolderRecord::Gone(path("old")),
-            // These files were not changed by the folder itself.
-            FolderRecord::Agreed(agreed("deleted", false)),
-            FolderRecord::Gone(path("other")),
-        ] {
-            state.apply(record, &rules);
-        }
-        scan(&mut state, ScannedPart::all(), &[("old", 1), ("other", 1)]);
-        assert_eq!(names(&state), ["new", "other"]);
-    }
-
-    #[test]
-    fn a_scan_of_a_part_leaves_the_rest_as_it_is() {
-        let mut state = FolderState::default();
-        let all = [("a/1", 1), ("a/b/1", 1), ("a/b/c/1", 1), ("c", 1)];
-        scan(&mut state, ScannedPart::all(), &all);
-        let flat = ScannedPart {
-            flat: [Some(path("a"))].into(),
-            ..ScannedPart::default()
-        };
-        scan(&mut state, flat, &[("a/2", 2)]);
-        assert_eq!(names(&state), ["a/2", "a/b/1", "a/b/c/1", "c"]);
-        let deep = ScannedPart {
-            deep: [Some(path("a/b"))].into(),
-            ..ScannedPart::default()
-        };
-        scan(&mut state, deep, &[("a/b/c/2", 2)]);
-        assert_eq!(names(&state), ["a/2", "a/b/c/2", "c"]);
-    }
-
-    #[test]
-    fn a_write_is_in_the_tree_at_once() {
-        let mut state = FolderState::default();
-        let version = |number: u64| FileVersion {
-            id: VersionId {
-                writer: [1; 8],
-                number,
-            },
-            content: Content {
-                hash: [7; 32],
-                bytes: 1,
-            },
-            modified_ms: 0,
-            executable: false,
-        };
-        let [first, second, third] = [1, 2, 3].map(version);
-        state.note_versions(path("a"), vec![first, second]);
-        state.note_write((&path("a"), third.id), &[first.id], Some(third));
-        assert_eq!(state.mesh[&path("a")], [third, second]);
-        let fourth = version(4).id;
-        state.note_write((&path("a"), fourth), &[second.id, third.id], None);
-        assert!(state.mesh.is_empty() && state.written[&path("a")] == fourth);
-        state.note_versions(path("a"), Vec::new());
-        assert!(state.written.is_empty());
-    }
-
-    #[test]
-    fn the_content_of_an_unchanged_file_stays_known() {
-        let (mut state, rules) = (FolderState::default(), DiskRules::default());
-        let content = Some(Content {
-            hash: [7; 32],
-            bytes: 1,
-        });
-        for name in ["a", "b"] {
-            let file = file(name, 1);
-            state.learn(DiskFile { content, ..file }, &rules);
-        }
-        scan(&mut state, ScannedPart::all(), &[("a", 1), ("b", 2)]);
-        let contents = state.disk.files.values().map(|file| file.content);
-        assert_eq!(contents.collect::<Vec<_>>(), [content, None]);
-    }
-}
+mod tests;

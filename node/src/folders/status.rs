@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::list::ListedFolder;
 use super::open::OpenFolder;
 use super::problem::FolderFailure;
-use super::state::FolderState;
+use super::state::{FolderState, FolderTotals};
 
 /// A synced folder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,8 +36,15 @@ pub struct FolderStatus {
     /// placeholders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
-    /// Whether the system reports changed files. Otherwise the node looks for them each minute.
+    /// Whether the system reports changed files. Otherwise only scans find them.
     pub watched: bool,
+    /// The interval between two scans of the whole folder.
+    #[serde(default)]
+    pub scan_seconds: u64,
+    /// With the state `waiting`: the folder agrees with this node, but other members lack some of its
+    /// changes, or none of them is reachable.
+    #[serde(default)]
+    pub undelivered: bool,
     /// A large part of the folder was deleted. Its user has to confirm this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<DeletedFiles>,
@@ -54,11 +61,11 @@ pub struct FolderStatus {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SyncState {
-    /// The folder and the mesh agree, as far as this node knows.
+    /// The folder and the mesh agree, and other members have the changes of this machine.
     Synced,
     /// Files are being compared, sent or fetched.
     Working,
-    /// The node has to reach other members first, to learn which files exist.
+    /// The node has to reach other members first, to learn which files exist or to deliver changes.
     Waiting,
     /// A large part of the folder was deleted, and its user has to confirm this.
     Asking,
@@ -92,6 +99,8 @@ pub struct FileProblem {
 
 /// Maximum number of paths in each list.
 const LISTED_MAX: usize = 100;
+/// Maximum number of changed paths that are searched for conflicts. A first sync has more.
+const EXAMINED_MAX: usize = 20_000;
 
 impl FolderStatus {
     /// Describes a folder that is not open.
@@ -117,6 +126,8 @@ impl FolderStatus {
             on_demand: listed.on_demand,
             quota_bytes: listed.quota_bytes,
             watched: false,
+            scan_seconds: 0,
+            undelivered: false,
             deleted: None,
             conflicts: Vec::new(),
             problems: Vec::new(),
@@ -128,11 +139,17 @@ impl FolderStatus {
     pub(super) fn with(self, open: &OpenFolder) -> Self {
         let failure = open.check().err();
         let state = open.state.lock();
-        let whole = state.whole_files();
-        let (files, bytes) = whole.fold((0, 0), |(files, bytes), file| {
-            (files + 1, bytes + file.content.bytes)
-        });
-        let conflicts = state.mesh.iter().filter(|(_, versions)| {
+        let FolderTotals {
+            files,
+            bytes,
+            placeholders,
+        } = state.totals;
+        let differing = state
+            .differing
+            .iter()
+            .take(EXAMINED_MAX)
+            .filter_map(|name| state.mesh.get_key_value(name));
+        let conflicts = differing.filter(|(_, versions)| {
             let mut contents = versions.iter().map(|version| version.content);
             let first = contents.next();
             contents.any(|content| Some(content) != first)
@@ -154,7 +171,8 @@ impl FolderStatus {
             problem: failure.map(|failure| failure.to_string()),
             files,
             bytes,
-            placeholders: state.records.agreed.len() as u64 - files,
+            placeholders,
+            scan_seconds: state.scans_every.as_secs(),
             left: state.progress.files as u64,
             left_bytes: state.progress.bytes - arrived_bytes(&state),
             watched: state.is_watched,
@@ -178,7 +196,7 @@ fn state_of(state: &FolderState) -> SyncState {
     if state.question.is_some() {
         return SyncState::Asking;
     }
-    if !state.is_mesh_complete || state.progress.waiting > 0 {
+    if !state.is_mesh_complete || state.progress.waiting > 0 || state.has_unread {
         return SyncState::Waiting;
     }
     match state.progress.is_at_rest {

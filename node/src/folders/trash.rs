@@ -3,22 +3,32 @@
 //! Each day has a folder of its own. Several files that had the same path on one day are in
 //! `2026-12-23`, `2026-12-23~1` and so on.
 
+use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use meshwork_folder::FolderPath;
 
-use super::beneath::{Beneath, is_absent};
 use super::control::{self, SyncMarker};
+use super::system::{Beneath, EntryType, is_absent};
 use crate::wall_clock::{Date, now_s};
 
 /// The time for which files stay in the trash.
 pub(super) const KEPT_FOR: Duration = Duration::from_hours(24 * 30);
 /// The number of files with the same path in the trash of one day.
 const ALIKE_MAX: usize = 100_000;
+/// The number of superseded versions of a file that stay.
+const VERSIONS_MAX: usize = 20;
+/// The free space for which superseded versions go, and the one for which deleted files go.
+const RESERVE_BYTES: u64 = 1 << 30;
+const RECORDS_BYTES: u64 = 256 << 10;
+/// The least time between two trims that only restore the reserve. Each one reads the whole trash.
+const TRIM_PAUSE: Duration = Duration::from_secs(4);
 /// A clock that shows an earlier day is wrong, so nothing can be said about the age of a file.
 const FIRST_DAY: &str = "2026-01-01";
 /// The length of `2026-12-23`.
@@ -98,7 +108,19 @@ impl FolderTrash {
 /// Finds a free place for a file in the trash of today, and creates the folders above it.
 pub(super) fn place_for(folder: &Beneath, path: &FolderPath) -> io::Result<FolderPath> {
     let day = day_of(now_s());
-    for number in 0..ALIKE_MAX {
+    // The numbers show the order, so a place that an earlier version has left stays free.
+    let numbers = days(folder)?
+        .into_iter()
+        .filter(|(_, it)| it.0 == day)
+        .map(|(_, it)| it.1);
+    let taken = numbers.filter(|number| {
+        matches!(
+            folder.entry(&control::trashed(&day, path, *number)),
+            Ok(Some(_))
+        )
+    });
+    let first = taken.max().map_or(0, |last| last + 1);
+    for number in first..first + ALIKE_MAX {
         let place = control::trashed(&day, path, number);
         match folder.create_parents(&place) {
             Ok(()) if folder.entry(&place)?.is_none() => return Ok(place),
@@ -109,6 +131,101 @@ pub(super) fn place_for(folder: &Beneath, path: &FolderPath) -> io::Result<Folde
         }
     }
     Err(io::ErrorKind::AlreadyExists.into())
+}
+
+/// Decides when the trash of an open folder is trimmed.
+#[derive(Debug, Default)]
+pub(super) struct TrashSpace {
+    /// The time of the last trim. Steps hold this lock for reading, because a file passes through the
+    /// trash when it replaces another one.
+    trimmed: RwLock<Option<Instant>>,
+    /// Whether no file has entered since then.
+    is_tidy: AtomicBool,
+}
+
+impl TrashSpace {
+    /// Keeps the trash from being trimmed while a file enters it.
+    pub(super) fn enter(&self, folder: &Beneath) -> impl Sized {
+        self.make_room(folder, 0);
+        self.is_tidy.store(false, Ordering::Relaxed);
+        self.trimmed.read()
+    }
+
+    /// Keeps the trash within its limits.
+    pub(super) fn tidy(&self, folder: &Beneath) {
+        if !self.is_tidy.load(Ordering::Relaxed) {
+            self.trim(folder, 0);
+        }
+    }
+
+    /// Deletes files in the trash if the disk has too little room for new content of this length.
+    pub(super) fn make_room(&self, folder: &Beneath, bytes: u64) {
+        let Ok((free, size @ 1..)) = folder.space() else {
+            return;
+        };
+        let has_paused = self
+            .trimmed
+            .read()
+            .is_ok_and(|at| at.is_none_or(|at| at.elapsed() > TRIM_PAUSE));
+        if free < bytes.saturating_add(RECORDS_BYTES)
+            || (has_paused && free < room_for(bytes, size))
+        {
+            self.trim(folder, bytes);
+        }
+    }
+
+    fn trim(&self, folder: &Beneath, bytes: u64) {
+        let mut trimmed = self.trimmed.write().unwrap_or_else(PoisonError::into_inner);
+        self.is_tidy.store(true, Ordering::Relaxed);
+        if let Err(error) = folder
+            .space()
+            .and_then(|space| trim_within(folder, bytes, space))
+        {
+            tracing::debug!(%error, "a trash is trimmed later");
+        }
+        *trimmed = Some(Instant::now());
+    }
+}
+
+/// Returns the free space that new content needs. The node may store a copy on the same disk.
+fn room_for(bytes: u64, disk_bytes: u64) -> u64 {
+    bytes
+        .saturating_mul(2)
+        .saturating_add((disk_bytes / 20).min(RESERVE_BYTES))
+}
+
+/// Keeps the trash within its limits, and makes room for new content of this length.
+fn trim_within(folder: &Beneath, bytes: u64, (mut free, size): (u64, u64)) -> io::Result<()> {
+    let files = list(folder)?;
+    let mut used: u64 = files.iter().map(|file| file.bytes).sum();
+    // Content that cannot fit in any case costs the trash nothing.
+    let bytes = if free.saturating_add(used) < bytes {
+        0
+    } else {
+        bytes
+    };
+    let mut ranked = Vec::with_capacity(files.len());
+    for versions in files.chunk_by(|one, other| one.path == other.path) {
+        let is_in_folder = versions
+            .first()
+            .is_some_and(|it| folder.path().join(&it.path).symlink_metadata().is_ok());
+        // The rank is the number of later versions.
+        ranked.extend((usize::from(is_in_folder)..).zip(versions));
+    }
+    ranked.sort_by_key(|(later, file)| (Reverse(*later), file.day.clone()));
+    for (later, file) in ranked {
+        let is_in_the_way = match later {
+            0 => free < bytes.saturating_add(RECORDS_BYTES),
+            1 => free < room_for(bytes, size),
+            _ => free < room_for(bytes, size) || used > size / 10,
+        };
+        if later > VERSIONS_MAX || (size > 0 && is_in_the_way) {
+            folder.remove_file(&file.place)?;
+            folder.remove_empty_parents(&file.place, |it| *it == control::trash());
+            (free, used) = (free.saturating_add(file.bytes), used - file.bytes);
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the files that have been in the trash for 30 days.
@@ -140,7 +257,7 @@ fn list(folder: &Beneath) -> io::Result<Vec<TrashedFile>> {
                 let Some(entry) = folder.entry(&place)? else {
                     continue;
                 };
-                if entry.kind == rustix::fs::FileType::Directory {
+                if entry.kind == EntryType::Directory {
                     folders.push(place);
                     continue;
                 }
@@ -208,7 +325,7 @@ fn postpone(folder: &Beneath, place: &FolderPath, today: &str) -> io::Result<()>
 fn remove_all(folder: &Beneath, place: &FolderPath) -> io::Result<()> {
     for entry in entries(folder, place)? {
         let found = folder.entry(&entry)?;
-        match found.is_some_and(|found| found.kind == rustix::fs::FileType::Directory) {
+        match found.is_some_and(|found| found.kind == EntryType::Directory) {
             true => remove_all(folder, &entry)?,
             false => folder.remove_file(&entry)?,
         }
@@ -265,6 +382,30 @@ mod tests {
         assert!(found.iter().all(|file| file.path == Path::new("a/b")));
         empty(&folder).unwrap();
         assert_eq!(list(&folder).unwrap(), []);
+    }
+
+    #[test]
+    fn superseded_versions_go_before_deleted_files() {
+        const MIB: u64 = 1 << 20;
+        let root = tempfile::tempdir().unwrap();
+        let folder = Beneath::open(root.path()).unwrap();
+        folder.create_file(&path("edited")).unwrap();
+        for name in ["deleted"].into_iter().chain(["edited"; 25]) {
+            let place = place_for(&folder, &path(name)).unwrap();
+            folder.create_file(&place).unwrap().set_len(MIB).unwrap();
+        }
+        let left = |new_mib: u64, free_mib: u64| {
+            trim_within(&folder, new_mib * MIB, (free_mib * MIB, 1_000 * MIB)).unwrap();
+            list(&folder)
+                .unwrap()
+                .iter()
+                .map(|file| file.number)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(left(5_000, 500).len(), 21);
+        assert_eq!(left(9, 50), [0, 24, 23]);
+        assert_eq!(left(9, 10), [0]);
+        assert!(left(9, 9).is_empty());
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod bridge;
 mod browsers;
 mod expiry;
 mod files;
+mod folder_users;
 mod footprint;
 mod full_disk;
 mod gathered;

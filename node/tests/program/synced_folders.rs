@@ -34,14 +34,14 @@ fn tree(root: &Path) -> Tree {
 }
 
 /// A machine with a synced folder.
-struct Desk {
-    site: Site,
-    album: PathBuf,
+pub(crate) struct Desk {
+    pub(crate) site: Site,
+    pub(crate) album: PathBuf,
 }
 
 impl Desk {
     /// Syncs a new folder with `photos/album`.
-    fn new(site: Site, options: &[&str]) -> Self {
+    pub(crate) fn new(site: Site, options: &[&str]) -> Self {
         let album = site.root.path().join("Album");
         let desk = Self { site, album };
         let sync = ["folder", "sync", desk.path(), "photos/album"];
@@ -51,32 +51,32 @@ impl Desk {
     }
 
     /// Two machines of one mesh, whose folders are in sync.
-    fn two() -> [Self; 2] {
+    pub(crate) fn two() -> [Self; 2] {
         let one = Site::founded("ann");
         let two = Site::joined("bob", &one.invite());
         [Self::new(one, &[]), Self::new(two, &[])]
     }
 
-    fn path(&self) -> &str {
+    pub(crate) fn path(&self) -> &str {
         self.album.to_str().unwrap()
     }
 
-    fn tree(&self) -> Tree {
+    pub(crate) fn tree(&self) -> Tree {
         tree(&self.album)
     }
 
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         let path = self.album.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     }
 
-    fn folder(&self, command: &str) {
+    pub(crate) fn folder(&self, command: &str) {
         self.site.ok(&["folder", command, self.path()]);
     }
 
     /// Restarts the node with a further line in its settings.
-    fn restart_with(&mut self, line: &str) {
+    pub(crate) fn restart_with(&mut self, line: &str) {
         let settings = self.site.folder().join("settings.toml");
         let chosen = fs::read_to_string(&settings).unwrap();
         self.site.stop();
@@ -86,17 +86,17 @@ impl Desk {
     }
 
     /// Waits until the folder has exactly one file.
-    fn until_only(&self, what: &str, name: &str) {
+    pub(crate) fn until_only(&self, what: &str, name: &str) {
         eventually(what, || self.tree().keys().eq([name]).then_some(()));
     }
 
-    fn status(&self) -> serde_json::Value {
+    pub(crate) fn status(&self) -> serde_json::Value {
         self.site.json(&["folder", "status", self.path(), "--json"])
     }
 }
 
 /// Waits until both folders have these files.
-fn until_equal(what: &str, desks: &[Desk; 2], names: &[&str]) {
+pub(crate) fn until_equal(what: &str, desks: &[Desk; 2], names: &[&str]) {
     eventually(what, || {
         let trees = [desks[0].tree(), desks[1].tree()];
         let found = trees[0].keys().map(|path| path.to_str().unwrap_or("?"));
@@ -298,7 +298,7 @@ fn a_folder_can_take_the_name_of_a_file() {
 }
 
 #[test]
-fn concurrent_changes_stay_until_one_is_saved() {
+fn concurrent_changes_stay_until_a_user_resolves_them() {
     let desks = Desk::two();
     let [one, two] = &desks;
     one.write("letter.txt", "first");
@@ -321,6 +321,16 @@ fn concurrent_changes_stay_until_one_is_saved() {
     });
     assert_eq!(one.status()["conflicts"], serde_json::json!(["letter.txt"]));
     two.write("letter.txt", "from both");
+    eventually("the next version is beside the other one", || {
+        one.tree()
+            .values()
+            .any(|it| it == b"from both")
+            .then_some(())
+    });
+    assert_eq!(one.tree()[Path::new("letter.txt")], b"from ann");
+    let letter = two.album.join("letter.txt");
+    two.site
+        .ok(&["folder", "resolve", letter.to_str().unwrap()]);
     until_equal("one version is left", &desks, &["letter.txt"]);
     assert_eq!(one.tree()[Path::new("letter.txt")], b"from both");
 }

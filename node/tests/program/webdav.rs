@@ -9,7 +9,7 @@ use crate::browsers::open_apps;
 use crate::site::Site;
 
 /// Whether a program is installed.
-fn has(program: &str) -> bool {
+pub(crate) fn has(program: &str) -> bool {
     let is_here = Command::new(program).arg("--version").output().is_ok();
     if !is_here {
         println!("SKIPPED: {program} is not installed");

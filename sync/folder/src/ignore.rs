@@ -1,23 +1,19 @@
 //! Patterns for files that are not synced.
 
+use ::ignore::gitignore::{Gitignore, GitignoreBuilder};
+use icu_normalizer::ComposingNormalizerBorrowed;
+
 use crate::FolderPath;
 
 /// The patterns of a folder, with the usual ones for files that no other machine needs.
 ///
-/// Each line of the text is a pattern, as in a `.gitignore`: `*.tmp` and `build/` apply in every
-/// folder, `/notes.txt` and `a/b` only from the synced folder on. `*` stands for any characters of
-/// a name, `?` for one, and `**` for any folders. A pattern that ends with `/` applies to folders
-/// alone. `!` exempts files, and the last pattern that fits decides. `#` begins a comment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IgnoreRules(Vec<IgnorePattern>);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct IgnorePattern {
-    parts: Vec<Vec<char>>,
-    /// Whether the pattern applies to whole paths instead of names.
-    is_path: bool,
-    is_for_folders: bool,
-    is_exempting: bool,
+/// The text has the syntax of a `.gitignore`. The composition of letters does not matter.
+#[derive(Clone, Debug)]
+pub struct IgnoreRules {
+    text: String,
+    /// `None` if the patterns are too large. Everything is ignored then.
+    matcher: Option<Gitignore>,
+    problem: Option<String>,
 }
 
 /// The file in a synced folder with its patterns. It is synced like all others.
@@ -63,32 +59,85 @@ impl IgnoreRules {
     /// Parses the text of a folder. Its patterns come after the usual ones, and overrule them.
     #[must_use]
     pub fn new(text: &str) -> Self {
-        let lines = USUAL.lines().chain(text.lines());
-        Self(lines.filter_map(IgnorePattern::parse).collect())
+        let (mut builder, mut problem) = (GitignoreBuilder::new("."), None);
+        let lines = USUAL.lines().chain(text.split(['\n', '\r']));
+        for line in lines.filter(|line| !line.starts_with('#')) {
+            if line.contains(char::REPLACEMENT_CHARACTER) {
+                problem = Some(format!(
+                    "the pattern {line} is not UTF-8: save the file as UTF-8"
+                ));
+            }
+            let pattern = as_glob(&COMPOSED.normalize(line));
+            if let Err(error) = builder.add_line(None, &pattern) {
+                problem = Some(error.to_string());
+            }
+        }
+        let matcher = builder
+            .build()
+            .map_err(|error| problem = Some(error.to_string()))
+            .ok();
+        Self {
+            text: text.to_owned(),
+            matcher,
+            problem,
+        }
+    }
+
+    /// Returns the reason why a pattern does not apply. A folder must not send files then.
+    #[must_use]
+    pub fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    /// Returns the text from which the rules were parsed.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
     }
 
     /// Whether a file is not synced, because of its own name or that of a folder that contains it.
     #[must_use]
     pub fn ignores(&self, path: &FolderPath) -> bool {
-        let mut folder = path.parent();
-        while let Some(above) = folder {
-            if self.ignores_entry(&above, EntryKind::Folder) {
-                return true;
-            }
-            folder = above.parent();
-        }
-        self.ignores_entry(path, EntryKind::File)
+        path.parent()
+            .is_some_and(|folder| self.ignores_folder(&folder))
+            || self.ignores_entry(path, EntryKind::File)
+    }
+
+    /// The same for a folder.
+    #[must_use]
+    pub fn ignores_folder(&self, folder: &FolderPath) -> bool {
+        let mut folders = core::iter::successors(Some(folder.clone()), FolderPath::parent);
+        folders.any(|folder| self.ignores_entry(&folder, EntryKind::Folder))
     }
 
     /// Whether the patterns fit an entry of a folder that is itself synced.
     #[must_use]
     pub fn ignores_entry(&self, path: &FolderPath, kind: EntryKind) -> bool {
-        let parts: Vec<Vec<char>> = path.parts().map(letters).collect();
-        let mut patterns = self.0.iter().rev();
-        let fitting = patterns.find(|pattern| pattern.fits(&parts, kind));
-        fitting.is_some_and(|pattern| !pattern.is_exempting)
+        let Some(matcher) = &self.matcher else {
+            return true;
+        };
+        let (path, is_folder) = (
+            String::from_utf8_lossy(path.as_bytes()),
+            kind == EntryKind::Folder,
+        );
+        let path = COMPOSED.normalize(&path);
+        let found = matcher.matched(&*path, is_folder);
+        if !found.is_none() || path.is_ascii() {
+            return found.is_ignore();
+        }
+        // The matcher takes `?` for one byte, but it stands for one letter.
+        let narrow = path.replace(|letter: char| !letter.is_ascii(), "\x7f");
+        matcher.matched(narrow, is_folder).is_ignore()
     }
 }
+
+impl PartialEq for IgnoreRules {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for IgnoreRules {}
 
 /// The kind of an entry of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,90 +148,39 @@ pub enum EntryKind {
     Folder,
 }
 
-impl IgnorePattern {
-    fn parse(line: &str) -> Option<Self> {
-        let line = line.trim_end();
-        let (is_exempting, pattern) = match line.strip_prefix('!') {
-            Some(pattern) => (true, pattern),
-            None => (false, line),
-        };
-        let (is_for_folders, pattern) = match pattern.strip_suffix('/') {
-            Some(pattern) => (true, pattern),
-            None => (false, pattern),
-        };
-        if pattern.is_empty() || line.starts_with('#') {
-            return None;
+/// Rewrites the syntax in which the matcher differs from git: it takes braces for alternatives, and
+/// knows no named classes.
+fn as_glob(line: &str) -> String {
+    let line = CLASSES.iter().fold(line.to_owned(), |line, (name, class)| {
+        line.replace(name, class)
+    });
+    let (mut glob, mut is_escaped) = (String::new(), false);
+    for letter in line.chars() {
+        if matches!(letter, '{' | '}') && !is_escaped {
+            glob.push('\\');
         }
-        let parts = pattern.split('/').filter(|part| !part.is_empty());
-        Some(Self {
-            parts: parts.map(|part| part.chars().collect()).collect(),
-            is_path: pattern.contains('/'),
-            is_for_folders,
-            is_exempting,
-        })
+        glob.push(letter);
+        is_escaped = letter == '\\' && !is_escaped;
     }
-
-    fn fits(&self, path: &[Vec<char>], kind: EntryKind) -> bool {
-        if self.is_for_folders && kind != EntryKind::Folder {
-            return false;
-        }
-        if self.is_path {
-            let is_any = |part: &Vec<char>| part.as_slice() == ['*', '*'];
-            return matches(&self.parts, path, is_any, |part, name| {
-                fits_name(part, name)
-            });
-        }
-        let pattern = self.parts.first();
-        pattern
-            .zip(path.last())
-            .is_some_and(|(part, name)| fits_name(part, name))
-    }
+    glob
 }
 
-fn letters(part: &[u8]) -> Vec<char> {
-    String::from_utf8_lossy(part).chars().collect()
-}
+const COMPOSED: ComposingNormalizerBorrowed<'static> = ComposingNormalizerBorrowed::new_nfc();
 
-fn fits_name(pattern: &[char], name: &[char]) -> bool {
-    let fits = |wanted: &char, letter: &char| *wanted == '?' || wanted == letter;
-    matches(pattern, name, |wanted| *wanted == '*', fits)
-}
-
-/// Compares a sequence with a pattern, some elements of which stand for any number of elements.
-/// The time is at most proportional to the product of both lengths.
-fn matches<P, T>(
-    pattern: &[P],
-    sequence: &[T],
-    is_any: impl Fn(&P) -> bool,
-    fits: impl Fn(&P, &T) -> bool,
-) -> bool {
-    let (mut wanted, mut at) = (0, 0);
-    // The last element for any number, and the place up to which it stands.
-    let mut any = None;
-    loop {
-        let (next, found) = (pattern.get(wanted), sequence.get(at));
-        match (next, found) {
-            (None, None) => return true,
-            (Some(next), _) if is_any(next) => {
-                wanted += 1;
-                any = Some((wanted, at));
-                continue;
-            }
-            (Some(next), Some(found)) if fits(next, found) => {
-                (wanted, at) = (wanted + 1, at + 1);
-                continue;
-            }
-            _ => {}
-        }
-        match any {
-            Some((after, upto)) if upto < sequence.len() => {
-                any = Some((after, upto + 1));
-                (wanted, at) = (after, upto + 1);
-            }
-            Some(_) | None => return false,
-        }
-    }
-}
+const CLASSES: [(&str, &str); 12] = [
+    ("[:alnum:]", "0-9A-Za-z"),
+    ("[:alpha:]", "A-Za-z"),
+    ("[:blank:]", " \t"),
+    ("[:cntrl:]", "\x01-\x1f"),
+    ("[:digit:]", "0-9"),
+    ("[:graph:]", "\"-~!"),
+    ("[:lower:]", "a-z"),
+    ("[:print:]", " -~"),
+    ("[:punct:]", ":-@!-.[-`{-~"),
+    ("[:space:]", " \t-\r"),
+    ("[:upper:]", "A-Z"),
+    ("[:xdigit:]", "0-9A-Fa-f"),
+];
 
 #[cfg(test)]
 mod tests {
@@ -233,6 +231,28 @@ mod tests {
         ] {
             assert_eq!(ignores(rules, path), is_ignored, "{path}");
         }
+    }
+
+    #[test]
+    fn classes_escapes_and_line_ends_are_understood() {
+        for (rules, ignored, synced) in [
+            ("*.py[cod]", "a.pyc", "a.pyx"),
+            ("\\#*\\#", "#a#", "a#"),
+            ("log[[:digit:]]", "log7", "logd"),
+            ("{a,b}", "{a,b}", "a"),
+            ("a\\ ", "a ", "a"),
+            ("a\rb\r\n", "b", "c"),
+            ("caf\u{e9}", "cafe\u{301}", "cafe"),
+            (".env", ".env", "env"),
+        ] {
+            assert!(
+                ignores(rules, ignored) && !ignores(rules, synced),
+                "{rules}"
+            );
+        }
+        assert!(IgnoreRules::new("[z-a]").problem().is_some());
+        assert!(IgnoreRules::new("caf\u{fffd}").problem().is_some());
+        assert_eq!(IgnoreRules::new("# caf\u{fffd}").problem(), None);
     }
 
     #[test]

@@ -43,6 +43,7 @@
 //! ```
 
 mod carry_out;
+mod directories;
 mod ignore;
 mod names;
 mod path;
@@ -55,7 +56,7 @@ pub use carry_out::{FileMode, FolderHost, carry_out};
 pub use ignore::{EntryKind, IGNORE_BYTES_MAX, IGNORE_FILE, IgnoreRules};
 pub use names::{DiskRules, NAME_BYTES_MAX, PLACEHOLDER, placeholder_of, without_placeholder};
 pub use path::{FolderPath, InvalidPath};
-pub use plan::{DeletionQuestion, FolderPlan, FolderView};
+pub use plan::{ChangedPaths, DeletionQuestion, FolderAge, FolderPast, FolderPlan, FolderView};
 pub use records::{FolderRecord, FolderRecords, RestoredRecords, SentFile};
 pub use step::{MovedFile, NewFile, NewVersion, Removal, Step};
 pub use trees::{

@@ -40,7 +40,7 @@ pub struct NewVersion {
     pub name: FolderPath,
     /// Whether the file is a program.
     pub executable: bool,
-    /// The versions that the folder has shown. The new one replaces exactly these, and others
+    /// The versions from which the file was made. The new one replaces exactly these, and others
     /// become its siblings.
     pub seen: Vec<VersionId>,
     /// The file that the user has renamed. Its versions are deleted after the new one is written.

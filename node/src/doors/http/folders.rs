@@ -35,14 +35,15 @@ pub(super) struct FolderBody {
 pub(super) struct ChangeBody {
     /// The full path of the folder.
     folder: PathBuf,
-    /// The paths of files or folders in it, for `fetch` and `free`. An empty path stands for all.
+    /// The paths of files or folders in it, for `fetch` and `free`; an empty path stands for all.
+    /// For `resolve`, the versions to keep.
     #[serde(default)]
     files: Vec<String>,
 }
 
 /// The last parts of the paths of changes.
 pub(super) const CHANGES: &[&str] = &[
-    "pause", "resume", "stop", "confirm", "undo", "fetch", "free",
+    "pause", "resume", "stop", "confirm", "undo", "fetch", "free", "resolve", "scan",
 ];
 
 pub(super) async fn list(door: Door) -> JsonResult<SyncedFolderList> {
@@ -78,6 +79,8 @@ pub(super) async fn change(
         "undo" => FolderChange::Undo,
         "fetch" => FolderChange::Fetch,
         "free" => FolderChange::Free,
+        "resolve" => FolderChange::Resolve,
+        "scan" => FolderChange::Scan,
         _ => {
             let message = format!("the path must end in one of: {}", CHANGES.join(", "));
             return Err(DoorFailure::missing("no_such_route", message));
@@ -116,10 +119,10 @@ impl From<FolderFailure> for DoorFailure {
             FolderFailure::Nested(_) | FolderFailure::DataFolder(_) => {
                 Self::conflict("nested_folder", error)
             }
-            FolderFailure::NoQuestion | FolderFailure::HasAllFiles => {
-                Self::conflict("nothing_to_do", error)
-            }
-            FolderFailure::Io(_) => Self::internal(error),
+            FolderFailure::NoQuestion
+            | FolderFailure::NoConflict(_)
+            | FolderFailure::HasAllFiles => Self::conflict("nothing_to_do", error),
+            FolderFailure::Io(_) | FolderFailure::Replaced => Self::internal(error),
         }
     }
 }

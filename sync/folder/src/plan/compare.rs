@@ -2,7 +2,7 @@
 
 use super::Planner;
 use crate::names::without_placeholder;
-use crate::{AgreedFile, Content, DiskFile, FileForm, FolderPath, Removal, ShownVersion, Step};
+use crate::{AgreedFile, Content, DiskFile, FileForm, FolderPath, ShownVersion, Step};
 
 /// A file that a user has created, changed or renamed.
 #[derive(Debug)]
@@ -16,14 +16,14 @@ pub(super) struct UserChange<'a> {
 impl<'a> Planner<'a> {
     pub(super) fn compare(&mut self) {
         let view = self.view;
-        for (slot, known) in &view.records.agreed {
+        for (slot, known) in self.examined(&view.records.agreed) {
             match view.disk.files.get(slot) {
                 _ if view.disk.is_unknown(slot) => self.hold(&known.name),
                 Some(file) => self.compare_known(slot, known, file),
                 None => self.compare_absent(known),
             }
         }
-        for (slot, file) in &view.disk.files {
+        for (slot, file) in self.examined(&view.disk.files) {
             if !view.records.agreed.contains_key(slot) && !view.disk.is_unknown(slot) {
                 self.compare_new(slot, file);
             }
@@ -65,13 +65,12 @@ impl<'a> Planner<'a> {
                     }
                 }
             },
-            // The text of a placeholder was changed, which says nothing about the file.
+            // A user has saved a file over the placeholder. It is a new file, and replaces no version.
             (FileForm::Placeholder, FileForm::Whole) => match file.content {
                 None => self.read(file, &known.name),
                 Some(_) => {
                     self.hold(&known.name);
-                    let remove = Step::Remove(file.clone(), Removal::Trash);
-                    self.plan.steps.push(remove);
+                    self.plan.steps.push(Step::Forget(known.path.clone()));
                 }
             },
         }

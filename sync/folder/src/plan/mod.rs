@@ -11,10 +11,12 @@
 //!    wait for the next plan.
 //!
 //! The sync engine of Dropbox also compares three trees. Here, concurrent versions of a file are
-//! siblings in the mesh: the folder shows the latest under the name of the file and the others
-//! beside it, and the next change of one of them replaces all that the folder has shown.
+//! siblings in the mesh: the version that has the name of the file in a folder keeps it, and the
+//! others appear beside it. A change of one of these files replaces only its own version.
 
+mod changed;
 mod compare;
+mod old_copies;
 mod place;
 mod send;
 
@@ -26,7 +28,9 @@ use crate::{
     AgreedFile, Content, DiskTree, FileForm, FolderPath, FolderRecords, FolderRules, MeshTree,
     ShownVersion, Step,
 };
+pub use changed::ChangedPaths;
 use compare::UserChange;
+pub use old_copies::{FolderAge, FolderPast};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]
@@ -77,17 +81,49 @@ impl FolderView<'_> {
     /// Plans the next steps.
     #[must_use]
     pub fn plan(&self) -> FolderPlan {
-        let mut planner = Planner::new(self);
+        let mut planner = Planner::new(self, None);
         planner.compare();
         planner.send();
         planner.place_all();
         planner.plan
     }
+
+    /// Plans the next steps for the paths that have changed, and judges files that may be an old
+    /// copy. Returns the age of the folder with the plan.
+    pub fn plan_changes(
+        &self,
+        changed: &mut ChangedPaths,
+        past: &dyn FolderPast,
+    ) -> (FolderPlan, FolderAge) {
+        // Where a disk confuses names, a change can concern any other spelling.
+        let folds = self.rules.disk.ignores_case || self.rules.disk.ignores_form;
+        let is_whole = folds || changed.0.len() > WHOLE_FROM.max(self.records.agreed.len() / 8);
+        if !is_whole {
+            *changed = Planner::new(self, Some(changed)).differing(changed);
+        }
+        let mut planner = Planner::new(self, Some(&*changed).filter(|_| !is_whole));
+        planner.compare();
+        let age = planner.judge(past);
+        planner.send();
+        planner.place_all();
+        let is_outdated = is_whole && planner.plan.steps.len() < WHOLE_FROM;
+        let differing = is_outdated.then(|| planner.differing(changed));
+        let plan = planner.plan;
+        if let Some(differing) = differing {
+            *changed = differing;
+        }
+        (plan, age)
+    }
 }
+
+/// The number of changed paths from which one pass over the trees can be faster than their lookups.
+const WHOLE_FROM: usize = 1_000;
 
 struct Planner<'a> {
     view: &'a FolderView<'a>,
     plan: FolderPlan,
+    /// The paths to examine, or `None` for all.
+    scope: Option<&'a ChangedPaths>,
     /// The names of files that a user has changed. The folder does not touch them in this plan.
     busy: BTreeSet<FolderPath>,
     changes: Vec<UserChange<'a>>,
@@ -112,24 +148,25 @@ struct Planner<'a> {
 type ShownFile<'a> = (&'a FolderPath, &'a AgreedFile);
 
 impl<'a> Planner<'a> {
-    fn new(view: &'a FolderView<'a>) -> Self {
+    fn new(view: &'a FolderView<'a>, scope: Option<&'a ChangedPaths>) -> Self {
         let disk = &view.rules.disk;
         let folds = disk.ignores_case || disk.ignores_form;
         let mut planner = Self {
             view,
             plan: FolderPlan::default(),
+            scope,
             busy: BTreeSet::new(),
             changes: Vec::new(),
             gone: Vec::new(),
             gone_inodes: BTreeMap::new(),
             unread: BTreeSet::new(),
             elsewhere: BTreeMap::new(),
-            has_placeholders: false,
+            has_placeholders: scope.is_some(),
             folded: folds.then(|| view.mesh.keys().map(|name| (disk.slot(name), ())).collect()),
             claimed: BTreeSet::new(),
             used: BTreeSet::new(),
         };
-        for (slot, file) in &view.records.agreed {
+        for (slot, file) in planner.examined(&view.records.agreed) {
             planner.has_placeholders |= file.form == FileForm::Placeholder;
             if planner.slot(&planner.main_path(&file.name, file.form)) != *slot {
                 planner.elsewhere.entry(&file.name).or_default().push(slot);
@@ -201,7 +238,7 @@ impl<'a> Planner<'a> {
     ) -> Option<(FolderPath, ShownVersion)> {
         let name = self.name_for(&unlabelled(path)?);
         let versions = shown_versions(self.view.mesh.get(&name)?);
-        let mut further = versions.into_iter().skip(1);
+        let mut further = (versions.len() > 1).then_some(versions)?.into_iter();
         let version = further.find(|version| version.content == *content)?;
         Some((name, version))
     }

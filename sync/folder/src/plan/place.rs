@@ -41,7 +41,7 @@ enum Place<'a> {
 impl<'a> Planner<'a> {
     pub(super) fn place_all(&mut self) {
         let mut outdated = self.outdated();
-        for (name, versions) in self.view.mesh {
+        for (name, versions) in self.examined(self.view.mesh) {
             if !self.busy.contains(name) && !self.is_in_place(name, versions) {
                 self.place(name, versions, &mut outdated);
             }
@@ -54,7 +54,7 @@ impl<'a> Planner<'a> {
     /// Finds the files of which other machines have deleted or replaced the version.
     fn outdated(&self) -> Outdated<'a> {
         let mut outdated = Outdated::default();
-        for (slot, file) in &self.view.records.agreed {
+        for (slot, file) in self.examined(&self.view.records.agreed) {
             let is_gone = !self.has_content(&file.name, &file.content)
                 && (self.view.is_mesh_complete || self.view.mesh.contains_key(&file.name));
             let is_here = self.view.disk.files.contains_key(slot);
@@ -70,7 +70,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether the folder shows a file as it should. This is the usual case, and needs little time.
-    fn is_in_place(&self, name: &FolderPath, versions: &[FileVersion]) -> bool {
+    pub(super) fn is_in_place(&self, name: &FolderPath, versions: &[FileVersion]) -> bool {
         let [version] = versions else {
             return false;
         };
@@ -108,7 +108,7 @@ impl<'a> Planner<'a> {
         shown.retain(|(slot, _)| self.view.disk.files.contains_key(*slot));
         // If the mesh also has files below this name, the folder needs the name for them.
         let is_displaced = self.is_folder_in_mesh(name);
-        for (rank, version) in shown_versions(versions).iter().enumerate() {
+        for (rank, version) in self.ranked(name, versions, &shown).iter().enumerate() {
             let mut alike = shown.clone();
             alike.retain(|(_, file)| file.content == version.content);
             let wanted = Wanted {
@@ -129,7 +129,33 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Finds a place for the latest version of a file, which is that of its name. `fitting` are the
+    /// Orders the versions of a file. The first one gets the name of the file.
+    ///
+    /// A version never loses this name to a concurrent one, because an editor would save over it.
+    fn ranked(
+        &self,
+        name: &FolderPath,
+        versions: &[FileVersion],
+        shown: &[ShownFile<'a>],
+    ) -> Vec<ShownVersion> {
+        let mut ranked = shown_versions(versions);
+        let named = [FileForm::Whole, FileForm::Placeholder]
+            .into_iter()
+            .filter(|_| ranked.len() > 1)
+            .find_map(|form| {
+                let slot = self.slot(&self.main_path(name, form));
+                shown.iter().find(|(at, _)| **at == slot)
+            });
+        if let Some((_, named)) = named {
+            // If that version was replaced, its successor is among those that have no file yet.
+            let is_shown =
+                |it: &ShownVersion| shown.iter().any(|(_, file)| file.content == it.content);
+            ranked.sort_by_key(|it| (it.content != named.content, is_shown(it)));
+        }
+        ranked
+    }
+
+    /// Finds a place for the first version of a file, which is that of its name. `fitting` are the
     /// files that show the version already.
     fn place_latest(
         &mut self,
@@ -162,7 +188,7 @@ impl<'a> Planner<'a> {
         }
         let here = here.filter(|(_, file)| !self.busy.contains(&file.name));
         match here {
-            Some(here) if here.1.name == *wanted.name => self.replace(main, here, wanted, first),
+            Some(here) if here.1.name == *wanted.name => self.replace(here, wanted, first),
             // Only a further version of another file is here, which can have any name.
             Some((at, file)) if self.is_beside(at, file) => {
                 self.move_aside(at, file);
@@ -170,7 +196,7 @@ impl<'a> Planner<'a> {
             }
             // Another file or a folder has this name on the disk.
             Some(_) | None => {
-                if first.is_none() {
+                if first.is_none() && wanted.version.content != Content::DIRECTORY {
                     let path = self.further_path(wanted.name, "2", wanted.form);
                     self.show(path, wanted);
                 }
@@ -183,7 +209,6 @@ impl<'a> Planner<'a> {
     /// `elsewhere` is a file that shows the version under another name.
     fn replace(
         &mut self,
-        main: FolderPath,
         (at, file): ShownFile<'a>,
         wanted: &Wanted<'_>,
         elsewhere: Option<ShownFile<'a>>,
@@ -202,7 +227,8 @@ impl<'a> Planner<'a> {
         self.claimed.extend(aside_slot);
         self.used.insert(at);
         self.plan.steps.push(Step::Show(NewFile {
-            to: main,
+            // The disk keeps its spelling of the name.
+            to: file.path.clone(),
             name: wanted.name.clone(),
             version: wanted.version.clone(),
             form: wanted.form,
@@ -230,6 +256,19 @@ impl<'a> Planner<'a> {
         {
             // The latest version moves it aside.
             return Place::At(at);
+        }
+        let writer = wanted.version.ids.first().map(|id| id.writer);
+        let earlier = self.shown(wanted.name).into_iter().find(|(at, file)| {
+            **at != slot
+                && file.form == wanted.form
+                && file.versions.iter().any(|id| Some(id.writer) == writer)
+                && !self.has_content(&file.name, &file.content)
+                && !self.used.contains(at)
+                && self.view.disk.files.contains_key(*at)
+        });
+        if let (Some(earlier), None) = (earlier, in_main_place) {
+            // The next version of the same machine keeps the path.
+            return self.replace(earlier, wanted, None);
         }
         let label = match rank {
             0 => "2".to_owned(),
@@ -313,7 +352,7 @@ impl<'a> Planner<'a> {
         to: &FolderPath,
         outdated: &mut Outdated<'a>,
     ) -> Option<ShownFile<'a>> {
-        if wanted.form != FileForm::Whole {
+        if wanted.form != FileForm::Whole || wanted.version.content == Content::DIRECTORY {
             return None;
         }
         let alike = outdated.by_content.get_mut(&wanted.version.content)?;
@@ -418,7 +457,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns a free path for a further version of a file.
-    fn further_path(&self, name: &FolderPath, label: &str, form: FileForm) -> FolderPath {
+    pub(super) fn further_path(
+        &self,
+        name: &FolderPath,
+        label: &str,
+        form: FileForm,
+    ) -> FolderPath {
         let path = self.view.rules.disk.fit(name);
         let further = |label: &str| match form {
             FileForm::Whole => labelled(&path, label),

@@ -14,7 +14,7 @@ impl<'a> Planner<'a> {
     pub(super) fn send(&mut self) {
         let changes = mem::take(&mut self.changes);
         let changed: BTreeSet<&FolderPath> = changes.iter().map(|change| &change.name).collect();
-        // A change of one version replaces all others that the folder has shown, also deleted ones.
+        // A deleted version of a changed file waits for the next plan.
         let gone = mem::take(&mut self.gone);
         let gone = self
             .without_moved(gone)
@@ -24,14 +24,21 @@ impl<'a> Planner<'a> {
         for file in gone {
             gone_by_content.entry(file.content).or_default().push(file);
         }
-        for change in &changes {
+        // After a crash, only the name tells which write has reached the mesh, so it has one at a time.
+        let mut names = BTreeSet::new();
+        let (first, later): (Vec<_>, Vec<_>) =
+            changes.iter().partition(|it| names.insert(&it.name));
+        for change in later {
+            gone_by_content.remove(&change.content);
+        }
+        for change in first {
             let known = self.view.records.agreed.get(&self.slot(&change.file.path));
             let instead_of = match known {
-                Some(known) => Some(known).filter(|known| known.name != change.name),
-                None => gone_by_content.get_mut(&change.content).and_then(Vec::pop),
+                Some(known) if known.name != change.name => Some(known),
+                Some(_) | None => gone_by_content.get_mut(&change.content).and_then(Vec::pop),
             };
-            let shown = self.shown(&change.name);
-            let seen = shown.iter().flat_map(|(_, file)| &file.versions);
+            let replaced = known.filter(|known| known.name == change.name);
+            let seen = replaced.into_iter().flat_map(|file| &file.versions);
             let new = NewVersion {
                 file: change.file.clone(),
                 content: change.content,
@@ -92,8 +99,13 @@ impl<'a> Planner<'a> {
         // One of the new files may be the renamed one.
         deleted.retain(|file| !self.unread.contains(&file.facts.bytes));
         let of = self.view.records.agreed.len() + self.view.deleted_lately;
-        let count = deleted.len() + self.view.deleted_lately;
-        let is_large = !deleted.is_empty() && count >= ASKS_FROM && 2 * count > of;
+        let files = deleted
+            .iter()
+            .filter(|file| file.content != Content::DIRECTORY)
+            .count();
+        let lately = self.view.deleted_lately;
+        let is_large =
+            files > 0 && files + lately >= ASKS_FROM && 2 * (deleted.len() + lately) > of;
         if is_large && !self.view.is_deletion_confirmed {
             let deleted = deleted.iter().map(|file| file.path.clone()).collect();
             self.plan.question = Some(DeletionQuestion { deleted, of });

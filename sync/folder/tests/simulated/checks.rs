@@ -1,12 +1,10 @@
 //! The promises that each run has to keep.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use meshwork_folder::{
-    Content, FileForm, FolderPath, MeshTree, placeholder_of, without_placeholder,
-};
+use meshwork_folder::{Content, FileForm, FolderPath, MeshTree, placeholder_of};
 
-use crate::disk::SimFile;
+use crate::disk::number_of;
 use crate::world::{Machine, World};
 
 impl World {
@@ -40,20 +38,16 @@ impl World {
             assert_eq!(machine.mesh(), mesh, "replica {number}");
             machine.check(number, &mesh);
         }
-        let versions = mesh.values().flatten();
-        let mut found: BTreeSet<Content> = versions.map(|version| version.content).collect();
-        let trashes = self.machines.iter().flat_map(|machine| &machine.disk.trash);
-        found.extend(trashes.map(|file| file.content));
+        let files = self.machines[0].disk.files.values();
+        let found: BTreeSet<Content> = files.map(|file| file.content).collect();
         let mut typed = self.typed.difference(&self.discarded);
-        assert!(
-            typed.all(|content| found.contains(content)),
-            "something that a user has typed is lost"
-        );
+        let lost = typed.find(|content| !found.contains(content));
+        assert_eq!(lost.map(number_of), None, "a saved content is in no folder");
     }
 }
 
 impl Machine {
-    /// The folder shows each version in the mesh once, and the latest under the name of the file.
+    /// The folder shows each version in the mesh once, and one of them under the name of the file.
     fn check(&self, number: usize, mesh: &MeshTree) {
         let mut wanted: Vec<Content> = Vec::new();
         for versions in mesh.values() {
@@ -64,19 +58,14 @@ impl Machine {
         wanted.sort_unstable();
         shown.sort_unstable();
         assert_eq!(shown, wanted, "folder {number}");
-        let files = self.disk.files.values();
-        let places: BTreeMap<FolderPath, &SimFile> = files
-            .map(|file| (self.disk.rules.slot(&shown_name(file)), file))
-            .collect();
-        for (name, versions) in mesh {
-            let latest = versions[0];
-            if self.has_rival(name, mesh) {
-                continue;
-            }
-            let file = places
-                .get(&self.disk.rules.slot(name))
-                .unwrap_or_else(|| panic!("{name} is not shown"));
-            assert_eq!(file.content, latest.content, "{name} in folder {number}");
+        for (name, versions) in mesh.iter().filter(|(name, _)| !self.has_rival(name, mesh)) {
+            let mut named = [name.clone(), placeholder_of(name)]
+                .into_iter()
+                .filter_map(|path| self.disk.get(&path));
+            let found = named.find_map(|file| {
+                Some((file, versions.iter().find(|it| it.content == file.content)?))
+            });
+            let (file, latest) = found.unwrap_or_else(|| panic!("{name} in folder {number}"));
             let has_mode = self.disk.rules.has_modes && file.form == FileForm::Whole;
             assert!(
                 !has_mode || file.executable == latest.executable,
@@ -96,13 +85,4 @@ impl Machine {
             own.iter().any(|slot| others.contains(slot)) || others[0].is_below(&own[0])
         })
     }
-}
-
-/// Returns the name of the file that the folder shows in this place.
-fn shown_name(file: &SimFile) -> FolderPath {
-    let name = match file.form {
-        FileForm::Whole => None,
-        FileForm::Placeholder => without_placeholder(&file.path),
-    };
-    name.unwrap_or_else(|| file.path.clone())
 }

@@ -53,7 +53,7 @@ impl SimFile {
                 FileForm::Whole => self.content.bytes,
                 FileForm::Placeholder => TEXT_BYTES,
             },
-            modified_ns: self.modified,
+            modified_ns: self.modified * 1_000_000,
             inode: self.inode,
             executable: self.executable,
         }

@@ -137,8 +137,15 @@ impl SimHost<'_> {
             let id = machine.next_write(self.number);
             let register = machine.keys.entry(new.name.clone()).or_default();
             let all: Vec<VersionId> = register.live.keys().copied().collect();
+            let shown = machine
+                .records
+                .agreed
+                .values()
+                .filter(|it| it.name == new.name);
+            let shown: Vec<VersionId> = shown.flat_map(|it| it.versions.clone()).collect();
             let replaced = match planted == Some(Planted::UnseenReplaced) {
                 true => &all,
+                false if planted == Some(Planted::SaveSettles) => &shown,
                 false => &new.seen,
             };
             for version in replaced.iter().filter_map(|id| register.live.get(id)) {
@@ -149,7 +156,7 @@ impl SimHost<'_> {
             let version = FileVersion {
                 id,
                 content: new.content,
-                modified_ms: new.file.facts.modified_ns,
+                modified_ms: new.file.facts.modified_ns / 1_000_000,
                 executable: new.executable,
             };
             register.live.insert(id, version);
@@ -389,6 +396,7 @@ impl Machine {
     pub(crate) fn record(&mut self, record: FolderRecord) {
         match &record {
             FolderRecord::Agreed(file) => {
+                self.past.add(file);
                 let slot = self.disk.rules.slot(&file.path);
                 let file = DiskFile {
                     path: file.path.clone(),
@@ -400,7 +408,9 @@ impl Machine {
                 self.tree.files.insert(slot, file);
             }
             FolderRecord::Gone(path) => {
-                self.tree.files.remove(&self.disk.rules.slot(path));
+                if self.disk.get(path).is_none() {
+                    self.tree.files.remove(&self.disk.rules.slot(path));
+                }
             }
             FolderRecord::Placing(_) | FolderRecord::Sending(_) | FolderRecord::Cancelled(_) => {}
         }

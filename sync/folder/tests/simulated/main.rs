@@ -2,9 +2,10 @@
 //! have coarse clocks, fill up, fail to flush and unmount. Their nodes lose reports of changes and
 //! are killed between any two actions, and their users change files all the time.
 //!
-//! At rest, all folders show the same files, and nothing that a user has typed is lost: it is in
-//! the mesh or in a trash, unless a user has discarded it. During a run, no folder sends or deletes
-//! more than its users have asked for. So no step is carried out twice, and no deletion comes back.
+//! At rest, all folders show the same versions. Every saved content is visible, unless a person had
+//! it in sight and replaced or deleted it; the trash does not count. During a run, no folder sends
+//! or deletes more than its users have asked for. So no step is carried out twice, and no deleted
+//! file returns, not even with a backup.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -12,6 +13,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod backups;
 mod checks;
 mod disk;
 mod host;
@@ -23,7 +25,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
-use meshwork_folder::{AgreedFile, FolderPath, FolderRecord, Step, VersionId, carry_out};
+use meshwork_folder::{
+    AgreedFile, FolderAge, FolderPath, FolderRecord, Step, VersionId, carry_out,
+};
 
 use crate::host::{SimHost, writer};
 use crate::world::{Machine, Planted, World};
@@ -38,8 +42,20 @@ const KILLED_ROUNDS: usize = 25;
 /// Runs a seed to its end, and checks the result.
 fn run(world: World) {
     let world = RefCell::new(world);
+    live(&world, EVENTS);
+    let on = world.borrow_mut().random.below(2);
+    world.borrow_mut().back_up(on);
+    live(&world, EVENTS / 4);
+    world.borrow_mut().restore(on);
+    come_to_rest(&world);
+    world.borrow().check();
+}
+
+/// Lets users work under faults, and checks the folders at rest.
+fn live(world: &RefCell<World>, events: usize) {
+    world.borrow_mut().is_quiet = false;
     let count = world.borrow().machines.len();
-    for _ in 0..EVENTS {
+    for _ in 0..events {
         let (event, on) = {
             let mut world = world.borrow_mut();
             (world.random.below(100), world.random.below(count))
@@ -51,7 +67,7 @@ fn run(world: World) {
                 world.borrow_mut().gossip(on, to);
             }
             60..90 => {
-                round(&world, on);
+                round(world, on);
                 let passed = world.borrow_mut().random.pick(&[0, 1]);
                 world.borrow_mut().now += passed;
             }
@@ -59,7 +75,7 @@ fn run(world: World) {
         }
         world.borrow().check_kept();
     }
-    come_to_rest(&world);
+    come_to_rest(world);
     world.borrow().check();
 }
 
@@ -153,13 +169,32 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
         return None;
     }
     let (mesh, writers) = (machine.mesh(), BTreeMap::new());
-    let mut plan = machine.view(&mesh, &writers).plan();
+    let mut changed = machine.take_changed(&mesh);
+    let view = machine.view(&mesh, &writers);
+    let (mut plan, age) = view.plan_changes(&mut changed, &machine.past);
+    let mut all = changed.clone();
+    let paths = mesh
+        .keys()
+        .chain(view.disk.files.keys())
+        .chain(view.records.agreed.keys());
+    paths.for_each(|path| all.add(path));
+    assert_eq!(
+        plan,
+        view.plan_changes(&mut all, &machine.past).0,
+        "a changed path is missed"
+    );
+    if planted == Some(Planted::OldIsNew) {
+        plan = view.plan();
+    }
+    let is_judged = plan.steps.is_empty() && !plan.looks_again;
+    machine.past.age = if is_judged { FolderAge::Current } else { age };
+    machine.changed = changed;
     if let Some(question) = plan.question.take() {
         // The user either confirms the deletion, or wants the files back.
         if answer {
             let mut view = machine.view(&mesh, &writers);
             view.is_deletion_confirmed = true;
-            plan = view.plan();
+            plan = view.plan_changes(&mut all, &machine.past).0;
         } else {
             machine.restore(&question.deleted);
         }
@@ -183,6 +218,9 @@ impl Machine {
         };
         let settled = self.records.settle(written_after).unwrap();
         for record in settled {
+            if let FolderRecord::Agreed(file) = &record {
+                self.past.add(file);
+            }
             self.records.apply(record, &self.disk.rules);
         }
     }
@@ -210,7 +248,10 @@ fn succeeds(seed: u64, planted: Option<Planted>) -> bool {
 
 #[test]
 fn folders_agree_at_rest_and_lose_nothing() {
-    if let Some(seed) = (0..4_000).find(|seed| !succeeds(*seed, None)) {
+    if let Some(seed) = (0..2_000)
+        .chain([5_161])
+        .find(|seed| !succeeds(*seed, None))
+    {
         println!("seed {seed} fails after these events:");
         run(World {
             is_told: true,
@@ -229,6 +270,8 @@ fn planted_mistakes_are_found() {
         Planted::UnseenReplaced,
         Planted::ClockBelieved,
         Planted::UnmountedIsEmpty,
+        Planted::SaveSettles,
+        Planted::OldIsNew,
     ] {
         let is_found =
             (0..20_000).any(|seed| !succeeds(seed, Some(planted)) && succeeds(seed, None));

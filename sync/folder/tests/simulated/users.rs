@@ -31,7 +31,8 @@ impl World {
             false => self.random.below(100),
         };
         match action {
-            0..40 => self.create(on),
+            0..30 => self.create(on),
+            30..40 => self.autosave(on),
             40..55 => self.edit(on, &files),
             55..70 => {
                 let file = self.random.pick(&files);
@@ -69,6 +70,34 @@ impl World {
         self.write(on, &file.path, new);
     }
 
+    /// Lets an editor save without a look at the disk. Its user does not notice if a concurrent
+    /// version has taken the name of the file.
+    fn autosave(&mut self, on: usize) {
+        let machine = &self.machines[on];
+        let Some((path, saved)) = machine.editor.clone() else {
+            return;
+        };
+        let versions = machine.mesh().remove(&path).unwrap_or_default();
+        let is_version = |content: &Content| versions.iter().any(|it| it.content == *content);
+        let found = machine.disk.get(&path).map(|file| file.content);
+        let is_untouched = |content: &Content| {
+            self.machines
+                .iter()
+                .all(|it| !it.tally.removed.contains_key(content))
+        };
+        let unseen = found.filter(|it| {
+            *it != saved
+                && [*it, saved]
+                    .iter()
+                    .all(|it| is_version(it) && is_untouched(it))
+        });
+        let new = self.new_content(None);
+        self.write(on, &path, new);
+        if let Some(unseen) = unseen {
+            self.discarded.remove(&unseen);
+        }
+    }
+
     /// Writes a file in place, or replaces it as most editors do.
     fn write(&mut self, on: usize, to: &FolderPath, new: Content) {
         if self.machines[on].disk.is_blocked(to) {
@@ -83,6 +112,7 @@ impl World {
         self.typed.insert(new);
         let machine = &mut self.machines[on];
         count(&mut machine.tally.created, new);
+        machine.editor = Some((to.clone(), new));
         machine.disk.put(SimFile {
             path: old
                 .as_ref()

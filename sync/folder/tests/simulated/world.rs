@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_folder::{
-    Content, DiskFile, DiskRules, DiskTree, FileForm, FileVersion, FolderPath, FolderRecords,
-    FolderRules, FolderView, MeshTree, VersionId,
+    ChangedPaths, Content, DiskFile, DiskRules, DiskTree, FileForm, FileVersion, FolderPath,
+    FolderRecords, FolderRules, FolderView, MeshTree, VersionId,
 };
 
+use crate::backups::{Backup, SimPast};
 use crate::disk::{SimDisk, SimFile, number_of};
 use crate::random::Random;
 
@@ -25,6 +26,10 @@ pub(crate) enum Planted {
     ClockBelieved,
     /// A disk that is not mounted counts as an empty folder.
     UnmountedIsEmpty,
+    /// A new version replaces all versions that the folder shows.
+    SaveSettles,
+    /// The files of a backup count as changes by a user.
+    OldIsNew,
 }
 
 /// The versions of a file on one replica, as a register of the mesh keeps them.
@@ -74,6 +79,13 @@ pub(crate) struct Machine {
     /// The rounds for which the node is down.
     pub(crate) down: usize,
     pub(crate) tally: Tally,
+    pub(crate) past: SimPast,
+    pub(crate) backup: Option<Backup>,
+    /// The file that an editor has open, with the content that it has saved last.
+    pub(crate) editor: Option<(FolderPath, Content)>,
+    pub(crate) changed: ChangedPaths,
+    /// The trees at the last plan.
+    pub(crate) planned: (MeshTree, DiskTree, FolderRecords),
 }
 
 /// The actions of users and of the folder, by content. The folder must not do more than its users.
@@ -208,6 +220,11 @@ fn machine(random: &mut Random, number: usize) -> Machine {
         hints: None,
         down: 0,
         tally: Tally::default(),
+        past: SimPast::default(),
+        backup: None,
+        editor: None,
+        changed: ChangedPaths::default(),
+        planned: Default::default(),
     }
 }
 
@@ -270,6 +287,29 @@ impl Machine {
             found.content = known.and_then(|known| known.content);
         }
         found
+    }
+
+    /// Returns the paths that need a plan, with those that have changed since the last one.
+    pub(crate) fn take_changed(&mut self, mesh: &MeshTree) -> ChangedPaths {
+        fn differing<'a, T: PartialEq>(
+            one: &'a BTreeMap<FolderPath, T>,
+            other: &'a BTreeMap<FolderPath, T>,
+        ) -> impl Iterator<Item = &'a FolderPath> {
+            one.keys()
+                .chain(other.keys())
+                .filter(|key| one.get(*key) != other.get(*key))
+        }
+        let now = (mesh.clone(), self.tree.clone(), self.records.clone());
+        let (names, tree, records) = std::mem::replace(&mut self.planned, now);
+        let mut changed = std::mem::take(&mut self.changed);
+        let agreed = || differing(&records.agreed, &self.records.agreed);
+        differing(&names, mesh)
+            .chain(differing(&tree.files, &self.tree.files))
+            .chain(differing(&records.placing, &self.records.placing))
+            .chain(agreed())
+            .chain(agreed().filter_map(|slot| Some(&records.agreed.get(slot)?.name)))
+            .for_each(|path| changed.add(path));
+        changed
     }
 
     pub(crate) fn view<'a>(

@@ -183,7 +183,8 @@ routes! {
         .word(folders::CHANGES, "`stop` ends the sync, and the files stay. If a large part of the \
             folder was deleted, `confirm` deletes these files in the mesh, and `undo` brings them \
             back. `fetch` gets the content of placeholders, and `free` lets files become \
-            placeholders.")
+            placeholders. `resolve` keeps one version of a file, and deletes the others. `scan` \
+            looks for changes now.")
         .body::<folders::ChangeBody>()
         .answer::<FolderStatus>("The state before the change, which the node carries out next.")
         .fails(&[404, 504, 507]);

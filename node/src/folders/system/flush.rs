@@ -8,7 +8,7 @@ use super::beneath::Beneath;
 
 /// The way in which some new files become durable.
 #[derive(Debug)]
-pub(super) enum FileFlush {
+pub(crate) enum FileFlush {
     /// Each file is flushed by itself, which waits for the disk each time.
     Each,
     /// The whole file system is flushed once. This also waits for the writes of other programs.
@@ -22,14 +22,14 @@ const TOGETHER_FROM: usize = 16;
 
 impl FileFlush {
     /// Chooses the way for a number of files. Call this before the first one is written.
-    pub(super) fn begin(folder: &Beneath, files: usize) -> Self {
+    pub(crate) fn begin(folder: &Beneath, files: usize) -> Self {
         let root = (files >= TOGETHER_FROM).then(|| folder.folder(None).ok());
         let root = root.flatten().filter(whole::is_reliable);
         root.map_or(Self::Each, Self::Together)
     }
 
     /// Adds a file that is completely written.
-    pub(super) fn add(&self, file: &File) -> io::Result<()> {
+    pub(crate) fn add(&self, file: &File) -> io::Result<()> {
         match self {
             Self::Each => file.sync_all(),
             Self::Together(_) => Ok(()),
@@ -37,7 +37,7 @@ impl FileFlush {
     }
 
     /// Waits until all added files are durable. After an error, any of them may be damaged.
-    pub(super) fn end(self) -> io::Result<()> {
+    pub(crate) fn end(self) -> io::Result<()> {
         match self {
             Self::Each => Ok(()),
             Self::Together(root) => whole::flush(&root),

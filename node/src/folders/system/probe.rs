@@ -7,16 +7,18 @@ use std::time::{Duration, UNIX_EPOCH};
 use meshwork_folder::{DiskRules, FileFacts, FileMode, FolderPath};
 
 use super::beneath::{Beneath, DiskEntry, set_executable};
-use super::control;
+use crate::folders::control;
 
 /// The properties of the disk of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ProbedDisk {
-    pub(super) rules: DiskRules,
+pub(crate) struct ProbedDisk {
+    pub(crate) rules: DiskRules,
     /// The time in which two changes of a file may get the same time, in nanoseconds.
-    pub(super) tick_ns: i64,
+    pub(crate) tick_ns: i64,
     /// Whether files keep their numbers.
     has_numbers: bool,
+    /// Whether the mask of the process makes every new file private.
+    pub(crate) is_all_private: bool,
 }
 
 /// The first name has the letter `é` in its short form, the last one in its long form.
@@ -32,7 +34,7 @@ const TICK_NS: i64 = 100_000_000;
 const COARSE_TICK_NS: i64 = 3_000_000_000;
 
 impl ProbedDisk {
-    pub(super) fn probe(folder: &Beneath) -> io::Result<Self> {
+    pub(crate) fn probe(folder: &Beneath) -> io::Result<Self> {
         let path = control::probe(NAME);
         folder.create_parents(&path)?;
         let file = folder.create_anew(&path)?;
@@ -50,6 +52,7 @@ impl ProbedDisk {
                 false => COARSE_TICK_NS,
             },
             has_numbers: folder.has_lasting_numbers(),
+            is_all_private: DiskEntry::of_file(&file)?.is_private(),
         };
         if !probed.rules.is_restricted {
             folder.remove_file(&reserved)?;
@@ -59,7 +62,7 @@ impl ProbedDisk {
     }
 
     /// Returns the facts of a file, as far as the disk stores them.
-    pub(super) fn facts(&self, file: &DiskEntry) -> FileFacts {
+    pub(crate) fn facts(&self, file: &DiskEntry) -> FileFacts {
         FileFacts {
             bytes: file.bytes,
             modified_ns: file.modified_ns,

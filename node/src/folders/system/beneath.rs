@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 /// A folder, through which the files below it are reached.
 #[derive(Debug)]
-pub(super) struct Beneath {
+pub(crate) struct Beneath {
     root: OwnedFd,
     path: PathBuf,
     device: Stat,
@@ -22,31 +22,51 @@ pub(super) struct Beneath {
 
 /// An entry of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DiskEntry {
-    pub(super) kind: FileType,
-    pub(super) bytes: u64,
+pub(crate) struct DiskEntry {
+    pub(crate) kind: EntryType,
+    pub(crate) bytes: u64,
     /// In nanoseconds since 1970.
-    pub(super) modified_ns: i64,
-    pub(super) accessed_ns: i64,
+    pub(crate) modified_ns: i64,
+    pub(crate) accessed_ns: i64,
     /// When the file was last renamed, or got other properties.
-    pub(super) changed_ns: i64,
-    pub(super) inode: u64,
-    pub(super) mode: Mode,
+    pub(crate) changed_ns: i64,
+    pub(crate) inode: u64,
+    pub(crate) mode: Mode,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EntryType {
+    File,
+    Directory,
+    Symlink,
+    /// A socket, a pipe or a device.
+    Special,
+}
+
+/// The permissions of all users except the owner.
+const SHARED: Mode = Mode::RWXG.union(Mode::RWXO);
 /// The bits that make a file a program.
 const EXECUTABLE: Mode = Mode::XUSR.union(Mode::XGRP).union(Mode::XOTH);
 const READABLE: Mode = Mode::RUSR.union(Mode::RGRP).union(Mode::ROTH);
 
 impl DiskEntry {
     /// Returns the entry of an open file.
-    pub(super) fn of_file(file: &File) -> io::Result<Self> {
+    pub(crate) fn of_file(file: &File) -> io::Result<Self> {
         Ok(Self::of(&rustix::fs::fstat(file)?))
     }
 
     fn of(found: &Stat) -> Self {
         Self {
-            kind: FileType::from_raw_mode(found.st_mode),
+            kind: match FileType::from_raw_mode(found.st_mode) {
+                FileType::RegularFile => EntryType::File,
+                FileType::Directory => EntryType::Directory,
+                FileType::Symlink => EntryType::Symlink,
+                FileType::Fifo
+                | FileType::Socket
+                | FileType::CharacterDevice
+                | FileType::BlockDevice
+                | FileType::Unknown => EntryType::Special,
+            },
             bytes: u64::try_from(found.st_size).unwrap_or_default(),
             modified_ns: nanoseconds(found.st_mtime, found.st_mtime_nsec),
             accessed_ns: nanoseconds(found.st_atime, found.st_atime_nsec),
@@ -56,14 +76,19 @@ impl DiskEntry {
         }
     }
 
-    pub(super) fn is_executable(&self) -> bool {
+    /// Whether only the owner has access.
+    pub(crate) fn is_private(&self) -> bool {
+        !self.mode.intersects(SHARED)
+    }
+
+    pub(crate) fn is_executable(&self) -> bool {
         self.mode.intersects(EXECUTABLE)
     }
 }
 
 impl Beneath {
     /// Opens a folder, which must not be a link itself.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let root = rustix::fs::open(path, FOLDER, Mode::empty())?;
         Ok(Self {
             device: rustix::fs::fstat(&root)?,
@@ -73,13 +98,13 @@ impl Beneath {
     }
 
     /// Returns the path of the folder.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Whether the path of the folder still leads to the same folder. It does not if its disk was
     /// unmounted.
-    pub(super) fn is_in_place(&self) -> bool {
+    pub(crate) fn is_in_place(&self) -> bool {
         let found = rustix::fs::lstat(&self.path);
         found.is_ok_and(|found| {
             (found.st_dev, found.st_ino) == (self.device.st_dev, self.device.st_ino)
@@ -87,7 +112,7 @@ impl Beneath {
     }
 
     /// Opens a folder, or the whole one. It must be on the same disk.
-    pub(super) fn folder(&self, path: Option<&FolderPath>) -> io::Result<OwnedFd> {
+    pub(crate) fn folder(&self, path: Option<&FolderPath>) -> io::Result<OwnedFd> {
         let mut parts = path.into_iter().flat_map(FolderPath::parts);
         let first = parts.next().unwrap_or(b".");
         let mut folder = rustix::fs::openat(&self.root, first, FOLDER, Mode::empty())?;
@@ -102,7 +127,7 @@ impl Beneath {
 
     /// Whether the files on this disk keep their numbers. On disks without numbers, the system
     /// invents new ones at any time.
-    pub(super) fn has_lasting_numbers(&self) -> bool {
+    pub(crate) fn has_lasting_numbers(&self) -> bool {
         #[cfg(target_os = "linux")]
         if let Ok(found) = rustix::fs::fstatfs(&self.root) {
             return !u32::try_from(found.f_type).is_ok_and(|kind| INVENTS_NUMBERS.contains(&kind));
@@ -110,12 +135,30 @@ impl Beneath {
         true
     }
 
+    /// Whether other machines or programs can change files without a report by this system.
+    pub(crate) fn is_remote(&self) -> bool {
+        #[cfg(target_os = "linux")]
+        if let Ok(found) = rustix::fs::fstatfs(&self.root) {
+            return u32::try_from(found.f_type).is_ok_and(|kind| REMOTE.contains(&kind));
+        }
+        false
+    }
+
+    /// Returns the free bytes of the disk, and its size.
+    pub(crate) fn space(&self) -> io::Result<(u64, u64)> {
+        let found = rustix::fs::fstatvfs(&self.root)?;
+        Ok((
+            found.f_bavail.saturating_mul(found.f_frsize),
+            found.f_blocks.saturating_mul(found.f_frsize),
+        ))
+    }
+
     fn parent(&self, path: &FolderPath) -> io::Result<OwnedFd> {
         self.folder(path.parent().as_ref())
     }
 
     /// Returns the names in a folder.
-    pub(super) fn names(&self, folder: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
+    pub(crate) fn names(&self, folder: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(folder)? {
             let name = entry?.file_name().to_bytes().to_vec();
@@ -127,7 +170,7 @@ impl Beneath {
     }
 
     /// Returns an entry of an open folder, or `None` if it does not exist.
-    pub(super) fn entry_in(&self, folder: impl AsFd, name: &[u8]) -> io::Result<Option<DiskEntry>> {
+    pub(crate) fn entry_in(&self, folder: impl AsFd, name: &[u8]) -> io::Result<Option<DiskEntry>> {
         match rustix::fs::statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(found) => Ok(Some(DiskEntry::of(&found))),
             Err(Errno::NOENT) => Ok(None),
@@ -136,7 +179,7 @@ impl Beneath {
     }
 
     /// Returns the entry at a path, or `None` if it does not exist.
-    pub(super) fn entry(&self, path: &FolderPath) -> io::Result<Option<DiskEntry>> {
+    pub(crate) fn entry(&self, path: &FolderPath) -> io::Result<Option<DiskEntry>> {
         match self.parent(path) {
             Ok(parent) => self.entry_in(parent, path.file_name()),
             Err(error) if is_absent(&error) => Ok(None),
@@ -145,7 +188,7 @@ impl Beneath {
     }
 
     /// Opens a file for reading.
-    pub(super) fn open_file(&self, path: &FolderPath) -> io::Result<File> {
+    pub(crate) fn open_file(&self, path: &FolderPath) -> io::Result<File> {
         // Without `NONBLOCK`, this would wait for the other end of a pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let parent = self.parent(path)?;
@@ -154,7 +197,7 @@ impl Beneath {
     }
 
     /// Opens a file for reading and writing.
-    pub(super) fn open_to_write(&self, path: &FolderPath) -> io::Result<File> {
+    pub(crate) fn open_to_write(&self, path: &FolderPath) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let parent = self.parent(path)?;
         let file = rustix::fs::openat(parent, path.file_name(), flags, Mode::empty())?;
@@ -162,7 +205,7 @@ impl Beneath {
     }
 
     /// Creates a new file with the usual permissions of the user.
-    pub(super) fn create_file(&self, path: &FolderPath) -> io::Result<File> {
+    pub(crate) fn create_file(&self, path: &FolderPath) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
         let mode = Mode::from_raw_mode(0o666);
         let parent = self.parent(path)?;
@@ -172,7 +215,7 @@ impl Beneath {
     }
 
     /// Creates a file in the place of one that an earlier run has left.
-    pub(super) fn create_anew(&self, path: &FolderPath) -> io::Result<File> {
+    pub(crate) fn create_anew(&self, path: &FolderPath) -> io::Result<File> {
         if self.entry(path)?.is_some() {
             self.remove_file(path)?;
         }
@@ -181,7 +224,7 @@ impl Beneath {
 
     /// Makes the name of a file durable, or its absence. If another step or a user has removed the
     /// folder of the file meanwhile, this makes the absence of the folder durable.
-    pub(super) fn sync_name(&self, path: &FolderPath) -> io::Result<()> {
+    pub(crate) fn sync_name(&self, path: &FolderPath) -> io::Result<()> {
         match (self.parent(path), path.parent()) {
             (Err(error), Some(folder)) if is_absent(&error) => self.sync_name(&folder),
             (opened, _) => Ok(rustix::fs::fsync(opened?)?),
@@ -189,7 +232,7 @@ impl Beneath {
     }
 
     /// Creates the folders above a path that do not exist yet.
-    pub(super) fn create_parents(&self, path: &FolderPath) -> io::Result<()> {
+    pub(crate) fn create_parents(&self, path: &FolderPath) -> io::Result<()> {
         let Some(parent) = path.parent() else {
             return Ok(());
         };
@@ -205,7 +248,7 @@ impl Beneath {
     }
 
     /// Moves a file to a free place.
-    pub(super) fn rename_new(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
+    pub(crate) fn rename_new(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
         let (old, new) = (self.parent(from)?, self.parent(to)?);
         let (from, to) = (from.file_name(), to.file_name());
         let renamed = rename_with(&old, from, (&new, to), Renaming::New);
@@ -225,7 +268,7 @@ impl Beneath {
     }
 
     /// Moves a synced file to its final path, durably, and replaces the one there.
-    pub(super) fn replace_file(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
+    pub(crate) fn replace_file(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
         let (old, new) = (self.parent(from)?, self.parent(to)?);
         rustix::fs::renameat(&old, from.file_name(), &new, to.file_name())?;
         Ok(rustix::fs::fsync(new)?)
@@ -233,7 +276,7 @@ impl Beneath {
 
     /// Exchanges two files in one moment. Where the file system cannot do this, the other file is
     /// in a spare place in between.
-    pub(super) fn exchange(
+    pub(crate) fn exchange(
         &self,
         one: &FolderPath,
         other: &FolderPath,
@@ -254,7 +297,7 @@ impl Beneath {
         self.rename_new(&spare, one)
     }
 
-    pub(super) fn remove_file(&self, path: &FolderPath) -> io::Result<()> {
+    pub(crate) fn remove_file(&self, path: &FolderPath) -> io::Result<()> {
         let parent = self.parent(path)?;
         Ok(rustix::fs::unlinkat(
             parent,
@@ -264,7 +307,7 @@ impl Beneath {
     }
 
     /// Lets only the user of the node look into a folder, if the disk has permissions.
-    pub(super) fn make_private(&self, folder: &FolderPath) -> io::Result<()> {
+    pub(crate) fn make_private(&self, folder: &FolderPath) -> io::Result<()> {
         let opened = self.folder(Some(folder))?;
         match rustix::fs::fchmod(opened, Mode::RWXU) {
             Err(error) if error != Errno::PERM && !lacks_support(error) => Err(error.into()),
@@ -273,7 +316,7 @@ impl Beneath {
     }
 
     /// Removes an empty folder. Returns `false` if it is not empty, or not a folder.
-    pub(super) fn remove_folder(&self, path: &FolderPath) -> io::Result<bool> {
+    pub(crate) fn remove_folder(&self, path: &FolderPath) -> io::Result<bool> {
         let parent = self.parent(path)?;
         match rustix::fs::unlinkat(parent, path.file_name(), AtFlags::REMOVEDIR) {
             Ok(()) => Ok(true),
@@ -282,11 +325,15 @@ impl Beneath {
         }
     }
 
-    /// Removes the folders above a path that are empty.
-    pub(super) fn remove_empty_parents(&self, path: &FolderPath) {
+    /// Removes the folders above a path that are empty, up to one that `stays`.
+    pub(crate) fn remove_empty_parents(
+        &self,
+        path: &FolderPath,
+        stays: impl Fn(&FolderPath) -> bool,
+    ) {
         let mut folder = path.parent();
         while let Some(above) = folder {
-            if !self.remove_folder(&above).unwrap_or_default() {
+            if stays(&above) || !self.remove_folder(&above).unwrap_or_default() {
                 return;
             }
             folder = above.parent();
@@ -299,6 +346,20 @@ impl Beneath {
 #[cfg(target_os = "linux")]
 const INVENTS_NUMBERS: [u32; 3] = [0x4d44, 0x2011_bab0, 0x6573_5546];
 
+/// NFS, SMB (three numbers), 9p, FUSE, Ceph, AFS and the shared folders of VirtualBox.
+#[cfg(target_os = "linux")]
+const REMOTE: [u32; 9] = [
+    0x6969,
+    0x517b,
+    0xff53_4d42,
+    0xfe53_4d42,
+    0x0102_1997,
+    0x6573_5546,
+    0x00c3_6400,
+    0x6b41_4653,
+    0x786f_4256,
+];
+
 /// The flags with which folders are opened.
 const FOLDER: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
@@ -306,13 +367,22 @@ const FOLDER: OFlags = OFlags::RDONLY
     .union(OFlags::CLOEXEC);
 
 /// Gives an open file the permissions of another one, without the right to run it as its owner.
-pub(super) fn set_permissions(file: &File, mode: Mode) -> io::Result<()> {
+pub(crate) fn set_permissions(file: &File, mode: Mode) -> io::Result<()> {
     let mode = mode & (Mode::RWXU | Mode::RWXG | Mode::RWXO);
     Ok(rustix::fs::fchmod(file, mode)?)
 }
 
+/// Takes all permissions for an open file or folder from users other than its owner.
+pub(crate) fn set_private(file: &File) -> io::Result<()> {
+    let found = DiskEntry::of_file(file)?;
+    match found.is_private() {
+        true => Ok(()),
+        false => Ok(rustix::fs::fchmod(file, found.mode - SHARED)?),
+    }
+}
+
 /// Makes an open file a program for all users that may read it, or an ordinary file.
-pub(super) fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {
+pub(crate) fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {
     let found = Mode::from_raw_mode(rustix::fs::fstat(file)?.st_mode);
     let mode = match mode {
         FileMode::Program => {
@@ -329,7 +399,7 @@ pub(super) fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {
 
 /// Changes the time of an open file, and returns the time of its disk in nanoseconds since 1970. A
 /// disk in another machine has a clock of its own.
-pub(super) fn disk_time(file: &File) -> io::Result<i64> {
+pub(crate) fn disk_time(file: &File) -> io::Result<i64> {
     let now = Timespec {
         tv_sec: 0,
         tv_nsec: UTIME_NOW,
@@ -343,7 +413,7 @@ pub(super) fn disk_time(file: &File) -> io::Result<i64> {
 }
 
 /// Whether an error says that a file, or a folder above it, does not exist.
-pub(super) fn is_absent(error: &io::Error) -> bool {
+pub(crate) fn is_absent(error: &io::Error) -> bool {
     let absent = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP];
     let number = error.raw_os_error();
     absent
@@ -413,7 +483,7 @@ mod tests {
         assert_eq!(folder.entry(&path("link/secret")).unwrap(), None);
         assert_eq!(
             folder.entry(&path("link")).unwrap().unwrap().kind,
-            FileType::Symlink
+            EntryType::Symlink
         );
         assert!(folder.create_file(&path("link/a")).is_err());
         assert!(folder.create_parents(&path("link/b/c")).is_err());
@@ -443,7 +513,7 @@ mod tests {
             .unwrap();
         assert_eq!((read("a/b/one"), read("two")), ("2".into(), "1".into()));
         folder.rename_new(&path("a/b/one"), &path("three")).unwrap();
-        folder.remove_empty_parents(&path("a/b/one"));
+        folder.remove_empty_parents(&path("a/b/one"), |_| false);
         assert!(!root.path().join("a").exists());
         assert!(folder.create_file(&path("two")).is_err());
         let names = folder.names(folder.folder(None).unwrap()).unwrap();

@@ -1,0 +1,157 @@
+//! Keeps an old copy of a folder from undoing newer work.
+//!
+//! A folder that joins, or that was restored from a backup, differs from the mesh although no user
+//! has changed it. Its files are therefore judged by their past:
+//!
+//! * A version that was replaced or deleted since goes to the trash.
+//! * An unknown file that is older than the one in the mesh gets a name of its own.
+//! * A file that a restored folder lacks is not deleted, but fetched again.
+
+use core::{fmt, mem};
+use std::collections::BTreeSet;
+
+use super::Planner;
+use super::compare::UserChange;
+use crate::names::label;
+use crate::{AgreedFile, Content, DiskFile, FileForm, FolderPath, IGNORE_FILE, Removal, Step};
+
+/// Whether the files of a folder may be an old copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FolderAge {
+    /// Each difference from the agreed files is a change by a user.
+    #[default]
+    Current,
+    /// The files without a record were there before the sync began.
+    Joining,
+    /// The files were restored from a backup, but the records were not.
+    Restored,
+}
+
+/// The past of a folder, as far as its host knows it.
+pub trait FolderPast: fmt::Debug {
+    /// Returns the age that the last plan has found. The host stores it before it carries out that
+    /// plan, and resets it once all files were read and judged.
+    fn age(&self) -> FolderAge;
+
+    /// Whether a file with this name and content was in the mesh at some time.
+    fn has_had(&self, name: &FolderPath, content: &Content) -> bool;
+}
+
+/// The number of files that must have been replaced by exact copies to show a restore.
+const COPIES_MIN: usize = 3;
+const SECOND_NS: i64 = 1_000_000_000;
+
+impl<'a> Planner<'a> {
+    /// Takes the changes out of the plan that come from an old copy.
+    pub(super) fn judge(&mut self, past: &dyn FolderPast) -> FolderAge {
+        let was_synced = |it: &UserChange<'_>| {
+            past.has_had(&it.name, &it.content) && !self.has_content(&it.name, &it.content)
+        };
+        let changes = self.changes.iter();
+        let returned: BTreeSet<&FolderPath> = changes
+            .filter(|it| was_synced(it))
+            .map(|it| &it.file.path)
+            .collect();
+        let gone: BTreeSet<Content> = self.gone.iter().map(|file| file.content).collect();
+        let is_unread = self
+            .recorded()
+            .any(|(known, file)| file.content.is_none() && is_backdated(known, file));
+        let age = match self.is_restored(&returned, &gone) {
+            true => FolderAge::Restored,
+            false => past.age(),
+        };
+        if age == FolderAge::Restored {
+            let absent = self
+                .gone
+                .drain(..)
+                .map(|file| Step::Forget(file.path.clone()));
+            self.plan.steps.extend(absent);
+        } else if is_unread {
+            // The content of the backdated file decides whether these are changes by a user.
+            self.gone.clear();
+            self.changes
+                .retain(|it| !returned.contains(&it.file.path) && !gone.contains(&it.content));
+        }
+        if age != FolderAge::Current {
+            for change in mem::take(&mut self.changes) {
+                let is_renamed = age == FolderAge::Joining && gone.contains(&change.content);
+                let (file, has_returned) = (change.file, returned.contains(&change.file.path));
+                match self.view.records.agreed.get(&self.slot(&file.path)) {
+                    Some(known)
+                        if age == FolderAge::Restored
+                            && (past.has_had(&change.name, &change.content)
+                                || is_backdated(known, file)) =>
+                    {
+                        self.plan.steps.push(Step::Forget(known.path.clone()));
+                    }
+                    None if has_returned && !is_renamed => self
+                        .plan
+                        .steps
+                        .push(Step::Remove(file.clone(), Removal::Trash)),
+                    None if !is_renamed => self.yield_name(change),
+                    Some(_) | None => self.changes.push(change),
+                }
+            }
+        }
+        age
+    }
+
+    /// Whether the disk shows the signs of a restore. One file that goes back to an earlier version
+    /// is no sign, because users do this on purpose.
+    fn is_restored(&self, returned: &BTreeSet<&FolderPath>, gone: &BTreeSet<Content>) -> bool {
+        let changed = self
+            .changes
+            .iter()
+            .filter_map(|it| self.view.records.agreed.get(&self.slot(&it.file.path)));
+        let moved: BTreeSet<&Content> = changed.map(|known| &known.content).chain(gone).collect();
+        let is_reverted = |(known, file): (&AgreedFile, &DiskFile)| {
+            is_backdated(known, file)
+                && returned.contains(&file.path)
+                && !file.content.is_some_and(|it| moved.contains(&it))
+        };
+        let copies = self.recorded().filter(|(known, file)| is_copy(known, file));
+        copies.count() >= COPIES_MIN
+            || (returned.len() + gone.len() > 1 && self.recorded().any(is_reverted))
+    }
+
+    /// Returns the files on the disk that have a record, with this record.
+    fn recorded(&self) -> impl Iterator<Item = (&'a AgreedFile, &'a DiskFile)> {
+        let known = self
+            .examined(&self.view.records.agreed)
+            .filter(|(_, known)| !known.is_leaving);
+        known.filter_map(|(slot, known)| Some((known, self.view.disk.files.get(slot)?)))
+    }
+
+    /// Sends a new file under another name if the mesh has a newer file with its name.
+    fn yield_name(&mut self, mut change: UserChange<'a>) {
+        let modified_ms = change.file.facts.modified_ns.div_euclid(1_000_000);
+        let mut versions = self.view.mesh.get(&change.name).into_iter().flatten();
+        // Under another name, the patterns would no longer protect the files of this folder.
+        if versions.any(|it| it.modified_ms > modified_ms)
+            && change.name.as_bytes() != IGNORE_FILE.as_bytes()
+        {
+            let label = label(Some("old copy"), modified_ms);
+            change.name = self.further_path(&change.name, &label, FileForm::Whole);
+        }
+        self.changes.push(change);
+    }
+}
+
+/// Whether a file has the agreed time. Some archives store only whole seconds.
+fn has_same_time(known: &AgreedFile, file: &DiskFile) -> bool {
+    let agreed_ns = known.facts.modified_ns;
+    [agreed_ns, agreed_ns - agreed_ns % SECOND_NS].contains(&file.facts.modified_ns)
+}
+
+fn is_backdated(known: &AgreedFile, file: &DiskFile) -> bool {
+    file.facts.modified_ns < known.facts.modified_ns
+}
+
+/// Whether a file was replaced by a copy with the same length and time.
+fn is_copy(known: &AgreedFile, file: &DiskFile) -> bool {
+    known.facts.inode != file.facts.inode
+        && known.facts.bytes == file.facts.bytes
+        && has_same_time(known, file)
+}
