@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-
 use meshwork_folder::{Content, FileVersion, FolderPath};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;

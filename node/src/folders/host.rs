@@ -20,7 +20,7 @@ use super::problem::SyncFailure;
 use super::stage::StagedFile;
 use super::system::{DiskEntry, EntryType, is_absent, set_executable, set_private};
 use super::trash;
-use crate::attachments::{FileError, FileRule};
+use crate::attachments::{FileError, FileRule, is_of_desktop};
 use crate::content::PinnedContent;
 
 impl FolderHost for OpenFolder {
@@ -346,8 +346,27 @@ impl OpenFolder {
         self.folder.remove_empty_parents(path, |directory| {
             let (marker, state) = (directory.marker(), self.state.lock());
             let known = state.records.agreed.get(&self.disk.rules.slot(&marker));
-            state.mesh.contains_key(&marker) || known.is_some_and(|it| !it.is_leaving)
+            let is_marked =
+                state.mesh.contains_key(&marker) || known.is_some_and(|it| !it.is_leaving);
+            drop(state);
+            is_marked || self.remove_desktop_caches(directory).is_none()
         });
+    }
+
+    /// Empties a directory that has only ignored caches of file managers. Returns `None` otherwise.
+    fn remove_desktop_caches(&self, directory: &FolderPath) -> Option<()> {
+        let names = self
+            .folder
+            .names_in(self.folder.folder(Some(directory)).ok()?)
+            .ok()?;
+        let caches = names.map(|name| {
+            let path = trash::below(directory, &name.ok().filter(|it| is_of_desktop(it))?);
+            self.ignore_rules().ignores(&path).then_some(path)
+        });
+        caches
+            .collect::<Option<Vec<_>>>()?
+            .iter()
+            .try_for_each(|path| self.folder.remove_file(path).ok())
     }
 
     /// Checks that an open file is still the one that was planned for.

@@ -470,7 +470,8 @@ impl FolderRunner {
     }
 
     fn end_step(&mut self, ended: EndedStep, now: Instant) -> StepResult {
-        if ended.result.is_err() {
+        // A renamed file was sent unread, and only a scan finds out whether it has changed, too.
+        if ended.result.is_err() || !ended.others.is_empty() {
             for path in ended.others.iter().chain([&ended.path]) {
                 self.hints.add_file(path);
             }

@@ -12,6 +12,7 @@ use super::control::is_control;
 use super::placeholder::{PLACEHOLDER_BYTES_MAX, content_of};
 use super::state::{FolderState, ScannedFiles, ScannedPart};
 use super::system::{Beneath, DiskEntry, EntryType, ProbedDisk, disk_time, is_absent};
+use crate::attachments::is_of_desktop;
 use crate::locked::Locked;
 
 /// The files of a folder on its disk.
@@ -64,10 +65,11 @@ impl FolderFiles<'_> {
         }
     }
 
-    /// Returns the marker of a directory with these entries. It gets one while it is empty, and keeps it.
+    /// Returns the marker of a directory with these entries. It gets one while it has at most
+    /// files of desktops, and keeps it.
     pub(super) fn marker(&self, directory: &FolderPath, names: &[Vec<u8>]) -> Option<DiskFile> {
         let marker = DiskFile::marker(directory);
-        (names.is_empty()
+        (names.iter().all(|name| is_of_desktop(name))
             || self
                 .state
                 .lock()

@@ -233,7 +233,7 @@ impl FolderState {
             if file.content.is_some() || !found.doubted.contains(&file.path) {
                 self.remember(&slot, &mut file);
             } else if let Some(known) = self.records.agreed.get_mut(&slot) {
-                known.is_fresh = true;
+                known.is_fresh |= known.facts.is_same_content(&file.facts);
                 self.differing.add(&slot);
             }
             if self.disk.files.get(&slot) != Some(&file) {

@@ -338,7 +338,7 @@ fn entries(folder: &Beneath, place: &FolderPath) -> io::Result<Vec<FolderPath>> 
     Ok(names.iter().map(|name| below(place, name)).collect())
 }
 
-fn below(folder: &FolderPath, name: &[u8]) -> FolderPath {
+pub(super) fn below(folder: &FolderPath, name: &[u8]) -> FolderPath {
     let path = [folder.as_bytes(), b"/", name].concat();
     FolderPath::new(&path).expect("a name in a folder has no slash")
 }

@@ -46,7 +46,7 @@ fn until_same(desks: &[Desk; 2]) {
 }
 
 #[test]
-fn directories_and_private_modes_arrive() {
+fn directories_private_modes_and_changes_with_the_old_date_arrive() {
     let desks = Desk::two();
     let [one, two] = &desks;
     let until_private = |name: &str| {
@@ -57,12 +57,18 @@ fn directories_and_private_modes_arrive() {
     one.sh("mkdir -p a/b empty c; mkdir -m 700 keys; echo 1 >c/f; echo 2 >keys/id; echo 3 >later");
     until_same(&desks);
     until_private("keys");
+    two.sh("echo finder >a/b/.DS_Store");
     one.sh("rm -r a c/f empty; echo 4 >empty; chmod 600 later");
     until_same(&desks);
     until_private("later");
     assert_eq!(two.sh("ls -F"), "c/\nempty\nkeys/\nlater\n");
     one.sh("touch -r later ../date; echo 5 >later; touch -r ../date later");
     two.until_text("later", "5\n");
+    one.sh("echo 6 >later; touch -r ../date later; mv later moved");
+    two.until_text("moved", "6\n");
+    two.wait();
+    two.sh("touch -r moved ../date; : >moved; touch -r ../date moved");
+    two.until_text("moved", "6\n");
 }
 
 #[test]
@@ -141,6 +147,12 @@ fn a_placeholder_keeps_its_content_outside_of_the_folder() {
     two.sh("mv ../film.meshwork back.meshwork");
     one.until_only("the file returns", "back");
     assert!(one.tree()[Path::new("back")] == [7; 100_000]);
+    two.sh("mv back.meshwork back");
+    two.wait();
+    two.sh("mv back back.meshwork");
+    two.wait();
+    assert!(two.tree()[Path::new("back.meshwork")].starts_with(b"meshwork placeholder"));
+    one.until_only("the file keeps its name", "back");
 }
 
 #[test]

@@ -159,14 +159,16 @@ impl Beneath {
 
     /// Returns the names in a folder.
     pub(crate) fn names(&self, folder: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
-        let mut names = Vec::new();
-        for entry in Dir::read_from(folder)? {
-            let name = entry?.file_name().to_bytes().to_vec();
-            if !matches!(name.as_slice(), b"." | b"..") {
-                names.push(name);
-            }
-        }
-        Ok(names)
+        self.names_in(folder)?.collect()
+    }
+
+    /// The same, one by one.
+    pub(crate) fn names_in(
+        &self,
+        folder: impl AsFd,
+    ) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
+        let names = Dir::read_from(folder)?.map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
+        Ok(names.filter(|name: &io::Result<Vec<u8>>| !matches!(name.as_deref(), Ok(b"." | b".."))))
     }
 
     /// Returns an entry of an open folder, or `None` if it does not exist.

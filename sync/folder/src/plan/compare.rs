@@ -2,7 +2,9 @@
 
 use super::Planner;
 use crate::names::without_placeholder;
-use crate::{AgreedFile, Content, DiskFile, FileForm, FolderPath, ShownVersion, Step};
+use crate::{
+    AgreedFile, Content, DiskFile, FileFacts, FileForm, FolderPath, Removal, ShownVersion, Step,
+};
 
 /// A file that a user has created, changed or renamed.
 #[derive(Debug)]
@@ -96,6 +98,20 @@ impl<'a> Planner<'a> {
                 return;
             }
         }
+        // A disk that fails loses the content of a file and keeps its date. It is fetched again.
+        let is_emptied = known.facts.bytes > 0
+            && file.facts
+                == FileFacts {
+                    bytes: 0,
+                    ..known.facts
+                };
+        if is_emptied && !known.is_fresh && self.is_live(known) {
+            self.hold(&known.name);
+            return self
+                .plan
+                .steps
+                .push(Step::Remove(file.clone(), Removal::Trash));
+        }
         let is_known = is_same && !(known.is_fresh && file.is_settled);
         let Some(content) = file.content.or(is_known.then_some(known.content)) else {
             return self.read(file, &known.name);
@@ -133,6 +149,18 @@ impl<'a> Planner<'a> {
         };
         if let Some(version) = self.version_of(&name, &content) {
             return self.adopt(file, name, version);
+        }
+        // Adding the ending of placeholders to a file frees it.
+        if let Some(name) =
+            without_placeholder(&name).filter(|_| self.view.rules.on_demand_above.is_some())
+            && let Some(version) = self.version_of(&name, &content)
+        {
+            self.hold(&name);
+            let wish = Some(FileForm::Placeholder);
+            return self.plan.steps.push(Step::Agree(AgreedFile {
+                wish,
+                ..adopted(file, name, version)
+            }));
         }
         if let Some((name, version)) = self.further_version(&path, &content) {
             return self.adopt(file, name, version);
@@ -221,16 +249,22 @@ impl<'a> Planner<'a> {
     /// Records that a file on the disk is a version in the mesh.
     fn adopt(&mut self, file: &DiskFile, name: FolderPath, version: ShownVersion) {
         self.hold(&name);
-        self.plan.steps.push(Step::Agree(AgreedFile {
-            path: file.path.clone(),
-            name,
-            versions: version.ids,
-            content: version.content,
-            facts: file.facts,
-            form: file.form,
-            wish: None,
-            is_leaving: false,
-            is_fresh: file.form == FileForm::Whole && !file.is_settled,
-        }));
+        self.plan
+            .steps
+            .push(Step::Agree(adopted(file, name, version)));
+    }
+}
+
+fn adopted(file: &DiskFile, name: FolderPath, version: ShownVersion) -> AgreedFile {
+    AgreedFile {
+        path: file.path.clone(),
+        name,
+        versions: version.ids,
+        content: version.content,
+        facts: file.facts,
+        form: file.form,
+        wish: None,
+        is_leaving: false,
+        is_fresh: file.form == FileForm::Whole && !file.is_settled,
     }
 }

@@ -248,7 +248,7 @@ fn succeeds(seed: u64, planted: Option<Planted>) -> bool {
 
 #[test]
 fn folders_agree_at_rest_and_lose_nothing() {
-    if let Some(seed) = (0..2_000)
+    if let Some(seed) = (0..4_000)
         .chain([5_161])
         .find(|seed| !succeeds(*seed, None))
     {
