@@ -98,6 +98,10 @@ impl<'a> Planner<'a> {
                 return;
             }
         }
+        let is_known = is_same && !(known.is_fresh && file.is_settled);
+        let Some(content) = file.content.or(is_known.then_some(known.content)) else {
+            return self.read(file, &known.name);
+        };
         // A disk that fails loses the content of a file and keeps its date. It is fetched again.
         let is_emptied = known.facts.bytes > 0
             && file.facts
@@ -112,10 +116,6 @@ impl<'a> Planner<'a> {
                 .steps
                 .push(Step::Remove(file.clone(), Removal::Trash));
         }
-        let is_known = is_same && !(known.is_fresh && file.is_settled);
-        let Some(content) = file.content.or(is_known.then_some(known.content)) else {
-            return self.read(file, &known.name);
-        };
         if is_renamed {
             self.hold(&known.name);
             let name = self.name_for(&file.path);
