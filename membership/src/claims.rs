@@ -267,6 +267,17 @@ impl Membership {
         }
     }
 
+    /// Records that a member which is down has left the mesh. Use this if the caller knows of a
+    /// departure that all member lists have dropped.
+    pub fn note_departure(&mut self, now: Time, id: NodeId) {
+        self.clocks.now = now;
+        let down = self.member(id).filter(|it| it.state == State::Down);
+        if let Some(incarnation) = down.map(|it| it.incarnation) {
+            self.bury(now, id, incarnation, State::Left);
+            self.save();
+        }
+    }
+
     /// Reports a departure to a member that still claims anything else about the departed member.
     /// It may have been offline at the time, and lists contain only present members.
     pub(crate) fn tell_of_goodbye(&mut self, now: Time, to: NodeId, id: NodeId) {

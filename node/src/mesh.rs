@@ -17,12 +17,13 @@ use tokio_util::sync::DropGuard;
 use crate::admission::Ticket;
 use crate::driver::{
     Command, DriverCommand, Ended, InviteError, NodeCall, NodeRequest, OpenedSession, Removal,
-    RemoveError, Running, WantedInvite,
+    RemoveError, Running, WantedInvite, mark_out,
 };
 use crate::net::{Address, FailContact, Net, NetStats};
 use crate::protocol::{Battery, Clock, Node, Status};
 use crate::session::{ClientSession, RefuseSession};
 use crate::spans;
+use crate::standing::Out;
 use crate::transfer::{Contents, NetworkCost};
 
 /// A running node, with all that an application can do with it.
@@ -448,6 +449,18 @@ impl Mesh {
 
     /// The same as [`leave`](Self::leave), and also counts the contents that stay.
     pub(crate) async fn depart(&self, patience: Duration) -> Option<Departure> {
+        let departure = self.hand_over(patience).await?;
+        // The driver records no departure of a worker, because a worker leaves at each stop.
+        if let Some(folder) = &self.running.folder
+            && self.running.is_ephemeral
+            && departure.handed_over
+        {
+            mark_out(folder, self.id(), Out::Left);
+        }
+        Some(departure)
+    }
+
+    async fn hand_over(&self, patience: Duration) -> Option<Departure> {
         let begun = Instant::now();
         let files_left = match &self.running.contents {
             Some(contents) => contents.hand_over(patience / 4 * 3).await?,
@@ -616,7 +629,7 @@ impl Mesh {
     pub async fn deliver_and_stop(&self) -> bool {
         let _stops_if_dropped = self.running.stop.drop_guard_ref();
         let departure = match self.running.is_ephemeral {
-            true => Box::pin(self.depart(DELIVERS_WITHIN)).await,
+            true => Box::pin(self.hand_over(DELIVERS_WITHIN)).await,
             false => None,
         };
         self.halt().await;

@@ -83,7 +83,7 @@ impl Leaving {
             }
             Some(at) if now >= at + GOODBYE => {
                 if let Some(answer) = self.answer.take() {
-                    reply(answer, node.is_handed_over());
+                    reply(answer, node.is_handed_over() || node.is_on_servers());
                 }
             }
             None => node.replication_mut().hand_over(now),

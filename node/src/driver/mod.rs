@@ -35,7 +35,7 @@ pub(crate) use followers::{Follower, Since};
 pub(crate) use read_ahead::TimedStore;
 pub(crate) use removing::Removal;
 pub use removing::RemoveError;
-pub(crate) use run::{Driver, Parts};
+pub(crate) use run::{Driver, Parts, mark_out};
 #[cfg(feature = "sim")]
 pub(crate) use {dispatcher::Dispatcher, leaving::Leaving};
 

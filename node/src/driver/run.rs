@@ -687,7 +687,7 @@ impl Driver {
 
 /// Records that this node is no longer in its mesh, so that it does not return when it is started
 /// again.
-fn mark_out(folder: &Path, id: NodeId, out: Out) {
+pub(crate) fn mark_out(folder: &Path, id: NodeId, out: Out) {
     if let Err(error) = standing::mark(folder, id, out) {
         tracing::error!(%error, "this node is no longer a member of the mesh, but cannot save this: do not start it again in this folder without a new ticket");
     }

@@ -83,6 +83,8 @@ pub(crate) enum HolderOutput {
 pub(crate) enum CareResult {
     /// As many members keep the content as should, or it is only a part of one.
     Safe,
+    /// The same if the members that are away have it. No other member has confirmed a copy.
+    Presumed,
     /// Too few members keep the content.
     Short {
         /// The number of other members that keep it.
@@ -148,6 +150,8 @@ struct KeepInquiry {
     servers: Vec<NodeId>,
     /// The number of further copies that are presumed.
     presumed: usize,
+    /// The part of this number that is the copy on this node.
+    own: usize,
     open: BTreeSet<NodeId>,
     keep: BTreeSet<NodeId>,
     taking: BTreeSet<NodeId>,
@@ -286,6 +290,7 @@ impl HolderPlan {
             number: inquiry,
             servers: servers.collect(),
             copies,
+            own,
             presumed: match care.aim {
                 HolderAim::Maintain => own + away,
                 HolderAim::Spread => own,
@@ -367,7 +372,15 @@ impl HolderPlan {
         let server = asking.next_of(&asking.servers);
         let server_takes = asking.servers.iter().any(|it| asking.taking.contains(it));
         if kept >= asking.copies && server.is_none() && !server_takes {
-            return self.end(id, CareResult::Safe);
+            let is_presumed = asking.keep.is_empty() && asking.presumed > asking.own;
+            return self.end(
+                id,
+                if is_presumed {
+                    CareResult::Presumed
+                } else {
+                    CareResult::Safe
+                },
+            );
         }
         let (others, taking) = (asking.keep.len(), asking.taking.len());
         let next = match kept + taking >= asking.copies {

@@ -22,6 +22,9 @@ pub(super) struct CareSchedule {
     /// The same contents, in the order in which they are due.
     due: BTreeSet<(Instant, ContentId)>,
     totals: ShortTotals,
+    /// The contents for which the last sweep got no confirmation. A restart may have interrupted their
+    /// first copy.
+    unconfirmed: BTreeSet<ContentId>,
     sweep: CareSweep,
     /// Whether the node is about to leave the mesh.
     is_leaving: bool,
@@ -97,6 +100,7 @@ impl CareSchedule {
             short: BTreeMap::new(),
             due: BTreeSet::new(),
             totals: ShortTotals::default(),
+            unconfirmed: BTreeSet::new(),
             sweep: CareSweep {
                 pages: 0..=u8::MAX,
                 listed: Vec::new(),
@@ -229,12 +233,15 @@ impl CareSchedule {
             CareResult::Safe | CareResult::Deleted => return self.forget(id),
             CareResult::Short { others, taking } => (others, taking),
             // The state of an old content is known from the last sweep.
-            CareResult::Open | CareResult::InUse
+            CareResult::Presumed | CareResult::Open | CareResult::InUse
                 if before.is_none() && aim != HolderAim::Spread =>
             {
+                if content.is_whole && self.unconfirmed.len() < WAITING_MAX {
+                    self.unconfirmed.insert(id);
+                }
                 return;
             }
-            CareResult::Open | CareResult::InUse => {
+            CareResult::Presumed | CareResult::Open | CareResult::InUse => {
                 before.map_or((0, 0), |before| (before.others, before.taking))
             }
         };
@@ -288,6 +295,11 @@ impl CareSchedule {
     /// Returns the number of contents that are being copied, or that fewer than `others_min` other
     /// members keep. A caller waits for them, so they are examined again soon.
     pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
+        if others_min > 0 {
+            for id in std::mem::take(&mut self.unconfirmed) {
+                self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
+            }
+        }
         let is_open = |short: &ShortContent| short.taking > 0 || short.others < others_min;
         let (soon, mut open) = (now + RETRY_FIRST, 0);
         for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
@@ -338,6 +350,7 @@ impl CareSchedule {
     }
 
     fn forget(&mut self, id: ContentId) {
+        self.unconfirmed.remove(&id);
         let Some(short) = self.short.remove(&id) else {
             return;
         };

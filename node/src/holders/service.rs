@@ -14,7 +14,7 @@ use super::count::{ContentCounter, SpaceCount};
 use super::map::{HolderMap, HolderSeat, MapChange};
 use super::plan::{CareResult, HolderAim, HolderOutput, HolderPlan};
 use super::schedule::{CareSchedule, ScheduledCare};
-use super::space::{FileSpace, offered, weight_of};
+use super::space::{FileSpace, ROOM_UNIT_MIB, offered, weight_of};
 use super::tasks::{AskedMember, HolderTools, KeepQuestion, KeepRequest, ServiceEvent};
 use crate::content::{ContentId, ListedContent};
 use crate::driver::reply;
@@ -68,6 +68,7 @@ const SURVEY_PAUSE_ON_BATTERY: Duration = Duration::from_secs(30);
 /// The time after which the contents are counted again, and the same if some have changed.
 const COUNT_EVERY: Duration = Duration::from_mins(10);
 const COUNT_AFTER_CHANGE: Duration = Duration::from_secs(5);
+const COUNT_EVERY_FULL: Duration = Duration::from_secs(30);
 /// The time after which other members replace one that is down. Most machines return before.
 const REPLACED_AFTER: Duration = Duration::from_hours(1);
 /// The time in which a node stops after it has handed over its contents. Later, it counts as
@@ -240,8 +241,11 @@ impl HolderService {
             }
             CareResult::InUse => self.count_soon(),
             // Other members keep it by now.
-            CareResult::Safe if self.needed_here.remove(&id) => self.count_soon(),
+            CareResult::Safe | CareResult::Presumed if self.needed_here.remove(&id) => {
+                self.count_soon()
+            }
             CareResult::Safe
+            | CareResult::Presumed
             | CareResult::Open
             | CareResult::Short { .. }
             | CareResult::Deleted => {}
@@ -435,7 +439,16 @@ impl HolderService {
             true => Some(now + self.count_pause),
             false => {
                 self.needed_here.clear();
-                Some(now + self.count_pause.max(COUNT_EVERY))
+                // A node with a full disk offers room again soon after space was freed.
+                let is_full = count.limits.cache_bytes < ROOM_UNIT_MIB << 20
+                    && self.survey.as_ref().is_none_or(|it| !it.is_on_battery);
+                Some(
+                    now + self.count_pause.max(if is_full {
+                        COUNT_EVERY_FULL
+                    } else {
+                        COUNT_EVERY
+                    }),
+                )
             }
         };
         let room_bytes = count.limits.room_bytes.saturating_sub(count.kept_bytes);

@@ -27,7 +27,7 @@ pub(super) struct SpaceLimits {
 const USUAL_PART: u64 = 4;
 /// The least room that a node offers, and the unit of the weights in the placement: 128 MiB. The
 /// greatest weight stands for 4 TiB and more.
-const ROOM_UNIT_MIB: u64 = 128;
+pub(super) const ROOM_UNIT_MIB: u64 = 128;
 
 impl FileSpace {
     pub(crate) fn of(settings: &Settings) -> Self {

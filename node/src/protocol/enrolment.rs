@@ -83,12 +83,28 @@ impl Node {
         member.state == State::Left || is_worker && self.grants_of(member.id).is_none()
     }
 
+    fn has_departed(&self, id: &NodeId) -> bool {
+        let policies = self.replication.policies();
+        policies.issuer_of(id).is_some() && !policies.is_present(id)
+    }
+
     fn all_collect(&self) -> bool {
         self.membership.has_list() && self.without_roles().next().is_none()
     }
 
     /// Records the departures that the member list shows.
-    pub(super) fn follow_departures(&mut self) {
+    pub(super) fn follow_departures(&mut self, now: Time) {
+        // A laptop that slept through a departure brings the member back as a dead one.
+        let down = self
+            .members()
+            .filter(|it| it.state == State::Down && it.meta.role() != MemberRole::Ephemeral);
+        let departed: Vec<NodeId> = down
+            .map(|it| it.id)
+            .filter(|id| self.has_departed(id))
+            .collect();
+        for id in departed {
+            self.membership.note_departure(now, id);
+        }
         if self.is_limited() {
             return;
         }
@@ -120,7 +136,7 @@ impl Node {
         }
         self.departures.collect_at = now + COLLECT_EVERY;
         // The list reports no event when it forgets a member that has left.
-        self.follow_departures();
+        self.follow_departures(now);
         let listed: BTreeSet<NodeId> = self.present_members().map(|member| member.id).collect();
         if !self.is_limited() && self.membership.has_list() {
             self.enrol_chains(listed.iter().copied());
@@ -149,12 +165,12 @@ impl Node {
         if founder == self.me || !self.membership.has_list() || self.is_limited() {
             return FoundingAuthority::Founder;
         }
-        let has_departed = policies.issuer_of(&founder).is_some() && !policies.is_present(&founder);
+
         match self.member(founder) {
             _ if founder == self.lineages.mesh => return FoundingAuthority::Operator,
             _ if policies.door_closed_ms(&founder).is_some() => {}
             Some(member) if member.state != State::Left => return FoundingAuthority::Founder,
-            None if !has_departed => return FoundingAuthority::Operator,
+            None if !self.has_departed(&founder) => return FoundingAuthority::Operator,
             Some(_) | None => {}
         }
         let members = || {

@@ -37,7 +37,7 @@ impl Node {
         let gone = gone.chain(self.membership.removed());
         self.replication.forget_displaced(gone);
         self.speak_for_known(now);
-        self.follow_departures();
+        self.follow_departures(now);
         self.follow_removals();
         self.follow_founder(now);
         self.tell_able(now);

@@ -60,6 +60,17 @@ impl Node {
         self.meta().role() == MemberRole::Ephemeral
     }
 
+    /// Whether the remaining servers have all data of a node that leaves. Its handoff to a sleeping
+    /// laptop cannot end, and a server completes it later.
+    pub(crate) fn is_on_servers(&self) -> bool {
+        let servers = self.placement().servers();
+        !servers.is_empty()
+            && self.strong.is_handed_over()
+            && self
+                .undelivered(None)
+                .is_some_and(|left| !left.waits_for.keys().any(|id| servers.contains(id)))
+    }
+
     /// Publishes the role that an administrator has assigned to this node.
     pub(super) fn follow_role(&mut self, now: Time) {
         if let Some(meta) = with_assigned_role(self.meta(), self.me, self.replication.policies())

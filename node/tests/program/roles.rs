@@ -56,6 +56,9 @@ fn a_server_without_its_laptops_takes_the_keys_and_files_of_a_worker_that_stops(
     server.shows(&["members"], "left");
     worker.up();
     until_shown(&server, "alive, ephemeral");
+    worker.ok(&["leave", "--yes"]);
+    worker.ended();
+    assert!(worker.join("lasting", &server.invite()).status.success());
 }
 
 #[test]
@@ -139,4 +142,63 @@ fn new_members_continue_after_the_removal_of_an_issuer_that_they_never_met() {
         "a group exists",
         &["namespace", "create", "bank", "--strong"],
     );
+}
+
+#[test]
+fn a_sleeping_laptop_is_no_copy_of_a_new_file_after_a_restart() {
+    let mut server = Site::with(&["init", "--mesh", "home", "--name", "nas", "--server"]);
+    server.stop();
+    server.up_with(&["--room", "1M"]);
+    let [mut asleep, mut laptop] = ["a", "b"].map(|name| Site::joined(name, &server.invite()));
+    until_settled(&[&server, &asleep, &laptop]);
+    eventually("both laptops offer room", || {
+        (laptop
+            .ok(&["members", "--json"])
+            .matches("room_bytes")
+            .count()
+            >= 2)
+            .then_some(())
+    });
+    asleep.stop();
+    until_shown(&laptop, "down");
+    let path = laptop.root.path().join("film");
+    std::fs::write(&path, vec![7; 200_000]).unwrap();
+    laptop.ok(&["files", "put", "out/", path.to_str().unwrap()]);
+    laptop.stop();
+    laptop.up();
+    assert_eq!(laptop.fails(&["sync", "--wait", "8s"]).0, 5);
+    asleep.up();
+    laptop.ok(&["sync", "--wait", "1m"]);
+}
+
+#[test]
+fn the_only_server_is_replaced_while_a_laptop_sleeps() {
+    let mut server = Site::with(&["init", "--mesh", "home", "--name", "first", "--server"]);
+    let mut laptop = Site::joined("laptop", &server.invite());
+    until_settled(&[&server, &laptop]);
+    laptop.stop();
+    server.ok(&["put", "notes/a", "kept"]);
+    for name in ["second", "third"] {
+        let next = Site::with(&["join", &server.invite(), "--name", name, "--server"]);
+        next.until_ok(
+            "the new server has the key",
+            &["get", "notes/a", "--level", "local"],
+        );
+        server.ok(&["leave", "--yes", "--patience", "8s"]);
+        server = next;
+    }
+    laptop.up();
+    let members = server.json(&["members", "--json"]);
+    let own = members
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["me"] == true)
+        .unwrap();
+    laptop.ok(&["connect", own["addresses"][0].as_str().unwrap()]);
+    within(4 * PATIENCE, "the first server counts as departed", || {
+        let status = laptop.json(&["status", "--json"]);
+        let present = status["availability"]["members"].as_object()?;
+        (present.len() == 2 && present.contains_key(own["id"].as_str()?)).then_some(())
+    });
 }
