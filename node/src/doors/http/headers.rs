@@ -42,13 +42,14 @@ pub(super) const X_EXPECTED_ENTITY_LENGTH: HeaderName =
 pub(super) const X_OC_MTIME: HeaderName = HeaderName::from_static("x-oc-mtime");
 
 /// The fields that a page may send.
-static READ: [HeaderName; 13] = [
+static READ: [HeaderName; 14] = [
     header::AUTHORIZATION,
     header::CONTENT_TYPE,
     header::IF_MATCH,
     header::IF_MODIFIED_SINCE,
     header::IF_NONE_MATCH,
     header::IF_RANGE,
+    header::IF_UNMODIFIED_SINCE,
     header::RANGE,
     IDEMPOTENCY_KEY,
     LAST_EVENT_ID,
