@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meshwork_membership::{Meta, NodeId};
+use meshwork_membership::{MemberRole, Meta, NodeId};
 use meshwork_sync::{Grant, Space, StoreFailure};
 use tokio::sync::oneshot;
 
@@ -206,8 +206,8 @@ impl Admit {
 
     /// Returns other members that a new node can contact: those that this node reaches at an
     /// address that they advertise, and those that advertise a host name. Members outside of local
-    /// networks come first. The list is empty while a member runs release 0.1.0, because the
-    /// program of that release could not read the ticket.
+    /// networks come first, and servers before members that may sleep. The list is empty while a
+    /// member runs release 0.1.0, because the program of that release could not read the ticket.
     fn others(&self, node: &Node) -> Vec<TicketHost> {
         let alive = || node.members().filter(|other| other.state.is_live());
         if alive().any(|other| other.meta.field(Meta::RELEASE).is_none()) {
@@ -229,10 +229,11 @@ impl Admit {
                 places: seen.into_iter().chain(named).collect(),
             };
             let serves = path.through.is_none() && admits && !host.places.is_empty();
-            serves.then(|| (is_local(path.address.ip()), host))
+            let may_sleep = other.meta.role() != MemberRole::Server;
+            serves.then(|| ((is_local(path.address.ip()), may_sleep), host))
         });
-        let mut reached: Vec<(bool, TicketHost)> = reached.collect();
-        reached.sort_by_key(|(is_local, _)| *is_local);
+        let mut reached: Vec<((bool, bool), TicketHost)> = reached.collect();
+        reached.sort_by_key(|(rank, _)| *rank);
         let hosts = reached.into_iter().map(|(_, host)| host);
         hosts.take(Ticket::OTHERS_MAX).collect()
     }

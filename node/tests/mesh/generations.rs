@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::admission::{CertificateRequest, Credential, Keypair, MAY_ADMIT};
 use meshwork::setup::{self, SetupOptions};
-use meshwork::{Mesh, Ticket};
+use meshwork::{MemberRole, Mesh, Ticket};
 use tempfile::TempDir;
 
 use crate::members::{Member, join, join_by, mesh_of, options, settle, start, stop, until};
@@ -137,5 +137,19 @@ async fn the_mesh_key_continues_a_mesh_of_limited_members() {
     heir.mesh.shut_out_member(founder.mesh.id()).await.unwrap();
     members.extend([join(&heir.mesh, "next").await, heir]);
     settle(&members).await;
+    stop(members).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ticket_names_the_server_before_the_laptops() {
+    let mut members = mesh_of(3).await;
+    members.sort_by_key(|member| member.mesh.id());
+    let (issuer, server) = (&members[0].mesh, members[2].mesh.id());
+    issuer.set_role(server, MemberRole::Server).await.unwrap();
+    until("the server comes first", || async {
+        let others = issuer.invite(MINUTE).await.unwrap().others;
+        others.len() == 2 && others[0].node == server
+    })
+    .await;
     stop(members).await;
 }
