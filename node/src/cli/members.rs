@@ -238,15 +238,23 @@ fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
         return output::json(&removed);
     }
     let data = match removed.lost_partitions {
-0 => "The other members copy its data among themselves; `meshwork status` shows the progress.".into(),
-lost => format!("{} have lost their last replica. To get them back, let the machine join again with its data folder, or run `meshwork restore`.", partitions(lost)),
-};
+        0 if removed.was_sole_server => {
+            format!("Writes that only this server had are lost. {BACK}")
+        }
+        0 => COPIED.to_owned(),
+        lost => format!("{} have lost their last replica. {BACK}", partitions(lost)),
+    };
     output::line(format_args!(
         "Removed {} ({}). {data}",
         output::one_line(&removed.name),
         short(&removed.id),
     ))
 }
+
+const COPIED: &str =
+    "The other members copy its data among themselves; `meshwork status` shows the progress.";
+const BACK: &str =
+    "To get them back, let the machine join again with its data folder, or run `meshwork restore`.";
 
 fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
     let body = json!({

@@ -102,6 +102,8 @@ fn sync_waits_for_the_content_of_files_and_the_only_server_goes_with_a_warning()
     until_shown(&laptop, "No server is running");
     assert!(laptop.run(&["files", "get", "out/film", "-o", "-"]).stdout == film);
     laptop.refuses(&["members", "remove", "nas"], 2, "its only server");
+    let removed = laptop.json(&["members", "remove", "nas", "--yes", "--json"]);
+    assert_eq!(removed["was_sole_server"], true);
 }
 
 #[test]

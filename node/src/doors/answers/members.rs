@@ -35,6 +35,9 @@ pub struct MemberRemoved {
     /// Number of partitions, of 4,096, that have lost their last replica with it.
     #[serde(default)]
     pub lost_partitions: usize,
+    /// Whether the member was the only server, so that writes may be lost in any partition.
+    #[serde(default)]
+    pub was_sole_server: bool,
 }
 
 /// The answer after the rights of a member were set.

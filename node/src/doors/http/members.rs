@@ -13,6 +13,7 @@ use crate::doors::answers::members::{
     AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
 };
 use crate::net::Address;
+use crate::protocol::MemberShare;
 use crate::protocol::MemberStatus;
 use crate::{RemoveError, RequestError};
 
@@ -70,18 +71,19 @@ pub(super) async fn remove(
             id: wanted.member,
             name: "the issuer".into(),
             lost_partitions: 0,
+            was_sole_server: false,
         }));
     }
     let member = found?;
     let id = id_of(member)?;
     let shares = door.mesh.availability().await.unwrap_or_default().members;
-    let mut lost_partitions = shares.get(&member.id).map_or(0, |it| it.last_copies);
+    let mut lost = shares.get(&member.id).copied().unwrap_or_default();
     if wanted.force {
         let patience = Duration::from_secs(wanted.patience_s);
         match door.mesh.dismiss_member(id, patience).await {
             Err(RequestError::Refused(RemoveError::Stays)) => door.mesh.shut_out_member(id).await?,
             // A running member has handed its data over.
-            Ok(()) if member.state == "alive" => lost_partitions = 0,
+            Ok(()) if member.state == "alive" => lost = MemberShare::default(),
             dismissed => dismissed?,
         }
     } else if wanted.at_once {
@@ -92,7 +94,8 @@ pub(super) async fn remove(
     Ok(Json(MemberRemoved {
         id: member.id.clone(),
         name: member.name.clone(),
-        lost_partitions,
+        lost_partitions: lost.last_copies,
+        was_sole_server: lost.was_sole_server,
     }))
 }
 
