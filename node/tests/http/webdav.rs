@@ -544,6 +544,15 @@ async fn a_lock_survives_a_restart_and_no_request_replaces_an_unseen_version() {
         dav.property("docs/a.pdf", "getcontenttype").await,
         "application/pdf"
     );
+    // Some programs delete a file before they give its name to the next version.
+    dav.put("docs/a.new", "again").await;
+    dav.expects(&[
+        ("DELETE docs/a.pdf", &[], 204),
+        ("MOVE docs/a.new", &[to, "Overwrite: F"], 204),
+        ("DELETE docs/a.pdf", &[], 204),
+    ])
+    .await;
+    dav.put("docs/a.pdf", "saved").await;
     for content in ["saved", "unseen"] {
         assert_eq!(
             dav.ask("GET docs/a.pdf", &[], "").await.body,
@@ -552,4 +561,40 @@ async fn a_lock_survives_a_restart_and_no_request_replaces_an_unseen_version() {
         dav.expects(&[("DELETE docs/a.pdf", &[], 204)]).await;
     }
     dav.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_files_are_saved_while_the_other_member_is_off() {
+    let home = Home::open().await;
+    let other = home.joined().await;
+    let dav = Dav::open(&home);
+    let is_stored = async || {
+        other
+            .send("PUT", "/v1/files/docs/a?level=all", "a")
+            .await
+            .status
+            == 200
+    };
+    crate::until("no second replica", is_stored).await;
+    crate::until("no file", async || {
+        home.get("/v1/files/docs/a").await.status == 200
+    })
+    .await;
+    other.close().await;
+    let is_alone = async || home.get("/v1/files/docs/new").await.status == 503;
+    crate::until("the other member still counts", is_alone).await;
+    dav.expects(&[
+        ("GET docs/new", &[], 404),
+        ("MKCOL docs/d", &[], 201),
+        ("PUT docs/new", &["If-None-Match: *"], 201),
+        ("PUT docs/new", &["If-None-Match: *"], 412),
+        ("MOVE docs/new", &["Destination: /files/docs/d/moved"], 201),
+    ])
+    .await;
+    assert_eq!(
+        dav.ask("LOCK docs/locked", &[], LOCK_INFO).await.status,
+        201
+    );
+    dav.close().await;
+    home.close().await;
 }

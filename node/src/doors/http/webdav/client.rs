@@ -1,7 +1,7 @@
 //! The files of the mesh, as one WebDAV client may see and change them.
 
 use axum::http::Uri;
-use meshwork_sync::{Grant, Key, Level, Prefix, Right};
+use meshwork_sync::{Grant, Key, Level, Prefix, ReadError, Right};
 
 use super::place::{DavPlace, composed};
 use crate::attachments::{FileEntry, FileRule};
@@ -9,6 +9,7 @@ use crate::doors::access::{Access, Need, with_key};
 use crate::doors::failure::DoorFailure;
 use crate::doors::http::Door;
 use crate::file_value::{FileBody, FileValue};
+use crate::mesh::RequestError;
 use crate::{FileError, FileInfo, FileReader, Mesh, Names, Options};
 
 /// A client with its rights.
@@ -168,6 +169,9 @@ impl DavClient {
                 Ok(Some(found)) => return Ok(DavTarget::File(found.into_latest())),
                 Ok(None) => {}
                 Err(FileError::NotAFile | FileError::LaterRelease) => otherwise = DavTarget::Value,
+                // Without a network, a file is missing if the listing of its folder would omit it.
+                Err(FileError::Read(RequestError::Refused(ReadError::NotHere)))
+                    if self.has_all_names(place).await? => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -175,6 +179,22 @@ impl DavClient {
             true => Ok(DavTarget::Folder),
             false => Ok(otherwise),
         }
+    }
+
+    /// Whether this node knows all names in the namespace of a place.
+    async fn has_all_names(&self, place: &DavPlace) -> Result<bool, DoorFailure> {
+        let Some(Prefix { namespace, name }) = place.below() else {
+            return Ok(false);
+        };
+        let mut names = Names::new(self.mesh().clone(), &namespace, name, Options::default());
+        names.next().await?;
+        Ok(names.missing() == 0)
+    }
+
+    /// Records that the client has written this content, which its next write replaces.
+    pub(super) fn note_written(&self, place: &DavPlace, root: [u8; 32]) {
+        self.door.webdav.locks.lock().reopen(place, root);
+        self.door.webdav.unseen.remove(place);
     }
 
     /// Whether there is a folder. A folder that the token of the client names always exists, so

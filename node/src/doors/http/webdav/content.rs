@@ -35,6 +35,9 @@ pub(super) async fn get(
         DavTarget::Folder => return Ok(ABOUT_FOLDERS.into_response()),
         DavTarget::Missing | DavTarget::Value => return Err(DoorFailure::not_found().into()),
     };
+    if *method == Method::GET {
+        client.door.webdav.unseen.remove(place);
+    }
     let reader = client.open(place, &file);
     let info = FileInfo::of(&file);
     Ok(send(&info, FileState::for_webdav(&info), reader, method, headers).await?)
@@ -74,7 +77,8 @@ pub(super) async fn put(
     let opened = client.door.webdav.locks.lock().opened(place, &shown);
     let replaced = opened
         .filter(|_| rule == FileRule::None)
-        .or(before.as_ref().map(|file| file.root));
+        .or(before.as_ref().map(|file| file.root))
+        .filter(|_| !client.door.webdav.unseen.contains(place));
     let status = match before {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,
@@ -87,12 +91,15 @@ pub(super) async fn put(
             info
         }
         false => {
-            let version = store(client, place, headers, body, before, &rule).await?;
+            if !rule.allows(before.as_ref()) {
+                return Err(FileError::Changed.into());
+            }
+            let version = store(client, place, headers, body, before).await?;
             // Another client may have locked the file during a long upload.
             client.check_locks(place, change, &shown)?;
             let entry = client.entry(DavClient::file_key(place)?);
             let (info, _) = entry.write(version, rule.over(replaced)).await?;
-            client.door.webdav.locks.lock().reopen(place, info.hash);
+            client.note_written(place, info.hash);
             info
         }
     };
@@ -107,14 +114,13 @@ async fn store(
     headers: &HeaderMap,
     body: Body,
     before: Option<FileValue>,
-    rule: &FileRule,
 ) -> Result<NewVersion, DoorFailure> {
     let entry = client.entry(DavClient::file_key(place)?);
     // Finder sends its bodies in chunks of unknown number, and their length in a field of its own.
     let length = headers.get(X_EXPECTED_ENTITY_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
     let length = announced(headers).or(length).unwrap_or_default();
-    entry.check(rule, length).await?;
+    entry.check(&FileRule::None, length).await?;
     let content = receive(entry.upload()?, body).await?.finish().await?;
     let mut version = entry.version(content, &properties(place, headers));
     if let Some(before) = before {
@@ -137,7 +143,7 @@ pub(super) async fn write_bytes(
         return Ok(());
     }
     let entry = client.entry(DavClient::file_key(place)?);
-    entry.check(&rule, content.len() as u64).await?;
+    entry.check(&FileRule::None, content.len() as u64).await?;
     let mut upload = entry.upload()?;
     upload.write(&content).await?;
     let properties = NewFile {

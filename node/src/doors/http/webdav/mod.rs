@@ -31,6 +31,7 @@ mod patch;
 mod place;
 mod properties;
 mod tree;
+mod unseen;
 mod xml;
 
 use std::time::Duration;
@@ -58,6 +59,7 @@ pub(super) struct DavState {
     locks: Locked<locks::LockTable>,
     lock_file: lock_file::LockFile,
     desktop: desktop::DesktopFiles,
+    unseen: unseen::UnseenFiles,
 }
 
 /// A refused request. The answer is complete, because some refusals have a reason in XML.

@@ -96,6 +96,8 @@ pub(super) async fn delete(client: &DavClient, place: &DavPlace, headers: &Heade
         remove(&here, &place, &found, rule).await?;
         if found == DavTarget::Folder {
             check_empty(&here, &place).await?;
+        } else if !matches!(here.find(&place).await, Ok(DavTarget::Missing)) {
+            here.door.webdav.unseen.add(&place);
         }
         here.keep(&place.parent()).await;
         Ok::<(), DoorFailure>(())
@@ -190,7 +192,8 @@ async fn transfer(
     };
     let may_replace = headers
         .get(OVERWRITE)
-        .is_none_or(|overwrite| overwrite != "F");
+        .is_none_or(|overwrite| overwrite != "F")
+        || client.door.webdav.unseen.contains(&to);
     if status == StatusCode::NO_CONTENT && !may_replace {
         let message = "a file or folder with the new name exists";
         return Err(DoorFailure::new(FailureClass::Unmet, "exists", message).into());
@@ -311,7 +314,9 @@ impl DavTransfer {
         if let (true, FileBody::Inline(content)) = (from.is_of_desktop(), &file.body) {
             return write_bytes(client, to, content.clone(), FileRule::None).await;
         }
-        let mut replaced = if let DavTarget::File(shown) = &self.replaced {
+        let mut replaced = if let DavTarget::File(shown) = &self.replaced
+            && !client.door.webdav.unseen.contains(to)
+        {
             Some(shown.root)
         } else {
             None
@@ -330,7 +335,7 @@ impl DavTransfer {
                 .write(copy, FileRule::None.over(replaced.take()))
                 .await?;
         }
-        client.door.webdav.locks.lock().reopen(to, file.root);
+        client.note_written(to, file.root);
         Ok(())
     }
 }
