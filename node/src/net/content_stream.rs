@@ -256,7 +256,9 @@ impl RequestKind {
     /// stream.
     const fn streams_max(self) -> usize {
         match self {
-            Self::Content => 8,
+            // A member fetches eight contents at once. It opens the next stream before this node has
+            // seen the end of the last one, and also asks which contents this node keeps.
+            Self::Content => 20,
             #[cfg(feature = "query")]
             Self::Query => 64,
         }
