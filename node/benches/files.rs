@@ -40,6 +40,11 @@ const SMALLER_BY: u64 = 10;
 const WAITS_MAX: Duration = Duration::from_hours(1);
 /// The time before and after a rename in which the products finish their work.
 const SETTLES: Duration = Duration::from_secs(1);
+/// The processor time in such a pause below which a pair is idle, and the longest wait for this.
+const IDLE_SECONDS: f64 = 0.02;
+const IDLE_WITHIN: Duration = Duration::from_mins(2);
+/// The number of files that are added to a synced tree.
+const SAVES: u32 = 10;
 
 /// The arguments.
 struct Sizes {
@@ -204,12 +209,42 @@ impl Tree {
             name = "renamed";
             cost = self.carry(&mut pair, &old, name, SETTLES);
         }
+        if product == Product::Meshwork && self.files.len() as u64 > RENAMED_FILES {
+            self.print_one_change(&pair, name);
+        }
         let (sent, received) = (pair.sender.join(name), pair.receiver.join(name));
         drop(pair);
         products::run(Command::new("diff").arg("-rq").args([&sent, &received]));
         fs::rename(sent, tree).unwrap();
         fs::remove_dir_all(home).unwrap();
         cost
+    }
+
+    /// Adds short files to the synced tree one by one, and prints the cost of each.
+    fn print_one_change(&self, pair: &Pair, name: &str) {
+        let used = || usage::processor_seconds(&pair.processes());
+        let (mut before, begun) = (f64::MIN, Instant::now());
+        while used() - before > IDLE_SECONDS && begun.elapsed() < IDLE_WITHIN {
+            before = used();
+            sleep(SETTLES);
+        }
+        let [sent, received] = [&pair.sender, &pair.receiver].map(|it| it.join(name).join("0"));
+        let (before, begun) = (used(), Instant::now());
+        let notes = (0..SAVES).map(|number| format!("note-{number}"));
+        for note in notes.clone() {
+            fs::write(sent.join(&note), &note).unwrap();
+            products::wait_until("a note", || received.join(&note).exists());
+        }
+        println!(
+            "one more file beside {}: {:.2} s, {:.3} CPU s",
+            self.files.len(),
+            begun.elapsed().as_secs_f64() / f64::from(SAVES),
+            (used() - before) / f64::from(SAVES),
+        );
+        for note in notes {
+            fs::remove_file(sent.join(&note)).unwrap();
+            fs::remove_file(received.join(&note)).unwrap();
+        }
     }
 
     /// Moves the tree to a name in the folder of the sender, and waits until the receiver has all

@@ -9,7 +9,7 @@
 //! nodes, and the value has its address.
 
 use meshwork_crdt::ReplicaId;
-use meshwork_sync::Key;
+use meshwork_sync::{FILE_MARK as MARK, Key};
 use serde::{Deserialize, Serialize};
 
 use crate::content::ContentId;
@@ -67,8 +67,6 @@ pub(crate) const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of a media type.
 pub(crate) const CONTENT_TYPE_BYTES_MAX: usize = 127;
 
-/// The beginning of each value. Its first byte is never that of a text.
-const MARK: [u8; 7] = *b"\xffmwfile";
 const VERSION: u8 = 1;
 /// Separates the hash from all other uses of the same function.
 const CONTEXT: &str = "meshwork 2026-12-23 value of a file";

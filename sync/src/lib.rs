@@ -97,6 +97,7 @@ pub use request::{
 };
 pub use storage::dots::{stored_dots, stored_writes};
 pub use storage::names::stored_names;
+pub use storage::objects::FILE_MARK;
 pub use storage::seen::stored_seen;
 pub use store::{Batch, Change, ReadStore, Record, Space, Store, readable_records};
 pub use terms::Terms;

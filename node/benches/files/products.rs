@@ -272,7 +272,7 @@ fn ask(api: &str, request: &str) -> Option<String> {
     Some(answer)
 }
 
-fn wait_until(subject: &str, mut is_ready: impl FnMut() -> bool) {
+pub(crate) fn wait_until(subject: &str, mut is_ready: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_ready() {
         let is_early = begun.elapsed() < Duration::from_mins(2);

@@ -35,6 +35,7 @@ mod managed;
 mod open;
 mod past;
 mod placeholder;
+mod plan_room;
 mod planning;
 mod privacy;
 mod problem;

@@ -153,10 +153,10 @@ impl OpenFolder {
             ignore: &ignore,
             path_bytes_max: Key::NAME_BYTES_MAX - self.target.name.len(),
             clock: &self.lock,
+            fresh_from_ns: disk_time(&self.lock)?.saturating_sub(self.disk.tick_ns),
             stop: &self.stop,
         };
-        let mut found = scan.run(part)?;
-        found.doubted.extend(closed);
+        let found = scan.run(part, closed)?;
         // If the disk was unmounted meanwhile, the files only seem to be absent.
         self.check()?;
         if self.records.is_replaced(&self.folder, &self.disk)? {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meshwork_folder::{
-    DeletionQuestion, FolderAge, FolderPath, FolderPlan, FolderRules, FolderView, IGNORE_FILE,
-    NewVersion, Step,
+    DeletionQuestion, FolderAge, FolderPath, FolderPlan, FolderRules, FolderView, NewVersion, Step,
 };
 
 use super::copies::copies_in;
 use super::open::OpenFolder;
+use super::plan_room::{OmittedSteps, PlanRoom, is_for_patterns};
 use super::privacy::PrivateParts;
 use super::state::{FolderState, below};
 use crate::attachments::time_of;
@@ -29,9 +29,10 @@ pub(super) struct Planning {
 const RESTORE_ENDS_AFTER: Duration = Duration::from_secs(5);
 
 impl Planning {
-    /// Plans, and returns the new files in the plan that may be renamed ones.
-    pub(super) fn run(&self) -> (FolderPlan, BTreeSet<FolderPath>) {
+    /// Plans. Also returns the omitted steps, and the new files in the plan that may be renamed ones.
+    pub(super) fn run(&self) -> (FolderPlan, OmittedSteps, BTreeSet<FolderPath>) {
         let mut state = self.folder.state.lock();
+        state.pack();
         let before = state.past.age;
         if before == FolderAge::Joining {
             if !state.is_mesh_complete {
@@ -41,20 +42,14 @@ impl Planning {
                 state.past.age = FolderAge::Current;
             }
         }
-        let mut plan = self.plan(&mut state);
-        end_judging(&mut state, &plan);
+        let (mut plan, omitted) = self.plan(&mut state);
+        end_judging(&mut state, &plan, omitted);
         self.share_modes(&mut state, &mut plan);
         // The patterns of other machines apply before any file is sent.
-        let brings_patterns = |step: &Step| matches!(step, Step::Show(new) if new.name.as_bytes() == IGNORE_FILE.as_bytes());
-        let has_own_patterns = |step: &Step| {
-            step.places()
-                .iter()
-                .any(|it| it.as_bytes() == IGNORE_FILE.as_bytes())
-        };
-        let is_first = |step: &Step| brings_patterns(step) || has_own_patterns(step);
-        if plan.steps.iter().any(is_first) {
-            plan.steps
-                .retain(|step| is_first(step) || !matches!(step, Step::Read(_) | Step::Send(_)));
+        if plan.steps.iter().any(is_for_patterns) {
+            plan.steps.retain(|step| {
+                is_for_patterns(step) || !matches!(step, Step::Read(_) | Step::Send(_))
+            });
         }
         let copies = copies_in(&plan.steps, |content| state.past.has_had_content(content));
         if let Err(error) = state.past.save() {
@@ -65,10 +60,10 @@ impl Planning {
         if age != before {
             self.folder.store_age(age);
         }
-        (plan, copies)
+        (plan, omitted, copies)
     }
 
-    fn plan(&self, state: &mut FolderState) -> FolderPlan {
+    fn plan(&self, state: &mut FolderState) -> (FolderPlan, OmittedSteps) {
         let rules = FolderRules {
             disk: self.folder.disk.rules,
             on_demand_above: self.on_demand_above,
@@ -83,7 +78,9 @@ impl Planning {
             deleted_lately: self.deleted_lately,
             is_deletion_confirmed: false,
         };
-        let (mut plan, age) = view.plan_changes(&mut state.differing, &state.past);
+        let mut room = PlanRoom::new(&state.failed);
+        let (mut plan, age) =
+            view.plan_changes(&mut state.differing, &state.past, &|it| room.admit(it));
         state.past.age = age;
         let is_confirmed = |question: &DeletionQuestion| {
             question
@@ -93,9 +90,10 @@ impl Planning {
         };
         if plan.question.as_ref().is_some_and(is_confirmed) {
             view.is_deletion_confirmed = true;
-            (plan, _) = view.plan_changes(&mut state.differing, &state.past);
+            room = PlanRoom::new(&state.failed);
+            (plan, _) = view.plan_changes(&mut state.differing, &state.past, &|it| room.admit(it));
         }
-        plan
+        (plan, room.omitted())
     }
 
     /// Writes a version again if a user has made its file, or a directory above it, private.
@@ -141,7 +139,7 @@ impl Planning {
 }
 
 /// Lets the folder count as current once all files from before the join or the restore are judged.
-fn end_judging(state: &mut FolderState, plan: &FolderPlan) {
+fn end_judging(state: &mut FolderState, plan: &FolderPlan, omitted: OmittedSteps) {
     if state.past.age == FolderAge::Current {
         return;
     }
@@ -156,7 +154,7 @@ fn end_judging(state: &mut FolderState, plan: &FolderPlan) {
             && !state.failed.contains_key(&file.path)
     });
     let may_continue = plan.looks_again || state.past.age == FolderAge::Restored;
-    if is_pending || !state.is_mesh_complete {
+    if is_pending || omitted.count > 0 || !state.is_mesh_complete {
         *last = now;
     } else if !(may_continue && last.elapsed().is_ok_and(|it| it < RESTORE_ENDS_AFTER)) {
         (state.past.age, state.judging) = (FolderAge::Current, None);

@@ -7,6 +7,7 @@ use meshwork_folder::{DiskRules, FolderPath, Step};
 use tokio::time::Instant;
 
 use super::content::is_short;
+use super::plan_room::OmittedSteps;
 
 /// The steps of the latest plan.
 ///
@@ -29,7 +30,7 @@ pub(super) struct StepQueue {
     /// The bytes of the steps that have not ended.
     left_bytes: u64,
     /// The number of steps of the latest plan that were left out, because their file has just
-    /// changed or their queue is full.
+    /// changed or the plan is full.
     postponed: usize,
 }
 
@@ -81,8 +82,6 @@ const SLOW_BATCHES_MAX: usize = 12;
 const LONG_BATCHES_MAX: usize = 4;
 /// Maximum number of steps in a batch.
 const BATCH_STEPS_MAX: usize = 256;
-/// Maximum number of steps in each queue. Later plans contain the others.
-const QUEUED_MAX: usize = 1 << 16;
 /// The length from which a file is long.
 const LONG_BYTES: u64 = 4 << 20;
 /// The time for which a file rests after a failure. It doubles up to the maximum.
@@ -115,16 +114,19 @@ impl StepQueue {
                 _ => &mut self.medium,
             };
             self.left_bytes += step.bytes();
-            match steps.len() < QUEUED_MAX {
-                true => steps.push_back(DueStep {
-                    step,
-                    claims: claims.into_iter().collect(),
-                }),
-                false => self.postponed += 1,
-            }
+            steps.push_back(DueStep {
+                step,
+                claims: claims.into_iter().collect(),
+            });
         }
         // Few steps are faster side by side.
         self.batch_steps = (self.quick.len() / BATCHES_MAX).min(BATCH_STEPS_MAX);
+    }
+
+    /// Counts the steps for which the latest plan had no room as left to do.
+    pub(super) const fn postpone(&mut self, omitted: OmittedSteps) {
+        self.postponed += omitted.count;
+        self.left_bytes += omitted.bytes;
     }
 
     /// Returns the next batch of steps to carry out, with its number.

@@ -414,7 +414,7 @@ impl FolderRunner {
             deleted_lately: self.deletions.count(now),
             confirmed: self.deletions.confirmed().clone(),
         };
-        let (mut plan, copies) = off_runtime(move || Ok(planning.run())).await?;
+        let (mut plan, omitted, copies) = off_runtime(move || Ok(planning.run())).await?;
         let took = now.elapsed();
         if plan.looks_again {
             let tick = Duration::from_nanos(self.folder.disk.tick_ns.unsigned_abs());
@@ -424,6 +424,7 @@ impl FolderRunner {
         self.renames.hold_back(&mut plan.steps, &copies, now);
         self.busy.hold_back(&mut plan.steps, now);
         self.take_in(plan, now);
+        self.queue.postpone(omitted);
         let steps = u32::try_from(self.queue.quick_steps()).unwrap_or(u32::MAX);
         let pause = (PLAN_PAUSES * took).saturating_sub(STEP_SHORTENS * steps);
         self.times.plan = Instant::now() + pause.max(PLAN_PAUSE);

@@ -1,5 +1,6 @@
 //! Looks at the files of a folder, without reading them.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 
@@ -32,6 +33,8 @@ pub(super) struct FolderScan<'a> {
     pub(super) path_bytes_max: usize,
     /// A file on the same disk, which shows its time.
     pub(super) clock: &'a File,
+    /// The time of the disk before the scan, less one tick of its clock.
+    pub(super) fresh_from_ns: i64,
     pub(super) stop: &'a CancellationToken,
 }
 
@@ -91,9 +94,12 @@ impl FolderFiles<'_> {
 }
 
 impl FolderScan<'_> {
-    /// Looks at a part of the folder.
-    pub(super) fn run(&self, mut part: ScannedPart) -> io::Result<ScannedFiles> {
-        let begun_ns = disk_time(self.clock)?;
+    /// Looks at a part of the folder. Programs have written to the `closed` files.
+    pub(super) fn run(
+        &self,
+        mut part: ScannedPart,
+        closed: BTreeSet<FolderPath>,
+    ) -> io::Result<ScannedFiles> {
         // A hint can name a new folder that is ignored.
         let is_synced = |folder: &Option<FolderPath>| {
             folder
@@ -102,7 +108,10 @@ impl FolderScan<'_> {
         };
         part.flat.retain(is_synced);
         part.deep.retain(is_synced);
-        let mut found = ScannedFiles::default();
+        let mut found = ScannedFiles {
+            doubted: closed,
+            ..ScannedFiles::default()
+        };
         let mut deep: Vec<Option<FolderPath>> = part.deep.iter().cloned().collect();
         for folder in &part.flat {
             let below = self.look_into(folder.as_ref(), &mut found)?;
@@ -124,8 +133,8 @@ impl FolderScan<'_> {
         }
         // A file that has changed during the scan, or just before, may change again without
         // getting another time.
-        let fresh = begun_ns.saturating_sub(self.files.disk.tick_ns)
-            ..=disk_time(self.clock)?.saturating_add(self.files.disk.tick_ns);
+        let fresh =
+            self.fresh_from_ns..=disk_time(self.clock)?.saturating_add(self.files.disk.tick_ns);
         for file in &mut found.files {
             file.is_settled = !fresh.contains(&file.facts.modified_ns);
         }
@@ -196,15 +205,15 @@ impl FolderScan<'_> {
         if self.ignore.ignores_entry(&path, kind) {
             return found.ignored.push(path);
         }
-        if self
+        let disk = self.files.disk;
+        let is_doubted = self
             .files
             .state
             .lock()
             .change_times
-            .is_unchecked(&path, entry)
-        {
+            .is_unchecked(&path, entry);
+        if is_doubted {
             found.doubted.insert(path.clone());
-            let disk = self.files.disk;
             if entry.is_private() && disk.rules.has_modes && !disk.is_all_private {
                 found.made_private.push(path.clone());
             }
@@ -212,10 +221,22 @@ impl FolderScan<'_> {
         let reason = match entry.kind {
             EntryType::Directory => return below.push(path),
             EntryType::File if path.as_bytes().len() > self.path_bytes_max => TOO_LONG,
-            EntryType::File => return found.files.push(self.files.describe(path, entry)),
+            EntryType::File => return self.add_file(path, entry, found),
             EntryType::Symlink => LINK,
             EntryType::Special => SPECIAL,
         };
         found.left_out.push((path, reason));
+    }
+
+    /// Adds a file to the result. An unchanged one takes only the memory of a pointer.
+    fn add_file(&self, path: FolderPath, entry: &DiskEntry, found: &mut ScannedFiles) {
+        let disk = self.files.disk;
+        let (slot, facts) = (disk.rules.slot(&path), disk.facts(entry));
+        let is_trusted = facts.modified_ns < self.fresh_from_ns && !found.doubted.contains(&path);
+        let unchanged = self.files.state.lock().unchanged_slot(&slot, &path, &facts);
+        match unchanged.filter(|_| is_trusted) {
+            Some(slot) => found.unchanged.push(slot),
+            None => found.files.push(self.files.describe(path, entry)),
+        }
     }
 }

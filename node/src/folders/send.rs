@@ -16,6 +16,7 @@ use super::problem::SyncFailure;
 use crate::attachments::{
     self, FileEntry, FileRule, NewFile as FileProperties, ReceivedFile, content_type_of, time_of,
 };
+use crate::content::PinnedContent;
 use crate::file_value::FileValue;
 
 impl OpenFolder {
@@ -136,6 +137,10 @@ impl OpenFolder {
             let content = self.read_short(new)?;
             return Ok(entry.version(ReceivedFile::Short(content), &properties));
         }
+        // A second file with the same long content needs no search of the whole tree.
+        if let Some(pinned) = self.pin_stored(&new.content)? {
+            return Ok(entry.version(ReceivedFile::Stored(pinned), &properties));
+        }
         let Some(file) = self.value_elsewhere(&new.content).await? else {
             // The placeholder comes from another folder, or returns to this one.
             if new.file.form == FileForm::Placeholder && self.is_stored(&new.content).await? {
@@ -149,6 +154,14 @@ impl OpenFolder {
         copy.file.modified_ms = modified_ms;
         copy.file.content_type = properties.content_type;
         Ok(copy)
+    }
+
+    /// Pins a long content if this node has all of it.
+    fn pin_stored(&self, content: &Content) -> Result<Option<PinnedContent>, SyncFailure> {
+        let (contents, id) = (self.contents()?, id_of(content));
+        let pinned = contents.store().pin(id);
+        let found = contents.store().find(id)?;
+        Ok(found.is_some_and(|it| it.is_whole()).then_some(pinned))
     }
 
     /// Reads a short file whose content is known.

@@ -60,6 +60,8 @@ pub(super) struct FolderState {
     pub(super) renamed: BTreeSet<FolderPath>,
     /// Whether some changed keys could not be read yet.
     pub(super) has_unread: bool,
+    /// The lengths of the three trees when they were last [packed](Self::pack).
+    packed: [usize; 3],
 }
 
 /// The sums over the agreed files.
@@ -109,6 +111,8 @@ pub(super) struct ScannedPart {
 pub(super) struct ScannedFiles {
     pub(super) part: ScannedPart,
     pub(super) files: Vec<DiskFile>,
+    /// The slots of further files, which the tree of the disk describes correctly.
+    pub(super) unchanged: Vec<FolderPath>,
     pub(super) left_out: Vec<(FolderPath, &'static str)>,
     /// The ignored entries.
     pub(super) ignored: Vec<FolderPath>,
@@ -223,8 +227,9 @@ impl FolderState {
     pub(super) fn end_scan(&mut self, found: ScannedFiles, rules: &DiskRules) {
         let changed = self.changed.take().unwrap_or_default();
         let part = found.part.slots(rules);
-        let mut present = Vec::with_capacity(found.files.len());
+        let mut present = found.unchanged;
         for mut file in found.files {
+            file.path = self.shared(file.path);
             let slot = rules.slot(&file.path);
             present.push(slot.clone());
             if changed.contains(&slot) {
@@ -342,12 +347,7 @@ impl FolderState {
         if before == versions {
             return;
         }
-        // The trees share the memory of a path.
-        let name = self
-            .records
-            .agreed
-            .get_key_value(&name)
-            .map_or(name, |(slot, _)| slot.clone());
+        let name = self.shared(name);
         for old in before {
             self.undelivered.remove(&(name.clone(), old.content));
         }
@@ -362,6 +362,38 @@ impl FolderState {
             true => self.mesh.remove(&name),
             false => self.mesh.insert(name, versions),
         };
+    }
+
+    /// Returns an equal path that shares its memory with the agreed file.
+    fn shared(&self, path: FolderPath) -> FolderPath {
+        let known = self.records.agreed.get_key_value(&path);
+        known.map_or(path, |(slot, _)| slot.clone())
+    }
+
+    /// Rebuilds the trees that have grown by an eighth. Insertions in ascending order leave the nodes
+    /// of a B-tree half empty, whereas a tree that is built at once has full nodes.
+    pub(super) fn pack(&mut self) {
+        fn pack<T>(tree: &mut BTreeMap<FolderPath, T>, packed: &mut usize) {
+            if tree.len() > *packed + *packed / 8 {
+                *tree = std::mem::take(tree).into_iter().collect();
+                *packed = tree.len();
+            }
+        }
+        let [mesh, disk, agreed] = &mut self.packed;
+        pack(&mut self.mesh, mesh);
+        pack(&mut self.disk.files, disk);
+        pack(&mut self.records.agreed, agreed);
+    }
+
+    /// Returns the slot of a settled file that the tree of the disk has with these facts.
+    pub(super) fn unchanged_slot(
+        &self,
+        slot: &FolderPath,
+        path: &FolderPath,
+        facts: &FileFacts,
+    ) -> Option<FolderPath> {
+        let (slot, known) = self.disk.files.get_key_value(slot)?;
+        (known.is_settled && known.path == *path && known.facts == *facts).then(|| slot.clone())
     }
 
     pub(super) fn private_parts(&self, name: &FolderPath) -> PrivateParts {

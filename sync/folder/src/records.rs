@@ -79,7 +79,11 @@ impl FolderRecords {
     /// Applies a change.
     pub fn apply(&mut self, record: FolderRecord, rules: &DiskRules) {
         match record {
-            FolderRecord::Agreed(file) => {
+            FolderRecord::Agreed(mut file) => {
+                if file.name == file.path {
+                    // A decoded record has two allocations for one path.
+                    file.name = file.path.clone();
+                }
                 let slot = self.end(&file.path, rules);
                 self.agreed.insert(slot, file);
             }

@@ -140,6 +140,14 @@ impl DiskTree {
         }
         false
     }
+
+    /// Whether a directory contains entries that are not synced, so that it has to stay.
+    pub(crate) fn has_unknown_below(&self, slot: &FolderPath) -> bool {
+        let begin = [slot.as_bytes(), b"/"].concat();
+        let range: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Included(&begin), Bound::Unbounded);
+        let first = self.unknown.range::<[u8], _>(range).next();
+        first.is_some_and(|first| first.is_below(slot))
+    }
 }
 
 /// Returns the first entry below a folder.
@@ -219,5 +227,6 @@ mod tests {
         };
         assert!(tree.is_unknown(&path("a/b")) && tree.is_unknown(&path("a/b/c/d")));
         assert!(!tree.is_unknown(&path("a")) && !tree.is_unknown(&path("a/bc")));
+        assert!(tree.has_unknown_below(&path("a")) && !tree.has_unknown_below(&path("a/b")));
     }
 }

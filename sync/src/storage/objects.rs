@@ -76,6 +76,12 @@ pub(crate) const ENTRY_BYTES: usize = 430;
 
 pub(crate) const REPLICA_BYTES: usize = 220;
 
+/// The first bytes of the value of a key that holds a file. No text begins with them.
+pub const FILE_MARK: [u8; 7] = *b"\xffmwfile";
+
+/// The memory for the values of files. A sync reads each of them once, so more would save no reads.
+const FILES_BYTES_MAX: usize = 32 << 20;
+
 /// Maximum size in bytes of an object that is always written as a whole.
 pub(crate) const WHOLE_BYTES_MAX: usize = 2 << 10;
 
@@ -220,7 +226,7 @@ impl Objects {
             .get_mut(&position)
             .expect("it was loaded or inserted above");
         let before = (!fresh).then_some(entry.mark.digest);
-        let bytes_before = entry.bytes();
+        let bytes_before = entry.bytes(self.bytes_max);
         let (had_value, due) = (entry.object.has_value(), entry.object.expires_ms());
         // Planted bug: the state that arrives last replaces the whole object.
         if planted(Bug::MergeByArrival) && written.is_none() {
@@ -250,7 +256,7 @@ impl Objects {
             written: written.or(entry.mark.written).map(own_last),
         };
         entry.write(&position, delta, journal);
-        self.bytes = self.bytes - bytes_before + entry.bytes();
+        self.bytes = self.bytes - bytes_before + entry.bytes(self.bytes_max);
         let batch = entry.batch;
         let (has_value, due_now) = (entry.object.has_value(), entry.object.expires_ms());
         if due != due_now {
@@ -319,7 +325,11 @@ impl Objects {
     pub(crate) fn clear_cache(&mut self, journal: &Journal) {
         self.entries
             .retain(|_, entry| !journal.is_durable(entry.batch));
-        self.bytes = self.entries.values().map(CachedObject::bytes).sum();
+        self.bytes = self
+            .entries
+            .values()
+            .map(|entry| entry.bytes(self.bytes_max))
+            .sum();
         self.drop_old_places();
         self.by_use.shrink_to_fit();
     }
@@ -365,7 +375,7 @@ impl Objects {
         self.forget(&position);
         self.absent = None;
         self.next_use += 1;
-        self.bytes += entry.bytes();
+        self.bytes += entry.bytes(self.bytes_max);
         if self.by_use.len() > 2 * self.entries.len() + EVICT_LOOK {
             self.drop_old_places();
         }
@@ -393,7 +403,7 @@ impl Objects {
 
     pub(crate) fn forget(&mut self, position: &Position) -> Option<CachedObject> {
         let entry = self.entries.remove(position)?;
-        self.bytes -= entry.bytes();
+        self.bytes -= entry.bytes(self.bytes_max);
         self.left += 1;
         Some(entry)
     }
@@ -452,10 +462,19 @@ impl CachedObject {
         }
     }
 
-    /// The approximate size of the entry in memory.
-    pub(crate) fn bytes(&self) -> usize {
+    /// The approximate size of the entry in memory, by which it counts in a cache of `cache_bytes`.
+    /// A file counts several times, so that [`FILES_BYTES_MAX`] of files fill any larger cache.
+    pub(crate) fn bytes(&self, cache_bytes: usize) -> usize {
         let replicas = self.object.version().replicas().len();
-        self.encoded_bytes() + ENTRY_BYTES + replicas * REPLICA_BYTES
+        let bytes = self.encoded_bytes() + ENTRY_BYTES + replicas * REPLICA_BYTES;
+        let value = self
+            .object
+            .as_register()
+            .and_then(|register| register.latest());
+        match value.is_some_and(|value| value.starts_with(&FILE_MARK)) {
+            true => bytes.saturating_mul((cache_bytes / FILES_BYTES_MAX).max(1)),
+            false => bytes,
+        }
     }
 
     /// The size of the object on disk, to which the limit on objects applies.

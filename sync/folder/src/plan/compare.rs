@@ -218,7 +218,7 @@ impl<'a> Planner<'a> {
         self.hold(name);
         self.unread.insert(file.facts.bytes);
         match file.is_settled {
-            true => self.plan.steps.push(Step::Read(file.clone())),
+            true => self.add_transfer(Step::Read(file.clone())),
             // A program may still write to it.
             false => self.plan.looks_again = true,
         }

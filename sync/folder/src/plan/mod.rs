@@ -90,10 +90,14 @@ impl FolderView<'_> {
 
     /// Plans the next steps for the paths that have changed, and judges files that may be an old
     /// copy. Returns the age of the folder with the plan.
+    ///
+    /// The plan omits each step to read, send or show a file for which `has_room` returns `false`.
+    /// The host thus bounds the memory of a plan, and later plans contain the omitted steps.
     pub fn plan_changes(
         &self,
         changed: &mut ChangedPaths,
         past: &dyn FolderPast,
+        has_room: &dyn Fn(&Step) -> bool,
     ) -> (FolderPlan, FolderAge) {
         // Where a disk confuses names, a change can concern any other spelling.
         let folds = self.rules.disk.ignores_case || self.rules.disk.ignores_form;
@@ -102,6 +106,7 @@ impl FolderView<'_> {
             *changed = Planner::new(self, Some(changed)).differing(changed);
         }
         let mut planner = Planner::new(self, Some(&*changed).filter(|_| !is_whole));
+        planner.has_room = has_room;
         planner.compare();
         let age = planner.judge(past);
         planner.send();
@@ -122,6 +127,7 @@ const WHOLE_FROM: usize = 1_000;
 struct Planner<'a> {
     view: &'a FolderView<'a>,
     plan: FolderPlan,
+    has_room: &'a dyn Fn(&Step) -> bool,
     /// The paths to examine, or `None` for all.
     scope: Option<&'a ChangedPaths>,
     /// The names of files that a user has changed. The folder does not touch them in this plan.
@@ -154,6 +160,7 @@ impl<'a> Planner<'a> {
         let mut planner = Self {
             view,
             plan: FolderPlan::default(),
+            has_room: &|_| true,
             scope,
             busy: BTreeSet::new(),
             changes: Vec::new(),
@@ -265,6 +272,13 @@ impl<'a> Planner<'a> {
             folder = above.parent();
         }
         path.clone()
+    }
+
+    /// Adds a step that reads, sends or shows a file, unless the host has no room for it.
+    fn add_transfer(&mut self, step: Step) {
+        if (self.has_room)(&step) {
+            self.plan.steps.push(step);
+        }
     }
 
     /// Leaves the files of a name alone in this plan.

@@ -226,7 +226,7 @@ impl<'a> Planner<'a> {
         let aside_slot = aside.as_ref().map(|aside| self.slot(aside));
         self.claimed.extend(aside_slot);
         self.used.insert(at);
-        self.plan.steps.push(Step::Show(NewFile {
+        self.add_transfer(Step::Show(NewFile {
             // The disk keeps its spelling of the name.
             to: file.path.clone(),
             name: wanted.name.clone(),
@@ -364,7 +364,7 @@ impl<'a> Planner<'a> {
 
     fn show(&mut self, to: FolderPath, wanted: &Wanted<'_>) {
         self.claimed.insert(self.slot(&to));
-        self.plan.steps.push(Step::Show(NewFile {
+        self.add_transfer(Step::Show(NewFile {
             to,
             name: wanted.name.clone(),
             version: wanted.version.clone(),
@@ -438,6 +438,7 @@ impl<'a> Planner<'a> {
         !agreed.contains_key(slot)
             && !disk.files.contains_key(slot)
             && !disk.is_unknown(slot)
+            && !disk.has_unknown_below(slot)
             && !self.claimed.contains(slot)
             && first_below(&disk.files, slot).is_none()
             && first_below(agreed, slot).is_none()

@@ -47,7 +47,7 @@ impl<'a> Planner<'a> {
                 seen: seen.copied().collect(),
                 instead_of: instead_of.cloned(),
             };
-            self.plan.steps.push(Step::Send(new));
+            self.add_transfer(Step::Send(new));
         }
         let deleted: Vec<&AgreedFile> = gone_by_content.into_values().flatten().collect();
         self.delete(deleted);

@@ -171,7 +171,7 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
     let (mesh, writers) = (machine.mesh(), BTreeMap::new());
     let mut changed = machine.take_changed(&mesh);
     let view = machine.view(&mesh, &writers);
-    let (mut plan, age) = view.plan_changes(&mut changed, &machine.past);
+    let (mut plan, age) = view.plan_changes(&mut changed, &machine.past, &|_| true);
     let mut all = changed.clone();
     let paths = mesh
         .keys()
@@ -180,8 +180,15 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
     paths.for_each(|path| all.add(path));
     assert_eq!(
         plan,
-        view.plan_changes(&mut all, &machine.past).0,
+        view.plan_changes(&mut all, &machine.past, &|_| true).0,
         "a changed path is missed"
+    );
+    let is_transfer = |it: &Step| matches!(it, Step::Read(_) | Step::Send(_) | Step::Show(_));
+    let others = plan.steps.iter().filter(|it| !is_transfer(it));
+    let (without_room, _) = view.plan_changes(&mut all.clone(), &machine.past, &|_| false);
+    assert!(
+        others.eq(&without_room.steps),
+        "an omitted transfer changes other steps"
     );
     if planted == Some(Planted::OldIsNew) {
         plan = view.plan();
@@ -194,7 +201,7 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
         if answer {
             let mut view = machine.view(&mesh, &writers);
             view.is_deletion_confirmed = true;
-            plan = view.plan_changes(&mut all, &machine.past).0;
+            plan = view.plan_changes(&mut all, &machine.past, &|_| true).0;
         } else {
             machine.restore(&question.deleted);
         }

@@ -215,3 +215,27 @@ fn reads_alone_keep_the_cache_within_its_bound() {
         assert!(objects.bytes <= 5_000 + 1_200, "{}", objects.bytes);
     }
 }
+
+#[test]
+fn files_take_only_a_part_of_a_large_cache() {
+    let cached = |begin: &[u8]| {
+        let (disk, mut journal) = (Disk::default(), Journal::new());
+        let mut objects = Objects::new(ReplicaId::from_bytes([1; 8]), 1 << 30);
+        for counter in 1..=40 {
+            let stamp = Stamp {
+                dot: Dot::new(ReplicaId::from_bytes([1; 8]), counter),
+                claim_after: None,
+                hlc: Hlc::default(),
+            };
+            let put = Op::Put([begin, &vec![0; 1 << 20]].concat());
+            let delta = Object::new().apply(&stamp, &put, &Merges::default());
+            let key = Key::new("n", &counter.to_be_bytes()).unwrap();
+            let applied = objects.merge(&disk, &mut journal, &key, &delta.unwrap(), None);
+            assert!(applied.is_ok());
+            disk.flush(&mut journal);
+            objects.stored(&journal);
+        }
+        objects.entries.len()
+    };
+    assert_eq!((cached(b"text"), cached(&FILE_MARK)), (40, 31));
+}
