@@ -127,6 +127,11 @@ impl FileRule {
         Self::OverContents(roots.into_iter().collect(), Box::new(self))
     }
 
+    /// Whether the rule shows that its client knows the latest version.
+    pub(crate) const fn names_version(&self) -> bool {
+        matches!(self, Self::OneOf(_) | Self::UnmodifiedSince(_))
+    }
+
     pub(crate) fn allows(&self, latest: Option<&FileValue>) -> bool {
         let is_in = |roots: &[[u8; 32]]| latest.is_some_and(|file| roots.contains(&file.root));
         match self {

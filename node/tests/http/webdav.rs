@@ -598,3 +598,42 @@ async fn new_files_are_saved_while_the_other_member_is_off() {
     dav.close().await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_way_of_saving_replaces_a_version_that_arrived_after_the_read() {
+    let home = Home::open().await;
+    let dav = Dav::open(&home);
+    let (to, aside) = ("Destination: /files/docs/a", "Destination: /files/docs/old");
+    let rename = ("MOVE docs/new", &[to][..], 204);
+    for (steps, kept) in [
+        (&[("PUT docs/a", &[][..], 204)][..], "docs/a"),
+        (&[("PUT docs/a", &["If-Match: *"], 204)], "docs/a"),
+        (&[rename], "docs/a"),
+        (&[("DELETE docs/a", &[], 204), rename], "docs/a"),
+        (
+            &[
+                ("MOVE docs/a", &[aside], 201),
+                ("MOVE docs/new", &[to], 201),
+                ("DELETE docs/old", &[], 204),
+            ],
+            "docs/old",
+        ),
+    ] {
+        assert_eq!(
+            home.send("PUT", "/v1/files/docs/a", "first").await.status,
+            200
+        );
+        dav.expects(&[("GET docs/a", &[], 200)]).await;
+        assert_eq!(
+            home.send("PUT", "/v1/files/docs/a", "unseen").await.status,
+            200
+        );
+        dav.put("docs/new", "saved").await;
+        dav.expects(steps).await;
+        dav.expects(&[("DELETE docs/a", &[], 204)]).await;
+        let left = dav.ask(&format!("GET {kept}"), &[], "").await;
+        assert_eq!(left.body, b"unseen", "{steps:?}");
+    }
+    dav.close().await;
+    home.close().await;
+}

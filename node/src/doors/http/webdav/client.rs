@@ -191,12 +191,6 @@ impl DavClient {
         Ok(names.missing() == 0)
     }
 
-    /// Records that the client has written this content, which its next write replaces.
-    pub(super) fn note_written(&self, place: &DavPlace, root: [u8; 32]) {
-        self.door.webdav.locks.lock().reopen(place, root);
-        self.door.webdav.unseen.remove(place);
-    }
-
     /// Whether there is a folder. A folder that the token of the client names always exists, so
     /// that the client can open it and write the first file.
     async fn is_folder(&self, place: &DavPlace) -> Result<bool, DoorFailure> {

@@ -10,6 +10,7 @@ use super::client::{DavClient, DavTarget};
 use super::desktop::{DESKTOP_FILE_BYTES_MAX, desktop_file};
 use super::locks::DavChange;
 use super::place::DavPlace;
+use super::seen::SeenFile;
 use super::{DavResult, short_body};
 use crate::attachments::{FileRule, NewVersion, content_type_of};
 use crate::doors::failure::{DoorFailure, FailureClass};
@@ -35,12 +36,13 @@ pub(super) async fn get(
         DavTarget::Folder => return Ok(ABOUT_FOLDERS.into_response()),
         DavTarget::Missing | DavTarget::Value => return Err(DoorFailure::not_found().into()),
     };
-    if *method == Method::GET {
-        client.door.webdav.unseen.remove(place);
-    }
     let reader = client.open(place, &file);
     let info = FileInfo::of(&file);
-    Ok(send(&info, FileState::for_webdav(&info), reader, method, headers).await?)
+    let answer = send(&info, FileState::for_webdav(&info), reader, method, headers).await?;
+    if *method == Method::GET && !answer.status().is_client_error() {
+        client.note_seen(place, SeenFile::Content(file.root));
+    }
+    Ok(answer)
 }
 
 pub(super) async fn put(
@@ -73,12 +75,10 @@ pub(super) async fn put(
         Some(file) if shown.has_version => FileRule::OneOf(vec![file.root]),
         Some(_) | None => rule(headers),
     };
-    // A client with a lock has opened the file, and has not seen later versions of other machines.
-    let opened = client.door.webdav.locks.lock().opened(place, &shown);
-    let replaced = opened
-        .filter(|_| rule == FileRule::None)
-        .or(before.as_ref().map(|file| file.root))
-        .filter(|_| !client.door.webdav.unseen.contains(place));
+    let replaced = before.as_ref().and_then(|file| match rule.names_version() {
+        true => Some(file.root),
+        false => client.seen(place, file, &shown).root(),
+    });
     let status = match before {
         Some(_) => StatusCode::NO_CONTENT,
         None => StatusCode::CREATED,

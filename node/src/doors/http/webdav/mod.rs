@@ -30,8 +30,8 @@ mod members;
 mod patch;
 mod place;
 mod properties;
+mod seen;
 mod tree;
-mod unseen;
 mod xml;
 
 use std::time::Duration;
@@ -59,7 +59,7 @@ pub(super) struct DavState {
     locks: Locked<locks::LockTable>,
     lock_file: lock_file::LockFile,
     desktop: desktop::DesktopFiles,
-    unseen: unseen::UnseenFiles,
+    seen: seen::SeenFiles,
 }
 
 /// A refused request. The answer is complete, because some refusals have a reason in XML.

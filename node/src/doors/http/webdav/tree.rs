@@ -16,6 +16,7 @@ use super::client::{DavClient, DavTarget, FolderView, check_complete};
 use super::content::{type_of, write_bytes};
 use super::locks::DavChange;
 use super::place::DavPlace;
+use super::seen::SeenFile;
 use super::{DavRefusal, DavResult, short_body, xml};
 use crate::attachments::{FileRule, FoundFile};
 use crate::doors::failure::{DoorFailure, FailureClass};
@@ -33,6 +34,8 @@ struct DavTransfer {
     source: DavTarget,
     /// The file or folder that is replaced.
     replaced: DavTarget,
+    /// The versions that the client has seen of the source, and of the replaced file.
+    seen: [Option<SeenFile>; 2],
     kind: TransferKind,
 }
 
@@ -92,12 +95,16 @@ pub(super) async fn delete(client: &DavClient, place: &DavPlace, headers: &Heade
     check_removal(client, place, &found)?;
     client.check_locks(place, DavChange::Tree, &shown)?;
     let (here, place, rule) = (client.clone(), place.clone(), rule(headers));
+    let seen = match (&found, rule.names_version() || shown.has_version) {
+        (DavTarget::File(file), false) => client.seen(&place, file, &shown).root(),
+        _ => None,
+    };
     let deletion = async move {
-        remove(&here, &place, &found, rule).await?;
+        remove(&here, &place, &found, rule, seen).await?;
         if found == DavTarget::Folder {
             check_empty(&here, &place).await?;
         } else if !matches!(here.find(&place).await, Ok(DavTarget::Missing)) {
-            here.door.webdav.unseen.add(&place);
+            here.note_seen(&place, SeenFile::Deleted);
         }
         here.keep(&place.parent()).await;
         Ok::<(), DoorFailure>(())
@@ -190,10 +197,14 @@ async fn transfer(
         DavTarget::File(_) => (StatusCode::NO_CONTENT, DavChange::Content),
         DavTarget::Folder => (StatusCode::NO_CONTENT, DavChange::Tree),
     };
+    let seen @ [_, overwritten] = [(from, &source), (&to, &replaced)].map(|target| match target {
+        (place, DavTarget::File(file)) => Some(client.seen(place, file, &shown)),
+        _ => None,
+    });
     let may_replace = headers
         .get(OVERWRITE)
         .is_none_or(|overwrite| overwrite != "F")
-        || client.door.webdav.unseen.contains(&to);
+        || overwritten == Some(SeenFile::Deleted);
     if status == StatusCode::NO_CONTENT && !may_replace {
         let message = "a file or folder with the new name exists";
         return Err(DoorFailure::new(FailureClass::Unmet, "exists", message).into());
@@ -205,6 +216,7 @@ async fn transfer(
         to,
         source,
         replaced,
+        seen,
         kind,
     };
     complete(client, transfer.carry_out()).await?;
@@ -277,6 +289,7 @@ impl DavTransfer {
             DavTarget::Missing | DavTarget::Value => {}
         }
         client.door.webdav.locks.lock().remove_below(from);
+        client.forget_seen(from);
         client.keep(&from.parent()).await;
         Ok(())
     }
@@ -289,7 +302,7 @@ impl DavTransfer {
         // A file that replaces a file is one write.
         let has_folder = self.source == DavTarget::Folder || self.replaced == DavTarget::Folder;
         if has_folder && matches!(self.replaced, DavTarget::File(_) | DavTarget::Folder) {
-            remove(client, to, &self.replaced, FileRule::None).await?;
+            remove(client, to, &self.replaced, FileRule::None, None).await?;
         }
         match &self.source {
             DavTarget::File(file) => self.copy_file(file).await,
@@ -314,13 +327,7 @@ impl DavTransfer {
         if let (true, FileBody::Inline(content)) = (from.is_of_desktop(), &file.body) {
             return write_bytes(client, to, content.clone(), FileRule::None).await;
         }
-        let mut replaced = if let DavTarget::File(shown) = &self.replaced
-            && !client.door.webdav.unseen.contains(to)
-        {
-            Some(shown.root)
-        } else {
-            None
-        };
+        let [seen, mut replaced] = self.seen.map(|seen| seen?.root());
         let found = read(client, from.key()?)
             .await?
             .ok_or_else(DoorFailure::not_found)?;
@@ -335,7 +342,9 @@ impl DavTransfer {
                 .write(copy, FileRule::None.over(replaced.take()))
                 .await?;
         }
-        client.note_written(to, file.root);
+        // Office programs move the old file aside before they delete it.
+        let seen = seen.filter(|_| self.kind == TransferKind::Move);
+        client.note_written(to, seen.unwrap_or(file.root));
         Ok(())
     }
 }
@@ -390,24 +399,23 @@ fn moved_key(key: &Key, from: &DavPlace, to: &DavPlace) -> Result<Key, DoorFailu
     Ok(Key::new(&after.namespace, &name)?)
 }
 
-/// Removes a file, or all files in a folder.
+/// Removes all files in a folder, or one version of a file: the `seen` one, or else the latest.
 async fn remove(
     client: &DavClient,
     place: &DavPlace,
     found: &DavTarget,
     rule: FileRule,
+    seen: Option<[u8; 32]>,
 ) -> Result<(), DoorFailure> {
+    client.forget_seen(place);
     let was_of_desktop = client.door.webdav.desktop.remove(place);
     client.door.webdav.locks.lock().remove_below(place);
     if *found == DavTarget::Folder {
         return for_each_key(client, place, |key| remove_key(client, key)).await;
     }
     if let (false, DavTarget::File(shown)) = (was_of_desktop, found) {
-        let deleted = client
-            .entry(place.key()?)
-            .delete(rule.over([shown.root]))
-            .await?;
-        deleted.ok_or_else(DoorFailure::not_found)?;
+        let rule = rule.over([seen.unwrap_or(shown.root)]);
+        client.entry(place.key()?).delete(rule).await?;
     }
     Ok(())
 }
