@@ -382,27 +382,32 @@ impl<'a> Planner<'a> {
         file: &AgreedFile,
         wanted: &Wanted<'_>,
     ) {
-        self.claimed.insert(self.slot(&to));
-        self.used.insert(slot);
-        self.plan.steps.push(Step::Move(MovedFile {
+        let moved = MovedFile {
             from: file.clone(),
             to,
             name: wanted.name.clone(),
             versions: wanted.version.ids.clone(),
-        }));
+        };
+        self.add_move(slot, moved);
     }
 
     /// Moves a further version out of the place of another file.
     fn move_aside(&mut self, slot: &'a FolderPath, file: &AgreedFile) {
-        let to = self.aside_path(file);
-        self.claimed.insert(self.slot(&to));
-        self.used.insert(slot);
-        self.plan.steps.push(Step::Move(MovedFile {
+        let moved = MovedFile {
             from: file.clone(),
-            to,
+            to: self.aside_path(file),
             name: file.name.clone(),
             versions: file.versions.clone(),
-        }));
+        };
+        self.add_move(slot, moved);
+    }
+
+    /// Adds a move, unless another step of this plan uses the file.
+    fn add_move(&mut self, from: &'a FolderPath, moved: MovedFile) {
+        if self.used.insert(from) {
+            self.claimed.insert(self.slot(&moved.to));
+            self.plan.steps.push(Step::Move(moved));
+        }
     }
 
     fn remove(&mut self, slot: &'a FolderPath, file: &AgreedFile, removal: Removal) {

@@ -2,10 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_folder::{Content, FileForm, FolderPath, MeshTree, placeholder_of};
+use meshwork_folder::{Content, FileForm, FolderPath, MeshTree, Step, placeholder_of};
 
 use crate::disk::number_of;
 use crate::world::{Machine, World};
+
+/// No two steps of a plan change the same file, because a node runs them at the same time.
+pub(crate) fn check_independent(steps: &[Step]) {
+    let mut used = BTreeSet::new();
+    let changes = |it: &&Step| {
+        matches!(
+            it,
+            Step::Move(_) | Step::Show(_) | Step::Remove(..) | Step::SetMode(_)
+        )
+    };
+    for step in steps.iter().filter(changes) {
+        for place in BTreeSet::from_iter(step.places()) {
+            assert!(used.insert(place), "two steps change {place}: {steps:?}");
+        }
+    }
+}
 
 impl World {
     /// Ends all faults, except that nodes are still killed.

@@ -183,6 +183,7 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
         view.plan_changes(&mut all, &machine.past, &|_| true).0,
         "a changed path is missed"
     );
+    checks::check_independent(&plan.steps);
     let is_transfer = |it: &Step| matches!(it, Step::Read(_) | Step::Send(_) | Step::Show(_));
     let others = plan.steps.iter().filter(|it| !is_transfer(it));
     let (without_room, _) = view.plan_changes(&mut all.clone(), &machine.past, &|_| false);
