@@ -118,9 +118,12 @@ impl NetDriver {
     /// Tries due contacts again if their member is not connected.
     pub(super) fn sweep_contacts(&mut self, now: Instant) {
         let mut due = Vec::new();
+        // A node on battery lets most links rest, and needs contacts only once it has none.
+        let is_spared = self.shared.desired.lock().spared.is_everybody();
+        let rests = is_spared && !self.shared.connected().is_empty();
         for (address, contact) in &mut self.contacts {
             let peer = contact.peer.and_then(|peer| self.peers.get(&peer));
-            let here = peer.is_some_and(|peer| peer.link.is_some());
+            let here = rests || peer.is_some_and(|peer| peer.link.is_some());
             match contact.dial {
                 Dial::At(_) if here => contact.dial = Dial::Idle,
                 Dial::At(at) if at <= now => due.push(address.clone()),

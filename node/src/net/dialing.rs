@@ -351,10 +351,15 @@ impl Backoff {
     }
 
     /// The same for a peer. During a long absence, the pause grows beyond `max` to an eighth of this
-    /// absence, because a machine that wakes or moves dials by itself.
+    /// absence, because a machine that wakes or moves dials by itself. On battery and on metered
+    /// networks, it grows faster and further.
     fn wait_for_peer(&mut self, now: Instant, max: Duration, jitter: &mut Jitter) -> Duration {
         let absent = now - *self.failing_since.get_or_insert(now);
-        self.wait(max.max((absent / 8).min(SELDOM)), jitter)
+        let grown = match max < SELDOM {
+            true => (absent / 8).min(SELDOM),
+            false => absent.min(SPARED_MAX),
+        };
+        self.wait(max.max(grown), jitter)
     }
 
     /// Selects the maximum pause, because a peer that has refused this node will probably do so
@@ -380,6 +385,8 @@ const DIRECT_AGAIN: Duration = Duration::from_secs(60);
 /// Minimum pause between dials to an unreachable peer on a machine on battery, and the longest
 /// pause on other machines.
 const SELDOM: Duration = Duration::from_secs(60);
+/// The longest pause on battery and on metered networks.
+const SPARED_MAX: Duration = Duration::from_mins(10);
 /// Lifetime after which the end of a link is not attributed to the cause of earlier failures.
 const LASTING: Duration = Duration::from_secs(1);
 
@@ -389,15 +396,18 @@ mod tests {
 
     #[test]
     fn a_peer_that_sleeps_for_an_hour_is_dialled_seldom() {
-        let (mut backoff, mut jitter) = (Backoff::new(Duration::from_millis(50)), Jitter::new(1));
-        let begun = Instant::now();
-        let dials = std::iter::successors(Some(begun), |at| {
-            Some(*at + backoff.wait_for_peer(*at, Duration::from_secs(5), &mut jitter))
-        });
-        let dials = dials
-            .take_while(|at| *at < begun + Duration::from_hours(1))
-            .count();
-        assert!((60..130).contains(&dials), "{dials}");
+        for (max, expected) in [(Duration::from_secs(5), 60..130), (SELDOM, 10..30)] {
+            let (mut backoff, mut jitter) =
+                (Backoff::new(Duration::from_millis(50)), Jitter::new(1));
+            let begun = Instant::now();
+            let dials = std::iter::successors(Some(begun), |at| {
+                Some(*at + backoff.wait_for_peer(*at, max, &mut jitter))
+            });
+            let dials = dials
+                .take_while(|at| *at < begun + Duration::from_hours(1))
+                .count();
+            assert!(expected.contains(&dials), "{dials}");
+        }
     }
 
     #[test]

@@ -390,7 +390,11 @@ impl Node {
         let live = live.map(|member| (member.id, self.presumed(member)));
         let live: BTreeMap<NodeId, FarEnd> = live.collect();
         let links = &mut self.links;
-        links.missed.retain(|peer| live.contains_key(peer));
+        let mut was_sought = links
+            .missed
+            .extract_if(.., |peer| !live.contains_key(peer))
+            .count()
+            > 0;
         // A node that reaches no member has lost its network, so resting links cannot be woken
         // either.
         let may_rest = links.near.is_some() && !links.up.is_empty();
@@ -407,8 +411,13 @@ impl Node {
             .resting
             .extract_if(.., |peer, link| !stays(peer, link));
         let over: Vec<(NodeId, Resting)> = over.collect();
+        was_sought |= over.iter().any(|(_, link)| link.waking.is_some());
         for (peer, _) in over.into_iter().filter(|(_, link)| link.counts) {
             self.end_link(now, peer);
+        }
+        if was_sought && !self.links.helpers.is_empty() {
+            // The relays of a member that is no longer sought would be dialled again and again.
+            return self.follow_links(now);
         }
         let strangers = live.into_iter().filter(|(peer, _)| {
             let links = &self.links;

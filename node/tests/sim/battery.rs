@@ -119,6 +119,19 @@ fn a_phone_asks_after_a_dead_machine_without_being_awake_more_often() {
 }
 
 #[test]
+fn phones_do_not_keep_each_other_awake_after_the_death_of_a_host() {
+    let run = mesh_of(7, MACHINES).run(|world| async move {
+        begun(&world, &[3, 4, PHONE]).await;
+        world.kill(hosts(&world, PHONE).await[0]);
+        world.sleep(secs(300)).await;
+        for phone in [3, 4, PHONE] {
+            assert_eq!(hosts(&world, phone).await.len(), 2, "n{phone}");
+        }
+    });
+    run.unwrap();
+}
+
+#[test]
 fn a_phone_that_dies_is_missed_and_one_whose_host_dies_is_reached_through_another() {
     let run = mesh_of(4, MACHINES).run(|world| async move {
         begun(&world, &[PHONE]).await;
