@@ -239,7 +239,7 @@ fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
     }
     let data = match removed.lost_partitions {
         0 if removed.was_sole_server => {
-            format!("Writes that only this server had are lost. {BACK}")
+            format!("This server may have had the only copy of some writes. {BACK}")
         }
         0 => COPIED.to_owned(),
         lost => format!("{} have lost their last replica. {BACK}", partitions(lost)),

@@ -158,16 +158,14 @@ impl Admit {
             is_ephemeral,
         }: WantedInvite,
     ) -> Result<(Ticket, InviteRecord), InviteError> {
-        let others = match limits {
-            None => self.others(node),
-            Some(_) => Vec::new(),
-        };
-        if !node.lets_in(member.keypair.node_id())
-            || !member.credential.may_admit() && others.is_empty()
+        let others = self.others(node);
+        // Only this node admits a limited member, which needs the others at its first start.
+        let admits_alone = limits.is_some() || others.is_empty();
+        if !node.lets_in(member.keypair.node_id()) || !member.credential.may_admit() && admits_alone
         {
             return Err(InviteError::MayNotAdmit);
         }
-        if !fits_mesh(node, member.credential.certificates().len()) && others.is_empty() {
+        if !fits_mesh(node, member.credential.certificates().len()) && admits_alone {
             return Err(InviteError::EarlierRelease);
         }
         let told = node.meta().places();
@@ -176,7 +174,7 @@ impl Admit {
         addresses.truncate(Ticket::ADDRESSES_MAX);
         let names = told.into_iter().filter(|address| address.ip().is_none());
         let names: Vec<Address> = names.take(Ticket::NAMES_MAX).collect();
-        if addresses.is_empty() && names.is_empty() && others.is_empty() {
+        if addresses.is_empty() && names.is_empty() && admits_alone {
             return Err(InviteError::NoAddress);
         }
         if let Some(failure) = node.store_failure() {

@@ -109,8 +109,8 @@ impl Node {
         });
         for partition in affected {
             let holders = stranded
-                .get(&partition)
-                .map_or(placement.replicas(partition), Vec::as_slice);
+                .remove(&partition)
+                .unwrap_or_else(|| self.holders_of(partition));
             let running = holders.iter().filter(|id| self.is_running(**id)).count();
             found.running_least = found.running_least.min(running);
             found.partitions_without_replica += usize::from(running == 0);
@@ -141,6 +141,18 @@ impl Node {
         found
     }
 
+    /// Returns the replicas of a partition, without this node if it waits for the data of dead ones.
+    fn holders_of(&self, partition: Partition) -> Vec<NodeId> {
+        let mut replicas = self.placement().replicas(partition).to_vec();
+        let is_alone = replicas
+            .iter()
+            .all(|id| *id == self.me || !self.is_running(*id));
+        if is_alone && replicas.len() > 1 && !self.replication.is_whole(partition) {
+            replicas.retain(|id| *id != self.me);
+        }
+        replicas
+    }
+
     fn unreadable(
         &self,
         found: &Availability,
@@ -164,9 +176,15 @@ impl Node {
             ),
             false => ("On each of these machines, run", "meshwork up"),
         };
+        let (filling, _) = self.replication.moving();
+        let which = if filling > 0 {
+            " that is known to be complete"
+        } else {
+            ""
+        };
         Some(ReplicaProblem {
             text: format!(
-                "{percent} % of the keys have no running replica: they are on {holders}. {step}"
+                "{percent} % of the keys have no running replica{which}: they are on {holders}. {step}"
             ),
             command: command.into(),
         })
@@ -208,17 +226,21 @@ impl Node {
         let issuer = self
             .issuer()
             .filter(|id| waits && self.member(*id).is_none() && !self.is_removed(*id))?;
+        let text = "This node shares no data yet, because it has reached only other new members. Start an older member. If all of them are lost for good, connect the new ones, and remove their issuer";
         Some(ReplicaProblem {
-text: "This node shares no data yet, because it has reached only other new members. Start an older member. If all of them are lost for good, connect the new ones, and remove their issuer".into(),
-command: format!("meshwork members remove {issuer}") })
+            text: text.into(),
+            command: format!("meshwork members remove {issuer}"),
+        })
     }
 
     fn unguarded(&self) -> Option<ReplicaProblem> {
         let earlier = names(self.without_roles())?;
-        self.replication.policies().has_collected_rights().then(|| ReplicaProblem {
-        text: format!("The release on {earlier} gives all rights to limited or removed machines after their records were collected. Upgrade each of these machines, or remove it"),
-        command: "meshwork members remove NODE".into(),
-    })
+        let text = format!(
+            "The release on {earlier} gives all rights to limited or removed machines after their records were collected. Upgrade each of these machines, or remove it"
+        );
+        let command = "meshwork members remove NODE".into();
+        let has_collected = self.replication.policies().has_collected_rights();
+        has_collected.then_some(ReplicaProblem { text, command })
     }
 
     fn roles_on_hold(&self) -> Option<ReplicaProblem> {

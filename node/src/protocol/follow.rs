@@ -25,7 +25,15 @@ impl Node {
         let places = self.places(&replaced);
         self.replication.handle_exempt(now, self.exempt());
         self.replication.set_servers(self.servers(&places));
+        let had_no_replicas = self.placement().nodes().next().is_none();
+        let finds_replicas =
+            had_no_replicas && !places.nodes.is_empty() && !places.nodes.contains_key(&self.me);
         self.replication.handle_members(now, places, &replaced);
+        if finds_replicas {
+            // Writes from the time without any known replica are in no outbox.
+            self.replication.hand_over(now);
+        }
+        self.pin_last_copies();
         self.replication.handle_steady(self.steady());
         let short_of_room = self.short_of_room();
         self.replication.handle_short_of_room(now, short_of_room);

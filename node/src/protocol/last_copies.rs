@@ -84,6 +84,10 @@ impl Node {
                 .put_record(Space::Meta, key, bits.map(Partitions::to_bits));
         }
         self.last_copies.holders = holders;
+    }
+
+    /// Keeps the holders of last copies in the member list. Call this after the placement has changed.
+    pub(super) fn pin_last_copies(&mut self) {
         self.follow_sole_servers();
         let needed = self
             .last_copies
@@ -93,21 +97,37 @@ impl Node {
         self.membership.set_pinned(needed.copied().collect());
     }
 
-    /// Records the only server of the present placement, and drops servers that are no longer members.
+    /// Records the only server of the present placement and the members that report having been one,
+    /// and drops servers that are no longer members.
     fn follow_sole_servers(&mut self) {
         let servers = self.placement().servers();
         let sole = servers
             .first()
             .copied()
-            .filter(|id| servers.len() == 1 && *id != self.me);
-        if let Some(id) = sole
-            && self.last_copies.sole_servers.insert(id)
-        {
-            let key = [SOLE_SERVER, id.as_bytes()].concat();
-            self.replication
-                .put_record(Space::Meta, key, Some(Vec::new()));
+            .filter(|_| servers.len() == 1 && self.membership.has_list());
+        let down = self.members().filter(|it| it.state == State::Down);
+        let reported = down.filter(|it| it.meta.field(SOLE_FIELD).is_some());
+        let found: Vec<NodeId> = reported.map(|it| it.id).chain(sole).collect();
+        for id in found {
+            if self.last_copies.sole_servers.insert(id) {
+                let key = [SOLE_SERVER, id.as_bytes()].concat();
+                self.replication
+                    .put_record(Space::Meta, key, Some(Vec::new()));
+            }
         }
-        self.drop_sole_servers(|node, id| node.member(id).is_none_or(|it| it.state == State::Left));
+        self.drop_sole_servers(|node, id| !node.present_members().any(|it| it.id == id));
+    }
+
+    /// Publishes whether this node is a sole server, for members that join after its death.
+    pub(super) fn publish_sole_server(&mut self, now: Time) {
+        let is_sole = self.last_copies.sole_servers.contains(&self.me);
+        if is_sole != self.meta().field(SOLE_FIELD).is_some() {
+            let mut meta = self.meta().clone();
+            let set = meta.set_field(SOLE_FIELD, if is_sole { "1" } else { "" });
+            self.view_changed |= set
+                .and_then(|()| self.membership.set_meta(now, meta))
+                .is_ok();
+        }
     }
 
     fn drop_sole_servers(&mut self, is_dropped: impl Fn(&Self, NodeId) -> bool) {
@@ -128,7 +148,8 @@ impl Node {
         let mut others = self
             .all_members()
             .filter(|it| it.id != id && servers.contains(&it.id));
-        self.member(id).is_some_and(is_settled) && (servers.is_empty() || others.any(is_settled))
+        self.all_members().any(|it| it.id == id && is_settled(it))
+            && (servers.is_empty() || others.any(is_settled))
     }
 
     /// Renews the dead members that are about to expire and are still needed.
@@ -201,6 +222,8 @@ fn union<'a>(sets: impl Iterator<Item = &'a Partitions>) -> Partitions {
 const RECORD: &[u8] = b"sole-copies/";
 /// The same for a sole server.
 const SOLE_SERVER: &[u8] = b"sole-server/";
+/// The field in the metadata of a sole server.
+const SOLE_FIELD: &str = "sole";
 /// Several rounds of anti-entropy.
 const SERVERS_SYNC_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How often an expiring member is examined.

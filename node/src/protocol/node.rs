@@ -386,6 +386,7 @@ impl Node {
         self.take_place(now);
         self.say_steady(now);
         self.say_disk(now);
+        self.publish_sole_server(now);
         self.refuse_late(now);
         self.collect_departed(now);
         self.after(now);

@@ -204,3 +204,20 @@ fn the_only_server_is_replaced_while_a_laptop_sleeps() {
         (present.len() == 2 && present.contains_key(own["id"].as_str()?)).then_some(())
     });
 }
+
+#[test]
+fn a_limited_worker_first_starts_without_its_issuer_and_delivers_its_early_writes() {
+    let mut issuer = Site::founded("issuer");
+    let other = Site::joined("other", &issuer.invite());
+    until_settled(&[&issuer, &other]);
+    let ticket = issuer.ok(&["invite", "--ephemeral", "--write", "out/"]);
+    let mut worker = Site::empty();
+    assert!(worker.join("worker", &ticket).status.success());
+    issuer.ok(&["leave", "--yes"]);
+    issuer.ended();
+    other.signal("-STOP");
+    worker.up();
+    worker.ok(&["put", "out/early", "done", "--level", "local"]);
+    other.signal("-CONT");
+    other.until_ok("the write arrives", &["get", "out/early"]);
+}

@@ -238,11 +238,26 @@ fn the_only_server_stays_a_member_unless_it_has_run_beside_its_successor() {
                 world.kill(0);
             }
             world.sleep(WEEK + WEEK / 3).await;
-            let kept = seen_by(&world, 1).await.members.remove(&old);
-            assert_eq!(
-                kept.map(|it| it.was_sole_server),
-                (!overlaps).then_some(true)
-            );
+            for machine in [1, 3] {
+                let kept = seen_by(&world, machine).await.members.remove(&old);
+                assert_eq!(
+                    kept.map(|it| it.was_sole_server),
+                    (!overlaps).then_some(true)
+                );
+            }
         });
     }
+}
+
+#[test]
+fn an_empty_new_server_does_not_count_as_a_copy() {
+    run(1, 1, |world| async move {
+        let old = world.mesh(0).unwrap().id().to_string();
+        add(&world, MemberRole::Ephemeral).await;
+        switch_off(&world, 0..1).await;
+        let new = add(&world, MemberRole::Server).await;
+        world.sleep(secs(60)).await;
+        let share = seen_by(&world, new).await.members[&old];
+        assert_eq!((share.last_copies, share.was_sole_server), (4_096, true));
+    });
 }
