@@ -544,7 +544,12 @@ async fn a_lock_survives_a_restart_and_no_request_replaces_an_unseen_version() {
         dav.property("docs/a.pdf", "getcontenttype").await,
         "application/pdf"
     );
-    // Some programs delete a file before they give its name to the next version.
+    save_after_deleting(&dav, to).await;
+    dav.close().await;
+}
+
+/// Some programs delete a file before they give its name to the next version.
+async fn save_after_deleting(dav: &Dav, to: &str) {
     dav.put("docs/a.new", "again").await;
     dav.expects(&[
         ("DELETE docs/a.pdf", &[], 204),
@@ -560,7 +565,6 @@ async fn a_lock_survives_a_restart_and_no_request_replaces_an_unseen_version() {
         );
         dav.expects(&[("DELETE docs/a.pdf", &[], 204)]).await;
     }
-    dav.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -605,19 +609,17 @@ async fn no_way_of_saving_replaces_a_version_that_arrived_after_the_read() {
     let dav = Dav::open(&home);
     let (to, aside) = ("Destination: /files/docs/a", "Destination: /files/docs/old");
     let rename = ("MOVE docs/new", &[to][..], 204);
-    for (steps, kept) in [
-        (&[("PUT docs/a", &[][..], 204)][..], "docs/a"),
-        (&[("PUT docs/a", &["If-Match: *"], 204)], "docs/a"),
-        (&[rename], "docs/a"),
-        (&[("DELETE docs/a", &[], 204), rename], "docs/a"),
-        (
-            &[
-                ("MOVE docs/a", &[aside], 201),
-                ("MOVE docs/new", &[to], 201),
-                ("DELETE docs/old", &[], 204),
-            ],
-            "docs/old",
-        ),
+    for steps in [
+        &[("PUT docs/a", &[][..], 204)][..],
+        &[("PUT docs/a", &["If-Match: *"], 204)],
+        &[rename],
+        &[("DELETE docs/a", &[], 204), rename],
+        &[
+            ("MOVE docs/a", &[aside], 201),
+            ("MOVE docs/new", &[to], 201),
+            ("DELETE docs/old", &[], 204),
+            ("GET docs/old", &[], 404),
+        ],
     ] {
         assert_eq!(
             home.send("PUT", "/v1/files/docs/a", "first").await.status,
@@ -631,7 +633,7 @@ async fn no_way_of_saving_replaces_a_version_that_arrived_after_the_read() {
         dav.put("docs/new", "saved").await;
         dav.expects(steps).await;
         dav.expects(&[("DELETE docs/a", &[], 204)]).await;
-        let left = dav.ask(&format!("GET {kept}"), &[], "").await;
+        let left = dav.ask("GET docs/a", &[], "").await;
         assert_eq!(left.body, b"unseen", "{steps:?}");
     }
     dav.close().await;

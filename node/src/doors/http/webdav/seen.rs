@@ -13,7 +13,16 @@ use crate::locked::Locked;
 
 /// The files that clients have used, the latest first.
 #[derive(Debug, Default)]
-pub(super) struct SeenFiles(Locked<VecDeque<(String, DavPlace, SeenFile)>>);
+pub(super) struct SeenFiles(Locked<VecDeque<UsedFile>>);
+
+#[derive(Debug)]
+struct UsedFile {
+    client: String,
+    place: DavPlace,
+    seen: SeenFile,
+    /// The former name, if the last use was a rename.
+    moved_from: Option<DavPlace>,
+}
 
 /// The knowledge of a client about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,17 +58,37 @@ impl DavClient {
         if let Some(opened) = self.door.webdav.locks.lock().opened(place, shown) {
             return SeenFile::Content(opened);
         }
-        let files = self.door.webdav.seen.0.lock();
-        let found = files
-            .iter()
-            .find(|(client, at, _)| at == place && *client == shown.client);
-        found.map_or(SeenFile::Content(latest.root), |(_, _, seen)| *seen)
+        let seen = self.with_used(place, |file| file.seen);
+        seen.unwrap_or(SeenFile::Content(latest.root))
+    }
+
+    /// Returns the former name of a file that the client has renamed, and not used since.
+    pub(super) fn moved_from(&self, place: &DavPlace) -> Option<DavPlace> {
+        self.with_used(place, |file| file.moved_from.clone())?
+    }
+
+    pub(super) fn note_moved(&self, from: &DavPlace, to: &DavPlace) {
+        self.forget_seen(from);
+        self.with_used(to, |file| file.moved_from = Some(from.clone()));
+    }
+
+    fn with_used<T>(&self, place: &DavPlace, action: impl FnOnce(&mut UsedFile) -> T) -> Option<T> {
+        let (mut files, client) = (self.door.webdav.seen.0.lock(), self.access.client());
+        files
+            .iter_mut()
+            .find(|it| it.place == *place && it.client == client)
+            .map(action)
     }
 
     pub(super) fn note_seen(&self, place: &DavPlace, seen: SeenFile) {
         self.forget_seen(place);
         let mut files = self.door.webdav.seen.0.lock();
-        files.push_front((self.access.client().to_owned(), place.clone(), seen));
+        files.push_front(UsedFile {
+            client: self.access.client().to_owned(),
+            place: place.clone(),
+            seen,
+            moved_from: None,
+        });
         files.truncate(FILES_MAX);
     }
 
@@ -72,6 +101,6 @@ impl DavClient {
     /// Drops the records of a file, or of all files in a folder.
     pub(super) fn forget_seen(&self, place: &DavPlace) {
         let mut files = self.door.webdav.seen.0.lock();
-        files.retain(|(client, at, _)| !place.contains(at) || client != self.access.client());
+        files.retain(|it| !place.contains(&it.place) || it.client != self.access.client());
     }
 }

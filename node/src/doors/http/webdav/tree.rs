@@ -100,17 +100,38 @@ pub(super) async fn delete(client: &DavClient, place: &DavPlace, headers: &Heade
         _ => None,
     };
     let deletion = async move {
+        let former = here.moved_from(&place);
         remove(&here, &place, &found, rule, seen).await?;
         if found == DavTarget::Folder {
             check_empty(&here, &place).await?;
         } else if !matches!(here.find(&place).await, Ok(DavTarget::Missing)) {
-            here.note_seen(&place, SeenFile::Deleted);
+            keep_unseen(&here, &place, former).await?;
         }
         here.keep(&place.parent()).await;
         Ok::<(), DoorFailure>(())
     };
     complete(client, deletion).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Protects the versions that a deletion has left.
+///
+/// Office programs save by moving the old file to a temporary name, which synced folders ignore, and
+/// deleting it there. Its unseen versions then return to the `former` name.
+async fn keep_unseen(
+    client: &DavClient,
+    place: &DavPlace,
+    former: Option<DavPlace>,
+) -> Result<(), DoorFailure> {
+    if let Some(former) = former
+        && matches!(client.find(&former).await?, DavTarget::File(_))
+    {
+        client.check_write(&former)?;
+        copy_key(client, place.key()?, former.key()?).await?;
+        return remove_moved(client, place.key()?, former.key()?).await;
+    }
+    client.note_seen(place, SeenFile::Deleted);
+    Ok(())
 }
 
 /// Checks the right to delete a file or folder.
@@ -289,7 +310,7 @@ impl DavTransfer {
             DavTarget::Missing | DavTarget::Value => {}
         }
         client.door.webdav.locks.lock().remove_below(from);
-        client.forget_seen(from);
+        client.note_moved(from, to);
         client.keep(&from.parent()).await;
         Ok(())
     }
@@ -310,7 +331,10 @@ impl DavTransfer {
                 client.create_marker(to).await
             }
             DavTarget::Folder => {
-                let copied = |key| copy_key(client, key, from, to);
+                let copied = |key: Key| async move {
+                    let copy = moved_key(&key, from, to)?;
+                    copy_key(client, key, copy).await
+                };
                 for_each_key(client, from, copied).await?;
                 client.keep(to).await;
                 Ok(())
@@ -349,14 +373,9 @@ impl DavTransfer {
     }
 }
 
-/// Copies the versions under one key to another folder. Values that are no files are left out.
-async fn copy_key(
-    client: &DavClient,
-    key: Key,
-    from: &DavPlace,
-    to: &DavPlace,
-) -> Result<(), DoorFailure> {
-    let entry = client.entry(moved_key(&key, from, to)?);
+/// Copies the versions under one key to another. Values that are no files are left out.
+async fn copy_key(client: &DavClient, key: Key, copy: Key) -> Result<(), DoorFailure> {
+    let entry = client.entry(copy);
     if let Some(found) = read(client, key).await? {
         for version in found.versions().iter().rev() {
             entry
