@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use meshwork::ByteSize;
 use meshwork::internals::doors::answers::folders::{FolderStatus, SyncState, SyncedFolderList};
-use meshwork_folder::{FolderPath, placeholder_of};
+use meshwork_folder::{FolderPath, IGNORE_FILE, placeholder_of};
 use serde_json::{Value, json};
 
 use super::client::{NodeClient, WithJson};
@@ -328,6 +328,10 @@ fn details(folder: &FolderStatus) -> Vec<String> {
             "  the system does not report all changes here: the node polls every {seconds} s"
         ));
     }
+    if folder.restored {
+        lines.push("  a backup was restored here: its outdated files are in the trash".to_owned());
+        lines.push("  to use them on all machines, copy them in without dates: `cp -r`".to_owned());
+    }
     if let Some(deleted) = &folder.deleted {
         lines.push(format!(
             "  {} of {} are missing here, such as {}",
@@ -342,6 +346,11 @@ fn details(folder: &FolderStatus) -> Vec<String> {
     lines.extend(conflicts.map(|file| format!("  several versions: {}", one_line(file))));
     if !folder.conflicts.is_empty() {
         lines.push("  to keep one version: `meshwork folder resolve FILE`".to_owned());
+    }
+    if folder.conflicts.iter().any(|file| file == IGNORE_FILE) {
+        lines.push(format!(
+            "  first copy all patterns into {IGNORE_FILE}, or their files will be uploaded"
+        ));
     }
     let problems = folder.problems.iter();
     lines.extend(problems.map(|problem| {

@@ -11,6 +11,17 @@ use crate::content::ContentId;
 const ASKED_AT_ONCE: usize = 256;
 
 impl OpenFolder {
+    /// Returns the reason why the node stores no changes, so that it misses those of other machines.
+    pub(super) async fn store_problem(&self) -> Option<String> {
+        let failure = self
+            .mesh
+            .call(|node, _| node.store_failure().cloned())
+            .await??;
+        Some(format!(
+            "the node cannot store changes in its data folder ({failure}): see `meshwork status`"
+        ))
+    }
+
     /// Whether this machine can be switched off: other members have its keys and contents. A server
     /// does not wait for sleeping laptops, and the only member of a mesh waits for nothing.
     pub(super) async fn is_delivered(&self) -> bool {

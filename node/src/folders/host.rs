@@ -236,6 +236,9 @@ impl FolderHost for OpenFolder {
 
     fn delete(&self, name: &FolderPath, versions: &[VersionId]) -> Result<(), SyncFailure> {
         self.wait(self.keep_for_placeholder(name, versions))?;
+        if self.replace_by_kept(name, versions)? {
+            return Ok(());
+        }
         let entry = self.entry(name)?;
         let seen = CausalContext::from_dots(versions.iter().map(dot_of));
         match self.wait(entry.delete(FileRule::Over(seen))) {

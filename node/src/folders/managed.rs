@@ -85,10 +85,12 @@ impl ManagedFolder {
         if has_requests && status.state == SyncState::Synced {
             status.state = SyncState::Working;
         }
-        if status.state == SyncState::Synced
-            && open.is_some_and(|open| !open.runtime.block_on(open.is_delivered()))
-        {
-            (status.state, status.undelivered) = (SyncState::Waiting, true);
+        if let Some(open) = open.filter(|_| status.state == SyncState::Synced) {
+            if let Some(problem) = open.runtime.block_on(open.store_problem()) {
+                (status.state, status.problem) = (SyncState::Failed, Some(problem));
+            } else if !open.runtime.block_on(open.is_delivered()) {
+                (status.state, status.undelivered) = (SyncState::Waiting, true);
+            }
         }
         Some(status)
     }

@@ -43,6 +43,9 @@ impl Planning {
             }
         }
         let (mut plan, omitted) = self.plan(&mut state);
+        if state.past.age == FolderAge::Restored {
+            state.restored_at = Some(SystemTime::now());
+        }
         end_judging(&mut state, &plan, omitted);
         self.share_modes(&mut state, &mut plan);
         // The patterns of other machines apply before any file is sent.

@@ -60,6 +60,8 @@ pub(super) struct FolderState {
     pub(super) renamed: BTreeSet<FolderPath>,
     /// Whether some changed keys could not be read yet.
     pub(super) has_unread: bool,
+    /// When a plan last treated the folder as a restored backup.
+    pub(super) restored_at: Option<SystemTime>,
     /// The lengths of the three trees when they were last [packed](Self::pack).
     packed: [usize; 3],
 }

@@ -1,5 +1,7 @@
 //! The state of a folder, as users see it.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::list::ListedFolder;
@@ -45,6 +47,9 @@ pub struct FolderStatus {
     /// changes, or none of them is reachable.
     #[serde(default)]
     pub undelivered: bool,
+    /// Whether the node has found a restored backup within the last day, and has kept the newer files.
+    #[serde(default)]
+    pub restored: bool,
     /// A large part of the folder was deleted. Its user has to confirm this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<DeletedFiles>,
@@ -101,6 +106,8 @@ pub struct FileProblem {
 const LISTED_MAX: usize = 100;
 /// Maximum number of changed paths that are searched for conflicts. A first sync has more.
 const EXAMINED_MAX: usize = 20_000;
+/// The time for which the status reports a restore.
+const RESTORE_SHOWN: Duration = Duration::from_hours(24);
 
 impl FolderStatus {
     /// Describes a folder that is not open.
@@ -128,6 +135,7 @@ impl FolderStatus {
             watched: false,
             scan_seconds: 0,
             undelivered: false,
+            restored: false,
             deleted: None,
             conflicts: Vec::new(),
             problems: Vec::new(),
@@ -176,6 +184,9 @@ impl FolderStatus {
             left: state.progress.files as u64,
             left_bytes: state.progress.bytes - arrived_bytes(&state),
             watched: state.is_watched,
+            restored: state
+                .restored_at
+                .is_some_and(|at| at.elapsed().is_ok_and(|past| past < RESTORE_SHOWN)),
             deleted: state.question.as_ref().map(|question| DeletedFiles {
                 count: question.deleted.len() as u64,
                 of: question.of as u64,

@@ -1,13 +1,15 @@
 //! The versions of a file beside the present one: earlier ones, concurrent ones, and those of
 //! placeholders that have left the folder.
 
+use meshwork_crdt::CausalContext;
 use meshwork_folder::{
-    Content, FileForm, FolderAge, FolderHost, FolderPast, FolderPath, VersionId, placeholder_of,
+    AgreedFile, Content, FileForm, FileVersion, FolderAge, FolderHost, FolderPast, FolderPath,
+    FolderRecord, VersionId, placeholder_of,
 };
 
 use super::content::{is_of, is_short};
 use super::control::kept_content;
-use super::open::OpenFolder;
+use super::open::{OpenFolder, dot_of, id_of_dot};
 use super::problem::{FolderFailure, SyncFailure};
 use crate::attachments::{FileError, FileRule, files_in};
 use crate::mesh::Options;
@@ -84,6 +86,59 @@ impl OpenFolder {
             true => Err(no_conflict()),
             false => Ok(self.delete(&kept.name, &others)?),
         }
+    }
+
+    /// Deletes versions of a conflict by writing the version again that stays in the folder. Returns
+    /// `false` if none stays.
+    ///
+    /// With plain deletions, two users that each keep their own version would delete the file.
+    pub(super) fn replace_by_kept(
+        &self,
+        name: &FolderPath,
+        deleted: &[VersionId],
+    ) -> Result<bool, SyncFailure> {
+        for kept in self.shown_beside(name, deleted) {
+            if self
+                .look(&kept.path)?
+                .is_none_or(|it| it.facts != kept.facts)
+            {
+                continue;
+            }
+            let Some(file) = self.wait(self.value_of(name, &kept.content))? else {
+                continue;
+            };
+            let (entry, replaced) = (self.entry(name)?, [deleted, &kept.versions].concat());
+            let rule = FileRule::Over(CausalContext::from_dots(replaced.iter().map(dot_of)));
+            let (_, written) = self.wait(entry.write(entry.copy_of(&file), rule))?;
+            let version = FileVersion {
+                id: id_of_dot(written.dot),
+                content: kept.content,
+                modified_ms: file.modified_ms,
+                executable: file.executable,
+            };
+            // The record comes first, because the new tree lets the next plan move the file.
+            if self.agreed(&kept.path).as_ref() == Some(&kept) {
+                let versions = vec![version.id];
+                self.record(FolderRecord::Agreed(AgreedFile { versions, ..kept }))?;
+            }
+            self.note_write((name, written.dot), &replaced, Some(version));
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Returns the files that show other versions of a conflict.
+    fn shown_beside(&self, name: &FolderPath, versions: &[VersionId]) -> Vec<AgreedFile> {
+        let state = self.state.lock();
+        let mut live = state.mesh.get(name).into_iter().flatten();
+        if live.all(|it| versions.contains(&it.id)) {
+            return Vec::new();
+        }
+        let shown = state.differing_files().filter(|it| it.name == *name);
+        shown
+            .filter(|it| !it.versions.iter().any(|id| versions.contains(id)))
+            .cloned()
+            .collect()
     }
 
     /// Gives a content a hidden name before the versions of its placeholder are deleted. A user may

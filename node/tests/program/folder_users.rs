@@ -83,6 +83,8 @@ fn a_restore_and_an_old_copy_undo_no_work() {
         one.sh(restore);
         eventually(restore, || (one.tree() == expected).then_some(()));
         one.wait();
+        one.site
+            .shows(&["folder", "status"], "a backup was restored");
     }
     let two = Site::joined("bob", &one.site.invite());
     let album = two.root.path().join("Album");
@@ -96,6 +98,37 @@ fn a_restore_and_an_old_copy_undo_no_work() {
         &["1", "1 (old copy, 2 Jan)", "2", "3", "edited", "new"],
     );
     assert_eq!(desks[0].sh("cat 1 edited"), "1\nlater\n");
+}
+
+#[test]
+fn users_that_each_keep_their_own_version_lose_neither() {
+    let mut desks = Desk::two();
+    for work in ["pwd >a; pwd >b", "rm a?*"] {
+        for at in [0, 1] {
+            desks[1 - at].site.stop();
+            if at == 1 {
+                desks[1].site.up();
+            }
+            let desk = &desks[at];
+            desk.sh(work);
+            if work.starts_with("rm") {
+                let kept = desk.album.join("b");
+                desk.site.until_ok(
+                    "a conflict ends",
+                    &["folder", "resolve", kept.to_str().unwrap()],
+                );
+            }
+            eventually("the node has the changes", || {
+                let status = desk.status();
+                (status["files"] == 2 && status["conflicts"] == serde_json::json!([])).then_some(())
+            });
+        }
+        desks[0].site.up();
+        eventually("both folders show all versions", || {
+            desks.iter().all(|it| it.tree().len() == 4).then_some(())
+        });
+        desks.iter().for_each(Desk::wait);
+    }
 }
 
 #[test]

@@ -89,6 +89,15 @@ fn child_fills_the_disk() {
     site.log = Some(log.clone());
     site.up();
     site.ok(&["put", "notes/first", "kept"]);
+    let album = log.with_file_name("Album");
+    site.ok(&[
+        "folder",
+        "sync",
+        album.to_str().unwrap(),
+        "photos/",
+        "--wait",
+        "1m",
+    ]);
     let mut ballast = Vec::new();
     let (code, said) = loop {
         let path = format!("{folder}/ballast{}", ballast.len());
@@ -105,6 +114,11 @@ fn child_fills_the_disk() {
     assert_eq!(site.ok(&["get", "notes/first"]), "kept", "reads go on");
     let status = site.ok(&["status"]);
     assert!(status.contains("WRITES ARE REFUSED"), "{status}");
+    site.refuses(
+        &["folder", "status", "--wait", "1m"],
+        5,
+        "cannot store changes",
+    );
     // Repeated warnings would fill the disk of the log as well.
     sleep(Duration::from_secs(4));
     let logged = std::fs::read_to_string(&log).unwrap();
