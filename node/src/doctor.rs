@@ -198,7 +198,7 @@ impl Diagnosis {
         }
         if let Some(refused) = self.names(|member| !member.linked && member.answers()) {
             advice.push(format!(
-                "{refused}: answers, but the connection is refused. Often a clock is wrong: compare `date -u` on both machines. The logs of both nodes show the reason"
+                "{refused}: answers, but the connection is refused. Often a clock is wrong: compare `date -u` on both machines. If this node was removed, `meshwork status` says so. The logs of both nodes show the reason"
             ));
         }
         if !any(|member| member.linked || member.answers()) {

@@ -7,7 +7,7 @@ use super::client::NodeClient;
 use super::members::is_named;
 use super::output;
 
-/// Returns a warning if the removal of a member would take the voters' last majority.
+/// Returns a warning if the removal of a member would take the voters' last majority, or their last copy.
 pub(super) fn warning(door: &NodeClient, node: &str) -> Option<String> {
     let report: NodeReport = door.get("status").ok()?;
     warning_of(&report.status, node)
@@ -27,6 +27,13 @@ fn warning_of(status: &Status, node: &str) -> Option<String> {
         .collect();
     let stays = |id: &&&str| present().any(|member| member.id == **id);
     let stay = voters.iter().filter(stays).count();
+    if stay == 1 && voters.contains(&&*removed.id) {
+        return Some(format!(
+            "{} is the last voter, so the mesh would lose its strong keys, locks and queues. If it still runs, use \
+             `meshwork leave` there, which hands them to another node with `voter = true`, or first run `meshwork backup`.",
+            output::one_line(node),
+        ));
+    }
     let needed = voters.len() / 2 + 1;
     // A group with a majority replaces a removed voter, or continues without it.
     let works = status.strong.majority == Some(true);
@@ -81,5 +88,7 @@ mod tests {
         assert_eq!(warning_of(&status, "d"), None, "it does not vote");
         status.strong.majority = Some(true);
         assert_eq!(warning_of(&status, "c"), None, "the group replaces it");
+        status.strong.members.truncate(1);
+        assert!(warning_of(&status, "a").is_some_and(|it| it.contains("lose its strong keys")));
     }
 }

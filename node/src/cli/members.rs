@@ -127,7 +127,7 @@ struct RemoveArgs {
     /// Remove it without asking for confirmation; needed in scripts
     #[arg(long, short)]
     yes: bool,
-    /// If the member is running, let it hand over its data first
+    /// Let a running member hand over its data first; it does so only for one of its issuers
     #[arg(long)]
     force: bool,
     /// How long to wait for that with --force
