@@ -564,6 +564,16 @@ impl Mesh {
         Ok(found?)
     }
 
+    /// Accepts a member although this node knows none of its 32 latest issuers, and thus cannot
+    /// verify its certificate. Call this before [`connect`](Self::connect).
+    ///
+    /// Take the id from that member itself: this node then believes its whole certificate chain.
+    pub fn trust(&self, member: NodeId) {
+        if let Some(net) = &self.running.net {
+            net.anchor_at(member);
+        }
+    }
+
     /// Deletes an address that was stored by [`connect`](Self::connect).
     ///
     /// Returns whether it was known, or `None` if the node has stopped. Existing connections stay

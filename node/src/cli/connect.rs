@@ -7,6 +7,7 @@ use clap::Args;
 use meshwork::internals::doors::answers::members::{AddressForgotten, NamedMember};
 use meshwork::internals::net::Address;
 use meshwork::setup;
+use meshwork_membership::NodeId;
 use serde_json::json;
 
 use super::api_path::ApiPath;
@@ -36,19 +37,26 @@ pub(crate) struct ConnectArgs {
     /// Stop trying this address; an open connection stays
     #[arg(long)]
     forget: bool,
+    /// Accept the member with this full id, although it is 32 or more generations younger
+    #[arg(long, value_name = "ID", conflicts_with = "forget")]
+    trust: Option<NodeId>,
     /// Print the member found there, as JSON
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run(folder: &Path, args: &ConnectArgs) -> Result<(), Failure> {
+    let may_wait = args.trust.is_none() && folder.join("member").exists();
     let door = match NodeClient::open(folder) {
-        Err(failure) if failure.exit == Exit::NoNode && folder.join("member").exists() => {
+        Err(failure) if failure.exit == Exit::NoNode && may_wait => {
             return without_node(folder, args);
         }
         door => door?,
     };
-    let body = json!({"address": args.address.to_string()});
+    let body = match args.trust {
+        Some(id) => json!({"address": args.address.to_string(), "trust": id.to_string()}),
+        None => json!({"address": args.address.to_string()}),
+    };
     if args.forget {
         return forgotten(args, door.post("disconnect", &body)?);
     }
@@ -103,7 +111,10 @@ fn explain(failure: Failure, args: &ConnectArgs) -> Failure {
             "the node keeps trying this address. To stop that: `meshwork connect --forget {}`",
             args.address
         )),
-        Some("not_a_member" | "myself") => {
+        Some("not_a_member") => failure.hint(
+            "run `meshwork status` on the other node: it shows its address. If this node has missed 32 generations of machines, add `--trust ID`, with the id from `meshwork members --json` there",
+        ),
+        Some("myself") => {
             failure.hint("run `meshwork status` on the other node: it shows its address")
         }
         _ => failure,

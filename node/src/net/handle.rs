@@ -319,6 +319,11 @@ impl Net {
             .change(|desired| desired.contacts.retain(is_other));
     }
 
+    /// Accepts the cut chain of one member without an anchor.
+    pub(crate) fn anchor_at(&self, member: NodeId) {
+        *self.shared.trusted.lock() = Some(member);
+    }
+
     /// Sets the known members with their issuers, at which the cut chain of a peer can end.
     pub fn set_anchors(&self, anchors: BTreeMap<NodeId, NodeId>) {
         *self.shared.anchors.lock() = anchors;

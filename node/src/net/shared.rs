@@ -47,6 +47,8 @@ pub(super) struct NetShared {
     pub(super) credential: Locked<Credential>,
     /// The known members with their issuers, at which a cut certificate chain can end.
     pub(super) anchors: Locked<BTreeMap<NodeId, NodeId>>,
+    /// The member for which the operator has vouched. Its cut chain needs no anchor.
+    pub(super) trusted: Locked<Option<NodeId>>,
     /// Callers hold the lock only for a few instructions.
     pub(super) desired: Locked<Desired>,
     routes: RwLock<BTreeMap<NodeId, Arc<Route>>>,
@@ -167,6 +169,7 @@ impl NetShared {
             stop: CancellationToken::new(),
             placed: SetOnce::new(),
             changed: Notify::new(),
+            trusted: Locked::default(),
             anchors: Locked::new(credential.links().into_iter().collect()),
             credential: Locked::new(credential),
             desired: Locked::default(),

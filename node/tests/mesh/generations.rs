@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork::admission::{CertificateRequest, Credential, Keypair, MAY_ADMIT};
+use meshwork::admission::{CertificateRequest, Credential, KeyPurpose, Keypair, MAY_ADMIT};
 use meshwork::setup::{self, SetupOptions};
 use meshwork::{MemberRole, Mesh, Ticket};
 use tempfile::TempDir;
@@ -97,6 +97,34 @@ async fn a_device_first_starts_after_generations_of_issuers_were_removed() {
         sees(&device.mesh, "n35").await;
         device.mesh.stop().await;
     }
+    server.mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_from_the_mesh_key_accepts_a_cut_chain_only_of_a_trusted_member() {
+    let mut members = vec![generation_31().await];
+    for (issuer, name) in ["n32", "n33"].into_iter().enumerate() {
+        members.push(join(&members[issuer].mesh, name).await);
+        settle(&members).await;
+    }
+    let server = members.pop().unwrap();
+    stop(members).await;
+    let (folder, key) = (
+        tempfile::tempdir().unwrap(),
+        server.folder.path().join("saved.key"),
+    );
+    Keypair::from_secret(&[0; 32])
+        .save_new(&key, KeyPurpose::Mesh)
+        .unwrap();
+    setup::continue_mesh(folder.path(), "home", &key, &options("heir")).unwrap();
+    let (heir, address) = (start(&folder).await, server.mesh.addresses()[0].into());
+    heir.trust(heir.id());
+    let refused = heir.connect(&address).await.unwrap_err().to_string();
+    assert!(refused.contains("not a member"), "{refused}");
+    heir.trust(server.mesh.id());
+    heir.connect(&address).await.unwrap();
+    sees(&heir, "n33").await;
+    heir.stop().await;
     server.mesh.stop().await;
 }
 

@@ -191,6 +191,10 @@ fn id_of(member: &MemberStatus) -> Result<NodeId, DoorFailure> {
 pub(super) struct MemberAddress {
     /// `HOST:PORT`, with a DNS name or an IP address. The default port is 7117.
     address: String,
+    /// For `connect`: the full id of a member that is accepted although this node knows none of its
+    /// 32 latest issuers.
+    #[serde(default)]
+    trust: Option<String>,
 }
 
 impl MemberAddress {
@@ -204,6 +208,11 @@ pub(super) async fn connect(
     door: Door,
     Parsed(place): Parsed<MemberAddress>,
 ) -> JsonResult<NamedMember> {
+    if let Some(id) = &place.trust {
+        let id = id.parse::<NodeId>();
+        door.mesh
+            .trust(id.map_err(|error| DoorFailure::bad("bad_address", error))?);
+    }
     let id = door.mesh.connect(&place.parse()?).await?.to_string();
     let status = door.status().await?;
     let member = status.members.iter().find(|member| member.id == id);
