@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use meshwork_membership::Meta;
 use meshwork_sync::{Key, Terms};
 
 use crate::sim::judge::CONVERGE_MAX;
@@ -140,10 +141,16 @@ impl World {
     }
 
     async fn judge_silence(&self) -> Result<(), Violation> {
-        let before = self.inner.borrow().strong_frames();
-        self.sleep(OBSERVED_FOR).await;
-        let inner = self.inner.borrow();
-        let frames = inner.strong_frames() - before;
+        let frames = loop {
+            let before = self.inner.borrow().strong_frames();
+            let on_battery = self.inner.borrow().batteries_in_use();
+            self.sleep(OBSERVED_FOR).await;
+            let inner = self.inner.borrow();
+            // A machine that is plugged in exchanges the roster with its new neighbours.
+            if inner.batteries_in_use() == on_battery {
+                break inner.strong_frames() - before;
+            }
+        };
         match frames <= FRAMES_MAX {
             true => Ok(()),
             false => Err(Violation::NotConverged {
@@ -160,6 +167,13 @@ impl Inner {
     fn can_sleep(&self) -> bool {
         let mut members = self.machines.iter().filter(|machine| !machine.retired);
         self.gone.is_none() && members.all(|it| it.is_up() && it.protocol >= Terms::V3)
+    }
+
+    fn batteries_in_use(&self) -> usize {
+        let running = self.machines.iter().filter_map(|it| it.process.as_ref());
+        running
+            .filter(|it| it.node.meta().field(Meta::BATTERY).is_some())
+            .count()
     }
 
     fn strong_frames(&self) -> u64 {
