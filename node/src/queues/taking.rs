@@ -52,6 +52,10 @@ impl JobTaker {
             true => self.give_up(free).await.map(|()| None)?,
             false => self.take(free, now_ms, Transaction::default()).await?,
         };
+        // After a sleep of the machine, the answer may be older than the end of the lease.
+        if self.lease.is_lost() {
+            return Err(QueueError::Lost);
+        }
         Ok(handed.ended(job))
     }
 
@@ -147,7 +151,7 @@ impl Job {
             };
             if let Some(next) = handed.ended(taken) {
                 self.has_ended = true;
-                return Ok(Some(next));
+                return Ok(Some(next).filter(|next| !next.is_lost()));
             }
         }
         self.done().await.map(|()| None)
