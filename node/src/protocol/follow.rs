@@ -50,6 +50,7 @@ impl Node {
         self.follow_founder(now);
         self.tell_able(now);
         self.follow_links(now);
+        self.follow_disks(now);
     }
 
     /// Returns the replica id of each member, if all members run a release that can use it.

@@ -71,6 +71,8 @@ pub(super) struct Links {
     helpers: BTreeSet<NodeId>,
     /// The members on battery.
     pub(super) spared: Spared,
+    /// The members with a full or failed disk, which may include this node.
+    refusing: BTreeSet<NodeId>,
 }
 
 /// The other end of a link.
@@ -166,6 +168,7 @@ impl Links {
             widen_at: None,
             helpers: BTreeSet::new(),
             spared: Spared::default(),
+            refusing: BTreeSet::new(),
         }
     }
 
@@ -380,6 +383,32 @@ impl Node {
     fn end_link(&mut self, now: Time, peer: NodeId) {
         self.replication.handle_disconnected(now, peer);
         self.strong.handle_disconnected(now, peer);
+    }
+
+    /// Starts anti-entropy over the distant links of a node whose disk accepts writes again, as after
+    /// a new connection.
+    ///
+    /// The hints for this node may be lost with their holder, and only neighbours sync in each round.
+    pub(super) fn follow_disks(&mut self, now: Time) {
+        let refusing = self
+            .all_members()
+            .filter(|it| it.meta.field(Meta::DISK).is_some());
+        let refusing: BTreeSet<NodeId> = refusing.map(|it| it.id).collect();
+        let links = &mut self.links;
+        let recovered = &links.refusing - &refusing;
+        links.refusing = refusing;
+        if recovered.is_empty() || links.near.is_none() {
+            return;
+        }
+        let resting = links.resting.iter().filter(|(_, link)| link.counts);
+        for (peer, other) in resting
+            .map(|(peer, link)| (peer, &link.other))
+            .chain(&links.up)
+        {
+            if !links.is_near(*peer) && (recovered.contains(peer) || recovered.contains(&self.me)) {
+                self.replication.handle_connected(now, *peer, other.terms);
+            }
+        }
     }
 
     /// Updates the links after a change of the live members or of the connections.

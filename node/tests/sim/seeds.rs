@@ -40,6 +40,19 @@ fn members_agree_on_the_place_of_a_dead_member() {
     assert_eq!(plan.run(None, Keep::Timeline).violation, None);
 }
 
+/// The replica had no neighbour with the same partition, and the writer had lost its disk.
+#[test]
+fn a_distant_replica_gets_the_writes_that_its_full_disk_has_missed() {
+    let plan = Plan::of_seed(691, 5, Duration::from_secs(120), &FaultKind::ALL);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
+#[test]
+fn a_worker_that_wakes_gets_no_job_under_its_lost_lease() {
+    let plan = Plan::of_seed(767, 5, Duration::from_secs(120), &FaultKind::ALL);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
 #[test]
 fn a_plan_keeps_only_the_faults_that_are_named() {
     let plan = plan(5);
