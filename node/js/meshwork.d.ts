@@ -50,7 +50,7 @@ export class Store<T> {
 }
 /**
  * A change on its way to the node. Awaiting it returns the node's answer, or throws a
- * `MeshworkError` unless the change is saved.
+ * `MeshworkError` unless the change is saved or is a batch with an answer for each part.
  */
 export class Change<T = Written> extends Store<{
     state: ChangeState;
@@ -66,6 +66,16 @@ export class Change<T = Written> extends Store<{
     get key(): Data | undefined;
     /** The operations on the key. A `put` and a `delete` are one operation each. */
     get operations(): Operation[] | undefined;
+    /**
+     * The request, with the content of the change. That of a failed batch has the parts that are left.
+     */
+    get request(): {
+        method: string;
+        path: string;
+        body?: Data | undefined;
+    } | undefined;
+    /** Whether a newer change of the same data has overtaken this one. */
+    get superseded(): boolean;
     get state(): ChangeState;
     get answer(): T | undefined;
     /** The reason why the change is not saved. A pending change has that of its latest attempt. */
@@ -79,8 +89,12 @@ export class Change<T = Written> extends Store<{
     undo(): Change;
     /**
      * Sends a refused or unknown change again, as a new change. An unknown one may then be made twice.
+     * The change keeps its place before newer ones. It is refused as `superseded` if a newer change of
+     * the same data was sent, unless `overwrite` makes it the newest.
      */
-    retry(): Change<T>;
+    retry({ overwrite }?: {
+        overwrite?: boolean;
+    }): Change<T>;
     /** Removes a refused or unknown change from the client's `changes`, and from the storage. */
     dismiss(): void;
     then<A = T, B = never>(saved?: ((answer: T) => A | PromiseLike<A>) | null, failed?: ((error: any) => B | PromiseLike<B>) | null): Promise<A | B>;
@@ -190,8 +204,9 @@ export class Meshwork extends Store<ClientState> {
      */
     apply(key: Input, operations: Operation | Operation[], options?: ChangeOptions): Change;
     /**
-     * Changes up to 1,000 keys in one request. The node may refuse some and make the others, so each
-     * of the `answers` of a saved batch can have an `error`.
+     * Changes up to 1,000 keys. The node may refuse some and make the others, so each of the `answers`
+     * can have an `error`. Deletions and removals are sent only after the writes are made. A batch with
+     * a refused part stays in `changes`, and `retry()` sends the parts that are left.
      */
     batch(changes: ({
         key: Input;
@@ -590,12 +605,19 @@ export type RequestOptions = {
 export type Connection = "connecting" | "online" | "offline" | "unauthorized";
 export type ClientState = {
     connection: Connection;
+    /**
+     * The changes that are pending, refused or unknown.
+     */
     changes: readonly Change<any>[];
+    /**
+     * Whether the storage lacks a change, which a reload would lose.
+     */
+    storageFull?: boolean;
 };
 /**
  * - `pending`: the change waits in the outbox, or for its answer.
  * - `saved`: the change is durable at the requested consistency level.
- * - `refused`: the change was not made.
+ * - `refused`: the change, or a part of a batch, was not made.
  * - `unknown`: the change may have been made. Read the key to find out.
  * - `withdrawn`: the change has left the outbox unsent, because it was undone or another tab has handled it.
  */

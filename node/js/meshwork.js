@@ -76,8 +76,14 @@ const STREAM_SILENCE_MS = 45_000;
 const STABLE_MS = 5_000;
 /** A node remembers an idempotency key for a day. The client stops an hour earlier. */
 const RETRY_SAFE_MS = 23 * 3_600_000;
-/** The number of refused and unknown changes that a client keeps. */
-const FAILED_MAX = 100;
+/** After this many failures at a reachable node, the changes of other keys overtake a change. */
+const OVERTAKEN_AFTER = 3;
+/** After this many failures at a reachable node, a proxy is taken to refuse a change, or to break it. */
+const REFUSED_AFTER = 5, BROKEN_AFTER = 20;
+/** A proxy may refuse a body of this length for its size. */
+const LARGE_BODY = 65_536;
+/** The characters that a stored change reserves, so that a full storage can still record its fate. */
+const RESERVED = 192;
 /** The slowest upload that a time limit allows for. */
 const BYTES_PER_MS = 16;
 
@@ -125,10 +131,29 @@ function refusalOf({ status, headers }, text) {
   return new MeshworkError(code, message, { status, retryAfterMs, answer });
 }
 
-/** The failures after which the client repeats a change by itself. */
+/** The passing failures of the connection, the sign-in or the whole node. */
 const PASSING = new Set([
-  'unreachable', 'signed_out', 'busy', 'under_way', 'slow_body', 'record_unreachable', 'stopping', 'stopped',
+  'unreachable', 'signed_out', 'busy', 'under_way', 'slow_body', 'stopping', 'stopped', 'identity_provider',
 ]);
+/** The passing failures that may affect only some keys. The parts of a batch have no status to tell by. */
+const PASSING_FOR_KEY = new Set([
+  'unavailable', 'not_here', 'behind', 'leaving', 'no_clock', 'no_majority', 'strong_unavailable', 'content_unreachable',
+  'store_full', 'disk_full', 'outbox_full',
+]);
+/** The failures after which a part of a batch may have been made. */
+const DOUBTFUL = new Set([
+  'timeout', 'store_late', 'store_unknown', 'unknown_outcome', 'internal', 'damaged', 'store_broken', 'stopping', 'stopped',
+]);
+
+/**
+ * Whether the same request may succeed later.
+ * @param {{ code: string, status?: number }} error
+ */
+function isPassing({ code, status = 0 }) {
+  // Captive portals, and proxies during a deployment, answer with any status.
+  if (code === 'http') return ![413, 414, 431].includes(status);
+  return PASSING.has(code) || PASSING_FOR_KEY.has(code) || ([429, 502, 503].includes(status) && code !== 'no_strong_group');
+}
 
 // ---- JSON, bytes and keys ----
 
@@ -333,7 +358,13 @@ export class Store {
 // ---- Requests ----
 
 /** @typedef {'connecting' | 'online' | 'offline' | 'unauthorized'} Connection The result of the latest request. */
-/** @typedef {{ connection: Connection, changes: readonly Change<any>[] }} ClientState */
+
+/**
+ * @typedef {object} ClientState
+ * @property {Connection} connection
+ * @property {readonly Change<any>[]} changes The changes that are pending, refused or unknown.
+ * @property {boolean} [storageFull] Whether the storage lacks a change, which a reload would lose.
+ */
 
 /** Sends single requests with the token and the session, and paces retries. */
 class Transport {
@@ -508,12 +539,12 @@ class Transport {
    * @returns {Promise<any>}
    */
   json(method, path, options) {
-    return this.send(method, path, options, async ({ status }, texts) => {
+    return this.send(method, path, options, async ({ status, redirected, url }, texts) => {
       const answer = jsonOr(await joined(texts), undefined);
-      if (answer !== undefined) return answer;
+      if (answer !== undefined && (!redirected || new URL(url).pathname.includes('/v1/'))) return answer;
       // A captive portal answers every request with a page.
       this.#note('offline');
-      throw new MeshworkError('unreachable', 'The answer is not JSON, so it is not from a node.', { status });
+      throw new MeshworkError('unreachable', 'The answer is not from a node.', { status });
     });
   }
 }
@@ -545,7 +576,7 @@ async function joined(texts) {
 /**
  * - `pending`: the change waits in the outbox, or for its answer.
  * - `saved`: the change is durable at the requested consistency level.
- * - `refused`: the change was not made.
+ * - `refused`: the change, or a part of a batch, was not made.
  * - `unknown`: the change may have been made. Read the key to find out.
  * - `withdrawn`: the change has left the outbox unsent, because it was undone or another tab has handled it.
  * @typedef {'pending' | 'saved' | 'refused' | 'unknown' | 'withdrawn'} ChangeState
@@ -566,6 +597,8 @@ async function joined(texts) {
  * @property {number | undefined} [patienceMs]
  * @property {number | undefined} [deadline]
  * @property {{ at: number, by: number } | undefined} [sent] The first attempt that may have arrived.
+ * @property {boolean | undefined} [superseded] Whether a newer change of the same data may have been made.
+ * @property {{ round: number, answers: any[] } | undefined} [progress] The answered requests and parts of a batch.
  * @property {{ state: ChangeState, code: string, message: string, status: number } | undefined} [failure]
  */
 
@@ -576,7 +609,7 @@ async function joined(texts) {
 
 /**
  * A change on its way to the node. Awaiting it returns the node's answer, or throws a
- * `MeshworkError` unless the change is saved.
+ * `MeshworkError` unless the change is saved or is a batch with an answer for each part.
  * @template [T=Written]
  * @extends {Store<{ state: ChangeState, answer?: T | undefined, error?: MeshworkError | undefined }>}
  */
@@ -601,11 +634,13 @@ export class Change extends Store {
     this.record = record;
     /** @internal */
     this.control = new AbortController();
+    /** @internal */
+    this.attempts = { failed: 0, failedAlone: 0, lastAt: 0 };
     /** Whether the storage has the change, so that it survives a reload. A full storage has not. */
     this.stored = false;
     this.#saved = new Promise((resolve, reject) => {
       this.control.signal.addEventListener('abort', () =>
-        this.state === 'saved' ? resolve(/** @type {T} */ (this.answer)) : reject(this.error));
+        this.state === 'saved' || this.answer ? resolve(/** @type {T} */ (this.answer)) : reject(this.error));
     });
     // An application may observe the state instead of awaiting the change.
     this.#saved.catch(() => {});
@@ -617,6 +652,13 @@ export class Change extends Store {
   get key() { return this.record.key; }
   /** The operations on the key. A `put` and a `delete` are one operation each. */
   get operations() { return this.record.ops; }
+  /**
+   * The request, with the content of the change. That of a failed batch has the parts that are left.
+   * @returns {{ method: string, path: string, body?: Data | undefined } | undefined}
+   */
+  get request() { return this.record.request; }
+  /** Whether a newer change of the same data has overtaken this one. */
+  get superseded() { return Boolean(this.record.superseded); }
   get state() { return this.current.state; }
   get answer() { return this.current.answer; }
   /** The reason why the change is not saved. A pending change has that of its latest attempt. */
@@ -639,15 +681,16 @@ export class Change extends Store {
 
   /**
    * Sends a refused or unknown change again, as a new change. An unknown one may then be made twice.
+   * The change keeps its place before newer ones. It is refused as `superseded` if a newer change of
+   * the same data was sent, unless `overwrite` makes it the newest.
+   * @param {{ overwrite?: boolean }} [options]
    * @returns {Change<T>}
    */
-  retry() {
+  retry({ overwrite = false } = {}) {
     if (!['refused', 'unknown'].includes(this.state)) throw new TypeError(`A change that is ${this.state} cannot be retried.`);
-    const { request, undoes } = this.record;
-    const again = { ...this.record, request: undoes ? undefined : request, before: undefined, sent: undefined, failure: undefined };
-    this.#retry ??= this.#outbox.add(again);
-    this.dismiss();
-    return this.#retry;
+    if (this.error?.code === 'unreadable') return this;
+    if (overwrite && this.#retry?.error?.code === 'superseded') return this.#retry.retry({ overwrite });
+    return this.#retry ??= this.#outbox.retry(this, { overwrite });
   }
 
   /** Removes a refused or unknown change from the client's `changes`, and from the storage. */
@@ -676,13 +719,31 @@ export class Change extends Store {
   }
 }
 
-/** Sends changes one at a time in their order, and repeats each with its idempotency key until it is answered. */
+/** The `order` of the newest change of all clients in this page. */
+let latestOrder = 0;
+/** Ends an attempt if its change was merged, or an older one was retried, while it was prepared. */
+const OUT_OF_TURN = Symbol();
+
+/** @type {(one: Change<any>, other: Change<any>) => number} */
+const byOrder = (one, other) => one.record.order - other.record.order;
+/** @param {ChangeRecord} record */
+const isBegun = ({ sent, progress }) => Boolean(sent || progress?.round);
+
+/**
+ * Sends changes one at a time, those of a key in their order, and repeats each with its idempotency
+ * key until it is answered. A change leaves the outbox only if it is saved, or by the application.
+ */
 class Outbox {
   /** @type {Set<(change: Change<any>) => void>} */
   onSaved = new Set();
   /** @type {WeakSet<Change<any>>} */
   #restored = new WeakSet();
-  #order = 0;
+  /** @type {WeakMap<Change<any>, Change<any>>} Unsent puts, each with the newer put that replaces it. */
+  #merged = new WeakMap();
+  /** Whether a change was added since the outbox has looked for those of other tabs. */
+  #hasGrown = false;
+  /** @type {AbortController | undefined} Ends the pause after a change that others may overtake. */
+  #idle;
   #isRunning = false;
 
   /**
@@ -694,74 +755,197 @@ class Outbox {
     this.storage = storage;
     this.prefix = `meshwork ${transport.url} ${encodeURIComponent(user)} `;
     this.once = once;
-    // Each change is an item of its own, so that tabs do not overwrite the changes of other tabs.
-    const names = Array.from({ length: storage?.length ?? 0 }, (_, at) => storage?.key(at) ?? '');
-    const records = names.flatMap(name => name.startsWith(this.prefix) && this.#stored(name.slice(this.prefix.length)) || []);
-    for (const record of records.sort((a, b) => a.order - b.order)) {
-      const change = new Change(this, record);
-      change.stored = true;
-      this.#restored.add(change);
-      this.#order = record.order;
-      this.#enqueue(change);
-      const { failure } = record;
-      if (failure) this.#settle(change, failure.state, new MeshworkError(failure.code, failure.message, failure));
-    }
+    for (const record of this.#foreign()) this.#restore(record);
   }
 
   get changes() {
     return this.transport.state.current.changes;
   }
 
+  /** @param {readonly Change<any>[]} changes */
+  #show(changes = [...this.changes]) {
+    this.transport.state.update({ changes, storageFull: changes.some(change => this.#lacks(change)) });
+  }
+
+  /** Returns the stored records that this client does not have. */
+  #foreign() {
+    const { storage, prefix } = this;
+    const known = new Set(this.changes.map(({ id }) => prefix + id));
+    // Each change is an item of its own, so that tabs do not overwrite the changes of other tabs.
+    const names = Array.from({ length: storage?.length ?? 0 }, (_, at) => storage?.key(at) ?? '');
+    return names.flatMap(name => name.startsWith(prefix) && !known.has(name) && this.#stored(name.slice(prefix.length)) || []);
+  }
+
+  /** @param {ChangeRecord} record */
+  #restore(record) {
+    const change = new Change(this, record);
+    change.stored = true;
+    this.#restored.add(change);
+    latestOrder = Math.max(latestOrder, record.order);
+    const { failure } = record;
+    if (failure) {
+      change.update({ state: failure.state, error: new MeshworkError(failure.code, failure.message, failure) });
+      change.control.abort();
+    }
+    this.#enqueue(change);
+  }
+
+  /** Takes on the changes that other tabs have for the same keys, so that all tabs send them in one order. */
+  #adopt() {
+    this.#hasGrown = false;
+    const foreign = new Set(this.#foreign());
+    const own = this.changes.filter(({ state }) => state === 'pending').map(({ record }) => record);
+    for (const record of own) {
+      for (const other of foreign) {
+        if (!sharesKey(record, other)) continue;
+        foreign.delete(other);
+        own.push(other);
+        this.#restore(other);
+      }
+    }
+  }
+
   /**
-   * @param {Omit<ChangeRecord, 'id' | 'order'>} wanted
+   * @param {Omit<ChangeRecord, 'id' | 'order'> & { order?: number | undefined }} wanted
    * @returns {Change<any>}
    */
   add(wanted) {
     if (this.transport.closing.signal.aborted) throw closed();
-    this.#order = Math.max(this.#order + 1, Date.now() * 1000);
+    latestOrder = Math.max(latestOrder + 1, Date.now() * 1000);
     const deadline = wanted.patienceMs === undefined ? undefined : Date.now() + wanted.patienceMs;
-    const change = new Change(this, { ...wanted, id: randomId(), order: this.#order, deadline });
-    this.#store(change);
+    const progress = partsOf(wanted.request) && { round: 0, answers: [] };
+    const change = new Change(this, { ...wanted, id: randomId(), order: wanted.order ?? latestOrder, deadline, progress });
+    this.#hasGrown = true;
+    this.#admit(change);
     this.#enqueue(change);
     return change;
+  }
+
+  /**
+   * @param {Change<any>} change
+   * @param {{ overwrite: boolean }} options
+   */
+  retry(change, { overwrite }) {
+    const { record } = change;
+    // Newer changes leave no trace in a record that another tab has removed.
+    const stored = change.stored ? this.#stored(change.id) : record;
+    const place = overwrite ? { order: undefined, superseded: undefined } : { superseded: !stored || stored.superseded || record.superseded };
+    const request = record.undoes ? undefined : record.request;
+    const again = this.add({ ...record, ...place, request, before: undefined, sent: undefined, failure: undefined });
+    this.remove(change, again);
+    return again;
   }
 
   /** @param {Change<any>} change */
   #enqueue(change) {
     const left = (change.record.deadline ?? Infinity) - Date.now();
-    if (left < 2 ** 31) {
+    if (left < 2 ** 31 && change.state === 'pending') {
       const timer = setTimeout(() => this.#giveUp(change), Math.max(left, 0));
       change.control.signal.addEventListener('abort', () => clearTimeout(timer));
     }
-    this.transport.state.update({ changes: [...this.changes, change] });
+    this.#show([...this.changes, change].sort(byOrder));
+    this.#idle?.abort();
     queueMicrotask(() => this.#run());
   }
 
   /** @param {Change<any>} change */
   #giveUp(change) {
-    this.#settle(change, change.record.sent ? 'unknown' : 'refused', change.error ?? unreachable());
+    const stored = change.stored ? this.#stored(change.id) : change.record;
+    this.#settle(change, !stored || stored.sent || change.record.sent ? 'unknown' : 'refused', change.error ?? unreachable());
+  }
+
+  /**
+   * @param {Change<any>} change
+   * @param {Change<any>} [heir] The first change to receive the freed room in the storage.
+   */
+  remove(change, heir) {
+    const hadRoom = change.stored;
+    this.#unstore(change);
+    if (!this.changes.includes(change)) return;
+    const rest = this.changes.filter(other => other !== change);
+    if (heir && this.#lacks(heir)) this.#store(heir);
+    if (hadRoom) rest.filter(other => this.#lacks(other)).every(other => this.#admit(other));
+    this.#show(rest);
   }
 
   /** @param {Change<any>} change */
-  remove(change) {
+  #unstore(change) {
     try {
       this.storage?.removeItem(this.prefix + change.id);
     } catch {
       // The next client sends the change again, and receives the first answer.
     }
     change.stored = false;
-    if (this.changes.includes(change)) this.transport.state.update({ changes: this.changes.filter(other => other !== change) });
   }
 
-  /** @param {Change<any>} change */
+  /**
+   * Whether the storage should have a change, and has not.
+   * @param {Change<any>} change
+   */
+  #lacks(change) {
+    return Boolean(this.storage) && !change.stored && !this.#merged.has(change);
+  }
+
+  /**
+   * Stores a change for the first time, and returns whether it fits. In a full storage, successive
+   * unsent puts of a key merge into the newest.
+   * @param {Change<any>} change
+   */
+  #admit(change) {
+    this.#store(change);
+    if (!this.#lacks(change)) return true;
+    /** @type {Map<string, Change<any> | undefined>} */
+    const newest = new Map();
+    const evicted = [];
+    for (const other of [...new Set([...this.changes, change])].sort(byOrder).reverse()) {
+      if (other.state !== 'pending') continue;
+      const isPut = other.key !== undefined && other.request?.method === 'PUT' && !other.superseded;
+      for (const key of targetsOf(other.record).keys()) {
+        const newer = newest.get(key);
+        if (isPut && newer && newer.request?.path === other.request?.path && this.isUnsent(other)) {
+          if (newer === change) evicted.push({ other, wasStored: other.stored, into: this.#merged.get(other) });
+          this.#merged.set(other, newer);
+          this.#unstore(other);
+        } else {
+          newest.set(key, isPut && (other.stored || other === change) ? other : undefined);
+        }
+      }
+    }
+    this.#store(change);
+    if (!this.#lacks(change)) return true;
+    for (const { other, wasStored, into } of evicted) {
+      if (into) this.#merged.set(other, into);
+      else this.#merged.delete(other);
+      if (wasStored) this.#store(other);
+    }
+    return false;
+  }
+
+  /**
+   * Writes the record of a change. If the storage refuses it, the earlier record stays.
+   * @param {Change<any>} change
+   */
   #store(change) {
-    try {
-      this.storage?.setItem(this.prefix + change.id, toJson(change.record));
-      change.stored = this.storage !== undefined;
-    } catch {
-      // An outdated record could be sent after its idempotency key has expired.
-      try { this.storage?.removeItem(this.prefix + change.id); } catch { /* The storage is unusable. */ }
-      change.stored = false;
+    if (!this.storage) return;
+    const { record } = change;
+    if (change.stored) {
+      const stored = this.#stored(change.id);
+      // Another tab has handled the change, or has come further with it.
+      if (!stored || (stored.failure && !record.failure)) return;
+      record.superseded ||= stored.superseded;
+    }
+    const { key, request, undoes, sent, failure } = record;
+    const whole = { ...record, ...key && request?.body !== undefined && !undoes && { ops: undefined } };
+    const brief = { ...whole, before: undefined, failure: failure && { ...failure, message: failure.code } };
+    const reserve = ' '.repeat(failure ? (record.superseded ? 0 : 20) : RESERVED - (sent ? 50 : 0));
+    for (const [form, padding] of [[whole, reserve], [brief, reserve], ...change.stored ? [[brief, '']] : []]) {
+      try {
+        this.storage.setItem(this.prefix + change.id, toJson(form) + padding);
+        change.stored = Boolean(this.storage.getItem(this.prefix + change.id));
+        return;
+      } catch {
+        // The storage is full, and a shorter form may fit.
+      }
     }
   }
 
@@ -770,8 +954,20 @@ class Outbox {
    * @returns {ChangeRecord | undefined}
    */
   #stored(id) {
-    const record = jsonOr(this.storage?.getItem(this.prefix + id), undefined);
-    return record?.id === id ? record : undefined;
+    const text = this.storage?.getItem(this.prefix + id);
+    if (typeof text !== 'string') return undefined;
+    try {
+      const record = fromJson(text);
+      const { key, order, request, undoes } = record;
+      if (key && request?.body !== undefined && request.path.startsWith('keys/')) {
+        record.ops ??= request.method === 'PUT' ? [{ op: 'put', value: request.body }] : operationsOf(request.body);
+      }
+      if (record.id === id && Number.isFinite(order) && (request?.path || undoes) && targetsOf(record)) return record;
+    } catch {
+      // The item is damaged, or from a later release. It stays until the application dismisses it.
+    }
+    const message = `The item "${this.prefix}${id}" of the storage is not a change that this client can read.`;
+    return { id, order: 0, failure: { state: 'unknown', code: 'unreadable', message, status: 0 } };
   }
 
   /**
@@ -780,13 +976,14 @@ class Outbox {
    */
   isUnsent(change) {
     const record = change.stored ? this.#stored(change.id) : change.record;
-    return change.state === 'pending' && record !== undefined && !record.sent;
+    return change.state === 'pending' && record !== undefined && !isBegun(record) && !isBegun(change.record);
   }
 
   /** @param {Change<any>} change */
   undo(change) {
     const { id, key, ops = [], before, patienceMs } = change.record;
     if (this.isUnsent(change)) {
+      this.#unmerge(change);
       this.#settle(change, 'withdrawn', new MeshworkError('withdrawn', 'The change was undone before it was sent.'));
       const done = new Change(this, { id: randomId(), order: 0, key });
       done.update({ state: 'saved', answer: {} });
@@ -805,27 +1002,49 @@ class Outbox {
    */
   #settle(change, state, error, answer) {
     if (change.control.signal.aborted) return;
+    if (state === 'saved' || state === 'withdrawn') {
+      for (const older of this.changes) if (this.#merged.get(older) === change) this.#settle(older, state, error, answer);
+    }
     // Live keys and the storage learn of the result before the listeners of the change do.
     change.current = { state, error, answer };
     change.control.abort();
     if (state === 'saved') for (const listener of this.onSaved) listener(change);
+    const { record } = change;
+    if (state === 'saved' || state === 'unknown' || record.progress?.round) this.#supersede(record);
     if (error && state !== 'withdrawn') {
-      change.record.failure = { state, code: error.code, message: error.message, status: error.status };
-      this.#store(change);
+      this.#unmerge(change);
+      const failure = { state, code: error.code, message: error.message, status: error.status };
+      Object.assign(record, remainderOf(record), { failure, before: undefined });
+      if (error.code !== 'unreadable') this.#store(change);
       for (const undo of this.changes.filter(other => other.record.undoes?.id === change.id)) {
         this.#settle(undo, 'refused', new MeshworkError('no_undo', `The change to undo is ${state}.`));
       }
-      this.changes.filter(other => other.state !== 'pending').slice(0, -FAILED_MAX).forEach(old => this.remove(old));
-      this.transport.state.update({ changes: [...this.changes] });
+      this.#show();
     } else {
       this.remove(change);
     }
-    if (state === 'saved' && replacement(change.operations ?? [])) {
-      // A new value supersedes the failed changes of its key.
-      const isOlder = (/** @type {Change<any>} */ other) => other.record.order < change.record.order && other.key === change.key;
-      this.changes.filter(isOlder).forEach(old => old.dismiss());
-    }
     change.update({});
+  }
+
+  /**
+   * Lets the puts that were merged into a change be sent on their own.
+   * @param {Change<any>} change
+   */
+  #unmerge(change) {
+    for (const other of this.changes) if (this.#merged.get(other) === change) this.#merged.delete(other);
+  }
+
+  /**
+   * Marks the older changes that would overwrite a change that may have been made.
+   * @param {ChangeRecord} record
+   */
+  #supersede(record) {
+    for (const older of this.changes) {
+      if (older.record.order >= record.order) break;
+      if (older.superseded || !conflicts(older.record, record)) continue;
+      older.record.superseded = true;
+      if (older.stored) this.#store(older);
+    }
   }
 
   /** Ends the wait for pending changes. The storage keeps them for the next client. */
@@ -839,31 +1058,119 @@ class Outbox {
   async #run() {
     if (this.#isRunning) return;
     this.#isRunning = true;
-    for (let change; (change = this.changes.find(({ control }) => !control.signal.aborted));) await this.#deliver(change);
-    this.#isRunning = false;
+    try {
+      for (let change; !this.transport.closing.signal.aborted && (change = this.#next());) await this.#deliver(change);
+    } finally {
+      this.#isRunning = false;
+    }
   }
 
-  /** @param {Change<any>} change */
-  async #deliver(change) {
-    const { signal } = change.control;
-    for (let failures = 0; !signal.aborted; failures += 1) {
-      if ((change.record.deadline ?? Infinity) <= Date.now()) return this.#giveUp(change);
-      const attempt = { wasInDoubt: Boolean(change.record.sent), isSent: false };
-      try {
-        return this.#settle(change, 'saved', undefined, await this.#attempt(change, attempt));
-      } catch (thrown) {
-        if (signal.aborted) return;
-        const error = asFailure(thrown);
-        if (error.code === 'answer_not_kept') return this.#settle(change, 'saved', undefined, {});
-        const isInDoubt = isDoubtful(error, attempt);
-        if (!isInDoubt) change.record.sent = undefined;
-        const passes = PASSING.has(error.code) || (error.status === 401 && this.transport.renewsToken);
-        if (!passes) return this.#settle(change, isInDoubt ? 'unknown' : 'refused', error);
-        if (attempt.isSent) this.#store(change);
-        change.update({ error });
-        await this.transport.pause(failures, error, signal);
+  /**
+   * Returns the oldest pending change. Changes that keep failing come last and take turns, but
+   * stay ahead of the newer changes of their keys.
+   */
+  #next() {
+    const waiting = new Set();
+    let failing;
+    for (const change of this.changes) {
+      if (change.control.signal.aborted || this.#merged.has(change)) continue;
+      const keys = [...targetsOf(change.record).keys()];
+      if (!keys.some(key => waiting.has(key))) {
+        if (change.attempts.failedAlone < OVERTAKEN_AFTER) return change;
+        if (!failing || change.attempts.lastAt < failing.attempts.lastAt) failing = change;
       }
+      for (const key of keys) waiting.add(key);
     }
+    return failing;
+  }
+
+  /**
+   * Makes one attempt, and pauses after a passing failure.
+   * @param {Change<any>} change
+   */
+  async #deliver(change) {
+    const { transport } = this;
+    const { record, attempts, control: { signal } } = change;
+    if ((record.deadline ?? Infinity) <= Date.now()) return this.#giveUp(change);
+    const attempt = { wasInDoubt: Boolean(record.sent), isSent: false };
+    let isReachable = false;
+    try {
+      // A browser cannot tell a refused connection from a lost answer. So a read finds out whether the
+      // node is back, and a change that waits through an outage is certainly unsent.
+      if (attempts.failed || transport.state.current.connection !== 'online') await transport.json('GET', 'token', { signal });
+      isReachable = true;
+      await this.#attempt(change, attempt);
+    } catch (thrown) {
+      if (signal.aborted || thrown === OUT_OF_TURN) return;
+      const error = asFailure(thrown);
+      if (error.code === 'answer_not_kept') {
+        // The lost answer of a batch may have refused some parts.
+        return partsOf(record.request) ? this.#settle(change, 'unknown', error) : this.#settle(change, 'saved', undefined, {});
+      }
+      const isInDoubt = isDoubtful(error, attempt);
+      if (!isInDoubt) record.sent = undefined;
+      const failsAlone = isReachable && error.status !== 401 && (error.code === 'unreachable' || !PASSING.has(error.code));
+      Object.assign(attempts, { failed: attempts.failed + 1, failedAlone: failsAlone ? attempts.failedAlone + 1 : 0, lastAt: performance.now() });
+      const passes = isPassing(error) || (error.status === 401 && transport.renewsToken);
+      const final = passes ? this.#undeliverable(change, error) : error;
+      if (final) return this.#settle(change, isInDoubt ? 'unknown' : 'refused', final);
+      if (attempt.isSent) this.#store(change);
+      change.update({ error });
+      this.#idle = attempts.failedAlone < OVERTAKEN_AFTER ? undefined : new AbortController();
+      if (this.#idle && !this.#next()?.attempts.failed) return;
+      await transport.pause(attempts.failed - 1, error, this.#idle?.signal ?? signal);
+    }
+  }
+
+  /**
+   * Returns the final error of a change that a proxy keeps from a reachable node.
+   * @param {Change<any>} change
+   * @param {MeshworkError} error
+   */
+  #undeliverable({ record, attempts: { failedAlone } }, error) {
+    const { code, status } = error;
+    if (!['unreachable', 'http'].includes(code) || failedAlone < REFUSED_AFTER) return undefined;
+    if (code === 'http' && status < 500 && ![408, 429].includes(status)) return error;
+    // A page of another origin does not see the status with which a proxy refuses a large body.
+    const isTooLarge = status === 0 && bytesOf(record.request?.body ?? '').length > LARGE_BODY;
+    const isInTheWay = failedAlone >= BROKEN_AFTER
+      && this.changes.some(other => other.state === 'pending' && other.record !== record && sharesKey(record, other.record));
+    const message = 'The node answers other requests, but not this change. A proxy may limit the size of requests.';
+    return isTooLarge || isInTheWay ? new MeshworkError('undeliverable', message, { status, cause: error }) : undefined;
+  }
+
+  /**
+   * Learns how far other tabs have come with a change, and settles it if it must not be sent.
+   * @param {Change<any>} change
+   */
+  async #catchUp(change) {
+    const { record, control: { signal } } = change;
+    const stored = this.#stored(change.id);
+    if (stored?.failure) {
+      const { failure } = Object.assign(record, { progress: undefined }, stored);
+      if (failure) this.#settle(change, failure.state, new MeshworkError(failure.code, failure.message, failure));
+    } else if (stored) {
+      const lead = (stored.progress?.round ?? 0) - (record.progress?.round ?? 0);
+      if (lead > 0 || (lead === 0 && stored.sent && !record.sent)) Object.assign(record, { sent: undefined, before: undefined }, stored);
+      record.superseded ||= stored.superseded;
+    } else if (this.#restored.has(change)) {
+      this.#settle(change, 'withdrawn', new MeshworkError('withdrawn', 'Another tab has handled the change.'));
+    } else {
+      // The caller awaits the answer, but only a replay is safe, because newer changes may have
+      // followed. A request without a body changes nothing, and shows whether the node would replay.
+      const headers = this.#identity(record);
+      const error = await this.transport.json('POST', 'changes', { headers, signal }).catch(asFailure);
+      if (isPassing(error) || error.status === 401) throw error;
+      if (!record.sent) record.before = undefined;
+      if (error.code === 'idempotency_key_reused') return;
+      [record.superseded, change.stored] = [true, false];
+      this.#settle(change, 'unknown', new MeshworkError('outcome_unknown', 'The change has left the storage, so another tab may have handled it.'));
+    }
+  }
+
+  /** @param {ChangeRecord} record */
+  #identity({ id, progress }) {
+    return { 'Idempotency-Key': progress?.round ? `${id}-${progress.round}` : id, 'Meshwork-Once': this.once };
   }
 
   /**
@@ -873,31 +1180,72 @@ class Outbox {
   async #attempt(change, attempt) {
     const { transport } = this;
     const { record, control: { signal } } = change;
-    // A browser cannot tell a refused connection from a lost answer. So a read finds out whether the
-    // node is back, and a change that waits through an outage is certainly unsent.
-    if (transport.state.current.connection !== 'online') await transport.json('GET', 'token', { signal });
+    // Another tab may have retried a failed change of the key.
+    if (this.#hasGrown || this.changes.some(other => other.record.failure && sharesKey(record, other.record))) this.#adopt();
+    if (this.#next() !== change) return;
     if (record.undoes) record.request ??= await reverting(transport, record, record.undoes, signal);
-    const before = record.undoable && !record.sent ? await readBefore(transport, record.key ?? '', signal) : record.before;
-    if (change.stored && !record.sent) {
-      // Another tab may have taken the change from the storage, and sent or withdrawn it.
-      const stored = this.#stored(change.id);
-      if (!stored && this.#restored.has(change)) {
-        this.#settle(change, 'withdrawn', new MeshworkError('withdrawn', 'Another tab has handled the change.'));
-      }
-      attempt.wasInDoubt = !stored || Boolean(stored.sent);
-      Object.assign(record, stored?.sent ? stored : { before: stored && before });
-    } else {
-      record.before = before;
+    if (record.undoable && !record.sent) record.before = await readBefore(transport, record.key ?? '', signal);
+    if (change.stored) await this.#catchUp(change);
+    if (signal.aborted) return;
+    attempt.wasInDoubt = Boolean(record.sent);
+    const isReplay = change.stored && !this.#stored(change.id);
+    if (!isReplay && !isBegun(record)) {
+      record.superseded ||= this.changes.some(({ record: other }) => other.order > record.order && isBegun(other) && conflicts(record, other));
     }
-    if (!record.request) return {};
-    const { method, path, body, type, timeoutMs = 5000 } = record.request;
+    if (record.superseded) throw new MeshworkError('superseded', 'A newer change of the same data was sent, which this one would overwrite.');
+    if (!record.request) return this.#settle(change, 'saved', undefined, {});
+    const parts = partsOf(record.request);
+    if (!parts) return this.#settle(change, 'saved', undefined, await this.#send(change, record.request, attempt));
+
+    // A batch that was sent without `progress` was sent whole, and its retry must have the same body.
+    if (!record.sent) record.progress ??= { round: 0, answers: [] };
+    const places = record.progress ? nextParts(parts, record.progress.answers) : [...parts.keys()];
+    const body = places.length === parts.length ? record.request.body : toJson({ changes: places.map(at => parts[at]) });
+    const { answers } = await this.#send(change, { ...record.request, body }, attempt);
+    if (answers?.length !== places.length) throw unreachable();
+    [record.sent, attempt.wasInDoubt, attempt.isSent] = [undefined, false, false];
+    this.#advance(change, parts, new Map(places.map((at, n) => [at, answers[n]])));
+  }
+
+  /**
+   * Records the answers to some parts of a batch. Settles the batch, unless it has more to send.
+   * @param {Change<any>} change
+   * @param {BatchPart[]} parts
+   * @param {Map<number, any>} fresh
+   */
+  #advance(change, parts, fresh) {
+    const { record } = change;
+    const answers = parts.map((_, at) => fresh.get(at) ?? record.progress?.answers[at] ?? null);
+    record.progress = { round: (record.progress?.round ?? 0) + 1, answers };
+    if (answers.every(isMade)) return this.#settle(change, 'saved', undefined, { answers });
+    const errors = answers.flatMap(answer => answer?.error ?? []);
+    const doubt = errors.find(({ code }) => DOUBTFUL.has(code));
+    const final = doubt ?? errors.find(error => !isPassing(error)) ?? (remainderOf(record)?.superseded && errors[0]);
+    if (final) {
+      const error = { code: 'withheld', message: 'This part was not sent, because another part of the batch has failed.' };
+      const answer = { answers: parts.map(({ key }, at) => answers[at] ?? { key, error }) };
+      return this.#settle(change, doubt ? 'unknown' : 'refused', new MeshworkError(final.code, final.message, { answer }), answer);
+    }
+    this.#store(change);
+    if (errors[0]) throw new MeshworkError(errors[0].code, errors[0].message);
+  }
+
+  /**
+   * @param {Change<any>} change
+   * @param {ChangeRequest} request
+   * @param {{ wasInDoubt: boolean, isSent: boolean }} attempt
+   */
+  #send(change, { method, path, body, type, timeoutMs = 5000 }, attempt) {
+    const { transport } = this;
+    const { record, control: { signal } } = change;
     const bytes = body === undefined ? undefined : /** @type {Uint8Array<ArrayBuffer>} */ (bytesOf(body));
     return transport.json(method, path, {
       ...bytes && { body: bytes },
-      headers: { 'Idempotency-Key': record.id, 'Meshwork-Once': this.once, ...type && { 'Content-Type': type } },
+      headers: { ...this.#identity(record), ...type && { 'Content-Type': type } },
       signal,
       silenceMs: SILENCE_MS + timeoutMs + (bytes?.length ?? 0) / BYTES_PER_MS,
       sending: token => {
+        if (!attempt.isSent && this.#next() !== change) throw OUT_OF_TURN;
         const now = { at: Date.now(), by: senderOf(token) };
         const first = attempt.wasInDoubt && record.sent || now;
         if (first.by !== now.by || now.at - first.at > RETRY_SAFE_MS) {
@@ -922,9 +1270,9 @@ function isDoubtful({ code, status, cause }, { wasInDoubt, isSent }) {
   // Node.js reports a connection that was never opened.
   if (/** @type {any} */ (cause)?.cause?.code === 'ECONNREFUSED') return wasInDoubt;
   if (['unreachable', 'outcome_unknown', 'under_way', 'stopping', 'stopped'].includes(code)) return true;
-  if (status === 500 || status === 504) return true;
+  if (status >= 500 && ![503, 507, 511].includes(status)) return true;
   // The node gives these answers before it looks for an earlier attempt.
-  return wasInDoubt && (PASSING.has(code) || ['token', 'not_granted', 'origin', 'http'].includes(code));
+  return wasInDoubt && (PASSING.has(code) || ['record_unreachable', 'token', 'not_granted', 'origin', 'http'].includes(code));
 }
 
 /**
@@ -934,6 +1282,130 @@ function isDoubtful({ code, status, cause }, { wasInDoubt, isSent }) {
 function senderOf(token) {
   return bytesOf(String(claimsOf(token)?.sub ?? token)).reduce((hash, byte) => Math.imul(hash ^ byte, 16777619), 0x811c9dc5);
 }
+
+// ---- Batches, and the order of changes ----
+
+/**
+ * @internal
+ * @typedef {{ key: Data, delete?: boolean, ops?: Operation | Operation[] }} BatchPart
+ */
+
+/**
+ * Returns the parts of a request if it is a batch.
+ * @param {ChangeRequest | undefined} request
+ * @returns {BatchPart[] | undefined}
+ */
+function partsOf(request) {
+  const parts = request?.path.split('?')[0] === 'changes' && jsonOr(request.body, undefined)?.changes;
+  return Array.isArray(parts) && parts.every(part => part?.key !== undefined) ? parts : undefined;
+}
+
+/** @param {{ error?: Reason } | null | undefined} answer */
+const isMade = answer => Boolean(answer && !answer.error);
+/** @type {(operation: any) => boolean} */
+const isRemoval = operation => operation?.then ? isRemoval(operation.then) : /delete|remove|take|clear|reset/.test(operation?.op);
+
+/**
+ * Returns the places of the parts to send next. The node makes each part on its own, so removals
+ * wait until the writes are made. The parts of one key stay together, and so in their order.
+ * @param {BatchPart[]} parts
+ * @param {any[]} answers
+ */
+function nextParts(parts, answers) {
+  const open = [...parts.entries()].filter(([at]) => !isMade(answers[at]));
+  const [writing, removing] = [new Set(), new Set()];
+  for (const [, part] of open) {
+    (part.delete || [part.ops].flat().some(isRemoval) ? removing : writing).add(targetOf(part.key));
+  }
+  const stages = open.map(([, { key }]) => Number(removing.has(targetOf(key))) - Number(writing.has(targetOf(key))));
+  const first = [-1, 0, 1].find(stage => stages.includes(stage));
+  return open.filter((_, n) => stages[n] === first).map(([at]) => at);
+}
+
+/**
+ * Returns the fields that reduce the record of a batch to the parts that are not made.
+ * @param {ChangeRecord} record
+ */
+function remainderOf({ request, progress, superseded }) {
+  if (!request || !progress?.round) return undefined;
+  const [changes, open] = [/** @type {BatchPart[]} */ ([]), new Set()];
+  for (const [at, part] of (partsOf(request) ?? []).entries()) {
+    if (isMade(progress.answers[at])) {
+      superseded ||= open.has(targetOf(part.key));
+    } else {
+      changes.push(part);
+      open.add(targetOf(part.key));
+    }
+  }
+  return { request: { ...request, body: toJson({ changes }) }, progress: undefined, superseded };
+}
+
+/**
+ * Returns one spelling of a key. The node refuses a key that has none.
+ * @param {Data} key
+ */
+function targetOf(key) {
+  try {
+    return percentEncoded(dataOf(key));
+  } catch {
+    return '';
+  }
+}
+
+/** @type {WeakMap<object, Map<string, string[]>>} */
+const knownTargets = new WeakMap();
+
+/**
+ * Returns the keys (or else the route) of a change, each with the fields or elements that the change
+ * sets. `*` is the whole value. An addition sets nothing, because additions commute.
+ * @param {ChangeRecord} record
+ */
+function targetsOf(record) {
+  const { key, ops, request } = record;
+  const known = knownTargets.get(request ?? record);
+  if (known) return known;
+  /** @type {Map<string, string[]>} */
+  const targets = new Map();
+  /** @type {(name: string, fields?: string[]) => void} */
+  const note = (name, fields = ['*']) => { targets.set(name, [...targets.get(name) ?? [], ...fields]); };
+  const setBy = (/** @type {BatchPart['ops']} */ all) => [all].flat().flatMap(one =>
+    one?.op === 'add' ? [] : ['insert', 'remove'].includes(one?.op ?? '') ? toJson(one?.element) : '*');
+  const [route = ''] = request?.path.split('?') ?? [];
+  const json = () => jsonOr(request?.body, undefined) ?? {};
+  const [, place] = route.match(/^(?:strong\/)?(?:keys|docs|files|undelete)\/(.+)/) ?? [];
+  if (key) {
+    note(targetOf(key), request?.type?.includes('merge-patch') ? Object.keys(json()) : setBy(ops));
+  } else if (place) {
+    note(place.replaceAll('/', '%2F'));
+  } else if (route === 'changes') {
+    for (const part of partsOf(request) ?? []) note(targetOf(part.key), setBy(part.ops));
+  } else if (route === 'strong/txn') {
+    for (const step of [json().then ?? [], json().else ?? []].flat()) note(targetOf(step?.put ?? step?.delete ?? step?.get));
+  } else if (request) {
+    note(route, request.method === 'POST' ? [] : ['*']);
+  }
+  knownTargets.set(request ?? record, targets);
+  return targets;
+}
+
+/** @type {(one: ChangeRecord, other: ChangeRecord) => boolean} */
+const sharesKey = (one, other) => [...targetsOf(one).keys()].some(key => targetsOf(other).has(key));
+
+/**
+ * Whether the result of two changes depends on their order.
+ * @type {(one: ChangeRecord, other: ChangeRecord) => boolean}
+ */
+const conflicts = (one, other) => [...targetsOf(one)].some(([key, fields]) => {
+  const others = targetsOf(other).get(key);
+  return others && (others.includes('*') || fields.some(field => field === '*' || others.includes(field)));
+});
+
+/**
+ * Returns the operations in the body of a request.
+ * @param {string} body
+ * @returns {Operation[]}
+ */
+const operationsOf = body => [fromJson(body)].flat().map(op => op.op === 'put' ? { ...op, value: dataOf(op.value) } : op);
 
 // ---- Undo ----
 
@@ -1148,8 +1620,8 @@ export class Stream extends Store {
         if (recover?.(error)) continue;
         const { code, status } = error;
         const passes = openedAt < Infinity || PASSING.has(code) || status >= 500 || (status === 401 && transport.renewsToken)
-          // The member with the view may be unreachable for a while.
-          || (code === 'no_view' && wasOpen);
+          // The member with the view may be unreachable for a while, and so may the node behind a proxy.
+          || (wasOpen && (code === 'no_view' || isPassing(error)));
         if (!passes) return this.#end('failed', error);
       }
       if (signal.aborted) return;
@@ -1283,7 +1755,7 @@ export class LiveKeys extends Stream {
    * @returns {KeyState | undefined}
    */
   stateOf(key) {
-    const unsaved = this.#outbox.changes.filter(change => change.key === key).at(-1);
+    const unsaved = this.#outbox.changes.filter(change => change.key === key && !change.superseded).at(-1);
     const shown = this.current.entries.get(key)?.state ?? /** @type {KeyState | undefined} */ (unsaved?.state);
     return shown ?? (this.current.ready ? 'deleted' : undefined);
   }
@@ -1353,7 +1825,7 @@ export class LiveKeys extends Stream {
     const entries = new Map(this.#known);
     for (const change of [...this.#landing.values(), ...this.#outbox.changes]) {
       const name = this.#nameOf(change);
-      if (name === undefined || change.state === 'withdrawn') continue;
+      if (name === undefined || change.state === 'withdrawn' || change.superseded) continue;
       // The effect of a refused or unknown change is not shown.
       const effect = ['pending', 'saved'].includes(change.state) ? replacement(change.operations ?? []) : undefined;
       if (effect?.op === 'put' && !this.#written.has(change)) {
@@ -1470,7 +1942,7 @@ export class Meshwork extends Store {
 
   /** @param {ClientOptions} options */
   constructor(options) {
-    super({ connection: 'connecting', changes: [] });
+    super({ connection: 'connecting', changes: [], storageFull: false });
     this.#transport = new Transport(options, this);
     this.#outbox = new Outbox(this.#transport, options);
     this.#defaults = { undo: options.undo ?? true, patienceMs: options.patienceMs };
@@ -1586,15 +2058,14 @@ export class Meshwork extends Store {
    * @returns {Change}
    */
   apply(key, operations, options) {
-    /** @type {Operation[]} */
-    const ops = fromJson(toJson([operations].flat()));
-    for (const op of ops) if (op.op === 'put') op.value = dataOf(/** @type {Data} */ (op.value));
+    const ops = operationsOf(toJson(operations));
     return this.#change(jsonRequest('POST', `keys/${keyPath(key)}`, operations), options, key, ops);
   }
 
   /**
-   * Changes up to 1,000 keys in one request. The node may refuse some and make the others, so each
-   * of the `answers` of a saved batch can have an `error`.
+   * Changes up to 1,000 keys. The node may refuse some and make the others, so each of the `answers`
+   * can have an `error`. Deletions and removals are sent only after the writes are made. A batch with
+   * a refused part stays in `changes`, and `retry()` sends the parts that are left.
    * @param {({ key: Input } & ({ put: Input } | { delete: true } | { ops: Operation[] }))[]} changes
    * @param {ChangeOptions} [options]
    * @returns {Change<{ answers?: { key: Data, acknowledged?: number, error?: Reason }[] }>}

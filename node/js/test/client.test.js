@@ -82,7 +82,7 @@ test('a refusal has the code and message of the node, and does not hold up later
 
   await refused(mesh.apply('own/a', ONE), 'wrong_kind');
   await mesh.put('own/a', 'y');
-  assert.deepEqual(mesh.current.changes, [bad], 'a new value supersedes a refused change');
+  assert.deepEqual(mesh.current.changes.map(({ key, superseded }) => [key, superseded]), [['other/a', false], ['own/a', true]]);
 });
 
 test('a change is made once although its answers get lost', LIMIT, async t => {

@@ -33,7 +33,13 @@ export class MemoryStorage {
   get length() { return this.items.size; }
   key(at) { return [...this.items.keys()][at] ?? null; }
   getItem(name) { return this.items.get(name) ?? null; }
-  setItem(name, text) { this.items.set(name, text); }
+  /** The number of characters that the values may have together. */
+  quota = Infinity;
+  get used() { return [...this.items.values()].reduce((sum, text) => sum + text.length, 0); }
+  setItem(name, text) {
+    if (this.used - (this.items.get(name)?.length ?? 0) + text.length > this.quota) throw new Error('the storage is full');
+    this.items.set(name, text);
+  }
   removeItem(name) { this.items.delete(name); }
 }
 

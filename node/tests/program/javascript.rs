@@ -13,7 +13,8 @@ fn the_javascript_client_passes_its_tests() {
     let built = env!("CARGO_BIN_EXE_meshwork");
     let program = std::env::var("MESHWORK_TEST_PROGRAM").unwrap_or(built.into());
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("js/test");
-    let said = ["client.test.js", "sign-in.test.js", "types.test.js"].map(|script| {
+    let said = ["client", "outbox", "sign-in", "types"].map(|name| {
+        let script = format!("{name}.test.js");
         let mut command = Command::new("node");
         command.arg(script).current_dir(&folder);
         run_script(command.env("MESHWORK_PROGRAM", &program))
