@@ -340,12 +340,12 @@ export class Meshwork extends Store<ClientState> {
      * Runs a `SELECT` on the view of a namespace.
      * @param {unknown[]} [parameters] The values for the question marks.
      */
-    query<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, ...options }?: Omit<ReadOptions, "level">): Promise<Rows<Row>>;
+    query<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, typed, ...options }?: QueryOptions): Promise<Rows<Row>>;
     /**
      * Keeps the rows of a `SELECT` up to date. Unchanged rows keep their identity while the stream is
      * open. `ready` is `true` from the first answer on, and `error` tells why the rows are outdated.
      */
-    liveQuery<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, signal }?: Omit<ReadOptions, "level">): Stream<Rows<Row> & {
+    liveQuery<Row = Record<string, any>>(namespace: string, sql: string, parameters?: unknown[], { timeoutMs, typed, signal }?: QueryOptions): Stream<Rows<Row> & {
         ready: boolean;
     }>;
     /**
@@ -568,6 +568,14 @@ export type ClientOptions = {
 };
 export type ReadOptions = {
     level?: Level;
+    timeoutMs?: number;
+    signal?: AbortSignal;
+};
+export type QueryOptions = {
+    /**
+     * Returns booleans, lists and objects as such, not as numbers and JSON text.
+     */
+    typed?: boolean;
     timeoutMs?: number;
     signal?: AbortSignal;
 };

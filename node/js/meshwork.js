@@ -52,6 +52,13 @@
 /** @typedef {{ level?: Level, timeoutMs?: number, signal?: AbortSignal }} ReadOptions */
 
 /**
+ * @typedef {object} QueryOptions
+ * @property {boolean} [typed] Returns booleans, lists and objects as such, not as numbers and JSON text.
+ * @property {number} [timeoutMs]
+ * @property {AbortSignal} [signal]
+ */
+
+/**
  * @typedef {object} ChangeOptions
  * @property {Level} [level]
  * @property {number} [timeoutMs] How long the node waits for replicas.
@@ -366,6 +373,11 @@ export class Store {
  * @property {boolean} [storageFull] Whether the storage lacks a change, which a reload would lose.
  */
 
+/**
+ * @internal
+ * @typedef {RequestOptions & { sending?: (token: string) => void, leftUnread?: boolean }} SendOptions
+ */
+
 /** Sends single requests with the token and the session, and paces retries. */
 class Transport {
   closing = new AbortController();
@@ -373,6 +385,8 @@ class Transport {
   #sleepers = new Set();
   /** @type {Set<AbortController>} */
   #requests = new Set();
+  /** @type {WeakMap<object, AbortSignal>} Keeps the signal of an unread body from being collected. */
+  #unread = new WeakMap();
 
   /**
    * @param {ClientOptions} options
@@ -457,12 +471,13 @@ class Transport {
    * @template T
    * @param {string} method
    * @param {string} path
-   * @param {RequestOptions & { sending?: (token: string) => void }} options
+   * @param {SendOptions} options
    * @param {(response: Response, texts: AsyncIterable<string>) => T | Promise<T>} read
    * @returns {Promise<T>}
    */
   async send(method, path, options, read) {
     let token = await this.currentToken();
+    const isRepeatable = !isStream(options.body);
     for (let mayRenew = this.renewsToken, mayRestart = true; ;) {
       try {
         return await this.#exchange(method, path, token, options, read);
@@ -470,13 +485,13 @@ class Transport {
         if (!(error instanceof MeshworkError)) throw error;
         if (error.code === 'bad_session' && mayRestart) {
           [this.session, mayRestart] = ['new', false];
-          continue;
+          if (isRepeatable) continue;
         }
         if (error.status !== 401) throw error;
         const rejected = token;
         if (mayRenew) [token, mayRenew] = [await this.currentToken(rejected), false];
-        if (token !== rejected) continue;
-        this.#note('unauthorized');
+        if (token !== rejected && isRepeatable) continue;
+        if (token === rejected) this.#note('unauthorized');
         throw error;
       }
     }
@@ -487,10 +502,10 @@ class Transport {
    * @param {string} method
    * @param {string} path
    * @param {string} token
-   * @param {RequestOptions & { sending?: (token: string) => void }} options
+   * @param {SendOptions} options
    * @param {(response: Response, texts: AsyncIterable<string>) => T | Promise<T>} read
    */
-  async #exchange(method, path, token, { body, headers, signal, silenceMs = SILENCE_MS, sending }, read) {
+  async #exchange(method, path, token, { body, headers, signal, silenceMs = SILENCE_MS, sending, leftUnread }, read) {
     signal?.throwIfAborted();
     if (this.closing.signal.aborted) throw closed();
     const { session } = this;
@@ -515,8 +530,12 @@ class Transport {
     signal?.addEventListener('abort', abort);
     this.#requests.add(control);
     try {
-      const request = { method, body: body ?? null, headers: sent, signal: control.signal, cache: /** @type {const} */ ('no-store') };
+      // The download of an unread body outlasts this call.
+      const ended = leftUnread && AbortSignal.any?.([control.signal, this.closing.signal, ...signal ? [signal] : []]) || control.signal;
+      /** @type {RequestInit} */
+      const request = { method, body: body ?? null, headers: sent, signal: ended, cache: 'no-store', ...isStream(body) && { duplex: 'half' } };
       const response = await inTime((this.fetch ?? fetch)(`${this.url}/v1/${path}`, request));
+      if (leftUnread && response.body) this.#unread.set(response.body, ended);
       // Of two concurrent answers the client can keep one session, and that of a change matters more.
       const next = response.headers.get('Meshwork-Session');
       if (next && session && (sending || this.session === session)) this.session = next;
@@ -535,7 +554,7 @@ class Transport {
    * Sends a request, and returns its answer in JSON.
    * @param {string} method
    * @param {string} path
-   * @param {RequestOptions & { sending?: (token: string) => void }} options
+   * @param {SendOptions} options
    * @returns {Promise<any>}
    */
   json(method, path, options) {
@@ -548,6 +567,12 @@ class Transport {
     });
   }
 }
+
+/**
+ * Whether a body is a stream, which can be sent only once.
+ * @param {any} body
+ */
+const isStream = body => Boolean(body?.getReader ?? body?.[Symbol.asyncIterator]);
 
 /**
  * Decodes the body of an answer piece by piece.
@@ -2190,13 +2215,13 @@ export class Meshwork extends Store {
    * @param {string} namespace
    * @param {string} sql
    * @param {unknown[]} [parameters] The values for the question marks.
-   * @param {Omit<ReadOptions, 'level'>} [options]
+   * @param {QueryOptions} [options]
    * @returns {Promise<Rows<Row>>}
    */
-  query(namespace, sql, parameters = [], { timeoutMs, ...options } = {}) {
+  query(namespace, sql, parameters = [], { timeoutMs, typed, ...options } = {}) {
     // The node may wait this long for the view, and then again for the query.
     const silenceMs = SILENCE_MS + 2 * (timeoutMs ?? 10_000);
-    return this.call('POST', 'query', { namespace, sql, parameters, timeout_ms: timeoutMs }, { ...options, silenceMs });
+    return this.call('POST', 'query', { namespace, sql, parameters, timeout_ms: timeoutMs, ...typed && { typed: true } }, { ...options, silenceMs });
   }
 
   /**
@@ -2206,13 +2231,14 @@ export class Meshwork extends Store {
    * @param {string} namespace
    * @param {string} sql
    * @param {unknown[]} [parameters]
-   * @param {Omit<ReadOptions, 'level'>} [options]
+   * @param {QueryOptions} [options]
    * @returns {Stream<Rows<Row> & { ready: boolean }>}
    */
-  liveQuery(namespace, sql, parameters = [], { timeoutMs, signal } = {}) {
+  liveQuery(namespace, sql, parameters = [], { timeoutMs, typed, signal } = {}) {
     /** @type {Stream<Rows<Row> & { ready: boolean }>} */
     const stream = new Stream(/** @type {Rows<Row> & { ready: boolean }} */ ({ columns: [], rows: [], ready: false }));
-    const path = withQuery(`query/${encodeURIComponent(namespace)}`, { sql, parameters: toJson(parameters), timeout_ms: timeoutMs });
+    const query = { sql, parameters: toJson(parameters), timeout_ms: timeoutMs, ...typed && { typed: 'true' } };
+    const path = withQuery(`query/${encodeURIComponent(namespace)}`, query);
     stream.run(this.#transport, signal, {
       path: () => path,
       hear(name, data) {
@@ -2323,7 +2349,7 @@ export class Meshwork extends Store {
    * @returns {Promise<Response>}
    */
   request(method, path, options) {
-    return this.#transport.send(method, path, { silenceMs: Infinity, ...options }, response => response);
+    return this.#transport.send(method, path, { silenceMs: Infinity, ...options, leftUnread: true }, response => response);
   }
 
   /**

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 
 const ts = createRequire(join(resolve(process.env.MESHWORK_TYPES_MODULES ?? '.'), 'from-here.js'))('typescript');
 const here = name => fileURLToPath(new URL(name, import.meta.url));
-const INTERNAL = new Set(['Outbox', 'Transport', 'ChangeRecord', 'ChangeRequest', 'BatchPart', 'ServerEvent']);
+const INTERNAL = new Set(['Outbox', 'Transport', 'ChangeRecord', 'ChangeRequest', 'BatchPart', 'SendOptions', 'ServerEvent']);
 const { options } = ts.convertCompilerOptionsFromJson({
   strict: true,
   exactOptionalPropertyTypes: true,

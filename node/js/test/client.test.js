@@ -315,6 +315,41 @@ test('documents, files and messages', LIMIT, async t => {
   assert.deepEqual(await until(() => messages[0]), ['more/here', 'Ann']);
 });
 
+test('a request uploads a stream, and its download ends with the signal or the client', LIMIT, async t => {
+  const mesh = node.client(t);
+  await mesh.request('PUT', 'files/flow/file', { body: new Blob(['content']).stream() });
+  assert.equal(await (await mesh.request('GET', 'files/flow/file')).text(), 'content');
+  const control = new AbortController();
+  for (const [options, stop] of [[{ signal: control.signal }, () => control.abort()], [{}, () => mesh.close()]]) {
+    const endless = (await mesh.request('GET', 'watch?prefix=flow/', options)).text();
+    stop();
+    await assert.rejects(endless, { name: 'AbortError' });
+  }
+});
+
+test('queries ask for typed values only on request', LIMIT, async t => {
+  const asked = [];
+  const mesh = node.client(t, {
+    async fetch(url, { body }) {
+      asked.push(body ? JSON.parse(body).typed : new URL(url).searchParams.get('typed'));
+      return Response.json({ error: { code: 'bad_sql', message: '' } }, { status: 400 });
+    },
+  });
+  for (const options of [undefined, { typed: false }, { typed: true }]) {
+    await refused(mesh.query('a', '', [], options), 'bad_sql');
+    const live = mesh.liveQuery('a', '', [], options);
+    await until(() => live.current.error);
+  }
+  assert.deepEqual(asked, [undefined, null, undefined, null, true, 'true']);
+});
+
+test('a stream outlasts the error pages of a proxy', LIMIT, async t => {
+  const pages = [200, 404, 403].map(status => new Response('', { status }));
+  const live = node.client(t, { fetch: async (url, request) => pages.shift() ?? fetch(url, request) }).liveKeys('outlasts/');
+  await until(() => live.current.ready || live.current.state === 'failed');
+  assert.equal(live.current.state, 'open');
+});
+
 test('patches change the fields of a document', LIMIT, async t => {
   const mesh = node.client(t);
   await mesh.editDocument('patched/form', { splices: [{ at: 0, insert: 'tea' }] });
