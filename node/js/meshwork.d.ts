@@ -405,6 +405,11 @@ export class Meshwork extends Store<ClientState> {
 }
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
+    static "__#private@#listen"(channel: BroadcastChannel & {
+        unref?: () => void;
+    }, owner: WeakRef<SignIn>): BroadcastChannel & {
+        unref?: () => void;
+    };
     constructor(options: SignInOptions);
     /**
      * The claims of the signed-in user, such as `sub`, or `undefined`.
@@ -713,15 +718,19 @@ export type SignInOptions = {
      */
     issuer: string;
     /**
-     * The id of a public client, which has no secret.
+     * The id of a public client.
      */
     clientId: string;
+    /**
+     * For Google, which requires it of pages too. Every visitor can read it.
+     */
+    clientSecret?: string;
     /**
      * By default the address of the page, without its query.
      */
     redirectUri?: string;
     /**
-     * By default `openid offline_access`.
+     * By default `openid`, and `offline_access` if the provider supports it.
      */
     scope?: string;
     /**
@@ -729,7 +738,7 @@ export type SignInOptions = {
      */
     parameters?: Record<string, string>;
     /**
-     * The token for the node, which must be a JWT. By default the access token.
+     * The token for the node. By default the access token if it is a JWT, or else the ID token.
      */
     use?: "access_token" | "id_token";
     /**

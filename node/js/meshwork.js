@@ -2394,17 +2394,22 @@ function unlessMissing(error) {
 /**
  * @typedef {object} SignInOptions
  * @property {string} issuer The address of the identity provider, as in the claim `iss`.
- * @property {string} clientId The id of a public client, which has no secret.
+ * @property {string} clientId The id of a public client.
+ * @property {string} [clientSecret] For Google, which requires it of pages too. Every visitor can read it.
  * @property {string} [redirectUri] By default the address of the page, without its query.
- * @property {string} [scope] By default `openid offline_access`.
+ * @property {string} [scope] By default `openid`, and `offline_access` if the provider supports it.
  * @property {Record<string, string>} [parameters] Further parameters for the provider, such as `audience`.
- * @property {'access_token' | 'id_token'} [use] The token for the node, which must be a JWT. By default the access token.
+ * @property {'access_token' | 'id_token'} [use] The token for the node. By default the access token if it is a JWT, or else the ID token.
  * @property {Pick<Storage, 'getItem' | 'setItem' | 'removeItem'>} [storage] By default `sessionStorage`, or else memory.
  * @property {typeof fetch} [fetch]
  */
 
 /** A token is renewed this long before it expires, or after half of a shorter lifetime. */
 const RENEW_MS = 30_000;
+/** The time that other tabs have to offer newer tokens before a renewal. */
+const OFFER_MS = 100;
+/** The refusals of a renewal that only a new sign-in can overcome. */
+const SIGNED_OUT = new Set(['invalid_grant', 'unauthorized_client', 'interaction_required', 'login_required', 'consent_required']);
 
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
@@ -2415,6 +2420,8 @@ export class SignIn {
   #provider;
   /** @type {Promise<void> | undefined} */
   #renewal;
+  /** @type {BroadcastChannel | undefined} */
+  #tabs;
 
   /** @param {SignInOptions} options */
   constructor(options) {
@@ -2423,6 +2430,37 @@ export class SignIn {
     this.#name = `meshwork-sign-in ${options.issuer} ${options.clientId}`;
     this.#storage = options.storage ?? globalThis.sessionStorage
       ?? { getItem: memory.get.bind(memory), setItem: memory.set.bind(memory), removeItem: memory.delete.bind(memory) };
+    if (!(options.storage ?? globalThis.sessionStorage) || !globalThis.BroadcastChannel) return;
+    // A duplicated tab has a copy of `sessionStorage`. If both tabs used its refresh token, a provider
+    // that rotates these tokens would end the sign-in. The channel keeps neither this object nor
+    // Node.js alive.
+    this.#tabs = SignIn.#listen(new BroadcastChannel(this.#name), new WeakRef(this));
+  }
+
+  /**
+   * @param {BroadcastChannel & { unref?: () => void }} channel
+   * @param {WeakRef<SignIn>} owner
+   */
+  static #listen(channel, owner) {
+    channel.onmessage = ({ data }) => {
+      const signIn = owner.deref();
+      if (signIn) signIn.#hear(data);
+      else channel.close();
+    };
+    channel.unref?.();
+    return channel;
+  }
+
+  /**
+   * Takes newer tokens of the same sign-in from another tab, and answers older ones.
+   * @param {Record<string, any>} offered
+   */
+  #hear(offered) {
+    const held = this.#load('tokens');
+    if (!held || held.user?.nonce !== offered?.user?.nonce) return;
+    const lead = (offered.renewals ?? 0) - (held.renewals ?? 0);
+    if (lead > 0) this.#save('tokens', offered);
+    if (lead < 0) this.#tabs?.postMessage(held);
   }
 
   /**
@@ -2438,15 +2476,15 @@ export class SignIn {
    * @returns {Promise<string>}
    */
   async begin() {
-    const { clientId, scope = 'openid offline_access', parameters } = this.#options;
+    const { clientId, parameters } = this.#options;
     if (!crypto.subtle) throw new MeshworkError('sign_in', 'Sign-in needs a page on HTTPS or on localhost.');
     const redirectUri = this.#options.redirectUri ?? location.origin + location.pathname;
     const flow = { state: randomId(), nonce: randomId(), verifier: randomId() + randomId(), redirectUri };
     const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(flow.verifier));
-    const address = new URL((await this.#discover()).authorization_endpoint);
+    const { authorization_endpoint: endpoint, scopes_supported: supported } = await this.#discover();
+    const { scope = !supported || supported.includes('offline_access') ? 'openid offline_access' : 'openid' } = this.#options;
+    const address = new URL(endpoint);
     const query = {
-      // OpenID Connect grants a refresh token only together with this prompt.
-      ...scope.split(' ').includes('offline_access') && { prompt: 'consent' },
       ...parameters,
       response_type: 'code',
       client_id: clientId,
@@ -2486,7 +2524,9 @@ export class SignIn {
     const answer = await this.#grant(grant);
     // The provider itself has sent the ID token, so its signature needs no check (OpenID Connect Core 3.1.3.7).
     const user = claimsOf(answer.id_token ?? '');
-    if (!user || user.nonce !== flow.nonce || user.iss !== this.#options.issuer || ![user.aud].flat().includes(this.#options.clientId)) {
+    // Google may name itself without the scheme.
+    const isOfIssuer = [user?.iss, `https://${user?.iss}`].includes(this.#options.issuer);
+    if (!user || user.nonce !== flow.nonce || !isOfIssuer || ![user.aud].flat().includes(this.#options.clientId)) {
       throw new MeshworkError('sign_in', 'The ID token is missing, or belongs to another sign-in.');
     }
     this.#keep(answer, { user });
@@ -2500,15 +2540,19 @@ export class SignIn {
    */
   token = async ({ rejected } = {}) => {
     const held = this.#load('tokens');
-    if (!held || (held.token !== rejected && Date.now() < held.renewAt)) return held?.token;
+    if (!held) return undefined;
+    // If the node also refuses the replacement of a refused token, as for a wrong audience, a further
+    // renewal would not help.
+    const isRefused = held.token === rejected;
+    if ((!isRefused || held.replacesRefused) && Date.now() < held.renewAt) return held.token;
     try {
       // A provider may accept a refresh token only once, so requests and tabs share one renewal.
-      const renew = () => this.#renew(held.token);
+      const renew = () => this.#renew({ ...held, replacesRefused: isRefused });
       const locks = globalThis.navigator?.locks;
       await (this.#renewal ??= (async () => { await (locks ? locks.request(this.#name, renew) : renew()); })()
         .finally(() => { this.#renewal = undefined; }));
     } catch (error) {
-      if (held.token === rejected || Date.now() >= held.expiresAt) throw error;
+      if (isRefused || Date.now() >= held.expiresAt) throw error;
     }
     return this.#load('tokens')?.token;
   };
@@ -2520,31 +2564,41 @@ export class SignIn {
     if (!token) return;
     try {
       const { revocation_endpoint: address } = await this.#discover();
-      if (address) await this.#ask(address, { token, client_id: this.#options.clientId });
+      if (address) await this.#ask(address, { token, ...this.#client });
     } catch {
       // The token expires at the provider, and this client no longer has it.
     }
   }
 
-  /** @param {string} old */
-  async #renew(old) {
-    const held = this.#load('tokens');
-    if (held?.token !== old) return;
+  get #client() {
+    const { clientId, clientSecret } = this.#options;
+    return { client_id: clientId, ...clientSecret && { client_secret: clientSecret } };
+  }
+
+  /** @param {Record<string, any>} held */
+  async #renew(held) {
+    if (this.#tabs && held.refreshToken) {
+      this.#tabs.postMessage(held);
+      await new Promise(resolve => setTimeout(resolve, OFFER_MS));
+    }
+    // Another tab may renew the tokens in the meantime, and the user may sign out.
+    const isOutdated = () => ['token', 'refreshToken'].some(name => this.#load('tokens')?.[name] !== held[name]);
+    if (isOutdated()) return;
     if (!held.refreshToken) return Date.now() < held.expiresAt ? undefined : this.#save('tokens', undefined);
     const answer = await this.#grant({ grant_type: 'refresh_token', refresh_token: held.refreshToken })
-      .catch(error => { if (error.code !== 'invalid_grant') throw error; });
-    // The user may have signed out in the meantime.
-    if (this.#load('tokens')?.token !== old) return;
-    if (answer) this.#keep(answer, held);
-    else this.#save('tokens', undefined);
+      .catch(error => { if (!SIGNED_OUT.has(error.code)) throw error; });
+    if (isOutdated()) return;
+    if (!answer) return this.#save('tokens', undefined);
+    this.#keep(answer, { ...held, renewals: (held.renewals ?? 0) + 1 });
+    this.#tabs?.postMessage(this.#load('tokens'));
   }
 
   /**
    * @param {Record<string, any>} answer
-   * @param {{ user: object, refreshToken?: string }} held
+   * @param {Record<string, any>} held
    */
-  #keep(answer, { user, refreshToken }) {
-    const { use = 'access_token' } = this.#options;
+  #keep(answer, held) {
+    const { use = answer.id_token && !claimsOf(answer.access_token ?? '')?.iss ? 'id_token' : 'access_token' } = this.#options;
     const token = answer[use];
     if (typeof token !== 'string') throw new MeshworkError('sign_in', `The provider has sent no ${use}.`);
     // The lifetime is a difference, so that a wrong clock of this machine does not matter.
@@ -2552,13 +2606,13 @@ export class SignIn {
     const lifetime = 1000 * (exp - iat || Number(answer.expires_in) || 300);
     const expiresAt = Date.now() + lifetime;
     const renewAt = expiresAt - Math.min(RENEW_MS, lifetime / 2);
-    this.#save('tokens', { token, user, refreshToken: answer.refresh_token ?? refreshToken, expiresAt, renewAt });
+    this.#save('tokens', { ...held, token, refreshToken: answer.refresh_token ?? held.refreshToken, expiresAt, renewAt });
   }
 
   /** @param {Record<string, string>} grant */
   async #grant(grant) {
-    const { clientId, parameters: { resource } = {} } = this.#options;
-    return this.#ask((await this.#discover()).token_endpoint, { ...grant, client_id: clientId, ...resource && { resource } });
+    const { parameters: { resource } = {} } = this.#options;
+    return this.#ask((await this.#discover()).token_endpoint, { ...grant, ...this.#client, ...resource && { resource } });
   }
 
   async #discover() {

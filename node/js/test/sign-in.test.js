@@ -37,7 +37,7 @@ async function startProvider(t) {
       revocation: { enabled: true },
       resourceIndicators: {
         enabled: true,
-        getResourceServerInfo: () => ({ scope: 'notes', audience: 'todo', accessTokenFormat: 'jwt', jwt: { sign: { alg: 'ES256' } } }),
+        getResourceServerInfo: (_context, resource) => ({ scope: 'notes', audience: resource.slice(4), accessTokenFormat: 'jwt', jwt: { sign: { alg: 'ES256' } } }),
       },
     },
   });
@@ -72,7 +72,7 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
     clientId: 'todo',
     redirectUri: PAGE,
     scope: 'openid offline_access notes',
-    parameters: { resource: 'urn:todo' },
+    parameters: { resource: 'urn:todo', prompt: 'consent' },
     storage,
     async fetch(address, request) {
       if (isCut) throw new TypeError('fetch failed');
@@ -112,6 +112,14 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
   isCut = false;
   await read();
 
+  // A duplicated tab has a copy of the storage, and this provider rotates refresh tokens.
+  alter({ renewAt: 0 });
+  const copies = [1, 2].map(() => Object.assign(new MemoryStorage(), { items: new Map(storage.items) }));
+  const duplicate = new SignIn({ ...options, storage: copies[0] });
+  const renewed = await signIn.token();
+  assert.equal(await duplicate.token(), renewed);
+  assert.equal(await new SignIn({ ...options, storage: copies[1] }).token(), renewed, 'a tab has missed the renewal');
+
   const kept = new Map(storage.items);
   await signIn.signOut();
   await assert.rejects(read(), { code: 'signed_out' });
@@ -122,4 +130,11 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
   const byIdToken = new SignIn({ ...options, use: 'id_token' });
   await byIdToken.finish(await visit(await byIdToken.begin(), 'ben'));
   await node.client(t, { token: byIdToken.token }).put('users/ben/diary', 'x');
+
+  const misdirected = new SignIn({ ...options, parameters: { resource: 'urn:account', prompt: 'consent' } });
+  await misdirected.finish(await visit(await misdirected.begin(), 'ben'));
+  grants.length = 0;
+  const other = node.client(t, { token: misdirected.token });
+  for (let n = 0; n < 4; n += 1) await assert.rejects(other.get('users/ben/diary'), { status: 401 });
+  assert.deepEqual(grants, ['refresh_token'], 'a wrong audience causes one renewal');
 });
