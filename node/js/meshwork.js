@@ -780,7 +780,7 @@ class Outbox {
     this.storage = storage;
     this.prefix = `meshwork ${transport.url} ${encodeURIComponent(user)} `;
     this.once = once;
-    for (const record of this.#foreign()) this.#restore(record);
+    for (const record of this.#foreign().sort((a, b) => a.order - b.order)) this.#restore(record);
   }
 
   get changes() {
@@ -868,7 +868,8 @@ class Outbox {
       const timer = setTimeout(() => this.#giveUp(change), Math.max(left, 0));
       change.control.signal.addEventListener('abort', () => clearTimeout(timer));
     }
-    this.#show([...this.changes, change].sort(byOrder));
+    const changes = [...this.changes, change];
+    this.#show(byOrder(changes.at(-2) ?? change, change) > 0 ? changes.sort(byOrder) : changes);
     this.#idle?.abort();
     queueMicrotask(() => this.#run());
   }
@@ -1328,7 +1329,7 @@ function partsOf(request) {
 /** @param {{ error?: Reason } | null | undefined} answer */
 const isMade = answer => Boolean(answer && !answer.error);
 /** @type {(operation: any) => boolean} */
-const isRemoval = operation => operation?.then ? isRemoval(operation.then) : /delete|remove|take|clear|reset/.test(operation?.op);
+const isRemoval = operation => operation?.then ? isRemoval(operation.then) : /^(delete|remove|take|withdraw|ban)/.test(operation?.op);
 
 /**
  * Returns the places of the parts to send next. The node makes each part on its own, so removals
