@@ -163,6 +163,21 @@ test('the session is carried along, and an invalid one is replaced', LIMIT, asyn
   assert.equal(network.sent.at(-1).headers.get('Meshwork-Session'), session);
 });
 
+if (process.env.MESHWORK_NGINX) {
+  test('nginx passes the session of 320 keys', LIMIT, async t => {
+    const mesh = node.client(t, { undo: false, patienceMs: 20_000 });
+    for (let n = 0; n < 320; n += 1) await mesh.put(`many/${n}`, 'x');
+    assert.equal(await valueOf(mesh, 'many/0'), 'x');
+  });
+
+  test('a body that is too large for nginx does not hold up later changes', LIMIT, async t => {
+    const mesh = node.client(t);
+    const large = mesh.put('large/a', 'x'.repeat(1_100_000));
+    await mesh.put('large/a', 'small');
+    assert.deepEqual(mesh.current.changes, [large]);
+  });
+}
+
 test('undo takes back writes, deletions and operations', LIMIT, async t => {
   const mesh = node.client(t);
   // The history keeps only the first four values of this burst.

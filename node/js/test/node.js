@@ -1,11 +1,13 @@
 // Runs real nodes on loopback for the tests.
 //
 // MESHWORK_PROGRAM  the program `meshwork`; by default the one on the PATH
+// MESHWORK_NGINX    the program `nginx`, if clients are to reach each node through it
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -68,11 +70,34 @@ export class Network {
   }
 }
 
+/** Starts an nginx that has only its paths and `proxy_pass` set, and returns its address. */
+async function startNginx(upstream) {
+  const folder = mkdtempSync(join(tmpdir(), 'meshwork-nginx-'));
+  // The workers of root run as another user.
+  chmodSync(folder, 0o755);
+  const free = createServer().listen(0, '127.0.0.1');
+  await once(free, 'listening');
+  const address = `127.0.0.1:${free.address().port}`;
+  await once(free.close(), 'close');
+  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(name => `${name}_temp_path ${name};`).join(' ');
+  writeFileSync(join(folder, 'nginx.conf'), `daemon off; pid pid; error_log errors; events {}
+    http { access_log off; ${paths} server { listen ${address}; location / { proxy_pass ${upstream}; } } }`);
+  const nginx = spawn(process.env.MESHWORK_NGINX, ['-p', folder, '-c', 'nginx.conf'], { stdio: ['ignore', 'ignore', 'inherit'] });
+  nginx.unref();
+  process.once('exit', () => {
+    nginx.kill();
+    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  });
+  await until(() => existsSync(join(folder, 'pid')));
+  return `http://${address}`;
+}
+
 /** The only node of a new mesh. */
 export class TestNode {
   folder = mkdtempSync(join(tmpdir(), 'meshwork-js-'));
   #environment = { ...process.env, MESHWORK_DIR: this.folder };
   #process;
+  #direct;
 
   static async start(...options) {
     const node = Object.assign(new TestNode(), { options });
@@ -92,12 +117,13 @@ export class TestNode {
 
   /** Starts the node, after a restart at the same address. */
   async up() {
-    const address = this.url ? new URL(this.url).host : '127.0.0.1:0';
+    const address = this.#direct ? new URL(this.#direct).host : '127.0.0.1:0';
     const command = ['up', '--log', 'error', '--apps', address, ...this.options];
     this.#process = spawn(PROGRAM, command, { env: this.#environment, stdio: ['ignore', 'pipe', 'inherit'] });
     for await (const line of createInterface(this.#process.stdout)) {
       if (!line.includes('Ctrl-C')) continue;
-      this.url = readFileSync(join(this.folder, 'apps.addr'), 'utf8').trim();
+      this.#direct = readFileSync(join(this.folder, 'apps.addr'), 'utf8').trim();
+      this.url ??= process.env.MESHWORK_NGINX ? await startNginx(this.#direct) : this.#direct;
       return;
     }
     assert.fail('the node ended before it had started');

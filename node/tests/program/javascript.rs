@@ -7,20 +7,34 @@ use crate::site::run_script;
 
 #[test]
 fn the_javascript_client_passes_its_tests() {
+    run_tests(&["client", "outbox", "sign-in", "guide", "types"], None);
+}
+
+#[test]
+fn the_javascript_client_passes_its_tests_behind_nginx() {
+    let runs = |program: &&str| Command::new(program).arg("-v").output().is_ok();
+    match ["nginx", "/usr/sbin/nginx"].into_iter().find(runs) {
+        Some(nginx) => run_tests(&["client", "outbox"], Some(nginx)),
+        None => println!("SKIPPED: the JavaScript client behind a proxy needs nginx"),
+    }
+}
+
+fn run_tests(names: &[&str], nginx: Option<&str>) {
     if Command::new("node").arg("--version").output().is_err() {
         return println!("SKIPPED: the JavaScript client needs node");
     }
     let built = env!("CARGO_BIN_EXE_meshwork");
     let program = std::env::var("MESHWORK_TEST_PROGRAM").unwrap_or(built.into());
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("js/test");
-    let said = ["client", "outbox", "sign-in", "types"].map(|name| {
-        let script = format!("{name}.test.js");
+    for name in names {
         let mut command = Command::new("node");
-        command.arg(script).current_dir(&folder);
-        run_script(command.env("MESHWORK_PROGRAM", &program))
-    });
-    let said = said.concat();
-    for line in said.lines().filter(|line| line.contains("is not set")) {
-        println!("SKIPPED: {line}");
+        // Node.js 20 has `WebSocket` only with this flag.
+        command.args((*name == "guide").then_some("--experimental-websocket"));
+        command.arg(format!("{name}.test.js")).current_dir(&folder);
+        command.env("MESHWORK_NGINX", nginx.unwrap_or_default());
+        let said = run_script(command.env("MESHWORK_PROGRAM", &program));
+        for line in said.lines().filter(|line| line.contains("is not set")) {
+            println!("SKIPPED: {line}");
+        }
     }
 }
