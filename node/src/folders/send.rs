@@ -68,17 +68,8 @@ impl OpenFolder {
         let mut version = self.version_of(&entry, new).await?;
         let private = self.private_parts(new);
         private.write(entry.key(), &mut version.file);
-        let (modified_ms, executable) = (version.file.modified_ms, version.file.executable);
-        let seen = CausalContext::from_dots(new.seen.iter().map(dot_of));
-        let (_, written) = entry.write(version, FileRule::Over(seen)).await?;
-        let id = id_of_dot(written.dot);
-        let version = FileVersion {
-            id,
-            content: new.content,
-            modified_ms,
-            executable,
-        };
-        self.note_write((&new.name, written.dot), &new.seen, Some(version));
+        let (dot, version) = write_over(&entry, version, new.content, &new.seen).await?;
+        self.note_write((&new.name, dot), &new.seen, Some(version));
         let mut state = self.state.lock();
         state.note_private(&new.name, private);
         let renamed = new
@@ -86,7 +77,7 @@ impl OpenFolder {
             .iter()
             .filter(|old| old.form == FileForm::Placeholder);
         state.renamed.extend(renamed.map(|old| old.name.clone()));
-        Ok(id)
+        Ok(id_of_dot(dot))
     }
 
     /// Updates the tree of the mesh after a write.
@@ -225,4 +216,26 @@ impl OpenFolder {
             None => Ok(None),
         }
     }
+}
+
+/// Writes a version in the place of the `replaced` ones.
+pub(super) async fn write_over(
+    entry: &FileEntry,
+    version: attachments::NewVersion,
+    content: Content,
+    replaced: &[VersionId],
+) -> Result<(Dot, FileVersion), SyncFailure> {
+    let (modified_ms, executable) = (version.file.modified_ms, version.file.executable);
+    let replaced = CausalContext::from_dots(replaced.iter().map(dot_of));
+    let (_, written) = entry.write(version, FileRule::Over(replaced)).await?;
+    let id = id_of_dot(written.dot);
+    Ok((
+        written.dot,
+        FileVersion {
+            id,
+            content,
+            modified_ms,
+            executable,
+        },
+    ))
 }

@@ -1,16 +1,16 @@
 //! The versions of a file beside the present one: earlier ones, concurrent ones, and those of
 //! placeholders that have left the folder.
 
-use meshwork_crdt::CausalContext;
 use meshwork_folder::{
-    AgreedFile, Content, FileForm, FileVersion, FolderAge, FolderHost, FolderPast, FolderPath,
-    FolderRecord, VersionId, placeholder_of,
+    AgreedFile, Content, FileForm, FolderAge, FolderHost, FolderPast, FolderPath, FolderRecord,
+    VersionId, placeholder_of,
 };
 
 use super::content::{is_of, is_short};
 use super::control::kept_content;
-use super::open::{OpenFolder, dot_of, id_of_dot};
+use super::open::OpenFolder;
 use super::problem::{FolderFailure, SyncFailure};
+use super::send::write_over;
 use crate::attachments::{FileError, FileRule, files_in};
 use crate::mesh::Options;
 
@@ -108,20 +108,18 @@ impl OpenFolder {
                 continue;
             };
             let (entry, replaced) = (self.entry(name)?, [deleted, &kept.versions].concat());
-            let rule = FileRule::Over(CausalContext::from_dots(replaced.iter().map(dot_of)));
-            let (_, written) = self.wait(entry.write(entry.copy_of(&file), rule))?;
-            let version = FileVersion {
-                id: id_of_dot(written.dot),
-                content: kept.content,
-                modified_ms: file.modified_ms,
-                executable: file.executable,
-            };
+            let (dot, version) = self.wait(write_over(
+                &entry,
+                entry.copy_of(&file),
+                kept.content,
+                &replaced,
+            ))?;
             // The record comes first, because the new tree lets the next plan move the file.
             if self.agreed(&kept.path).as_ref() == Some(&kept) {
                 let versions = vec![version.id];
                 self.record(FolderRecord::Agreed(AgreedFile { versions, ..kept }))?;
             }
-            self.note_write((name, written.dot), &replaced, Some(version));
+            self.note_write((name, dot), &replaced, Some(version));
             return Ok(true);
         }
         Ok(false)

@@ -390,10 +390,8 @@ impl Node {
     ///
     /// The hints for this node may be lost with their holder, and only neighbours sync in each round.
     pub(super) fn follow_disks(&mut self, now: Time) {
-        let refusing = self
-            .all_members()
-            .filter(|it| it.meta.field(Meta::DISK).is_some());
-        let refusing: BTreeSet<NodeId> = refusing.map(|it| it.id).collect();
+        let mut refusing = self.short_of_room();
+        refusing.extend(self.meta().field(Meta::DISK).map(|_| self.me));
         let links = &mut self.links;
         let recovered = &links.refusing - &refusing;
         links.refusing = refusing;
