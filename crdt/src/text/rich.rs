@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use automerge::marks::{ExpandMark, Mark};
 use automerge::transaction::Transactable;
-use automerge::{AutomergeError, ReadDoc, ScalarValue};
+use automerge::{AutomergeError, ObjId, ReadDoc, ScalarValue};
 
 use crate::text::editor::{Text, TextContent};
 use crate::text::rich_text::RichText;
@@ -109,6 +109,15 @@ impl Text {
         let rich = self.open_rich();
         rich.outdate_shown();
         &mut rich.doc
+    }
+
+    /// Returns the map in a field of another map, and creates it if the field is absent.
+    ///
+    /// Replicas that do this at the same time create one map, which gets the fields of all. With
+    /// `put_object`, one of their maps would hide the others. The result is `None` if the field has
+    /// another value, or if the document is rewound or already has 1,000 actors.
+    pub fn shared_map(&mut self, parent: &ObjId, name: &str) -> Option<ObjId> {
+        self.open_rich().shared_map(parent, name)
     }
 }
 

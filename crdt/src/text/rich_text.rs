@@ -257,6 +257,8 @@ impl RichText {
     pub(crate) fn seal(&mut self) {
         if self.doc.pending_ops() > 0 {
             self.seal_change();
+            // An edit of the fields may have replaced the text.
+            self.find_text();
         }
         self.shown.seal();
         if let Some((present, changes)) = self.present.take() {
@@ -271,17 +273,48 @@ impl RichText {
     fn seal_change(&mut self) {
         let hash = self.doc.commit_with(CommitOptions::default().with_time(0));
         if let Some(change) = hash.and_then(|hash| self.doc.get_change_by_hash(&hash)) {
-            // The edit depends on the change that creates the text.
-            if !self.is_foreign && !core::mem::replace(&mut self.has_first, true) {
-                self.unsent.extend_from_slice(genesis::BYTES);
-            }
-            // The change is written uncompressed, because other nodes refuse compressed changes.
-            self.unsent.extend_from_slice(change.raw_bytes());
-            self.ready.note_own(&change);
-            if let Some((_, changes)) = &mut self.present {
-                changes.push(change);
-            }
+            self.note_made(change);
         }
+    }
+
+    /// Adds an applied change to the next commit.
+    fn note_made(&mut self, change: Change) {
+        // The edit depends on the change that creates the text.
+        if !self.is_foreign && !core::mem::replace(&mut self.has_first, true) {
+            self.unsent.extend_from_slice(genesis::BYTES);
+        }
+        // The change is written uncompressed, because other nodes refuse compressed changes.
+        self.unsent.extend_from_slice(change.raw_bytes());
+        self.ready.note_own(&change);
+        if let Some((_, changes)) = &mut self.present {
+            changes.push(change);
+        }
+    }
+
+    /// Returns the map in a field, which is created if the field is absent.
+    pub(crate) fn shared_map(&mut self, parent: &ObjId, name: &str) -> Option<ObjId> {
+        if self.doc.object_type(parent).ok()? == ObjType::Map
+            && self.doc.get(parent, name).ok()?.is_none()
+            && self.present.is_none()
+            && self.doc.stats().num_actors < SHARING_ACTORS_MAX
+        {
+            self.seal();
+            let first = genesis::change()
+                .filter(|_| !self.is_foreign)
+                .map(|first| first.hash());
+            let base = match self.doc.hash_for_opid(parent).or(first) {
+                Some(hash) => Some((hash, self.doc.get_change_meta_by_hash(&hash)?.max_op)),
+                None => None,
+            };
+            let mut changes =
+                (0..u8::MAX).map(|earlier| genesis::of_map(parent, name, base, earlier));
+            let change =
+                changes.find(|it| self.doc.get_change_meta_by_hash(&it.hash()).is_none())?;
+            self.doc.apply_changes([change.clone()]).ok()?;
+            self.note_made(change);
+        }
+        let (value, id) = self.doc.get(parent, name).ok()??;
+        (value == Value::Object(ObjType::Map)).then_some(id)
     }
 
     /// Selects the text that automerge shows at the key, or the first text if another value has
@@ -342,6 +375,10 @@ impl Changes {
 }
 
 const KEY: &str = "text";
+
+/// The number of actors from which no shared map is created. Each has an actor of its own, and the
+/// memory of automerge grows with the product of actors and changes.
+const SHARING_ACTORS_MAX: u64 = 1_000;
 
 /// Maximum number of code points that one call deletes, starting with the last ones. Before each
 /// deletion, automerge steps over all code points that the call has already deleted.

@@ -137,8 +137,9 @@ impl PathStep {
     }
 }
 
-/// Gives an existing field a new value of its type, or returns false if the value does not fit. In a
-/// text and a counter, only the differences are written, so that concurrent edits merge.
+/// Gives an existing field a new value of its type, or returns false if the value does not fit. A
+/// counter gets the difference, so that concurrent additions merge. A text is replaced by a new one,
+/// because the merged characters of `done` and `blocked` would be a value that no client has written.
 pub(super) fn update(
     doc: &mut impl Transactable,
     parent: &ObjId,
@@ -147,7 +148,11 @@ pub(super) fn update(
 ) -> Result<bool, AutomergeError> {
     let before = match (doc.get(parent, prop.clone())?, new) {
         (Some((Value::Object(ObjType::Text), id)), Json::String(new)) => {
-            return doc.update_text(&id, new).map(|()| true);
+            if doc.text(&id)? != *new {
+                let id = doc.put_object(parent, prop, ObjType::Text)?;
+                doc.splice_text(&id, 0, 0, new)?;
+            }
+            return Ok(true);
         }
         (Some((Value::Scalar(before), _)), _) => before.into_owned(),
         (Some((Value::Object(_), _)) | None, _) => return Ok(false),
@@ -189,6 +194,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::doors::http::patch::DocumentPatch;
 
     const REPLICA: ReplicaId = ReplicaId::from_bytes(*b"replicaA");
 
@@ -261,6 +267,56 @@ mod tests {
             json!({"title": "Green tea", "stars": 5, "items": ["very green"]})
         );
         assert_eq!(shown(&open(&object, 2)), read);
+    }
+
+    #[test]
+    fn concurrent_patches_create_one_object_also_after_it_was_removed() {
+        let mut theirs = AutoCommit::new();
+        theirs.put_object(ROOT, "old", ObjType::Map).unwrap();
+        let mut ours = Text::open(
+            &Default::default(),
+            &Default::default(),
+            ActorSeed::new(REPLICA, 1),
+        );
+        ours.contents_mut()
+            .put_object(ROOT, "old", ObjType::Map)
+            .unwrap();
+        for first in [
+            theirs.get_changes(&[])[0].raw_bytes().to_vec(),
+            ours.commit().unwrap(),
+        ] {
+            let (mut object, mut counter) = (Object::new(), 1);
+            written(&mut object, counter, first);
+            let nested = |it: Json| json!({"new": {"inner": it}, "old": {"inner": it}});
+            for inner in [json!({"a": 1, "b": 2}), json!({"c": 3, "d": 4})] {
+                let each = inner
+                    .as_object()
+                    .unwrap()
+                    .iter()
+                    .map(|(name, it)| nested(json!({name: it})));
+                for concurrent in [
+                    vec![json!({"new": null, "old": {"inner": null}, "n": counter})],
+                    each.collect(),
+                ] {
+                    let before = object.clone();
+                    for fields in concurrent {
+                        counter += 1;
+                        let mut text = open(&before, counter);
+                        let patch = DocumentPatch::parse(fields.to_string().as_bytes()).unwrap();
+                        patch.create_maps(&mut text);
+                        patch.apply(text.contents_mut()).unwrap();
+                        written(&mut object, counter, text.commit().unwrap());
+                    }
+                }
+                let mut reader = AutoCommit::new();
+                for (_, chunk) in object.as_document().unwrap().chunks() {
+                    reader.load_incremental(chunk).unwrap();
+                }
+                let read = object_of(&AutoCommit::load(&reader.save()).unwrap());
+                assert_eq!([&read["new"]["inner"], &read["old"]["inner"]], [&inner; 2]);
+                assert_eq!(shown(&open(&object, 0)), read);
+            }
+        }
     }
 
     fn object_of(doc: &AutoCommit) -> Json {

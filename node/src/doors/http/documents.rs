@@ -225,6 +225,7 @@ impl Edit {
             field.carry_out(text)?;
         }
         if let Some(patch) = &self.patch {
+            patch.create_maps(text);
             patch.apply(text.contents_mut())?;
         }
         for marking in &self.marks {

@@ -1,9 +1,11 @@
 //! Paths in documents, and changes by JSON Patch (RFC 6902) and JSON Merge Patch (RFC 7396).
 //!
 //! Each step of a patch becomes the automerge operations that an application would use for it. An
-//! insertion into a list therefore merges with concurrent ones, and a new text changes only the
-//! characters that differ.
+//! insertion into a list therefore merges with concurrent ones. A string is replaced as a whole.
 
+use std::collections::VecDeque;
+
+use meshwork_crdt::Text;
 use meshwork_crdt::automerge::transaction::Transactable;
 use meshwork_crdt::automerge::{
     AutomergeError, ObjId, ObjType, Prop, ROOT, ReadDoc, ScalarValue, Value,
@@ -60,6 +62,8 @@ struct Patched<'a, D> {
     room: usize,
 }
 
+/// The largest number of objects in a patch that merge with concurrently created ones.
+const SHARED_MAX: usize = 64;
 /// The largest number of steps in a patch.
 const STEPS_MAX: usize = 500;
 /// The largest number of values and characters in a patch. Each is an operation of automerge, and a
@@ -78,6 +82,24 @@ impl DocumentPatch {
             Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
                 let message = "a patch is an object with new values, or an array of steps";
                 Err(DoorFailure::bad("bad_json", message))
+            }
+        }
+    }
+
+    /// Creates the absent objects of a merge patch, the outer ones first, so that they merge with
+    /// those of concurrent patches.
+    pub(super) fn create_maps(&self, text: &mut Text) {
+        let Self::Merge(fields) = self else {
+            return;
+        };
+        let (mut open, mut room) = (VecDeque::from([(ROOT, fields)]), SHARED_MAX);
+        while let Some((parent, fields)) = open.pop_front() {
+            let objects = fields
+                .iter()
+                .filter_map(|(name, it)| Some((name, it.as_object()?)));
+            for (name, inner) in objects.take(room) {
+                open.extend(text.shared_map(&parent, name).map(|map| (map, inner)));
+                room -= 1;
             }
         }
     }
@@ -443,7 +465,9 @@ mod tests {
         patch(&mut other, &json!([{"op": "remove", "path": "/items/1"}])).unwrap();
         patch(&mut other, &json!({"title": "green tea!", "stars": 5})).unwrap();
         one.merge(&mut other).unwrap();
-        let both = json!({"title": "hot green tea!", "items": ["first", "a"], "stars": 6});
+        let title = value_at(&one, "/title").unwrap();
+        assert!(title == "hot green tea" || title == "green tea!", "{title}");
+        let both = json!({"title": title, "items": ["first", "a"], "stars": 6});
         assert_eq!(value_at(&one, "").unwrap(), both);
     }
 
