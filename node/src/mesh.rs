@@ -214,7 +214,7 @@ impl Mesh {
     /// Returns the session of this handle as a token, with which
     /// [`with_session`](Self::with_session) continues it on another node of the mesh.
     ///
-    /// The token has up to 4,000 characters. This is enough for the 150 or so keys that were used
+    /// The token has up to 2,000 characters. This is enough for the 75 or so keys that were used
     /// last, each of which is remembered for a day.
     #[must_use]
     pub fn session(&self) -> String {

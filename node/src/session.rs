@@ -98,8 +98,11 @@ struct SeenRecord {
 const KEYS_MAX: usize = 4_096;
 /// Time for which a key is remembered, in minutes.
 const KEPT_MIN: u64 = 24 * 60;
-/// Maximum length of a token before it is encoded as text, which is enough for about 150 keys.
-const TOKEN_BYTES_MAX: usize = 3_000;
+/// Maximum length of a token before it is encoded as text, which is enough for about 75 keys.
+/// By default, nginx allows 4 KiB for all header fields of an answer.
+const TOKEN_BYTES_MAX: usize = 1_500;
+/// Maximum length of a token from a node of an earlier release.
+const ACCEPTED_BYTES_MAX: usize = 3_000;
 /// Length of the part before the record: the version of the format, and a checksum that only
 /// members of the mesh can compute.
 const HEAD_BYTES: usize = 1 + SUM_BYTES;
@@ -289,7 +292,7 @@ impl ClientSession {
 }
 
 fn read(token: &str, mesh_key: &[u8; 32]) -> Option<SeenKeys> {
-    if token.len() > BASE64URL_NOPAD.encode_len(TOKEN_BYTES_MAX) {
+    if token.len() > BASE64URL_NOPAD.encode_len(ACCEPTED_BYTES_MAX) {
         return None;
     }
     let token = BASE64URL_NOPAD.decode(token.as_bytes()).ok()?;
@@ -409,10 +412,10 @@ mod tests {
         assert!(!session.version_of(&key(last - KEYS_MAX + 1)).is_empty());
         session.note(&key(1), &version(1, 1));
         let token = session.token(&MESH);
-        assert!(token.len() <= 4_000);
+        assert!(token.len() <= 2_000);
         let there = ClientSession::of_token(&token, &MESH).unwrap();
         let carried = there.seen().young.len();
-        assert!(carried > 100, "{carried}");
+        assert!(carried > 60, "{carried}");
         for n in [1, last] {
             assert_eq!(there.version_of(&key(n)), session.version_of(&key(n)));
         }

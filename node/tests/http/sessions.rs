@@ -59,7 +59,7 @@ async fn what_was_written_at_one_door_is_read_at_another_at_once() {
             session = after;
         }
     }
-    assert!(session.len() < 4_000);
+    assert!(session.len() <= 2_000);
     let (reply, _) = one.within("GET", "/v1/keys/notes/1", "7", "what?").await;
     assert_eq!(reply.refusal(), "400 bad_session");
     let stranger = Home::open().await;
