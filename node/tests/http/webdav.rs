@@ -639,3 +639,36 @@ async fn no_way_of_saving_replaces_a_version_that_arrived_after_the_read() {
     dav.close().await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unread_version_outlasts_a_restart_other_readers_and_a_renamed_folder() {
+    let home = Home::open().await;
+    let (editor, other) = (&["User-Agent: editor"][..], &["User-Agent: other"][..]);
+    let renamed = [editor[0], "Destination: /files/docs/new"];
+    for (folder, between, saved, saver) in [
+        ("a", ("OPTIONS docs", editor, 200), "a", editor),
+        ("b", ("GET docs/b/f", other, 200), "b", editor),
+        ("c", ("MOVE docs/c", &renamed[..], 201), "new", editor),
+        (
+            "d",
+            ("GET docs/d/f", other, 200),
+            "d",
+            &["User-Agent: editor 2"][..],
+        ),
+    ] {
+        let (dav, path) = (Dav::open(&home), format!("/v1/files/docs/{folder}/f"));
+        home.send("PUT", &path, "first").await.good();
+        dav.expects(&[(&format!("GET docs/{folder}/f"), editor, 200)])
+            .await;
+        home.send("PUT", &path, "unseen").await.good();
+        dav.expects(&[between]).await;
+        dav.close().await;
+        let dav = Dav::open(&home);
+        let [put, delete, get] = ["PUT", "DELETE", "GET"].map(|it| format!("{it} docs/{saved}/f"));
+        dav.expects(&[(&put, saver, 204), (&delete, saver, 204)])
+            .await;
+        assert_eq!(dav.ask(&get, saver, "").await.body, b"unseen", "{folder}");
+        dav.close().await;
+    }
+    home.close().await;
+}

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::time::Instant;
 
 use axum::body::Body;
@@ -28,8 +29,7 @@ use crate::limits::Taken;
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
     pub(super) beside: OfConnection,
-    /// Whether the client is a program on this machine.
-    pub(super) is_here: bool,
+    pub(super) address: IpAddr,
 }
 
 /// Checks the origin of a request, the rights of its token and the number of open requests, and
@@ -43,6 +43,7 @@ pub(super) async fn guard(
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     let route = routes::find(request.method(), request.uri().path()).map(|(route, _)| route);
+    let class = route.map_or(RouteClass::Other, |route| route.class);
     let began = Instant::now();
     let (rest, taken) = (Rest::default(), Taken::of(&door.limits().room));
     let waits =
@@ -55,6 +56,9 @@ pub(super) async fn guard(
         Ok(Admitted::Answered(response)) => response,
         Ok(Admitted::In(access, _under_way)) => {
             request.extensions_mut().insert(access);
+            if class == RouteClass::WebDav {
+                request.extensions_mut().insert(caller.address);
+            }
             hide_token(request.uri_mut());
             let next = Next::new(door.clone(), route);
             next.run(request.map(body_of)).await
@@ -75,7 +79,6 @@ pub(super) async fn guard(
         None => {}
     }
     door.gate.show(from_page, &mut response);
-    let class = route.map_or(RouteClass::Other, |route| route.class);
     if class == RouteClass::WebDav && door.gate.has_page() {
         webdav::complete(&mut response);
     }
@@ -154,7 +157,9 @@ async fn access(
     shown: Option<&str>,
 ) -> Result<Access, DoorFailure> {
     let is_apps = door.gate.takes_tokens_in_addresses();
-    if (caller.is_here || !is_apps) && shown.is_some_and(|shown| door.tokens.is_owner(shown)) {
+    if (caller.address.is_loopback() || !is_apps)
+        && shown.is_some_and(|shown| door.tokens.is_owner(shown))
+    {
         return Ok(Access::Everything);
     }
     if let Some(shown) = shown.or(in_address(uri).filter(|_| is_apps))
@@ -172,7 +177,7 @@ async fn access(
 }
 
 /// Returns the token in the headers of a request.
-fn shown_token(class: RouteClass, headers: &HeaderMap) -> Option<Cow<'_, str>> {
+pub(super) fn shown_token(class: RouteClass, headers: &HeaderMap) -> Option<Cow<'_, str>> {
     let shown = headers.get(header::AUTHORIZATION)?.as_bytes();
     if let Some(token) = bearer(shown) {
         return core::str::from_utf8(token).ok().map(Cow::Borrowed);

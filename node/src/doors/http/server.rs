@@ -372,9 +372,9 @@ impl Server {
                     let (door, tls) = (self.door.clone(), self.tls.clone());
                     let beside = OfConnection::default();
                     self.tasks.spawn(async move {
-                        let is_here = stream.peer_addr().is_ok_and(|peer| peer.ip().is_loopback());
+                        let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
                         if let Some(stream) = secured(stream, tls).await {
-                            serve(door, Caller { beside, is_here }, stream).await;
+                            serve(door, Caller { beside, address }, stream).await;
                         }
                         drop(place);
                     });

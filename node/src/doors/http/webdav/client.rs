@@ -17,6 +17,8 @@ use crate::{FileError, FileInfo, FileReader, Mesh, Names, Options};
 pub(super) struct DavClient {
     pub(super) door: Door,
     pub(super) access: Access,
+    /// A hash of the program and the address of the client.
+    pub(super) program: u64,
 }
 
 /// The result of looking for a file or folder.

@@ -31,6 +31,7 @@ mod patch;
 mod place;
 mod properties;
 mod seen;
+mod seen_table;
 mod tree;
 mod xml;
 
@@ -59,7 +60,7 @@ pub(super) struct DavState {
     locks: Locked<locks::LockTable>,
     lock_file: lock_file::LockFile,
     desktop: desktop::DesktopFiles,
-    seen: seen::SeenFiles,
+    seen: seen_table::SeenFiles,
 }
 
 /// A refused request. The answer is complete, because some refusals have a reason in XML.
@@ -128,15 +129,22 @@ pub(super) async fn answer(door: Door, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let access = parts.extensions.get::<Access>().cloned();
     let access = access.unwrap_or_else(|| Access::Nobody("the request has no token".into()));
-    let client = DavClient { door, access };
-    let (state, folder) = (&client.door.webdav, client.mesh().running.folder.as_ref());
+    let program = seen::program_of(&parts);
+    let client = DavClient {
+        door,
+        access,
+        program,
+    };
+    let (state, folder) = (&client.door.webdav, client.mesh().running.folder.as_deref());
     if let Some(folder) = folder {
         state.lock_file.restore(folder, &state.locks).await;
+        state.seen.restore(folder).await;
     }
     let answered = carry_out(&client, &parts, body).await;
     if let Some(folder) = folder {
         state.lock_file.save(folder, &state.locks).await;
     }
+    state.seen.save(folder).await;
     answered.unwrap_or_else(|refusal| *refusal.0)
 }
 

@@ -3,29 +3,21 @@
 //! Few clients name this version in `If-Match`. Their saves would replace the work that another
 //! machine has done since they opened the file.
 
-use std::collections::VecDeque;
+use std::net::IpAddr;
+
+use axum::http::header;
+use axum::http::request::Parts;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::client::DavClient;
 use super::locks::ShownLocks;
 use super::place::DavPlace;
+use super::seen_table::{UsedFile, UsedPlace};
 use crate::file_value::FileValue;
-use crate::locked::Locked;
-
-/// The files that clients have used, the latest first.
-#[derive(Debug, Default)]
-pub(super) struct SeenFiles(Locked<VecDeque<UsedFile>>);
-
-#[derive(Debug)]
-struct UsedFile {
-    client: String,
-    place: DavPlace,
-    seen: SeenFile,
-    /// The former name, if the last use was a rename.
-    moved_from: Option<DavPlace>,
-}
 
 /// The knowledge of a client about a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SeenFile {
     /// The client has read or written the content with this hash.
     Content([u8; 32]),
@@ -34,8 +26,24 @@ pub(super) enum SeenFile {
     Deleted,
 }
 
-/// Maximum number of files. At the limit, the file that was not used for longest is dropped.
-const FILES_MAX: usize = 4_096;
+/// Distinguishes the clients that share a token, by their programs and addresses.
+pub(super) fn program_of(request: &Parts) -> u64 {
+    let address = request.extensions.get::<IpAddr>();
+    let mut facts = address
+        .map(IpAddr::to_string)
+        .unwrap_or_default()
+        .into_bytes();
+    for name in [header::USER_AGENT.as_str(), "x-forwarded-for"] {
+        facts.extend(
+            request
+                .headers
+                .get_all(name)
+                .iter()
+                .flat_map(|it| it.as_bytes()),
+        );
+    }
+    xxh3_64(&facts)
+}
 
 impl SeenFile {
     /// The hash of the version that a change of the client replaces.
@@ -58,38 +66,50 @@ impl DavClient {
         if let Some(opened) = self.door.webdav.locks.lock().opened(place, shown) {
             return SeenFile::Content(opened);
         }
-        let seen = self.with_used(place, |file| file.seen);
-        seen.unwrap_or(SeenFile::Content(latest.root))
+        let (table, own) = (self.door.webdav.seen.table.lock(), self.at(place));
+        let latest = SeenFile::Content(latest.root);
+        // A laptop may have read the file in another network, so a client without a record has seen
+        // the latest version only if all others with its token have.
+        let mut others = table
+            .within(&own)
+            .filter(|(at, _)| at.place == *place)
+            .map(|(_, file)| file);
+        let used = table
+            .get(&own)
+            .or_else(|| others.find(|file| file.seen != latest));
+        used.map_or(latest, |file| file.seen)
+    }
+
+    fn at(&self, place: &DavPlace) -> UsedPlace {
+        UsedPlace {
+            token: xxh3_64(self.access.client().as_bytes()),
+            place: place.clone(),
+            program: self.program,
+        }
     }
 
     /// Returns the former name of a file that the client has renamed, and not used since.
     pub(super) fn moved_from(&self, place: &DavPlace) -> Option<DavPlace> {
-        self.with_used(place, |file| file.moved_from.clone())?
+        let table = self.door.webdav.seen.table.lock();
+        table.get(&self.at(place))?.moved_from.as_deref().cloned()
     }
 
+    /// Records a rename. The records of the files in a folder move with it.
     pub(super) fn note_moved(&self, from: &DavPlace, to: &DavPlace) {
-        self.forget_seen(from);
-        self.with_used(to, |file| file.moved_from = Some(from.clone()));
-    }
-
-    fn with_used<T>(&self, place: &DavPlace, action: impl FnOnce(&mut UsedFile) -> T) -> Option<T> {
-        let (mut files, client) = (self.door.webdav.seen.0.lock(), self.access.client());
-        files
-            .iter_mut()
-            .find(|it| it.place == *place && it.client == client)
-            .map(action)
+        let moved = self.forget_seen(from);
+        let mut table = self.door.webdav.seen.table.lock();
+        for (at, file) in moved.into_iter().filter(|(at, _)| at.place != *from) {
+            table.set(self.at(&at.place.moved(from, to)), Some(file));
+        }
+        if let Some(&UsedFile { seen, .. }) = table.get(&self.at(to)) {
+            let moved_from = Some(Box::new(from.clone()));
+            table.set(self.at(to), Some(UsedFile { seen, moved_from }));
+        }
     }
 
     pub(super) fn note_seen(&self, place: &DavPlace, seen: SeenFile) {
-        self.forget_seen(place);
-        let mut files = self.door.webdav.seen.0.lock();
-        files.push_front(UsedFile {
-            client: self.access.client().to_owned(),
-            place: place.clone(),
-            seen,
-            moved_from: None,
-        });
-        files.truncate(FILES_MAX);
+        let (mut table, moved_from) = (self.door.webdav.seen.table.lock(), None);
+        table.set(self.at(place), Some(UsedFile { seen, moved_from }));
     }
 
     /// Records that the client has written this content, which its next write replaces.
@@ -98,9 +118,16 @@ impl DavClient {
         self.note_seen(place, SeenFile::Content(root));
     }
 
-    /// Drops the records of a file, or of all files in a folder.
-    pub(super) fn forget_seen(&self, place: &DavPlace) {
-        let mut files = self.door.webdav.seen.0.lock();
-        files.retain(|it| !place.contains(&it.place) || it.client != self.access.client());
+    /// Drops and returns the client's records of a file, or of all files in a folder.
+    pub(super) fn forget_seen(&self, place: &DavPlace) -> Vec<(UsedPlace, UsedFile)> {
+        let (mut table, within) = (self.door.webdav.seen.table.lock(), self.at(place));
+        let own = table
+            .within(&within)
+            .filter(|(at, _)| at.program == self.program);
+        let own: Vec<_> = own.map(|(at, file)| (at.clone(), file.clone())).collect();
+        for (at, _) in &own {
+            table.set(at.clone(), None);
+        }
+        own
     }
 }
