@@ -70,8 +70,10 @@ class Node:
         `columns` names fields of the values, such as {"due": "$.due"}, and `search` the columns with a
         full-text index.
         """
-    def query(self, namespace: str, sql: str, *parameters: Union[str, int, float, None]) -> list[dict[str, Any]]:
-        """Returns the rows of a `SELECT`. Each question mark in it stands for a parameter."""
+    def query(self, namespace: str, sql: str, *parameters: Union[str, int, float, None], typed: bool = False) -> list[dict[str, Any]]:
+        """Returns the rows of a `SELECT`. Each question mark in it stands for a parameter.
+
+        With `typed`, booleans, lists and objects in fields are returned as such."""
     def log_append(self, stream: str, value: Any) -> str:
         """Appends a value that `json` can write to a stream, such as "orders/7". Returns the id of the entry."""
     def log_read(self, stream: str, cursor: str = "start") -> dict[str, Any]:

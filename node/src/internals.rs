@@ -8,6 +8,6 @@ pub use crate::files::uncache;
 pub use crate::folders::{FolderTrash, TrashedFile};
 pub use crate::limits::resident_bytes;
 #[cfg(feature = "query")]
-pub use crate::query::limit_query_memory;
+pub use crate::query::{compare_digits_too, limit_query_memory};
 pub use crate::wall_clock::ms_of;
 pub use crate::{admission, doors, net, protocol, store, traces};

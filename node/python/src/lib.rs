@@ -207,15 +207,19 @@ impl Node {
         self.wait(py, self.0.mesh().set_view(namespace, Some(view)))
     }
 
-    #[pyo3(signature = (namespace, sql, *parameters))]
+    #[pyo3(signature = (namespace, sql, *parameters, typed=None))]
     fn query<'py>(
         &self,
         py: Python<'py>,
         namespace: &str,
         sql: &str,
         parameters: Vec<Option<Parameter>>,
+        typed: Option<bool>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let mut query = self.0.mesh().query(namespace, sql);
+        if typed == Some(true) {
+            query = query.typed();
+        }
         for parameter in parameters {
             query = match parameter {
                 Some(Parameter::Whole(number)) => query.bind(number),

@@ -1,18 +1,12 @@
 //! `meshwork put --from` and `meshwork del --all`: changes of many keys, a few hundred in each
 //! request.
 
-use std::fs::File;
-use std::io::{BufReader, Cursor, Read, Seek};
-use std::path::Path;
 use std::time::Duration;
 
 use indicatif::ProgressBar;
 use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::keys::{CHANGES_MAX, ChangeOutcomes, NamesPage};
-use meshwork_sync::{Key, Prefix};
-use serde::de::Error;
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use meshwork_sync::Prefix;
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
@@ -20,9 +14,10 @@ use super::client::{NodeClient, told};
 use super::confirm::{self, Consent};
 use super::exit::{Exit, Failure};
 use super::key::{self, Reach};
+use super::key_file::KeyFile;
 use super::missing::check_namespace;
 use super::values::WriteOutput;
-use super::{input, output, show};
+use super::{output, show};
 
 /// Sends changes in batches, and counts their answers.
 pub(super) struct ChangeSender<'a> {
@@ -39,24 +34,12 @@ pub(super) struct ChangeSender<'a> {
     is_alone: bool,
 }
 
-/// A line in a file of keys.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeyLine {
-    #[serde(deserialize_with = "parse_key")]
-    key: Key,
-    #[serde(deserialize_with = "parse_value")]
-    value: String,
-}
-
 /// The size of the values after which a batch is sent.
 const BATCH_BYTES: usize = 1 << 20;
 /// The node begins the changes of a request for up to a minute.
 const BATCH_TIME: Duration = Duration::from_secs(60);
 /// The number of failed keys that are printed.
 const SHOWN_MAX: u64 = 20;
-const FORMAT: &str =
-    "each line of the file looks like {\"key\": \"notes/a\", \"value\": {\"owner\": \"ann\"}}";
 
 impl<'a> ChangeSender<'a> {
     /// `path` is that of `/v1/changes`, with the options of the command.
@@ -81,22 +64,14 @@ impl<'a> ChangeSender<'a> {
     }
 
     /// Writes the keys in a file. It checks the whole file first, so a mistake changes nothing.
-    pub(super) fn put_file(mut self, path: &Path) -> Result<(), Failure> {
-        let mut file = input::open_seekable(path)?;
-        let mut total = 0;
-        for line in lines(&mut file, path)? {
-            line.map_err(|failure| Failure {
-                message: format!("{}; nothing was written", failure.message),
-                ..failure
-            })?;
-            total += 1;
-        }
-        self.show_progress(total);
-        for line in lines(&mut file, path)? {
-            let KeyLine { key, value } = line?;
-            let bytes = value.len();
-            self.push(json!({"key": key::as_json(&key), "put": value}), bytes)?;
-        }
+    pub(super) fn put_file(mut self, mut file: KeyFile<'_>) -> Result<(), Failure> {
+        self.show_progress(file.check()?);
+        file.read(|key, value| {
+            self.push(
+                json!({"key": key::as_json(&key), "put": value}),
+                value.len(),
+            )
+        })?;
         self.finish("written")
     }
 
@@ -216,104 +191,5 @@ impl<'a> ChangeSender<'a> {
         }
         output::note(done);
         Ok(())
-    }
-}
-
-/// Parses a file from its beginning. Any white space may stand between two objects.
-fn lines<'a>(
-    file: &'a mut File,
-    path: &'a Path,
-) -> Result<impl Iterator<Item = Result<KeyLine, Failure>> + 'a, Failure> {
-    let mut head = Vec::new();
-    file.rewind()?;
-    file.take(3).read_to_end(&mut head)?;
-    let text: Box<dyn Read + 'a> = match head.as_slice() {
-        [0xef, 0xbb, 0xbf] => Box::new(file),
-        [0 | 0xfe | 0xff, ..] | [_, 0, ..] => {
-            let bytes = input::read_all(Cursor::new(head).chain(file), &input::name(path))?;
-            Box::new(Cursor::new(input::text(bytes)?))
-        }
-        _ => Box::new(Cursor::new(head).chain(file)),
-    };
-    let lines = serde_json::Deserializer::from_reader(BufReader::new(text)).into_iter();
-    Ok(lines.map(move |line| {
-        line.map_err(|error| {
-            let message = format!("{}: {error}", input::name(path));
-            let hint = match message.contains("invalid unicode") {
-                true => "save the file as UTF-8",
-                false => FORMAT,
-            };
-            Failure::new(Exit::Refused, message).hint(hint)
-        })
-    }))
-}
-
-fn parse_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Key, D::Error> {
-    Key::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
-}
-
-/// Returns a string as its text, and any other value as its JSON, with all digits of its numbers.
-fn parse_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let json = Box::<RawValue>::deserialize(deserializer)?;
-    let value = match json.get().starts_with('"') {
-        true => serde_json::from_str(json.get()).map_err(D::Error::custom)?,
-        false => json.get().to_owned(),
-    };
-    let bytes_max = meshwork_sync::Config::default().value_bytes_max;
-    match value.len() > bytes_max {
-        true => Err(D::Error::custom(format_args!(
-            "a value can have at most {} MiB",
-            bytes_max >> 20
-        ))),
-        false => Ok(value),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::Write;
-
-    use super::*;
-
-    fn read(bytes: &[u8]) -> Result<Vec<(String, String)>, String> {
-        let mut file = tempfile::tempfile().unwrap();
-        file.write_all(bytes).unwrap();
-        let described = |it: Failure| format!("{} {}", it.message, it.hint.unwrap_or_default());
-        let lines = lines(&mut file, Path::new("keys.jsonl")).map_err(described)?;
-        let lines = lines.map(|line| line.map(|line| (line.key.to_string(), line.value)));
-        lines.collect::<Result<_, _>>().map_err(described)
-    }
-
-    const TEXT: &str = "{\"key\": \"n/a\", \"value\": \"süß\"}\n\n{\"value\": [99999999999999999999], \"key\": \"n/b\"}";
-
-    #[test]
-    fn a_file_is_read_as_it_was_saved() {
-        let clean = read(TEXT.as_bytes()).unwrap();
-        let values: Vec<&str> = clean.iter().map(|(_, value)| value.as_str()).collect();
-        assert_eq!(values, ["süß", "[99999999999999999999]"]);
-        let marked = format!("\u{feff}{TEXT}\r\n");
-        for form in [
-            marked.clone().into_bytes(),
-            TEXT.replace('\n', "\r").into_bytes(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        ] {
-            assert_eq!(read(&form).as_ref(), Ok(&clean));
-        }
-        assert_eq!(read(b""), Ok(Vec::new()));
-    }
-
-    #[test]
-    fn a_mistake_is_named_with_its_line() {
-        for (wrong, why) in [
-            (&b"{\"key\": \"a\", \"value\": 1}"[..], "no namespace"),
-            (b"{\"key\": \"n/a\"}", "missing field `value`"),
-            (b"{\"key\": \"n/a\", \"value\": \"caf\xe9\"}", "as UTF-8"),
-            (b"key,value", "each line of the file"),
-            (b"{\"key\": \"n/a\", \"value\": [1", "EOF"),
-        ] {
-            let said = read(&[TEXT.as_bytes(), b"\n", wrong].concat()).unwrap_err();
-            assert!(said.contains(why) && said.contains("line 4"), "{said}");
-        }
     }
 }

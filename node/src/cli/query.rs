@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use meshwork::ViewAge;
+use meshwork::internals::compare_digits_too;
 use meshwork::internals::doors::answers::failures::FailureAnswer;
 use meshwork::internals::doors::answers::queries::{ChangedRows, QueryAnswer};
 use serde_json::value::RawValue;
@@ -15,9 +16,9 @@ use super::api_path::ApiPath;
 use super::client::{NodeClient, parse};
 use super::events::{Events, Frame};
 use super::exit::{Exit, Failure};
-use super::input::read_stdin;
+use super::input::{self, read_stdin};
 use super::keep::namespace;
-use super::{output, span};
+use super::{output, span, spreadsheet};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -30,6 +31,7 @@ Examples:
   meshwork query notes 'SELECT name FROM notes WHERE due < ?' --param 2027-01-01
   meshwork query notes \"SELECT value->>'$.title' AS title FROM notes\" --json
   meshwork query notes 'SELECT owner, count(*) FROM notes GROUP BY owner' --live
+  meshwork query notes 'SELECT name, due FROM notes' --csv > notes.csv
   meshwork query notes - < report.sql")]
 pub(crate) struct QueryArgs {
     /// The namespace
@@ -48,6 +50,13 @@ pub(crate) struct QueryArgs {
     /// Print the answer as JSON; with --live, one object per line
     #[arg(long)]
     json: bool,
+    /// Print the rows as CSV for a spreadsheet; includes --typed
+    #[arg(long, conflicts_with_all = ["json", "live"])]
+    csv: bool,
+    /// Return booleans, lists and objects as such, instead of as 1, 0 and text. A number in --param
+    /// then also equals a text with its digits
+    #[arg(long)]
+    typed: bool,
     /// How long the query may run, and how long it may wait for the view, at most 1m
     #[arg(long, value_parser = span::parse, value_name = "TIME", default_value = "10s", allow_hyphen_values = true)]
     timeout: Duration,
@@ -61,27 +70,60 @@ const CELL_MAX: usize = 80;
 
 pub(crate) fn run(folder: &Path, args: &QueryArgs) -> Result<(), Failure> {
     let sql = match args.sql.as_str() {
-        "-" => String::from_utf8_lossy(&read_stdin()?).into_owned(),
+        "-" => input::text(read_stdin()?)?,
         sql => sql.to_owned(),
     };
-    let parameters: Vec<Json> = args.param.iter().map(|text| parameter(text)).collect();
+    let is_typed = args.typed || args.csv;
+    let sql = if is_typed {
+        compare_digits_too(&sql, &args.param)
+    } else {
+        sql
+    };
+    let parameters: Vec<Json> = parameters(&sql, &args.param);
     let door = NodeClient::open(folder)?;
     if args.live {
         return follow(&door, args, &sql, &parameters);
     }
     let timeout_ms = u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX);
-    let body = json!({
+    let mut body = json!({
         "namespace": args.namespace,
         "sql": sql,
         "parameters": parameters,
         "timeout_ms": timeout_ms,
     });
+    if is_typed && let Some(fields) = body.as_object_mut() {
+        fields.insert("typed".into(), true.into());
+    }
     let path = ApiPath::from("query").patient(2 * args.timeout);
     let answer = door.post_bytes(path, body.to_string().as_bytes())?;
     if args.json {
         return output::line(String::from_utf8_lossy(&answer));
     }
-    show(&parse(&answer)?)
+    match args.csv {
+        true => export(&parse(&answer)?),
+        false => show(&parse(&answer)?),
+    }
+}
+
+/// Prints the rows as CSV.
+fn export(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
+    let rows = answer.rows.iter().map(|row| {
+        let cells = answer.columns.iter().map(|name| row.get(name));
+        cells
+            .map(|value| value.map_or("null", |value| value.get()))
+            .collect()
+    });
+    output::value(&spreadsheet::written(&answer.columns, rows)?)?;
+    note_age(&answer.age);
+    if answer.more {
+        let message = format!(
+            "the output ends after {} rows, and the query has more",
+            answer.rows.len()
+        );
+        return Err(Failure::new(Exit::Incomplete, message)
+            .hint("export the rest with ORDER BY, LIMIT and OFFSET"));
+    }
+    Ok(())
 }
 
 fn follow(
@@ -93,6 +135,7 @@ fn follow(
     let path = ApiPath::from(format!("query/{}", args.namespace))
         .with("sql", sql)
         .with("parameters", Json::from(parameters).to_string())
+        .with_some("typed", args.typed.then_some("true"))
         .within(args.timeout);
     let stream = door.stream(path)?;
     output::person("Ctrl-C ends");
@@ -153,7 +196,11 @@ fn show(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
     if answer.more {
         output::note("# there are further rows: add a LIMIT, or conditions");
     }
-    let ViewAge { missing, stale, .. } = answer.age;
+    note_age(&answer.age);
+    Ok(())
+}
+
+fn note_age(&ViewAge { missing, stale, .. }: &ViewAge) {
     if missing > 0 {
         output::note(format_args!(
             "# some keys may be missing: {missing} of 4096 partitions are not on the node yet"
@@ -162,7 +209,6 @@ fn show(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
     if stale {
         output::note("# the rows may be outdated: too few replicas can be reached");
     }
-    Ok(())
 }
 
 /// Returns the text of a value for a table: texts without quotes, and nothing for `null`.
@@ -177,6 +223,20 @@ fn cell(json: &str) -> String {
         Some((end, _)) => format!("{}…", text.split_at(end).0),
         None => text,
     }
+}
+
+/// Returns the values of the parameters. That after `MATCH` is a text, even if it is `3.10`.
+fn parameters(sql: &str, typed: &[String]) -> Vec<Json> {
+    let mut before = sql.split('?').map(|it| it.trim_end().to_ascii_lowercase());
+    let values = typed
+        .iter()
+        .map(|text| match (parameter(text), before.next()) {
+            (value, Some(sql)) if !value.is_string() && sql.ends_with(" match") => {
+                text.as_str().into()
+            }
+            (value, _) => value,
+        });
+    values.collect()
 }
 
 /// Returns the value of a parameter. Texts need no quotes.
@@ -218,6 +278,11 @@ mod tests {
         assert_eq!(parameter("ann"), json!("ann"));
         assert_eq!(parameter(r#""12""#), json!("12"));
         assert_eq!(parameter("2027-01-01"), json!("2027-01-01"));
+        let typed = ["3.10".to_owned(), "3".to_owned()];
+        assert_eq!(
+            parameters("a MATCH ? LIMIT ?", &typed),
+            [json!("3.10"), json!(3)]
+        );
         let long = "99999999999999999999";
         assert_eq!(parameter(long), json!(long));
     }

@@ -19,6 +19,7 @@ use super::confirm::Consent;
 use super::exit::{Exit, Failure};
 use super::input::{read_file, read_stdin};
 use super::key::{self, Reach};
+use super::key_file::{KeyFile, KeySource};
 use super::many_keys::ChangeSender;
 use super::missing::with_nearest;
 use super::selection::{self, Selection};
@@ -35,29 +36,34 @@ A key with --expires is hidden at that time, by clocks that may differ by a minu
 all nodes a few minutes later. The next write without --expires removes the limit. Strong keys \
 cannot expire.
 
-Each line of a file for --from looks like {\"key\": \"notes/a\", \"value\": {\"owner\": \"ann\"}}. A \
-string is written as its text, and any other value as JSON. If a line has a mistake, nothing is \
-written.
+--from reads JSON lines, a JSON array, or CSV with the names of the columns in its first row. With \
+--key, each record is written as an object in JSON. Without it, a record looks like {\"key\": \
+\"notes/a\", \"value\": {\"owner\": \"ann\"}}; a string is written as its text, and any other value as \
+JSON. If a record has a mistake, nothing is written.
 
 Examples:
   meshwork put notes/today 'buy tea'
   date | meshwork put notes/today -
   meshwork put photos/cat --file cat.jpg --level quorum
   meshwork put sessions/ab12 ann --expires 1h
-  meshwork put --from notes.jsonl")]
+  meshwork put --from notes.jsonl
+  meshwork put people/ --from people.csv --key id")]
 pub(crate) struct PutArgs {
-    /// The key to write: namespace/name
+    /// The key to write: namespace/name. With --from, the beginning of all keys, such as people/
     #[arg(required_unless_present = "from")]
-    key: Option<Key>,
+    key: Option<String>,
     /// The value; `-` reads standard input
     #[arg(required_unless_present_any = ["file", "from"], allow_hyphen_values = true)]
     value: Option<String>,
     /// Read the value from a file
     #[arg(long, conflicts_with = "value", value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Write all keys in a file of JSON lines; `-` reads standard input
-    #[arg(long, conflicts_with_all = ["key", "value", "file"], value_name = "FILE")]
+    /// Write all keys in a file of JSON or CSV; `-` reads standard input
+    #[arg(long, conflicts_with_all = ["value", "file"], value_name = "FILE")]
     from: Option<PathBuf>,
+    /// The column or field that contains the key of each record
+    #[arg(long = "key", requires = "from", conflicts_with_all = ["value", "file"], value_name = "COLUMN")]
+    column: Option<String>,
     #[command(flatten)]
     until: StaysUntil,
     #[command(flatten)]
@@ -142,12 +148,21 @@ pub(crate) struct IncrArgs {
 }
 
 pub(crate) fn put(folder: &Path, args: &PutArgs) -> Result<(), Failure> {
-    let door = NodeClient::open(folder)?;
-    let Some(key) = &args.key else {
+    let typed = args.key.as_deref().unwrap_or_default();
+    if let Some(from) = &args.from {
+        let door = NodeClient::open(folder)?;
+        let slash = if typed.is_empty() || typed.contains('/') {
+            ""
+        } else {
+            "/"
+        };
+        let (prefix, column) = (&format!("{typed}{slash}"), args.column.as_deref());
         let path = args.until.on(args.reach.on("changes"));
         let sender = ChangeSender::new(&door, path, args.reach, args.answer);
-        return sender.put_file(args.from.as_deref().unwrap_or(Path::new("-")));
-    };
+        return sender.put_file(KeyFile::open(from, KeySource { prefix, column })?);
+    }
+    let key = &Key::parse(typed).map_err(|error| Failure::from_error(Exit::Usage, &error))?;
+    let door = NodeClient::open(folder)?;
     let value = match (&args.file, args.value.as_deref()) {
         (Some(path), _) => read_file(path)?,
         (None, Some("-")) => read_stdin()?,

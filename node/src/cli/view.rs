@@ -94,6 +94,16 @@ fn create(door: &NodeClient, args: &ViewArgs) -> Result<(), Failure> {
     let namespace = &args.namespace;
     let path = format!("views/{namespace}");
     door.send::<Done>(Method::PUT, path, body.to_string().as_bytes())?;
+    let mut used = indexes
+        .iter()
+        .flatten()
+        .copied()
+        .chain(args.search.iter().map(String::as_str));
+    if let Some(name) = used.find(|name| ["name", "id", "kind", "version"].contains(name)) {
+        output::note(format_args!(
+            "# `{name}` is a column of every view, and no field of the value. For the field, add and use --column its_{name}='$.{name}'"
+        ));
+    }
     output::person(format_args!(
         "now: meshwork query {namespace} 'SELECT * FROM {} LIMIT 10'",
         table_name(namespace)
@@ -131,7 +141,11 @@ fn show(list: &ViewList, folder: &Path) -> Result<(), Failure> {
 fn state(view: &ViewInfo) -> String {
     let members: Vec<String> = view.members.iter().map(|it| output::one_line(it)).collect();
     match view.state {
-        ViewState::Current => "current".into(),
+        ViewState::Current if view.skipped.is_empty() => "current".into(),
+        ViewState::Current => format!(
+            "current; skipped as too long or too deep: {}",
+            output::one_line(&view.skipped.join(", "))
+        ),
         ViewState::Filling => {
             let keys = view.keys.unwrap_or_default();
             format!("being filled: {} so far", output::counted(keys, "key"))

@@ -24,6 +24,7 @@ use super::remote::ask_share;
 use super::scan::{AskedShare, ScannedShare, partition_of};
 use super::scratch::ScratchTables;
 use super::serve::check_right;
+use super::split::SplitQuery;
 use crate::mesh::Mesh;
 
 /// The partitions that no result covers yet, and the replicas that were asked for them.
@@ -37,7 +38,7 @@ struct ShareCover {
 const ASKED_AT_ONCE: usize = 16;
 
 /// Runs a query on the replicas of all partitions.
-pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet, QueryError> {
+pub(super) async fn combine(mesh: &Mesh, asked: AskedQuery) -> Result<RowSet, QueryError> {
     let namespace = asked.query.namespace.clone();
     let defined = definition_of(mesh, &namespace).await?;
     let (cancelled, definition) = (
@@ -45,11 +46,15 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
         defined.clone().unwrap_or_default(),
     );
     let _guard = cancelled.clone().drop_guard();
-    let tables = Arc::new(ScratchTables::new(
+    let mut tables = Arc::new(ScratchTables::new(
         asked.query.clone(),
         definition,
         cancelled,
     ));
+    let typed = tables.run(ScratchTables::typed).await?;
+    if let Some(typed) = &typed {
+        tables = Arc::new(Arc::unwrap_or_clone(tables).with_sql(&typed.sql));
+    }
     let (split, columns) = match tables.run(ScratchTables::split).await {
         // The query may name the columns of a view that the user has yet to create.
         Err(QueryError::Sql { .. }) if defined.is_none() => {
@@ -57,11 +62,26 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
         }
         split => split?,
     };
+    let mut answer = gather(mesh, asked, &tables, split).await?;
+    answer.columns = distinct(columns.into_iter());
+    if let Some(typed) = typed {
+        typed.apply(&mut answer);
+    }
+    Ok(answer)
+}
+
+/// Asks the replicas for their partial results, and merges these.
+async fn gather(
+    mesh: &Mesh,
+    mut asked: AskedQuery,
+    tables: &Arc<ScratchTables>,
+    split: SplitQuery,
+) -> Result<RowSet, QueryError> {
     let partial = split.partial.clone();
     let mut merged = tables
         .run(move |tables| tables.of_keys(&partial, &[]))
         .await?;
-    asked.query.sql = split.partial;
+    (asked.query.sql, asked.query.scope.is_typed) = (split.partial, false);
     let (mut cover, mut stale) = (ShareCover::new(), false);
     loop {
         asked.query.timeout = tables.left()?;
@@ -92,13 +112,14 @@ pub(super) async fn combine(mesh: &Mesh, mut asked: AskedQuery) -> Result<RowSet
     }
     let mut awaited = asked.seen.iter().filter_map(partition_of);
     if awaited.any(|partition| cover.open.contains(partition)) {
-        return Err(QueryError::Behind { namespace });
+        return Err(QueryError::Behind {
+            namespace: asked.query.namespace,
+        });
     }
     let answer = tables
         .run(move |tables| tables.of_parts(&split.last, &[merged]))
         .await?;
     Ok(RowSet {
-        columns: distinct(columns.into_iter()),
         age: ViewAge {
             node: mesh.id().to_string(),
             cursor: String::new(),

@@ -140,7 +140,7 @@ impl ViewDefinition {
             if !names.insert(name.to_ascii_lowercase()) {
                 return Err(InvalidView::Twice { name: name.clone() });
             }
-            if !is_path(path) {
+            if steps_of(path).is_none() {
                 let (column, path) = (name.clone(), path.clone());
                 return Err(InvalidView::Path { column, path });
             }
@@ -150,7 +150,18 @@ impl ViewDefinition {
 
     /// Whether all texts in the values are searched.
     pub(super) fn searches_values(&self) -> bool {
-        self.search.iter().any(|column| column == VALUE)
+        self.search
+            .iter()
+            .any(|column| column.eq_ignore_ascii_case(VALUE))
+    }
+
+    /// Returns the path of a defined column.
+    pub(super) fn path_of(&self, column: &str) -> Option<&str> {
+        let found = self
+            .columns
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(column));
+        found.map(|(_, path)| path.as_str())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -164,17 +175,20 @@ impl ViewDefinition {
     }
 }
 
-/// Whether a text is a path of SQLite's JSON functions, such as `$.tags[0]` or `$."a b"`.
+/// Returns the steps in a path of SQLite's JSON functions, such as `$.tags[0]` or `$."a b"`.
 ///
 /// SQLite reads the end of a path only in values that contain its beginning, so it cannot check the
 /// path in advance.
-fn is_path(path: &str) -> bool {
-    let Some(mut rest) = path.strip_prefix('$').filter(|path| !path.contains('\0')) else {
-        return false;
-    };
+pub(super) fn steps_of(path: &str) -> Option<Vec<&str>> {
+    let mut rest = path.strip_prefix('$').filter(|path| !path.contains('\0'))?;
+    let mut steps = Vec::new();
     while !rest.is_empty() {
         let after = if let Some(quoted) = rest.strip_prefix(".\"") {
-            quoted.split_once('"').map(|(_, after)| after)
+            // A backslash would escape the closing quote.
+            quoted
+                .split_once('"')
+                .filter(|(name, _)| !name.replace("\\\\", "").ends_with('\\'))
+                .map(|(_, after)| after)
         } else if let Some(name) = rest.strip_prefix('.') {
             let end = name.find(['.', '[']).unwrap_or(name.len());
             Some(name.split_at(end).1).filter(|_| end > 0)
@@ -188,12 +202,10 @@ fn is_path(path: &str) -> bool {
                 .filter(|(place, _)| is_place(place))
                 .map(|(_, after)| after)
         };
-        match after {
-            Some(after) => rest = after,
-            None => return false,
-        }
+        steps.push(rest.strip_suffix(after?)?);
+        rest = after?;
     }
-    true
+    Some(steps)
 }
 
 fn is_fixed(name: &str) -> bool {

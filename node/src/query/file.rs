@@ -11,16 +11,19 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use meshwork_sync::Cursor;
 use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, ErrorCode, OpenFlags, OptionalExtension, Transaction};
 
+use super::cell::Cell;
 use super::definition::ViewDefinition;
+use super::erase::WordErasure;
 use super::row::{ROW_COLUMNS, ViewRow};
 use super::schema::ViewTables;
+use super::search;
 use crate::planted::{NodeBug, crash_point, planted};
 
 /// The writer of a view.
@@ -37,6 +40,7 @@ pub(super) struct ViewFile {
     /// The place in the order of changes up to which the rows are complete. `None` if they have to
     /// be compared with all keys.
     cursor: Option<Cursor>,
+    erasure: Option<WordErasure>,
 }
 
 /// The present row of a key, or `None` if the key has no value.
@@ -54,6 +58,9 @@ struct RowStatements {
     delete: String,
     /// Absent if the view has no full-text index.
     words: Option<(String, String)>,
+    /// Whether the file may contain text of rows that were deleted or overwritten since the last
+    /// erasure began.
+    has_remains: bool,
 }
 
 /// The file of a view cannot be written.
@@ -75,10 +82,11 @@ pub(super) enum FailView {
 /// Free space that a view leaves to the node, which refuses writes below 32 MiB.
 const FREE_BYTES_MIN: u64 = 96 << 20;
 /// The format of the file. A file with another format is created anew.
-const FORMAT: i64 = 1;
+const FORMAT: i64 = 2;
 /// Settings of the connection. After a power failure, the file may lack its last transactions, with
 /// their cursors. Triggers are disabled separately.
-const SETTINGS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+const SETTINGS: &str =
+    "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON;
     PRAGMA journal_size_limit = 16777216; PRAGMA temp_store = MEMORY; PRAGMA cache_size = -8192;";
 /// The ids of the rows that a snapshot has listed so far.
 const LISTED: &str = "temp.\"listed rows\"";
@@ -156,12 +164,16 @@ impl ViewFile {
             };
             let update = format!("UPDATE {} SET definition = ?1", tables.state);
             connection.execute_batch("BEGIN")?;
-            connection.execute_batch(&alter)?;
+            // SQLite cannot add every column that a new table can have, such as `rowid`.
+            if connection.execute_batch(&alter).is_err() {
+                return Ok(None);
+            }
             connection.execute(&update, [text_of(definition)])?;
             connection.execute_batch("COMMIT")?;
         }
         let mut file = Self::with(connection, path, tables, definition)?;
         file.cursor = cursor.and_then(|cursor| cursor.parse().ok());
+        file.statements.has_remains = true;
         Ok(Some(file))
     }
 
@@ -180,6 +192,7 @@ impl ViewFile {
             path: path.to_owned(),
             file: number_of(path).ok_or(FailView::Gone)?,
             cursor: None,
+            erasure: None,
         })
     }
 
@@ -275,6 +288,39 @@ impl ViewFile {
         Ok(())
     }
 
+    /// Whether the file may contain text of deleted or overwritten values.
+    pub(super) const fn has_remains(&self) -> bool {
+        self.statements.has_remains || self.erasure.is_some()
+    }
+
+    /// Does one step to erase such text. Returns whether it was the last one. SQLite overwrites
+    /// freed pages at once, so only the full-text index and the journal have remains.
+    pub(super) fn erase(&mut self) -> Result<bool, FailView> {
+        self.statements.has_remains &= self.erasure.is_some();
+        if self.statements.words.is_some() {
+            let transaction = self.connection.transaction()?;
+            let is_done = self
+                .erasure
+                .get_or_insert_default()
+                .step(&transaction, &self.tables)?;
+            transaction.commit()?;
+            if !is_done {
+                return Ok(false);
+            }
+        }
+        self.erasure = None;
+        // A running query keeps the journal, and the writer must not wait for it.
+        self.connection.busy_timeout(Duration::from_millis(20))?;
+        let is_busy = self
+            .connection
+            .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| {
+                row.get::<_, bool>(0)
+            });
+        self.connection.busy_timeout(Duration::from_secs(5))?;
+        self.statements.has_remains |= is_busy?;
+        Ok(true)
+    }
+
     /// Closes the file, and records its state, so that the next run can tell whether another program
     /// has changed it meanwhile.
     pub(super) fn close(self) {
@@ -293,7 +339,9 @@ impl ViewFile {
 impl RowStatements {
     fn of(tables: &ViewTables, definition: &ViewDefinition) -> Self {
         let (rows, columns) = (&tables.rows, ROW_COLUMNS.join(", "));
-        let values = ROW_COLUMNS.map(|column| format!("{column} = excluded.{column}"));
+        let values = (2..)
+            .zip(ROW_COLUMNS)
+            .map(|(at, column)| format!("{column} = ?{at}"));
         let places: String = (2..2 + ROW_COLUMNS.len())
             .map(|n| format!(", ?{n}"))
             .collect();
@@ -303,15 +351,20 @@ impl RowStatements {
             write: format!(
                 "INSERT INTO {rows} (name, {columns}) VALUES (?1{places}) \
                  ON CONFLICT (name) DO UPDATE SET {} RETURNING id",
-                values.join(", ")
+                values.collect::<Vec<_>>().join(", ")
             ),
             delete: format!("DELETE FROM {rows} WHERE id = ?1"),
             words: insert_words,
+            has_remains: false,
         }
     }
 
     /// Makes the row of a key the same as in a change. Returns whether it differed.
-    fn apply(&self, transaction: &Transaction<'_>, change: &RowChange) -> Result<bool, FailView> {
+    fn apply(
+        &mut self,
+        transaction: &Transaction<'_>,
+        change: &RowChange,
+    ) -> Result<bool, FailView> {
         let name = name_of(&change.name);
         let known = self.find(transaction, name, change.row.as_ref())?;
         let id = match (known, &change.row) {
@@ -329,9 +382,22 @@ impl RowStatements {
                 write(transaction.prepare_cached(&self.write)?, name, row)?
             }
         };
+        if change
+            .row
+            .as_ref()
+            .is_some_and(|row| row.value == Cell::Null)
+        {
+            let name = String::from_utf8_lossy(&change.name);
+            tracing::info!(
+                ?name,
+                "a value is too long or too deep for its SQL view, and is null there"
+            );
+        }
         if let (Some((_, insert)), Some(row)) = (&self.words, &change.row) {
             let mut insert = transaction.prepare_cached(insert)?;
-            insert.execute((id, row.words.as_str()))?;
+            let parameters = [ValueRef::Integer(id), ValueRef::Text(row.words.as_bytes())];
+            let parameters = parameters.into_iter().take(insert.parameter_count());
+            insert.execute(rusqlite::params_from_iter(parameters))?;
         }
         Ok(true)
     }
@@ -357,7 +423,8 @@ impl RowStatements {
         Ok(found.optional()?.unwrap_or(KnownRow::Absent))
     }
 
-    fn delete_words(&self, transaction: &Transaction<'_>, id: i64) -> Result<(), FailView> {
+    fn delete_words(&mut self, transaction: &Transaction<'_>, id: i64) -> Result<(), FailView> {
+        self.has_remains = true;
         if let Some((delete, _)) = &self.words {
             transaction.prepare_cached(delete)?.execute([id])?;
         }
@@ -366,7 +433,7 @@ impl RowStatements {
 
     /// Deletes all rows that meet a condition.
     fn delete_all(
-        &self,
+        &mut self,
         transaction: &Transaction<'_>,
         tables: &ViewTables,
         condition: &str,
@@ -376,7 +443,8 @@ impl RowStatements {
             let ids = format!("SELECT id FROM {rows} WHERE {condition}");
             transaction.execute(&format!("DELETE FROM {words} WHERE rowid IN ({ids})"), [])?;
         }
-        transaction.execute(&format!("DELETE FROM {rows} WHERE {condition}"), [])?;
+        self.has_remains |=
+            transaction.execute(&format!("DELETE FROM {rows} WHERE {condition}"), [])? > 0;
         Ok(())
     }
 }
@@ -439,6 +507,7 @@ fn connect(path: &Path) -> Result<Connection, FailView> {
     let connection = Connection::open_with_flags(path, flags)?;
     connection.execute_batch(SETTINGS)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+    search::register_for_writer(&connection)?;
     connection.set_prepared_statement_cache_capacity(32);
     Ok(connection)
 }
@@ -586,200 +655,4 @@ impl From<rusqlite::Error> for FailView {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs::OpenOptions;
-    use std::os::unix::fs::FileExt;
-
-    use tempfile::TempDir;
-
-    use super::*;
-
-    struct TestFile {
-        folder: TempDir,
-        definition: ViewDefinition,
-    }
-
-    impl TestFile {
-        fn new() -> Self {
-            let definition = ViewDefinition::new()
-                .index(["owner"])
-                .search(["title", "value"]);
-            Self {
-                folder: tempfile::tempdir().unwrap(),
-                definition: definition.complete().unwrap(),
-            }
-        }
-
-        fn path(&self) -> PathBuf {
-            self.folder.path().join("notes.db")
-        }
-
-        fn open(&self) -> ViewFile {
-            ViewFile::open(&self.path(), "notes", &self.definition).unwrap()
-        }
-
-        /// Opens the file like another program.
-        fn elsewhere(&self) -> Connection {
-            Connection::open(self.path()).unwrap()
-        }
-
-        fn names(&self, query: &str) -> Vec<String> {
-            let connection = self.elsewhere();
-            let mut statement = connection.prepare(query).unwrap();
-            let names = statement.query_map([], |row| row.get(0)).unwrap();
-            names.map(Result::unwrap).collect()
-        }
-    }
-
-    fn change(name: &str, json: Option<&str>) -> RowChange {
-        RowChange {
-            name: name.into(),
-            row: json.map(ViewRow::of_json),
-        }
-    }
-
-    fn cursor(change: u64) -> Cursor {
-        format!("00000000000000ff-1-{change:x}").parse().unwrap()
-    }
-
-    const ALL: &str = "SELECT name FROM notes ORDER BY name";
-
-    #[test]
-    fn a_view_continues_after_a_clean_end() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        assert_eq!(file.cursor(), None);
-        let tea = [change("a", Some(r#"{"owner":"ann","title":"green tea"}"#))];
-        assert_eq!(file.apply(&tea, Some(cursor(1))), Ok(true));
-        assert_eq!(file.apply(&tea, Some(cursor(2))), Ok(false));
-        file.close();
-        let mut file = test.open();
-        assert_eq!(file.cursor(), Some(cursor(2)));
-        let words = "SELECT name FROM notes JOIN notes_words ON notes_words.rowid = id \
-            WHERE notes_words MATCH 'tea'";
-        assert_eq!(test.names(words), ["a"]);
-        file.apply(&[change("a", Some("1"))], Some(cursor(3)))
-            .unwrap();
-        assert!(test.names(words).is_empty());
-        // This run does not end cleanly.
-        drop(file);
-        assert_eq!(test.open().cursor(), None);
-    }
-
-    #[test]
-    fn a_snapshot_removes_rows_that_it_does_not_list() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        let changes = [change("a", Some("1")), change("b", Some("2"))];
-        file.apply(&changes, Some(cursor(1))).unwrap();
-        file.begin_snapshot().unwrap();
-        assert_eq!(file.cursor(), None);
-        file.list(&[change("b", Some("2")), change("c", Some("3"))])
-            .unwrap();
-        file.list(&[change("d", None)]).unwrap();
-        file.end_snapshot(cursor(2)).unwrap();
-        assert_eq!(test.names(ALL), ["b", "c"]);
-        assert_eq!(file.cursor(), Some(cursor(2)));
-    }
-
-    #[test]
-    fn a_changed_definition_keeps_the_rows() {
-        let mut test = TestFile::new();
-        let mut file = test.open();
-        let ann = change("a", Some(r#"{"owner":"ann","city":"Oslo"}"#));
-        file.apply(&[ann], Some(cursor(1))).unwrap();
-        file.close();
-        test.definition = test.definition.column("owner", "$.city");
-        let file = test.open();
-        assert_eq!(file.cursor(), Some(cursor(1)));
-        assert_eq!(test.names("SELECT owner FROM notes"), ["Oslo"]);
-    }
-
-    #[test]
-    fn other_programs_can_only_read_and_their_edits_are_noticed() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        file.apply(&[change("a", Some("1"))], Some(cursor(1)))
-            .unwrap();
-        let other = test.elsewhere();
-        let refused = other.execute("UPDATE notes SET value = 2", []).unwrap_err();
-        assert!(refused.to_string().contains("meshwork put"), "{refused}");
-        assert_eq!(file.check(), Ok(()));
-        other
-            .execute_batch("DROP TRIGGER \"notes refuses UPDATE\"; UPDATE notes SET value = 2")
-            .unwrap();
-        assert_eq!(file.check(), Err(FailView::Edited));
-        assert_eq!(file.apply(&[], None), Err(FailView::Edited));
-        drop(other);
-        file.close();
-        assert_eq!(test.open().cursor(), None);
-    }
-
-    #[test]
-    fn an_edit_while_the_node_is_down_is_noticed() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        file.apply(&[change("a", Some("1"))], Some(cursor(1)))
-            .unwrap();
-        file.close();
-        let edit = "DROP TRIGGER \"notes refuses DELETE\"; DELETE FROM notes";
-        test.elsewhere().execute_batch(edit).unwrap();
-        assert_eq!(test.open().cursor(), None);
-    }
-
-    #[test]
-    fn a_deleted_or_damaged_file_is_created_again() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        file.apply(&[change("a", Some("1"))], Some(cursor(1)))
-            .unwrap();
-        fs::remove_file(test.path()).unwrap();
-        assert_eq!(file.check(), Err(FailView::Gone));
-        drop(file);
-        test.open().close();
-        let damaged = OpenOptions::new().write(true).open(test.path()).unwrap();
-        damaged.write_all_at(&[0xaa; 200], 0).unwrap();
-        let file = test.open();
-        assert_eq!(file.cursor(), None);
-        assert!(test.names(ALL).is_empty());
-    }
-
-    #[test]
-    fn a_full_disk_leaves_the_last_state() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        file.apply(&[change("a", Some("1"))], Some(cursor(1)))
-            .unwrap();
-        let pages = "PRAGMA max_page_count = 1";
-        file.connection.execute_batch(pages).unwrap();
-        let long = format!("[{}]", "1,".repeat(100_000) + "1");
-        let full = file.apply(&[change("b", Some(&long))], Some(cursor(2)));
-        assert_eq!(full, Err(FailView::Full));
-        assert_eq!(test.names(ALL), ["a"]);
-        assert_eq!(file.cursor(), Some(cursor(1)));
-    }
-
-    #[test]
-    fn ten_thousand_shapes_are_no_more_than_rows() {
-        let test = TestFile::new();
-        let mut file = test.open();
-        let shapes: Vec<RowChange> = (0..10_000)
-            .map(|n| match n % 5 {
-                0 => format!(r#"{{"field{n}":{{"deep{n}":[{n}]}}}}"#),
-                1 => format!("[{n}]"),
-                2 => n.to_string(),
-                3 => format!(r#""{n}""#),
-                _ => format!(r#"{{"owner":[{n}],"title":null}}"#),
-            })
-            .enumerate()
-            .map(|(n, json)| change(&n.to_string(), Some(&json)))
-            .collect();
-        assert_eq!(file.apply(&shapes, Some(cursor(1))), Ok(true));
-        let count = "SELECT cast(count(*) AS TEXT) FROM notes WHERE value LIKE '%field%'";
-        assert_eq!(test.names(count), ["2000"]);
-        assert_eq!(
-            test.names("SELECT owner FROM notes WHERE name = '4'"),
-            ["[4]"]
-        );
-    }
-}
+mod tests;

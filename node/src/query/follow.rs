@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::copies::{ReadCopies, ShowValues, read_copies, rows_of};
 use super::file::FailView;
-use super::local::{LocalView, ViewChanged, ViewStage};
+use super::local::{ChangedNames, LocalView, ViewChanged, ViewStage};
 use crate::mesh::{Mesh, RequestError};
 use crate::resume::{CursorEvent, CursorWatch, WatchStart};
 
@@ -197,7 +197,7 @@ impl ViewFeed {
             file.begin_snapshot()?;
             Ok(ViewChanged {
                 stage: Some(ViewStage::Filling { keys: 0 }),
-                rows: false,
+                rows: None,
             })
         });
         begin.await
@@ -208,7 +208,7 @@ impl ViewFeed {
             file.end_snapshot(cursor)?;
             Ok(ViewChanged {
                 stage: Some(ViewStage::Following { cursor }),
-                rows: true,
+                rows: Some(ChangedNames::Any),
             })
         });
         end.await
@@ -233,7 +233,7 @@ impl ViewFeed {
         let (mesh, show) = (self.mesh.clone(), self.show);
         let write = self.view.change(move |file, definition| {
             let rows = rows_of(&mesh, show, &keys, definition);
-            let (stage, rows) = match place {
+            let (stage, has_changed) = match place {
                 ChangePlace::Listed(keys) => {
                     file.list(&rows)?;
                     (Some(ViewStage::Filling { keys }), false)
@@ -244,6 +244,8 @@ impl ViewFeed {
                 }
                 ChangePlace::Open => (None, file.apply(&rows, file.cursor())?),
             };
+            let rows = has_changed
+                .then(|| ChangedNames::Among(rows.into_iter().map(|it| it.name).collect()));
             Ok(ViewChanged { stage, rows })
         });
         write.await

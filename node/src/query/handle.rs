@@ -15,8 +15,8 @@ use super::definition::ViewDefinition;
 use super::error::{QueryError, SetView};
 use super::local::ViewStage;
 use super::node_views::NodeViews;
-use super::reader::{TIMEOUT, TIMEOUT_MAX, ViewQuery};
-use super::schema::check;
+use super::reader::{QueryScope, TIMEOUT, TIMEOUT_MAX, ViewQuery};
+use super::schema::{check, quoted};
 use crate::mesh::{Mesh, RequestError};
 
 /// A query in SQL, which runs when [`rows`](Self::rows) or [`live`](Self::live) is called.
@@ -85,6 +85,10 @@ pub struct ViewInfo {
     /// The names of the other members that keep the view.
     #[serde(default)]
     pub members: Vec<String>,
+    /// The names of up to 20 keys with values that are too long or too deep for a row. Their `value`
+    /// and their fields are null.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
 }
 
 /// The state of an SQL view on a node.
@@ -118,6 +122,7 @@ impl Mesh {
                 sql: sql.to_owned(),
                 parameters: Vec::new(),
                 timeout: TIMEOUT,
+                scope: QueryScope::default(),
             },
             invalid: None,
         }
@@ -150,8 +155,8 @@ impl Mesh {
             return Err(SetView::Reserved { namespace: name }.into());
         }
         let definition = definition.complete().map_err(SetView::from)?;
-        check(&definition).map_err(SetView::from)?;
-        let definition = definition.encode();
+        check(namespace, &definition).map_err(SetView::from)?;
+        let encoded = definition.encode();
         let set = self.call(move |node, clock| {
             let replication = node.replication_mut();
             let was_kept = replication.mirror_state(&name).is_some();
@@ -159,13 +164,15 @@ impl Mesh {
                 replication.keep_namespace(clock.now, &name)?;
             }
             let mut administration = replication.administer();
-            let set = administration.set_view(clock.wall_ms, &name, Some(&definition));
+            let set = administration.set_view(clock.wall_ms, &name, Some(&encoded));
             if set.is_err() && !was_kept {
                 replication.let_go(clock.now, &name);
             }
             Ok::<(), SetView>(set?)
         });
-        Ok(set.await.ok_or(RequestError::Stopped)??)
+        set.await.ok_or(RequestError::Stopped)??;
+        NodeViews::of(self).replaced(namespace, &definition).await;
+        Ok(())
     }
 
     /// Returns the SQL views of the mesh, or `None` if the node has stopped.
@@ -198,9 +205,27 @@ impl Mesh {
                 keys,
                 reason,
                 members,
+                skipped: Vec::new(),
             }
         });
-        Some(views.collect())
+        let mut views: Vec<ViewInfo> = views.collect();
+        for view in views
+            .iter_mut()
+            .filter(|view| view.state == ViewState::Current)
+        {
+            let table = quoted(&view.namespace);
+            let sql = format!(
+                "SELECT iif(typeof(name) = 'text', name, quote(name)) FROM {table} WHERE value IS NULL LIMIT 20"
+            );
+            let names = self
+                .query(&view.namespace, &sql)
+                .timeout(Duration::from_secs(1));
+            view.skipped = Box::pin(names.rows())
+                .await
+                .map(|names| names.rows)
+                .unwrap_or_default();
+        }
+        Some(views)
     }
 }
 
@@ -212,6 +237,12 @@ impl Query {
             Ok(value) => self.query.parameters.push(Cell::parameter(&value)),
             Err(error) => self.invalid = Some(error.to_string()),
         }
+        self
+    }
+
+    /// Returns the booleans, lists and objects in fields as such, instead of as 1, 0 and text.
+    pub const fn typed(mut self) -> Self {
+        self.query.scope.is_typed = true;
         self
     }
 

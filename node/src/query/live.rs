@@ -11,10 +11,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::answer::RowSet;
+use super::cell::Cell;
 use super::error::QueryError;
 use super::fresh::Awaited;
-use super::local::{LocalView, ViewProgress, ViewStage};
+use super::local::{LocalView, ViewProgress, ViewStage, until};
 use super::reader::ViewQuery;
+use super::tokens::tokens;
 use crate::mesh::Mesh;
 use crate::planted::{NodeBug, planted};
 
@@ -30,6 +32,7 @@ pub(super) struct LiveView {
     seen: Option<u64>,
     /// The time of the next run at the earliest.
     next_at: Instant,
+    reads_clock: bool,
     last: Option<Result<Arc<RowSet>, QueryError>>,
 }
 
@@ -37,6 +40,30 @@ pub(super) struct LiveView {
 const RUN_EVERY: Duration = Duration::from_millis(100);
 /// A query that takes long runs again after this multiple of its duration.
 const PAUSE_FACTOR: u32 = 3;
+/// The further pause after which a query that reads the clock runs without a change.
+const CLOCK_EVERY: Duration = Duration::from_millis(900);
+
+/// Whether a query may use the present time, in any of the spellings of SQLite.
+fn reads_clock(query: &ViewQuery) -> bool {
+    const WORDS: [&str; 6] = [
+        "'now'",
+        "'subsec'",
+        "'subsecond'",
+        "current_date",
+        "current_time",
+        "current_timestamp",
+    ];
+    const FUNCTIONS: [&str; 5] = ["date", "datetime", "julianday", "time", "unixepoch"];
+    let tokens = tokens(&query.sql);
+    let is_now = |it: &Cell| matches!(it, Cell::Text(text) if text.eq_ignore_ascii_case("now"));
+    query.parameters.iter().any(is_now)
+        || tokens.iter().enumerate().any(|(at, token)| {
+            let ends_after = |count: usize| tokens.get(at + count).is_some_and(|it| it.is(")"));
+            WORDS.iter().any(|word| token.is(word))
+                || FUNCTIONS.iter().any(|name| token.is(name)) && ends_after(2)
+                || token.is("strftime") && ends_after(3)
+        })
+}
 
 impl LiveView {
     pub(super) fn new(
@@ -48,6 +75,7 @@ impl LiveView {
         Self {
             mesh: mesh.clone(),
             progress: view.progress(),
+            reads_clock: reads_clock(&query),
             view,
             query,
             awaited,
@@ -63,7 +91,12 @@ impl LiveView {
     /// it must not be used any more.
     pub(super) async fn next(&mut self) -> Result<Arc<RowSet>, QueryError> {
         loop {
-            self.changed().await;
+            match self.reads_clock {
+                true => until(self.next_at + CLOCK_EVERY, self.changed())
+                    .await
+                    .unwrap_or_default(),
+                false => self.changed().await,
+            }
             if Handle::try_current().is_ok() {
                 sleep_until(self.next_at).await;
             }
@@ -101,14 +134,18 @@ impl LiveView {
     /// Waits until the rows may differ, or until the view has stopped or continued to follow the
     /// changes.
     async fn changed(&mut self) {
-        let Some(seen) = self.seen else {
+        let Some(seen) = &mut self.seen else {
             return;
         };
         let has_failed = matches!(self.last, Some(Err(_)));
         let changed = self.progress.wait_for(|progress| {
             let follows = matches!(progress.stage, ViewStage::Following { .. });
             let has_ended = progress.stage == ViewStage::Ended;
-            progress.changes != seen || follows == has_failed || has_ended
+            let has_changed = progress.concerns(&self.query.scope, *seen);
+            if !has_changed {
+                *seen = progress.changes;
+            }
+            has_changed || follows == has_failed || has_ended
         });
         if changed.await.is_err() {
             tracing::trace!("the view has gone");

@@ -1,5 +1,6 @@
 //! A view on this node: its file, its progress, and the connections that answer queries.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,16 +8,18 @@ use std::time::Duration;
 
 use meshwork_sync::{Cursor, MirrorState};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::answer::RowSet;
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::{FailView, ViewFile, remove};
-use super::reader::{ReadRows, ViewQuery, ViewReader};
+use super::own_rows::RowCopies;
+use super::places::QueryPlaces;
+use super::reader::{QueryScope, ReadRows, ViewQuery, ViewReader};
 use crate::locked::Locked;
 
 /// A view that this node keeps.
@@ -32,8 +35,8 @@ pub(super) struct LocalView {
     /// The reason why the writer has to check the file.
     doubt: Locked<Option<FailView>>,
     doubted: Notify,
-    /// Permits for queries.
-    places: Arc<Semaphore>,
+    places: QueryPlaces,
+    copies: RowCopies,
     /// The state of the mirror, and when it was determined.
     mirror: Locked<Option<(Instant, MirrorState)>>,
 }
@@ -52,6 +55,29 @@ pub(super) struct ViewProgress {
     pub(super) stage: ViewStage,
     /// Grows with each change of the rows.
     pub(super) changes: u64,
+    /// The last changes, the latest first.
+    recent: VecDeque<ChangedNames>,
+}
+
+/// The rows that a change has touched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ChangedNames {
+    Any,
+    Among(Vec<Vec<u8>>),
+}
+
+/// The number of changes with known names.
+const RECENT_MAX: usize = 64;
+
+impl ViewProgress {
+    /// Whether the rows of a client may have changed since the view had this number of changes.
+    pub(super) fn concerns(&self, scope: &QueryScope, seen: u64) -> bool {
+        let mut recent = self.recent.iter();
+        (seen..self.changes).any(|_| match recent.next() {
+            Some(ChangedNames::Among(names)) => names.iter().any(|name| scope.covers(name)),
+            Some(ChangedNames::Any) | None => true,
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +93,10 @@ pub(super) enum ViewStage {
 }
 
 /// Maximum number of queries that a view answers at the same time.
-const QUERIES_MAX: u32 = 4;
+const QUERIES_MAX: u32 = 8;
+/// The pause before old text is erased, and its multiple of the time that the last erasure took.
+const ERASE_AFTER: Duration = Duration::from_secs(1);
+const ERASE_PAUSE_FACTOR: u32 = 100;
 /// The time for queries in progress to end before the file is closed.
 const QUERIES_END: Duration = Duration::from_secs(2);
 /// The state of a mirror is determined at most this often, because this looks at all partitions.
@@ -78,6 +107,7 @@ impl LocalView {
         let progress = ViewProgress {
             stage: ViewStage::Filling { keys: 0 },
             changes: 0,
+            recent: VecDeque::new(),
         };
         Self {
             namespace,
@@ -88,7 +118,8 @@ impl LocalView {
             progress: watch::Sender::new(progress),
             doubt: Locked::default(),
             doubted: Notify::new(),
-            places: Arc::new(Semaphore::new(QUERIES_MAX as usize)),
+            places: QueryPlaces::new(QUERIES_MAX),
+            copies: RowCopies::default(),
             mirror: Locked::default(),
         }
     }
@@ -99,7 +130,7 @@ impl LocalView {
 
     pub(super) fn set_stage(&self, stage: ViewStage) {
         let stage = Some(stage);
-        self.report(ViewChanged { stage, rows: false });
+        self.report(ViewChanged { stage, rows: None });
     }
 
     /// Reports a change. A view that has ended stays so.
@@ -108,7 +139,11 @@ impl LocalView {
             if progress.stage == ViewStage::Ended {
                 return false;
             }
-            progress.changes += u64::from(rows);
+            if let Some(rows) = rows {
+                progress.changes += 1;
+                progress.recent.push_front(rows);
+                progress.recent.truncate(RECENT_MAX);
+            }
             if let Some(stage) = stage {
                 progress.stage = stage;
             }
@@ -173,11 +208,41 @@ impl LocalView {
         .await
     }
 
+    /// Erases the text of deleted and overwritten values from the file, until the future is dropped.
+    /// A mirror does not learn of a purge, so it treats each such value as a secret.
+    pub(super) async fn erase_remains(self: &Arc<Self>) {
+        let (mut progress, mut worked) = (self.progress(), Duration::ZERO);
+        let has_remains =
+            |view: &Self| Ok(view.file.lock().as_ref().is_some_and(ViewFile::has_remains));
+        let step = |view: &Self| {
+            let (mut file, begun) = (view.file.lock(), Instant::now());
+            Ok((
+                file.as_mut().ok_or(FailView::Gone)?.erase()?,
+                begun.elapsed(),
+            ))
+        };
+        while progress.changed().await.is_ok() {
+            sleep(ERASE_AFTER.max(std::mem::take(&mut worked) * ERASE_PAUSE_FACTOR)).await;
+            if self.on_disk(has_remains).await != Ok(true) {
+                continue;
+            }
+            progress.mark_changed();
+            // The next change meets the same error, and reports it.
+            while let Ok((is_done, took)) = self.on_disk(step).await {
+                worked += took;
+                if is_done {
+                    break;
+                }
+                sleep(took).await;
+            }
+        }
+    }
+
     /// Closes the file in an orderly way. The view answers no further query.
     pub(super) async fn close(self: &Arc<Self>) {
         self.set_stage(ViewStage::Ended);
         // Until its last reader has ended, SQLite leaves changes in the journal.
-        let readers = self.places.acquire_many(QUERIES_MAX);
+        let readers = self.places.take_all();
         let _ended = until(Instant::now() + QUERIES_END, readers).await;
         let close = |view: &Self| {
             view.readers.lock().idle.clear();
@@ -219,8 +284,8 @@ impl LocalView {
 pub(super) struct ViewChanged {
     /// The new stage. `None` if the place of the view is the same.
     pub(super) stage: Option<ViewStage>,
-    /// Whether any row has changed.
-    pub(super) rows: bool,
+    /// `None` if no row has changed.
+    pub(super) rows: Option<ChangedNames>,
 }
 
 impl LocalView {
@@ -231,8 +296,8 @@ impl LocalView {
         day_ms: i64,
         deadline: Instant,
     ) -> Result<Option<RowSet>, QueryError> {
-        let place = Arc::clone(&self.places).acquire_owned();
-        let place = until(deadline, place).await.and_then(Result::ok);
+        let place = self.places.take(&query.scope.client);
+        let place = until(deadline, place).await.flatten();
         let place = place.ok_or(QueryError::Busy)?;
         let (view, query) = (Arc::clone(self), Arc::clone(query));
         let cancelled = CancellationToken::new();
@@ -263,7 +328,7 @@ impl LocalView {
         };
         let reader = match idle {
             Some(reader) => reader,
-            None => match ViewReader::open(&self.path, &self.namespace) {
+            None => match ViewReader::open(&self.path, &self.namespace, &self.definition) {
                 Ok(reader) => reader,
                 Err(error) => {
                     tracing::debug!(%error, "the file of a view cannot be read");
@@ -272,7 +337,7 @@ impl LocalView {
                 }
             },
         };
-        let read = reader.read(query, day_ms, cancelled);
+        let read = reader.read(query, day_ms, cancelled, &self.copies);
         let mut readers = self.readers.lock();
         if readers.opened != opened {
             return Ok(None);
@@ -323,7 +388,7 @@ impl LocalView {
         match expired.and_then(|file| file.expire(day_ms)) {
             Ok(()) => self.report(ViewChanged {
                 stage: None,
-                rows: true,
+                rows: Some(ChangedNames::Any),
             }),
             Err(reason) => self.doubt(reason),
         }

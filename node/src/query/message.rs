@@ -69,6 +69,31 @@ const PART_BYTES: usize = 256 << 10;
 /// The longest message. An answer is shorter.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
+/// The beginning of a request that a member must not answer without knowing its scope. For earlier
+/// releases, this is a namespace that is not UTF-8, so they close the stream.
+const SCOPED: [u8; 2] = [1, 0xff];
+
+impl AskedQuery {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let scope = &self.query.scope;
+        let begin = if scope.within.is_some() || scope.is_typed {
+            SCOPED.to_vec()
+        } else {
+            Vec::new()
+        };
+        postcard::to_extend(&(self, scope), begin).expect("a request has known lengths")
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let scoped = bytes.strip_prefix(&SCOPED);
+        let (mut asked, rest) = postcard::take_from_bytes::<Self>(scoped.unwrap_or(bytes)).ok()?;
+        if scoped.is_some() || !rest.is_empty() {
+            asked.query.scope = postcard::from_bytes(rest).ok()?;
+        }
+        Some(asked)
+    }
+}
+
 impl SentState {
     pub(super) fn of(rows: &RowSet) -> Self {
         Self {
@@ -94,6 +119,10 @@ impl SentState {
 /// Sends a message.
 pub(super) async fn send(sender: &mut ContentSender, message: &impl Serialize) -> io::Result<()> {
     let message = postcard::to_allocvec(message).map_err(io::Error::other)?;
+    send_bytes(sender, &message).await
+}
+
+pub(super) async fn send_bytes(sender: &mut ContentSender, message: &[u8]) -> io::Result<()> {
     let mut parts = message.chunks(PART_BYTES).peekable();
     while let Some(part) = parts.next() {
         let is_last = u8::from(parts.peek().is_none());
@@ -111,6 +140,13 @@ impl MessageReader {
     /// Returns the next message, or `None` at the end of the stream. Dropping the future loses
     /// nothing.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
+        let message = self.next_bytes().await?;
+        message
+            .map(|it| postcard::from_bytes(&it).map_err(io::Error::other))
+            .transpose()
+    }
+
+    pub(super) async fn next_bytes(&mut self) -> io::Result<Option<Vec<u8>>> {
         while let Some(frame) = self.receiver.next().await? {
             let (is_last, part) = frame.split_first().ok_or(io::ErrorKind::InvalidData)?;
             if self.parts.len() + part.len() > MESSAGE_BYTES_MAX {
@@ -118,9 +154,7 @@ impl MessageReader {
             }
             self.parts.extend_from_slice(part);
             if *is_last == 1 {
-                let message = std::mem::take(&mut self.parts);
-                let message = postcard::from_bytes(&message).map_err(io::Error::other)?;
-                return Ok(Some(message));
+                return Ok(Some(std::mem::take(&mut self.parts)));
             }
         }
         Ok(None)
@@ -147,18 +181,28 @@ mod tests {
             Cell::Bytes(vec![0xff]),
             Cell::Json("[1]".into()),
         ];
-        let asked = AskedQuery {
+        let mut asked = AskedQuery {
             query: ViewQuery {
                 namespace: "notes".into(),
                 sql: "SELECT ?".into(),
                 parameters: cells.clone(),
                 timeout: Duration::from_millis(1_500),
+                scope: crate::query::QueryScope::default(),
             },
             seen: Vec::new(),
             is_live: true,
             share: None,
         };
-        assert_eq!(sent(&asked), asked);
+        let earlier_release =
+            |asked: &AskedQuery| postcard::from_bytes::<AskedQuery>(&asked.encode()).ok();
+        assert_eq!(earlier_release(&asked).as_ref(), Some(&asked));
+        assert_eq!(
+            AskedQuery::decode(&postcard::to_allocvec(&asked).unwrap()).as_ref(),
+            Some(&asked)
+        );
+        asked.query.scope.within = Some(vec![b"ann/".into()]);
+        assert_eq!(earlier_release(&asked), None);
+        assert_eq!(AskedQuery::decode(&asked.encode()), Some(asked));
         let rows = RowSet {
             columns: vec!["a".into()],
             rows: vec![cells],

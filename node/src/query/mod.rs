@@ -7,7 +7,8 @@
 //! 2. The view follows the changes of the node (`follow`). Each changed key becomes a row, which is
 //!    written in one transaction with the cursor behind the change (`file`).
 //! 3. A connection that can only read answers queries within limits (`reader`), once the view is
-//!    current (`fresh`). Live queries run again after changes (`live`).
+//!    current (`fresh`). Live queries run again after changes (`live`). A client that may read only
+//!    some keys queries a copy of their rows (`own_rows`).
 //! 4. A node without a view asks a member that has one (`remote`, `serve`).
 //! 5. If no member has one, the replicas scan their shares of the keys, and the node combines their
 //!    results (`combine`). Only some queries can be split in this way (`split`).
@@ -21,21 +22,29 @@ mod cell;
 mod combine;
 mod copies;
 mod definition;
+mod erase;
 mod error;
 mod file;
 mod follow;
 mod fresh;
 mod handle;
+mod json_text;
+mod json_types;
 mod live;
 mod local;
+mod math;
 mod message;
 mod node_views;
+mod own_rows;
+mod places;
 mod reader;
 mod remote;
+mod restrict;
 mod row;
 mod scan;
 mod schema;
 mod scratch;
+mod search;
 mod serve;
 mod splice;
 mod split;
@@ -52,7 +61,8 @@ pub(crate) use cell::Cell;
 pub use definition::{InvalidView, ViewDefinition};
 pub use error::{QueryError, SetView, SqlPlace};
 pub use handle::{LiveQuery, Query, ViewInfo, ViewState};
+pub use json_types::compare_digits_too;
 pub(crate) use node_views::start;
-pub use reader::limit_query_memory;
-pub(crate) use reader::{TIMEOUT, ViewQuery};
+pub(crate) use reader::{QueryScope, TIMEOUT, ViewQuery};
+pub use restrict::limit_query_memory;
 pub(crate) use splice::{RowSplice, differences};

@@ -18,6 +18,7 @@ use super::error::QueryError;
 use super::file::{is_view, remove};
 use super::follow::ViewFeed;
 use super::local::LocalView;
+use super::reader::TIMEOUT;
 use super::scan::Scanner;
 use super::serve::serve_all;
 use crate::locked::Locked;
@@ -65,6 +66,19 @@ impl NodeViews {
 
     pub(super) fn find(&self, namespace: &str) -> Option<Arc<LocalView>> {
         self.views.lock().get(namespace).cloned()
+    }
+
+    /// Waits until a view with another definition has ended, so that it answers no further query.
+    pub(super) async fn replaced(&self, namespace: &str, definition: &ViewDefinition) {
+        let changed = self.changed.notified();
+        if self
+            .find(namespace)
+            .is_some_and(|view| view.definition != *definition)
+        {
+            timeout_at(Instant::now() + TIMEOUT, changed)
+                .await
+                .unwrap_or_default();
+        }
     }
 
     /// Returns the view of a namespace. If its definition is new on this node, this waits until the
@@ -196,6 +210,7 @@ impl ViewKeeper {
             tokio::select! {
                 () = stopped => {}
                 () = feed.run() => {}
+                () = feed.view.erase_remains() => {}
             }
             feed.view.close().await;
         });

@@ -1,24 +1,23 @@
 //! Answers queries of applications from the file of a view.
-//!
-//! The SQL comes from clients that may read the namespace and nothing else. SQLite therefore opens
-//! the file for reading only, in its defensive mode, and asks an authorizer about each action of a
-//! statement. Time, memory, rows and the length of an answer are limited.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rusqlite::config::DbConfig;
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{RowSet, distinct};
 use super::cell::{Cell, CellContent};
+use super::definition::ViewDefinition;
 use super::error::{QueryError, SqlPlace};
+use super::json_types::{AnswerColumn, TypedSql};
+use super::own_rows::{OwnRows, RowCopies};
+use super::restrict::{QueryBrake, QueryGuard, restrict};
 use super::schema::{JSON_COLUMNS, ViewTables};
-use crate::locked::Locked;
+use super::search::{SEPARATOR, with_searched_texts};
+use super::{math, search};
 use crate::planted::{NodeBug, planted};
 
 /// A connection that answers one query at a time.
@@ -28,14 +27,8 @@ pub(super) struct ViewReader {
     tables: ViewTables,
     /// The columns of the table that contain JSON.
     json_columns: Vec<String>,
-    brake: Arc<Locked<QueryBrake>>,
-}
-
-/// The conditions under which a query ends early.
-#[derive(Debug)]
-struct QueryBrake {
-    until: Instant,
-    cancelled: CancellationToken,
+    definition: ViewDefinition,
+    guard: Arc<QueryGuard>,
 }
 
 /// A query of a client.
@@ -45,6 +38,19 @@ pub(crate) struct ViewQuery {
     pub(crate) sql: String,
     pub(crate) parameters: Vec<Cell>,
     pub(crate) timeout: Duration,
+    /// A request to another member has this at its end.
+    #[serde(skip)]
+    pub(crate) scope: QueryScope,
+}
+
+/// The client of a query, its rows, and the form of its answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct QueryScope {
+    pub(crate) client: String,
+    /// The beginnings of the names that the client may read, or `None` for all names.
+    pub(crate) within: Option<Vec<Vec<u8>>>,
+    /// Whether booleans, lists and objects are returned as such.
+    pub(crate) is_typed: bool,
 }
 
 /// The rows that a query has read, or the reason why the writer of the view has to act first.
@@ -65,47 +71,48 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// The longest time for a query, and the default.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of steps of SQLite's virtual machine between two looks at the clock.
-const STEPS: i32 = 10_000;
-/// Maximum length of a query, and of any value in it.
-const LIMITS: [(Limit, i32); 7] = [
-    (Limit::SQLITE_LIMIT_LENGTH, 4 << 20),
-    (Limit::SQLITE_LIMIT_SQL_LENGTH, 64 << 10),
-    (Limit::SQLITE_LIMIT_COLUMN, 100),
-    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
-    (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),
-    (Limit::SQLITE_LIMIT_ATTACHED, 0),
-    (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
-];
-const SWITCHES: [(DbConfig, bool); 6] = [
-    (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true),
-    (DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false),
-    // Only the writer may write the journal into the file.
-    (DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true),
-    (DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false),
-    // A text in double quotes is a column. Otherwise, a mistyped column would be taken for a text.
-    (DbConfig::SQLITE_DBCONFIG_DQS_DML, false),
-    (DbConfig::SQLITE_DBCONFIG_DQS_DDL, false),
-];
+/// The longest value in a query. The texts in the full-text index are longer than those in rows.
+const LENGTH_MAX: i32 = 4 << 20;
+const SEARCHED_LENGTH_MAX: i32 = 48 << 20;
+
+impl QueryScope {
+    pub(super) fn covers(&self, name: &[u8]) -> bool {
+        self.within
+            .as_ref()
+            .is_none_or(|all| all.iter().any(|prefix| name.starts_with(prefix)))
+    }
+}
 
 impl ViewReader {
-    pub(super) fn open(path: &Path, namespace: &str) -> rusqlite::Result<Self> {
+    pub(super) fn open(
+        path: &Path,
+        namespace: &str,
+        definition: &ViewDefinition,
+    ) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        Self::over(Connection::open_with_flags(path, flags)?, namespace)
+        Self::over(
+            Connection::open_with_flags(path, flags)?,
+            namespace,
+            definition,
+        )
     }
 
     /// Restricts a connection to a database with a table for this namespace.
-    pub(super) fn over(mut connection: Connection, namespace: &str) -> rusqlite::Result<Self> {
-        let brake = Arc::new(Locked::new(QueryBrake {
-            until: Instant::now(),
-            cancelled: CancellationToken::new(),
-        }));
-        restrict(&mut connection, &brake)?;
+    pub(super) fn over(
+        mut connection: Connection,
+        namespace: &str,
+        definition: &ViewDefinition,
+    ) -> rusqlite::Result<Self> {
+        math::register(&connection)?;
+        search::register_for_reader(&connection, definition)?;
+        connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, LENGTH_MAX)?;
+        let guard = restrict(&mut connection, namespace)?;
         Ok(Self {
             connection,
             tables: ViewTables::of(namespace),
             json_columns: JSON_COLUMNS.map(str::to_owned).into(),
-            brake,
+            definition: definition.clone(),
+            guard,
         })
     }
 
@@ -130,7 +137,7 @@ impl ViewReader {
         until: Instant,
         cancelled: CancellationToken,
     ) -> Result<RowSet, QueryError> {
-        *self.brake.lock() = QueryBrake { until, cancelled };
+        *self.guard.brake.lock() = QueryBrake { until, cancelled };
         let statement = self.prepared(&query.sql);
         let rows = statement.and_then(|mut it| Ok(self.rows(&mut it, &query.parameters)?));
         rows.map_err(|failure| self.refusal(failure, query))
@@ -142,22 +149,26 @@ impl ViewReader {
         query: &ViewQuery,
         day_ms: i64,
         cancelled: CancellationToken,
+        copies: &RowCopies,
     ) -> Result<ReadRows, QueryError> {
-        *self.brake.lock() = QueryBrake {
+        *self.guard.brake.lock() = QueryBrake {
             until: Instant::now() + query.timeout,
             cancelled,
         };
-        self.read_consistently(query, day_ms).or_else(|failure| {
-            let code = match &failure {
-                ReadFailure::Sqlite(error) => error.sqlite_error_code(),
-                ReadFailure::Query(_) => None,
-            };
-            match code {
-                Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Ok(ReadRows::Damaged),
-                Some(ErrorCode::CannotOpen) => Ok(ReadRows::Gone),
-                Some(_) | None => Err(self.refusal(failure, query)),
-            }
-        })
+        self.read_consistently(query, day_ms, copies)
+            .or_else(|failure| {
+                let code = match &failure {
+                    ReadFailure::Sqlite(error) => error.sqlite_error_code(),
+                    ReadFailure::Query(_) => None,
+                };
+                match code {
+                    Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
+                        Ok(ReadRows::Damaged)
+                    }
+                    Some(ErrorCode::CannotOpen) => Ok(ReadRows::Gone),
+                    Some(_) | None => Err(self.refusal(failure, query)),
+                }
+            })
     }
 
     fn refusal(&self, reason: ReadFailure, query: &ViewQuery) -> QueryError {
@@ -171,7 +182,12 @@ impl ViewReader {
     }
 
     /// Reads the state of the view and the rows in one transaction, so that they belong together.
-    fn read_consistently(&self, query: &ViewQuery, day_ms: i64) -> Result<ReadRows, ReadFailure> {
+    fn read_consistently(
+        &self,
+        query: &ViewQuery,
+        day_ms: i64,
+        copies: &RowCopies,
+    ) -> Result<ReadRows, ReadFailure> {
         let transaction = self.connection.unchecked_transaction()?;
         let ViewTables { rows, state, .. } = &self.tables;
         let read = format!("SELECT cursor FROM {state}");
@@ -192,13 +208,117 @@ impl ViewReader {
         if has_expired && !planted(NodeBug::ExpiredStay) {
             return Ok(ReadRows::Expired);
         }
-        let mut answer = self.rows(&mut self.checked(query)?, &query.parameters)?;
+        let mut answer = match &query.scope.within {
+            Some(prefixes) => self.answer_within(query, prefixes, copies)?,
+            None => self.answer(query)?,
+        };
         answer.age.cursor = cursor;
         Ok(ReadRows::Rows(answer))
     }
 
+    /// Answers a query from a copy of the rows with these beginnings of their names.
+    fn answer_within(
+        &self,
+        query: &ViewQuery,
+        prefixes: &[Vec<u8>],
+        copies: &RowCopies,
+    ) -> Result<RowSet, ReadFailure> {
+        let (mut definition, brake) = (self.definition.clone(), self.guard.brake.lock().clone());
+        if with_searched_texts(&query.sql, &self.tables).is_none() {
+            definition.search.clear();
+        }
+        self.connection
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, SEARCHED_LENGTH_MAX)?;
+        let own = OwnRows::find(&self.connection, &self.tables, definition, prefixes)?;
+        let copy = copies
+            .take(own.digest)
+            .map_or_else(|| own.copy(|| brake.is_over()), Ok);
+        // A failure of the temporary file must not be taken for damage of the view.
+        let copy = copy.map_err(|error| self.refusal(error.into(), query))?;
+        *copy.guard.brake.lock() = brake;
+        let answer = copy.answer(query);
+        copies.keep(own.digest, copy);
+        answer
+    }
+
+    fn answer(&self, query: &ViewQuery) -> Result<RowSet, ReadFailure> {
+        let mut statement = self.checked(query)?;
+        let columns = distinct(statement.column_names().map(str::to_owned));
+        let typed = self.typed(query);
+        let sql = typed.as_ref().map_or(&query.sql, |typed| &typed.sql);
+        let searched = with_searched_texts(sql, &self.tables);
+        let length_max = searched
+            .as_ref()
+            .map_or(LENGTH_MAX, |_| SEARCHED_LENGTH_MAX);
+        self.connection
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max)?;
+        if let Some(Ok(rewritten)) = searched.as_ref().map(|sql| self.prepared(sql)) {
+            statement = rewritten;
+        } else if typed.is_some() {
+            statement = self.prepared(sql)?;
+        }
+        let mut answer = self.rows(&mut statement, &query.parameters)?;
+        if searched.is_some() {
+            let origins = statement.columns_with_metadata();
+            let is_stored: Vec<bool> = origins
+                .map(|it| it.table_name() == Some(&*self.tables.namespace))
+                .collect();
+            for cell in answer
+                .rows
+                .iter_mut()
+                .flat_map(|row| row.iter_mut().zip(&is_stored))
+            {
+                if let (Cell::Text(text), false) = cell {
+                    text.retain(|letter| letter != SEPARATOR);
+                }
+            }
+        }
+        if let Some(typed) = typed {
+            typed.apply(&mut answer);
+        }
+        Ok(RowSet { columns, ..answer })
+    }
+
+    /// Returns a valid query with columns for its types, if its client wants these.
+    pub(super) fn typed(&self, query: &ViewQuery) -> Option<TypedSql> {
+        let statement = query
+            .scope
+            .is_typed
+            .then(|| self.prepared(&query.sql))?
+            .ok()?;
+        let columns = statement.columns_with_metadata().map(|column| {
+            let origin = column
+                .origin_name()
+                .filter(|_| column.table_name() == Some(&*self.tables.namespace));
+            AnswerColumn {
+                name: column.name().to_owned(),
+                path: origin.and_then(|name| self.definition.path_of(name)),
+            }
+        });
+        let is_valid = |sql: &str| self.prepared(sql).is_ok();
+        Some(TypedSql::of(
+            &query.sql,
+            &columns.collect::<Vec<_>>(),
+            &self.tables,
+            is_valid,
+        ))
+    }
+
     fn prepared(&self, sql: &str) -> Result<Statement<'_>, ReadFailure> {
-        let statement = self.connection.prepare(sql)?;
+        *self.guard.internal.lock() = None;
+        let mut statement = self.connection.prepare(sql)?;
+        // At its first use, the full-text index reads its own settings.
+        if self.guard.internal.lock().take().is_some() {
+            statement = self.connection.prepare(sql)?;
+        }
+        if let Some(table) = self.guard.internal.lock().take() {
+            let message = format!("the table {table} is internal, and cannot be read");
+            return Err(QueryError::Sql {
+                message,
+                place: None,
+            }
+            .into());
+        }
         match statement.column_count() > 0 && statement.readonly() {
             true => Ok(statement),
             false => Err(QueryError::Writes.into()),
@@ -277,19 +397,6 @@ impl ViewReader {
     }
 }
 
-/// Limits the memory that SQLite may take in this process.
-///
-/// The limit applies to all connections of the process. Only a program that has no other use for
-/// SQLite should therefore set it.
-pub fn limit_query_memory(bytes: usize) {
-    let limited = Connection::open_in_memory().and_then(|connection| {
-        connection.execute_batch(&format!("PRAGMA hard_heap_limit = {bytes}"))
-    });
-    if let Err(error) = limited {
-        tracing::warn!(%error, "the memory of queries has no limit");
-    }
-}
-
 /// The reason why a query failed, before it has a message.
 enum ReadFailure {
     Query(QueryError),
@@ -307,65 +414,6 @@ impl From<rusqlite::Error> for ReadFailure {
         Self::Sqlite(error)
     }
 }
-
-/// Restricts a connection to what clients may do.
-fn restrict(connection: &mut Connection, brake: &Arc<Locked<QueryBrake>>) -> rusqlite::Result<()> {
-    connection.execute_batch(
-        "PRAGMA query_only = 1; PRAGMA cache_size = -8192; PRAGMA temp_store = MEMORY;",
-    )?;
-    for (switch, is_on) in SWITCHES {
-        connection.set_db_config(switch, is_on)?;
-    }
-    for (limit, most) in LIMITS {
-        connection.set_limit(limit, most)?;
-    }
-    let brake = Arc::clone(brake);
-    let is_over = move || {
-        let brake = brake.lock();
-        Instant::now() > brake.until || brake.cancelled.is_cancelled()
-    };
-    connection.progress_handler(STEPS, Some(is_over))?;
-    connection.authorizer(Some(authorize))
-}
-
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "everything else is forbidden, also in later releases of SQLite"
-)]
-fn authorize(context: AuthContext<'_>) -> Authorization {
-    match context.action {
-        AuthAction::Select | AuthAction::Recursive | AuthAction::Transaction { .. } => {
-            Authorization::Allow
-        }
-        AuthAction::Read { .. } => Authorization::Allow,
-        AuthAction::Function { function_name }
-            if !FORBIDDEN_FUNCTIONS.contains(&function_name.to_ascii_lowercase().as_str()) =>
-        {
-            Authorization::Allow
-        }
-        // The full-text index reads `data_version`.
-        AuthAction::Pragma {
-            pragma_name,
-            pragma_value,
-        } if (pragma_name == "data_version" && pragma_value.is_none())
-            || READABLE_PRAGMAS.contains(&pragma_name) =>
-        {
-            Authorization::Allow
-        }
-        _ => Authorization::Deny,
-    }
-}
-
-/// Functions that load code.
-const FORBIDDEN_FUNCTIONS: [&str; 2] = ["load_extension", "fts3_tokenizer"];
-/// Pragmas that describe the tables of the view.
-const READABLE_PRAGMAS: [&str; 5] = [
-    "index_info",
-    "index_list",
-    "table_info",
-    "table_list",
-    "table_xinfo",
-];
 
 /// Returns the failure of a query for an error of SQLite.
 pub(super) fn failure(error: &rusqlite::Error, sql: &str) -> QueryError {
@@ -406,7 +454,6 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::query::definition::ViewDefinition;
     use crate::query::file::{RowChange, ViewFile};
     use crate::query::row::ViewRow;
 
@@ -415,7 +462,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notes.db");
         let definition = ViewDefinition::new().column("due", "$.due");
-        let mut file = ViewFile::open(&path, "notes", &definition.complete().unwrap()).unwrap();
+        let mut file = ViewFile::open(&path, "notes", &definition).unwrap();
         let rows: Vec<RowChange> = (b'a'..)
             .zip(values)
             .map(|(name, json)| RowChange {
@@ -426,7 +473,7 @@ mod tests {
         let cursor: Cursor = "00000000000000ff-1-1".parse().unwrap();
         file.apply(&rows, Some(cursor)).unwrap();
         file.close();
-        let reader = ViewReader::open(&path, "notes").unwrap();
+        let reader = ViewReader::open(&path, "notes", &definition).unwrap();
         (folder, reader)
     }
 
@@ -436,11 +483,12 @@ mod tests {
             sql: sql.into(),
             parameters: Vec::new(),
             timeout: Duration::from_secs(20),
+            scope: QueryScope::default(),
         }
     }
 
     fn read(reader: &ViewReader, query: &ViewQuery) -> Result<RowSet, QueryError> {
-        match reader.read(query, 0, CancellationToken::new())? {
+        match reader.read(query, 0, CancellationToken::new(), &RowCopies::default())? {
             ReadRows::Rows(rows) => Ok(rows),
             ReadRows::Incomplete | ReadRows::Expired | ReadRows::Damaged | ReadRows::Gone => {
                 panic!("the view is complete")
@@ -502,9 +550,9 @@ mod tests {
             .unwrap()
             .execute_batch("CREATE TABLE notes (name TEXT)")
             .unwrap();
-        let reader = ViewReader::open(&foreign, "notes").unwrap();
+        let reader = ViewReader::open(&foreign, "notes", &ViewDefinition::new()).unwrap();
         let all = query("SELECT * FROM notes");
-        let read = reader.read(&all, 0, CancellationToken::new());
+        let read = reader.read(&all, 0, CancellationToken::new(), &RowCopies::default());
         assert!(matches!(read, Ok(ReadRows::Gone)));
     }
 
@@ -519,7 +567,11 @@ mod tests {
         let cancelled = CancellationToken::new();
         cancelled.cancel();
         endless.timeout = Duration::from_secs(60);
-        assert!(reader.read(&endless, 0, cancelled).is_err());
+        assert!(
+            reader
+                .read(&endless, 0, cancelled, &RowCopies::default())
+                .is_err()
+        );
         let many = read(&reader, &query(&format!("{numbers} SELECT x FROM n"))).unwrap();
         assert_eq!((many.rows.len(), many.more), (ROWS_MAX, true));
         let long = read(&reader, &query("SELECT zeroblob(100000000)"));

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::answer::RowSet;
 use super::error::QueryError;
-use super::message::{AskedQuery, MessageReader, SentAnswer, send};
+use super::message::{AskedQuery, MessageReader, SentAnswer, send_bytes};
 use super::scan::ScannedShare;
 use super::splice::apply;
 use crate::mesh::Mesh;
@@ -90,7 +90,7 @@ impl RemoteView {
         let answer = async {
             let stream = net.open_query_stream(peer).await;
             let mut stream = stream.map_err(|_closed| QueryError::Disconnected)?;
-            let sent = send(&mut stream.sender, asked).await;
+            let sent = send_bytes(&mut stream.sender, &asked.encode()).await;
             sent.map_err(|_broken| QueryError::Disconnected)?;
             let mut remote = Self {
                 peer,

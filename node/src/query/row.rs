@@ -5,16 +5,16 @@ use std::borrow::Cow;
 use meshwork_crdt::Object;
 use rusqlite::types::ValueRef;
 use serde::Deserialize;
-use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::cell::{Cell, is_json};
 use super::definition::ViewDefinition;
+use super::json_text::{add_texts, is_deeper};
 
 /// The content of a row, apart from the name of its key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ViewRow {
-    /// The value in JSON, or `Null` if it is too long for a row.
+    /// The value in JSON, or `Null` if it is too long or too deep for a row.
     pub(super) value: Cell,
     pub(super) kind: String,
     /// A list of all concurrent values in JSON, if there are several.
@@ -43,6 +43,8 @@ struct ShownKind<'a> {
 
 /// The longest value in a row, in bytes. The full-text index also contains the words of longer ones.
 pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The deepest value that SQLite reads. A deeper one would fail every query that reads a field.
+const DEPTH_MAX: usize = 1_000;
 /// The fields that the API adds to the elements of maps and lists.
 const ADDED_FIELDS: [&str; 2] = ["kind", "element"];
 
@@ -67,7 +69,7 @@ impl ViewRow {
         Some(Self {
             kind: first.kind.clone().into_owned(),
             siblings: (siblings.len() > 1).then(|| list(&siblings)),
-            value: match bytes > VALUE_BYTES_MAX {
+            value: match bytes > VALUE_BYTES_MAX || is_deeper(&value, DEPTH_MAX) {
                 true => Cell::Null,
                 false => Cell::of_json(value),
             },
@@ -165,10 +167,12 @@ fn list(values: &[Cow<'_, str>]) -> String {
     let bytes: usize = values.iter().map(|value| value.len() + 1).sum();
     let values: Vec<&str> = values
         .iter()
-        .map(|value| match bytes > VALUE_BYTES_MAX {
-            true => "null",
-            false => &**value,
-        })
+        .map(
+            |value| match bytes > VALUE_BYTES_MAX || is_deeper(value, DEPTH_MAX - 1) {
+                true => "null",
+                false => &**value,
+            },
+        )
         .collect();
     format!("[{}]", values.join(","))
 }
@@ -181,35 +185,10 @@ fn words(kinds: &[ShownKind<'_>]) -> String {
             false => &[],
         };
         for value in kind.all() {
-            if let Ok(value) = serde_json::from_str(&value) {
-                add_words(&value, added, &mut words);
-            }
+            add_texts(&value, added, &mut words);
         }
     }
     words
-}
-
-/// Adds the texts in a value, without the names of its fields.
-fn add_words(value: &Json, added: &[&str], words: &mut String) {
-    match value {
-        Json::String(text) => {
-            words.push_str(text);
-            words.push('\n');
-        }
-        Json::Array(elements) => {
-            for element in elements {
-                add_words(element, added, words);
-            }
-        }
-        Json::Object(fields) => {
-            for (name, value) in fields {
-                if !added.contains(&name.as_str()) {
-                    add_words(value, added, words);
-                }
-            }
-        }
-        Json::Null | Json::Bool(_) | Json::Number(_) => {}
-    }
 }
 
 fn signed(ms: u64) -> Option<i64> {

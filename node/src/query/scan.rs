@@ -18,6 +18,7 @@ use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::RowChange;
 use super::local::until;
+use super::places::QueryPlaces;
 use super::reader::ViewQuery;
 use super::row::ViewRow;
 use super::scratch::ScratchTables;
@@ -49,7 +50,7 @@ pub(super) struct ScannedShare {
 #[derive(Debug)]
 pub(super) struct Scanner {
     show: ShowValues,
-    places: tokio::sync::Semaphore,
+    places: QueryPlaces,
 }
 
 /// One scan in progress.
@@ -65,7 +66,7 @@ struct RunningScan<'a> {
 }
 
 /// The number of scans at the same time. Further ones wait.
-const SCANS_MAX: usize = 2;
+const SCANS_MAX: u32 = 4;
 /// The number of rows and of bytes after which a batch is reduced.
 const BATCH_ROWS: usize = 8_192;
 const BATCH_BYTES: usize = 16 << 20;
@@ -80,7 +81,7 @@ pub(super) fn partition_of(seen: &SeenVersion) -> Option<Partition> {
 
 impl Scanner {
     pub(super) fn new(show: ShowValues) -> Self {
-        let places = tokio::sync::Semaphore::new(SCANS_MAX);
+        let places = QueryPlaces::new(SCANS_MAX);
         Self { show, places }
     }
 
@@ -98,7 +99,10 @@ impl Scanner {
         let _guard = cancelled.clone().drop_guard();
         let definition = ViewDefinition::decode(&share.definition).unwrap_or_default();
         let tables = ScratchTables::new(query.clone(), definition, cancelled);
-        let place = until(Instant::now() + query.timeout, self.places.acquire());
+        let place = until(
+            Instant::now() + query.timeout,
+            self.places.take(&query.scope.client),
+        );
         let _place = place.await.ok_or(QueryError::Busy)?;
         let wanted = Partitions::from_bits(&share.partitions);
         let (covered, stale) = held(mesh, wanted, seen).await?;
@@ -111,7 +115,7 @@ impl Scanner {
             batch_bytes: 0,
             merged: None,
         };
-        let mut rows = scan.run(&query.namespace, &covered).await?;
+        let mut rows = scan.run(query, &covered).await?;
         // A partition that was handed off during the scan may have lost keys.
         if held(mesh, covered.clone(), Arc::default()).await?.0 != covered {
             return Err(QueryError::Disconnected);
@@ -144,7 +148,8 @@ async fn held(
 }
 
 impl RunningScan<'_> {
-    async fn run(&mut self, namespace: &str, covered: &Partitions) -> Result<RowSet, QueryError> {
+    async fn run(&mut self, query: &ViewQuery, covered: &Partitions) -> Result<RowSet, QueryError> {
+        let namespace = query.namespace.as_str();
         let stalled = |error: RequestError<ReadError>| QueryError::Stalled {
             namespace: namespace.to_owned(),
             reason: error.to_string(),
@@ -160,6 +165,7 @@ impl RunningScan<'_> {
             self.tables.left()?;
             let key = names.next().await.map_err(stalled)?;
             is_over = key.is_none();
+            let key = key.filter(|key| query.scope.covers(key.name()));
             keys.extend(key.filter(|key| covered.contains(key.position().partition())));
             if is_over || keys.len() == KEYS_AT_ONCE {
                 let read = read_copies(self.mesh, std::mem::take(&mut keys)).await;

@@ -8,8 +8,9 @@
 //! definition needs no new values. An index stores the values of its columns.
 
 use rusqlite::Connection;
+use rusqlite::config::DbConfig;
 
-use super::definition::{InvalidView, VALUE, ViewDefinition};
+use super::definition::{InvalidView, VALUE, ViewDefinition, steps_of};
 
 /// The columns of every view.
 pub(super) const FIXED_COLUMNS: [&str; 9] = [
@@ -25,6 +26,9 @@ pub(super) const FIXED_COLUMNS: [&str; 9] = [
 ];
 /// The columns of every view that contain JSON.
 pub(super) const JSON_COLUMNS: [&str; 2] = [VALUE, "siblings"];
+
+/// The last column of the full-text index: the texts of a row in their plain spelling, if it differs.
+pub(super) const FOLDED: &str = "\"plain spelling\"";
 
 /// The names of the tables of a view, each in quotes.
 #[derive(Clone, Debug)]
@@ -58,7 +62,9 @@ impl ViewTables {
              changed_ms INTEGER, expires_ms INTEGER, bytes INTEGER NOT NULL, \
              version INTEGER NOT NULL, id INTEGER PRIMARY KEY{columns});\n\
              CREATE INDEX {deadlines} ON {rows} (expires_ms) WHERE expires_ms IS NOT NULL;\n\
+             CREATE INDEX {skipped} ON {rows} (name) WHERE value IS NULL;\n\
              CREATE TABLE {state} (definition TEXT NOT NULL, cursor TEXT);\n",
+            skipped = quoted(&format!("{} skipped", self.namespace)),
             deadlines = quoted(&format!("{} deadlines", self.namespace)),
         );
         for event in ["INSERT", "UPDATE", "DELETE"] {
@@ -84,14 +90,15 @@ impl ViewTables {
         indexes.collect()
     }
 
-    fn create_words(&self, definition: &ViewDefinition) -> String {
+    /// The index stores its texts for snippets. Marks (`M*`) are parts of words, as in Hindi.
+    pub(super) fn create_words(&self, definition: &ViewDefinition) -> String {
         if definition.search.is_empty() {
             return String::new();
         }
         let columns: Vec<String> = definition.search.iter().map(|name| quoted(name)).collect();
         format!(
-            "CREATE VIRTUAL TABLE {} USING fts5({}, content='', contentless_delete=1, \
-             tokenize='unicode61 remove_diacritics 2');\n",
+            "CREATE VIRTUAL TABLE {} USING fts5({}, {FOLDED}, \
+             tokenize=\"unicode61 remove_diacritics 2 categories 'L* N* Co M*'\");\n",
             self.words,
             columns.join(", ")
         )
@@ -100,7 +107,12 @@ impl ViewTables {
     /// Returns the statements that adapt the tables to another definition, or `None` if the
     /// full-text index has to be filled anew.
     pub(super) fn alter(&self, old: &ViewDefinition, new: &ViewDefinition) -> Option<String> {
-        if old.search != new.search {
+        if old.search != new.search
+            || new
+                .search
+                .iter()
+                .any(|it| old.path_of(it) != new.path_of(it))
+        {
             return None;
         }
         let rows = &self.rows;
@@ -109,16 +121,12 @@ impl ViewTables {
         for columns in &old.indexes {
             statements += &format!("DROP INDEX IF EXISTS {};\n", self.index(columns));
         }
-        for (name, path) in &old.columns {
-            if new.columns.get(name) != Some(path) {
-                statements += &format!("ALTER TABLE {rows} DROP COLUMN {};\n", quoted(name));
-            }
+        // The columns get the order that they have in a new table.
+        for name in old.columns.keys() {
+            statements += &format!("ALTER TABLE {rows} DROP COLUMN {};\n", quoted(name));
         }
         for (name, path) in &new.columns {
-            if old.columns.get(name) != Some(path) {
-                let column = generated(name, path);
-                statements += &format!("ALTER TABLE {rows} ADD COLUMN {column};\n");
-            }
+            statements += &format!("ALTER TABLE {rows} ADD COLUMN {};\n", generated(name, path));
         }
         Some(statements + &self.create_indexes(new))
     }
@@ -128,39 +136,40 @@ impl ViewTables {
     }
 
     /// Returns the statement that adds a row to the full-text index. Its first parameter is the id
-    /// of the row, and its second one all texts in the value.
+    /// of the row, and its second one, if it has one, all texts in the value.
     pub(super) fn insert_words(&self, definition: &ViewDefinition) -> Option<String> {
         if definition.search.is_empty() {
             return None;
         }
         let names: Vec<String> = definition.search.iter().map(|name| quoted(name)).collect();
         let texts = definition.search.iter().zip(&names);
-        let texts: Vec<&str> = texts
-            .map(|(column, name)| match column == VALUE {
-                true => "?2",
-                false => name.as_str(),
+        let texts: Vec<String> = texts
+            .map(|(column, name)| match column.eq_ignore_ascii_case(VALUE) {
+                true => "indexed_text(?2)".to_owned(),
+                false => format!("indexed_text(CAST({name} AS TEXT))"),
             })
             .collect();
         let Self { words, rows, .. } = self;
         let (names, texts) = (names.join(", "), texts.join(", "));
         Some(format!(
-            "INSERT INTO {words} (rowid, {names}) SELECT id, {texts} FROM {rows} WHERE id = ?1"
+            "INSERT INTO {words} (rowid, {names}, {FOLDED}) \
+             SELECT id, {texts}, folded_text(concat_ws(char(10), {texts})) FROM {rows} WHERE id = ?1"
         ))
     }
 }
 
 /// Checks a definition by creating its tables in memory.
-pub(super) fn check(definition: &ViewDefinition) -> Result<(), InvalidView> {
-    let tables = ViewTables::of("checked");
-    let create = || -> rusqlite::Result<()> {
-        let connection = Connection::open_in_memory()?;
-        connection.execute_batch(&tables.create(definition))?;
-        connection.execute_batch(
-            "DROP TRIGGER \"checked refuses INSERT\";
-             INSERT INTO checked (name, value, kind, bytes, version) VALUES ('a', '{}', '', 0, 0);
-             CREATE TEMP TABLE shown AS SELECT * FROM checked;",
-        )
-    };
+pub(super) fn check(namespace: &str, definition: &ViewDefinition) -> Result<(), InvalidView> {
+    let tables = ViewTables::of(namespace);
+    let create =
+        || -> rusqlite::Result<()> {
+            let connection = Connection::open_in_memory()?;
+            connection.execute_batch(&tables.create(definition))?;
+            connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+            connection.execute_batch(&format!(
+            "INSERT INTO {0} (name, value, kind, bytes, version) VALUES ('a', '{{}}', '', 0, 0);
+             CREATE TEMP TABLE shown AS SELECT * FROM {0};", tables.rows))
+        };
     create().map_err(|error| {
         let reason = error.to_string();
         InvalidView::Refused { reason }
@@ -173,12 +182,27 @@ pub(super) fn check(definition: &ViewDefinition) -> Result<(), InvalidView> {
 /// as text instead, which come from a list of two such fields. The operator `->>` would be shorter,
 /// but programs with an SQLite from before 2022 could not open the file.
 fn generated(name: &str, path: &str) -> String {
-    let (name, path) = (quoted(name), literal(path));
+    let (name, path) = (quoted(name), field_path("", path));
     let field = format!("json_extract(value, {path})");
     let twice = format!("json_extract(value, {path}, {path})");
     format!(
         "{name} AS (CASE WHEN typeof({field}) = 'real' AND json_type(value, {path}) = 'integer' \
          THEN substr({twice}, 2, instr({twice}, ',') - 2) ELSE {field} END)"
+    )
+}
+
+/// Returns an expression for the path of a field in a row. `table` is empty, or ends with a dot.
+///
+/// Each field of a map is an object with a `kind` and a `value`, and a path leads to this value.
+pub(super) fn field_path(table: &str, path: &str) -> String {
+    let steps = steps_of(path).into_iter().flatten();
+    let steps = steps.flat_map(|step| [step, if step.starts_with('.') { ".value" } else { "" }]);
+    let (in_map, path) = (
+        literal(&format!("${}", steps.collect::<String>())),
+        literal(path),
+    );
+    format!(
+        "CASE WHEN {table}kind = 'map' AND json_type({table}value, {in_map}) IS NOT NULL THEN {in_map} ELSE {path} END"
     )
 }
 
@@ -199,7 +223,7 @@ mod tests {
     #[test]
     fn sqlite_checks_the_full_text_index() {
         let new = ViewDefinition::new;
-        let checked = |definition: ViewDefinition| check(&definition.complete().unwrap());
+        let checked = |definition: ViewDefinition| check("notes", &definition.complete().unwrap());
         let good = new()
             .column("due", "$.due")
             .column("city", "$.address.city")
@@ -210,7 +234,11 @@ mod tests {
             .index(["changed_ms"])
             .search(["title", "value"]);
         assert_eq!(checked(good), Ok(()));
-        for wrong in [new().search(["rank"]), new().search(["title", "title"])] {
+        for wrong in [
+            new().search(["rank"]),
+            new().search(["notes_words"]),
+            new().search(["title", "title"]),
+        ] {
             let refused = checked(wrong);
             assert!(matches!(refused, Err(InvalidView::Refused { .. })));
         }

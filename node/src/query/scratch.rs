@@ -14,6 +14,7 @@ use super::cell::Cell;
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::{RowChange, insert_all};
+use super::json_types::TypedSql;
 use super::local::blocking;
 use super::reader::{ViewQuery, ViewReader};
 use super::schema::{ViewTables, quoted};
@@ -64,6 +65,17 @@ impl ScratchTables {
         let tables = Arc::clone(self);
         let done = blocking(move || work(&tables)).await;
         done.ok_or(QueryError::Stopped)?
+    }
+
+    /// Returns the query with columns for its types, if its client wants these.
+    pub(super) fn typed(&self) -> Result<Option<TypedSql>, QueryError> {
+        Ok(self.with_keys(&[])?.typed(&self.query))
+    }
+
+    /// Returns the tables for another form of the query.
+    pub(super) fn with_sql(mut self, sql: &str) -> Self {
+        sql.clone_into(&mut self.query.sql);
+        self
     }
 
     /// Checks the query and splits it. Also returns the names of its columns.
@@ -121,7 +133,7 @@ impl ScratchTables {
             }
             drop(insert);
             connection.execute_batch("COMMIT")?;
-            ViewReader::over(connection, &self.query.namespace)
+            ViewReader::over(connection, &self.query.namespace, &self.definition)
         };
         let is_json = |at: &usize| rows().any(|row| matches!(row.get(*at), Some(Cell::Json(_))));
         let json = (0..width)
@@ -141,7 +153,7 @@ impl ScratchTables {
             message: error.to_string(),
             place: None,
         })?;
-        ViewReader::over(connection, &self.query.namespace).map_err(failed)
+        ViewReader::over(connection, &self.query.namespace, &self.definition).map_err(failed)
     }
 
     fn select(&self, reader: &ViewReader, sql: &str) -> Result<RowSet, QueryError> {
@@ -161,7 +173,7 @@ fn failed(error: rusqlite::Error) -> QueryError {
 mod tests {
     use super::*;
     use crate::planted::{NodeBug, with};
-    use crate::query::reader::TIMEOUT;
+    use crate::query::reader::{QueryScope, TIMEOUT};
     use crate::query::row::ViewRow;
 
     fn tables(sql: &str) -> ScratchTables {
@@ -170,6 +182,7 @@ mod tests {
             sql: sql.into(),
             parameters: vec![Cell::Integer(3); sql.matches('?').count()],
             timeout: TIMEOUT,
+            scope: QueryScope::default(),
         };
         let definition = ViewDefinition::new().index(["owner", "due"]);
         ScratchTables::new(

@@ -52,8 +52,8 @@ async fn serve(mesh: Mesh, stream: ContentStream) {
         receiver,
     } = stream;
     let mut requests = MessageReader::new(receiver);
-    let asked = timeout(ASKS_WITHIN, requests.next::<AskedQuery>());
-    let Ok(Ok(Some(asked))) = asked.await else {
+    let asked = timeout(ASKS_WITHIN, requests.next_bytes()).await;
+    let Some(asked) = asked.ok().and_then(|it| AskedQuery::decode(&it.ok()??)) else {
         tracing::debug!(%peer, "a member has sent no valid query");
         return;
     };
@@ -64,7 +64,7 @@ async fn serve(mesh: Mesh, stream: ContentStream) {
             }
         }
         // The member sends nothing more, and closes the stream when it needs no further answer.
-        _ended = requests.next::<AskedQuery>() => {}
+        _ended = requests.next_bytes() => {}
     }
 }
 

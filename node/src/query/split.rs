@@ -299,7 +299,10 @@ fn position(columns: &[String], token: &SqlToken) -> Option<usize> {
 }
 
 /// Splits an item of `SELECT` before its alias. SQLite has given its column this name.
-fn without_alias<'a>(item: &'a [SqlToken], name: &str) -> (&'a [SqlToken], &'a [SqlToken]) {
+pub(super) fn without_alias<'a>(
+    item: &'a [SqlToken],
+    name: &str,
+) -> (&'a [SqlToken], &'a [SqlToken]) {
     let is_name = |it: &SqlToken| it.name().is_some_and(|it| it.eq_ignore_ascii_case(name));
     let alias = match item {
         [_, .., word, _] if word.is("as") => 2,

@@ -23,8 +23,9 @@ use super::file::{FailView, RowChange, ViewFile};
 use super::follow::{FeedEnd, ViewFeed};
 use super::fresh::Awaited;
 use super::live::LiveView;
-use super::local::{LocalView, ViewChanged};
-use super::reader::{ReadRows, ViewQuery, ViewReader};
+use super::local::{ChangedNames, LocalView, ViewChanged};
+use super::own_rows::RowCopies;
+use super::reader::{QueryScope, ReadRows, ViewQuery, ViewReader};
 use super::row::ViewRow;
 use crate::doors::http::shown_in_view;
 use crate::mesh::{Mesh, Options};
@@ -44,6 +45,7 @@ fn query(sql: &str) -> Arc<ViewQuery> {
         sql: sql.into(),
         parameters: Vec::new(),
         timeout: secs(20),
+        scope: QueryScope::default(),
     })
 }
 
@@ -303,11 +305,17 @@ fn a_file_of_another_mesh_is_compared_with_the_keys() {
 /// Whether each row is as the node has its key, unless the key has changed after the cursor of the
 /// view.
 async fn is_true_at_its_cursor(viewer: &Viewer) -> bool {
-    let Ok(reader) = ViewReader::open(&viewer.path.join("notes.db"), "notes") else {
+    let Ok(reader) = ViewReader::open(
+        &viewer.path.join("notes.db"),
+        "notes",
+        &viewer.view().definition,
+    ) else {
         return true;
     };
     let all = query("SELECT name, value FROM notes");
-    let read = reader.read(&all, 0, CancellationToken::new()).unwrap();
+    let read = reader
+        .read(&all, 0, CancellationToken::new(), &RowCopies::default())
+        .unwrap();
     let ReadRows::Rows(found) = read else {
         // The view makes no claim.
         return true;
@@ -386,7 +394,9 @@ async fn add_row(view: &Arc<LocalView>, number: u64) {
         row: Some(ViewRow::of_json(&document(number))),
     };
     let write = view.change(move |file, _| {
-        let rows = file.apply(&[change], file.cursor())?;
+        let rows = file
+            .apply(&[change], file.cursor())?
+            .then_some(ChangedNames::Any);
         Ok(ViewChanged { stage: None, rows })
     });
     write.await.unwrap();

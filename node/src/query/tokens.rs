@@ -3,12 +3,16 @@
 //! SQLite has accepted the query before. A run of tokens can be written again with the same meaning,
 //! because each token records whether a space stood before it.
 
+use std::ops::Range;
+
 /// A word, a quoted text, a parameter, or any other single character.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SqlToken {
     pub(super) text: String,
     /// The number of parentheses around the token. They are outside of themselves.
     pub(super) depth: usize,
+    /// The bytes of the token in the query.
+    pub(super) span: Range<usize>,
     is_spaced: bool,
 }
 
@@ -16,9 +20,12 @@ pub(super) struct SqlToken {
 /// so that parts of the query can be reordered.
 pub(super) fn tokens(mut sql: &str) -> Vec<SqlToken> {
     let (mut tokens, mut depth, mut is_spaced, mut parameters) = (Vec::new(), 0_usize, false, 0);
+    let mut end = 0;
     while let Some(first) = sql.chars().next() {
         let (text, rest) = sql.split_at(length(sql, first));
         sql = rest;
+        let span = end..end + text.len();
+        end = span.end;
         let is_comment = text.starts_with("--") || text.starts_with("/*");
         if first.is_ascii_whitespace() || first == ';' || is_comment {
             is_spaced = true;
@@ -36,6 +43,7 @@ pub(super) fn tokens(mut sql: &str) -> Vec<SqlToken> {
         tokens.push(SqlToken {
             text,
             depth,
+            span,
             is_spaced: std::mem::take(&mut is_spaced),
         });
         depth += usize::from(first == '(');
@@ -91,6 +99,7 @@ impl SqlToken {
         Self {
             text: format!("{text} "),
             depth: self.depth,
+            span: self.span.clone(),
             is_spaced: true,
         }
     }
@@ -104,6 +113,16 @@ pub(super) fn written(tokens: &[SqlToken]) -> String {
             sql.push(' ');
         }
         sql.push_str(&token.text);
+    }
+    sql
+}
+
+/// Replaces some parts of a query that do not overlap.
+pub(super) fn edited(sql: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    let mut sql = sql.to_owned();
+    edits.sort_by_key(|(span, _)| span.start);
+    for (span, text) in edits.into_iter().rev() {
+        sql.replace_range(span, &text);
     }
     sql
 }

@@ -30,6 +30,7 @@ mod logs;
 mod names;
 mod node;
 mod query;
+mod query_users;
 mod queues;
 mod receipts;
 mod refusals;

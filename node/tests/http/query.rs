@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::apps::token;
 use crate::resume::event;
-use crate::{Home, client, until};
+use crate::{Home, until};
 
 /// Returns the body of a request for rows.
 fn asked(sql: &str, parameters: Value) -> String {
@@ -129,20 +128,6 @@ async fn mistakes_are_refused_with_their_reasons() {
         ("PUT /v1/views/sqlite_x", "{}", "400 bad_view"),
     ])
     .await;
-    home.close().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_token_for_a_part_of_a_namespace_gets_no_rows() {
-    let home = home_with_view().await;
-    let body = asked("SELECT count(*) AS n FROM notes", json!([]));
-    let length = format!("Content-Length: {}\r\n", body.len());
-    for (name, grant, status) in [("part", "notes/a", 403), ("whole", "notes/", 200)] {
-        let (shown, _) = token(&home, name, &json!({"read": [grant]})).await;
-        let head = client::head(home.http.address(), &shown, "POST", "/v1/query", &length);
-        let reply = client::raw(home.http.address(), &head, body.as_bytes()).await;
-        assert_eq!(reply.status, status, "{grant}");
-    }
     home.close().await;
 }
 

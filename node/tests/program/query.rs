@@ -82,3 +82,45 @@ fn a_live_query_prints_the_new_rows() {
     live.kill().unwrap();
     live.wait().unwrap();
 }
+
+#[test]
+fn a_node_prints_the_output_of_the_guide() {
+    crate::sessions::run_after(
+        &["meshwork init --mesh home", "meshwork up"],
+        "docs/queries.md",
+    );
+}
+
+#[test]
+fn a_spreadsheet_goes_in_and_out_and_maps_have_columns() {
+    let site = Site::founded("one");
+    let import = ["put", "shop/", "--from", "-", "--key", "id"];
+    assert!(
+        site.given(&import, b"id;zip;done\r\na;10115;TRUE\r\nb;01067;FALSE")
+            .status
+            .success()
+    );
+    site.ok(&["map", "set", "shop/m", "zip", "10115"]);
+    site.ok(&[
+        "view", "create", "shop", "--index", "zip,done", "--search", "zip",
+    ]);
+    for condition in ["zip = ?", "zip IN ('x', ?)", "NOT zip<>?"] {
+        let sql = format!("SELECT zip, done FROM shop WHERE {condition} ORDER BY name");
+        let file = site.ok(&["query", "shop", &sql, "--csv", "--param", "10115"]);
+        assert_eq!(
+            file.replace('"', ""),
+            "zip,done\r\n'10115,true\r\n'10115,\r\n"
+        );
+    }
+    let mut sqlite = std::process::Command::new("sqlite3");
+    sqlite
+        .arg("-readonly")
+        .arg(site.folder().join("views/shop.db"));
+    match sqlite
+        .arg("PRAGMA integrity_check; SELECT zip FROM shop_words('01067')")
+        .output()
+    {
+        Ok(read) => assert_eq!(read.stdout, b"ok\n01067\n", "{read:?}"),
+        Err(_) => println!("SKIPPED: sqlite3 is not installed"),
+    }
+}

@@ -25,6 +25,11 @@ use crate::site::PATIENCE;
 
 /// Runs all sessions in a file of the repository.
 pub(crate) fn run(document: &str) {
+    run_after(&[], document);
+}
+
+/// Runs some commands that the document takes for granted, and then its sessions.
+pub(crate) fn run_after(commands: &[&str], document: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("..")
         .join(document);
@@ -33,6 +38,9 @@ pub(crate) fn run(document: &str) {
     assert!(!sessions.is_empty(), "{document} has no console session");
     let is_writing = std::env::var_os("MESHWORK_WRITE_DOCUMENTS").is_some();
     let mut machines = Machines::new(if is_writing { PATIENCE / 10 } else { PATIENCE });
+    for command in commands {
+        machines.take("here", command, &["...".to_owned()]).unwrap();
+    }
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     // The last replacement comes first, so that the line numbers of the others stay valid.
     let mut replaced = Vec::new();
@@ -121,7 +129,7 @@ fn sessions(text: &str) -> Vec<Session> {
 
 const INTERRUPT: &str = "^C";
 /// Commands of the program that run until they are stopped.
-const LASTING: [&str; 2] = ["up", "watch"];
+const LASTING: [&str; 3] = ["up", "watch", "--live"];
 /// Commands that are repeated until the output is correct, because changes may still be on their
 /// way.
 const READING: [&str; 8] = [

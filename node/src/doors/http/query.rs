@@ -20,7 +20,7 @@ use crate::doors::answers::Done;
 use crate::doors::answers::queries::{ChangedRows, QueryAnswer, SplicedRows, ViewList};
 use crate::limits::Taken;
 use crate::query::{
-    Cell, LiveRows, RowSet, RowSplice, ShownRow, TIMEOUT, ViewQuery, differences, run,
+    Cell, LiveRows, QueryScope, RowSet, RowSplice, ShownRow, TIMEOUT, ViewQuery, differences, run,
 };
 use crate::{QueryError, SetView, ViewDefinition};
 
@@ -39,6 +39,9 @@ pub(super) struct AskedRows {
     /// How long the query may run, and how long it may wait for the view.
     #[cfg_attr(test, schemars(range(max = 60_000), extend("default" = 10_000)))]
     timeout_ms: Option<u64>,
+    /// Whether booleans, lists and objects are returned as such, instead of as 1, 0 and text.
+    #[serde(default)]
+    typed: bool,
 }
 
 #[derive(Deserialize)]
@@ -50,6 +53,9 @@ pub(super) struct LiveParameters {
     /// The values for the question marks in the query, as an array in JSON.
     parameters: Option<String>,
     timeout_ms: Option<u64>,
+    /// Whether booleans, lists and objects are returned as such, instead of as 1, 0 and text.
+    #[serde(default)]
+    typed: bool,
 }
 
 /// The definition of an SQL view.
@@ -66,25 +72,14 @@ pub(super) struct WantedView {
     search: Vec<String>,
 }
 
-/// Answers a query once. The token must permit to read the whole namespace.
+/// Answers a query once.
 pub(super) async fn once(
     SessionMesh(mesh): SessionMesh,
     Extension(access): Extension<Access>,
     extensions: Extensions,
     Parsed(asked): Parsed<AskedRows>,
 ) -> Result<Response, DoorFailure> {
-    let keys = parse(&format!("{}/", asked.namespace))?;
-    access.check(&Some(Grant {
-        right: Right::Read,
-        within: Some(keys),
-    }))?;
-    let query = query(
-        asked.namespace,
-        asked.sql,
-        &asked.parameters,
-        asked.timeout_ms,
-    )?;
-    let rows = run(&mesh, query).await?;
+    let rows = run(&mesh, query(&access, asked)?).await?;
     let response = Json(shown(&rows)).into_response();
     let bytes = response.body().size_hint().lower();
     let taken = Taken::by(&extensions);
@@ -97,6 +92,7 @@ pub(super) async fn once(
 pub(super) async fn live(
     door: Door,
     SessionMesh(mesh): SessionMesh,
+    Extension(access): Extension<Access>,
     Path(namespace): Path<String>,
     Parameters(asked): Parameters<LiveParameters>,
 ) -> Result<Response, DoorFailure> {
@@ -108,7 +104,16 @@ pub(super) async fn live(
         })?,
         None => Vec::new(),
     };
-    let query = query(namespace, asked.sql, &parameters, asked.timeout_ms)?;
+    let query = query(
+        &access,
+        AskedRows {
+            namespace,
+            sql: asked.sql,
+            parameters,
+            timeout_ms: asked.timeout_ms,
+            typed: asked.typed,
+        },
+    )?;
     let mut live = LiveRows::new(&mesh, query);
     // The status of the answer is that of the first run.
     let first = live.next().await.ok_or_else(DoorFailure::stopped)??;
@@ -162,17 +167,43 @@ pub(super) async fn remove(door: Door, Path(namespace): Path<String>) -> JsonRes
     Ok(Json(Done {}))
 }
 
-fn query(
-    namespace: String,
-    sql: String,
-    parameters: &[Value],
-    timeout_ms: Option<u64>,
-) -> Result<ViewQuery, DoorFailure> {
+/// Returns the query over those rows that the client may read.
+fn query(access: &Access, asked: AskedRows) -> Result<ViewQuery, DoorFailure> {
+    let within = Some(parse(&format!("{}/", asked.namespace))?);
+    let within = match (
+        access.check(&Some(Grant {
+            right: Right::Read,
+            within,
+        })),
+        access,
+    ) {
+        (Ok(()), _) => None,
+        (Err(refused), Access::Granted(_, token) | Access::SignedIn(_, token)) => {
+            let keys = token
+                .grants
+                .iter()
+                .filter_map(|grant| grant.within.as_ref());
+            let keys = keys.filter(|it| {
+                it.namespace == asked.namespace && token.allows(Right::Read, Some(it))
+            });
+            let names: Vec<Vec<u8>> = keys.map(|it| it.name.clone()).collect();
+            if names.is_empty() {
+                return Err(refused);
+            }
+            Some(names)
+        }
+        (Err(refused), Access::Everything | Access::Nobody(_)) => return Err(refused),
+    };
     Ok(ViewQuery {
-        namespace,
-        sql,
-        parameters: parameters.iter().map(Cell::parameter).collect(),
-        timeout: timeout(timeout_ms)?.unwrap_or(TIMEOUT),
+        namespace: asked.namespace,
+        sql: asked.sql,
+        parameters: asked.parameters.iter().map(Cell::parameter).collect(),
+        timeout: timeout(asked.timeout_ms)?.unwrap_or(TIMEOUT),
+        scope: QueryScope {
+            client: access.client().to_owned(),
+            within,
+            is_typed: asked.typed,
+        },
     })
 }
 

@@ -2,7 +2,7 @@
 
 use meshwork_sync::Right::{Admin, Read};
 
-use super::super::needs::RouteRight::{AnyToken, Everywhere, Namespace};
+use super::super::needs::RouteRight::{AnyToken, Everywhere};
 use super::super::query;
 #[cfg(test)]
 use super::About;
@@ -16,7 +16,7 @@ use crate::doors::answers::{
 routes! {
     /// Query a namespace with SQL
     ///
-    /// The token must permit to read the whole namespace. If this node has no view of it, another
+    /// The table has the rows that the token may read. If this node has no view, another
     /// member answers. If no member has one, the replicas answer aggregates and `ORDER BY` with
     /// `LIMIT` together. Errors: 400 `bad_sql` with the place of the mistake, `only_reads`,
     /// `bad_parameters`. 404 `no_view`: no reachable member has a view. 503 `filling`, `behind`,
@@ -31,7 +31,7 @@ routes! {
     /// `POST /v1/query`. `changed`: the differences from the previous answer; each of the `splices`
     /// replaces `removed` rows from the place `at` on by `rows`. `paused`: the view cannot follow the
     /// changes at present. `failed`: the end.
-    GET "/v1/query/{namespace}" => query::live, Watch, Namespace(Read), About::default()
+    GET "/v1/query/{namespace}" => query::live, Watch, AnyToken, About::default()
         .query::<query::LiveParameters>().session()
         .events("The events. The first one is `rows`.").fails(&[404, 504]);
 
