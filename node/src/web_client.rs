@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::http::{Request, StatusCode, Uri, header};
+use axum::http::{HeaderValue, Request, StatusCode, Uri, header};
 use bytes::Bytes;
 use futures_rustls::pki_types::ServerName;
 use futures_rustls::rustls::crypto::aws_lc_rs;
@@ -22,10 +22,13 @@ use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompat
 use tokio_util::either::Either;
 use tower_service::Service;
 
+use crate::net::WebProxies;
+
 /// An HTTP client that follows no redirects and limits the length of answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WebClient {
     tls: Arc<OnceLock<Trust>>,
+    proxies: Option<Arc<WebProxies>>,
 }
 
 /// The answer of a server.
@@ -53,15 +56,31 @@ struct Trust(TlsConnector);
 
 type AskedStream = Either<TcpStream, Compat<TlsStream<Compat<TcpStream>>>>;
 
+/// Common firewall rules refuse a request without `User-Agent`.
+const AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("meshwork/", env!("CARGO_PKG_VERSION")));
+
 impl WebClient {
+    /// Returns a client that follows `HTTPS_PROXY` and `NO_PROXY`.
+    pub(crate) fn with_proxies() -> Self {
+        Self {
+            proxies: Some(Arc::new(WebProxies::of_environment())),
+            ..Self::default()
+        }
+    }
+
     /// Sends a request to the server in the URL. The answer contains slightly more than `bytes_max`
     /// bytes of the body at most.
     pub(crate) async fn ask(
         &self,
-        (url, request): (&Uri, Request<Full<Bytes>>),
+        (url, mut request): (&Uri, Request<Full<Bytes>>),
         deadline: Instant,
         bytes_max: usize,
     ) -> Result<WebAnswer, FailAsk> {
+        request
+            .headers_mut()
+            .entry(header::USER_AGENT)
+            .or_insert(AGENT);
         let unreached =
             |why: &dyn Display| FailAsk::Unreached(format!("{url} cannot be reached: {why}"));
         let stream = timeout_at(deadline, self.connect(url)).await;
@@ -72,14 +91,23 @@ impl WebClient {
         answer.map_err(unanswered)?.ok_or(FailAsk::Late)
     }
 
-    async fn connect(&self, url: &Uri) -> io::Result<AskedStream> {
+    async fn reach(&self, url: &Uri) -> io::Result<TcpStream> {
+        if let Some(proxies) = &self.proxies
+            && let Some(tunnel) = proxies.tunnel(url).await
+        {
+            return tunnel;
+        }
         // The connector tries several addresses with a short delay, so that a dead one does not
         // block the others.
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
         let reached = connector.call(url.clone()).await;
-        let stream = reached.map_err(io::Error::other)?.into_inner();
+        Ok(reached.map_err(io::Error::other)?.into_inner())
+    }
+
+    async fn connect(&self, url: &Uri) -> io::Result<AskedStream> {
+        let stream = self.reach(url).await?;
         if url.scheme_str() != Some("https") {
             return Ok(Either::Left(stream));
         }

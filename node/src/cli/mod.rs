@@ -52,6 +52,7 @@ pub(crate) mod missing;
 pub(crate) mod namespace;
 pub(crate) mod nearest;
 pub(crate) mod op;
+pub(crate) mod open;
 mod otlp;
 pub(crate) mod output;
 pub(crate) mod output_file;

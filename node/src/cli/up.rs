@@ -40,7 +40,7 @@ Examples:
   meshwork up
   meshwork up --dir /srv/meshwork --log info --log-json
   meshwork up --room 2T               stores up to 2 TiB of the mesh's files on this machine
-  meshwork up --apps                  adds a dashboard, and an API for web pages, at port 7119
+  meshwork up --apps                  adds an API for web pages at port 7119
   meshwork up --apps 0.0.0.0:7119 --tls cert.pem key.pem --origin https://todo.example
   meshwork up --sign-in-with https://accounts.example --audience todo --grant 'write users/{sub}/'
   meshwork up --found home            for services: creates the mesh at the first start")]
@@ -80,9 +80,9 @@ pub(crate) struct UpArgs {
     /// `iss` in its tokens
     #[arg(long, value_name = "ISSUER", requires_all = ["audience", "grant"])]
     sign_in_with: Option<String>,
-    /// The expected `aud` in the tokens of that provider, usually the client id
+    /// The expected `aud` in the tokens of that provider, usually the client id; can be repeated
     #[arg(long, value_name = "NAME", requires = "sign_in_with")]
-    audience: Option<String>,
+    audience: Vec<String>,
     /// What signed-in users may do, such as 'write users/{sub}/' or 'write notes/ if groups=editors';
     /// can be repeated
     #[arg(long, value_name = "GRANT", requires = "sign_in_with")]
@@ -337,12 +337,14 @@ fn wanted_apps(
         false => args.origin.clone(),
     };
     config.in_clear = args.in_clear || settings.in_clear;
-    config.sign_in = match (&args.sign_in_with, &args.audience, settings.sign_in) {
-        (Some(issuer), Some(audience), _) => {
-            Some(SignInConfig::new(issuer, audience, &args.grant)?)
-        }
-        (_, _, Some(set)) => Some(SignInConfig::new(&set.issuer, &set.audience, &set.grants)?),
-        (_, _, None) => None,
+    config.sign_in = match (&args.sign_in_with, settings.sign_in) {
+        (Some(issuer), _) => Some(SignInConfig::new(
+            issuer,
+            &args.audience.join(","),
+            &args.grant,
+        )?),
+        (None, Some(set)) => Some(SignInConfig::new(&set.issuer, &set.audience, &set.grants)?),
+        (None, None) => None,
     };
     Ok(Some(config))
 }
@@ -382,6 +384,7 @@ fn introduce(
     }
     output::line("next      meshwork invite    add another machine")?;
     output::line("          meshwork status    show the members")?;
+    output::line("          meshwork open      open the dashboard")?;
     output::line("          Ctrl-C             stop this node; its data stays")
 }
 

@@ -1,12 +1,17 @@
 //! The rights that the token of a client grants.
 
+use std::path::Path;
 use std::sync::Arc;
+
+use data_encoding::HEXLOWER;
 
 use super::access::Access;
 use super::failure::DoorFailure;
 use super::sign_in::{SignIn, SignInConfig, is_signed_in};
 use super::token::Token;
-use crate::Mesh;
+use crate::admission::random;
+use crate::locked::Locked;
+use crate::{Mesh, wall_clock};
 
 /// The tokens that an API server accepts.
 #[derive(Debug)]
@@ -15,17 +20,55 @@ pub(super) struct ShownTokens {
     owner: Token,
     /// The identity provider, if users can sign in.
     sign_in: Option<SignIn>,
+    /// The hashes of the tokens of `meshwork open` with their deadlines, the latest first.
+    dashboards: Locked<Vec<(blake3::Hash, u64)>>,
 }
 
+/// The beginning of a token for the dashboard, its lifetime, and the maximum number of such tokens.
+const DASHBOARD: &str = "mwd_";
+const DASHBOARD_MS: u64 = 24 * 3_600_000;
+const DASHBOARDS_MAX: usize = 64;
+
 impl ShownTokens {
-    pub(super) fn new(owner: Token, sign_in: Option<SignInConfig>) -> Self {
-        let sign_in = sign_in.map(SignIn::new);
-        Self { owner, sign_in }
+    pub(super) fn new(owner: Token, sign_in: Option<SignInConfig>, folder: Option<&Path>) -> Self {
+        let sign_in = sign_in.map(|config| SignIn::new(config, folder));
+        Self {
+            owner,
+            sign_in,
+            dashboards: Locked::default(),
+        }
     }
 
-    /// Whether this is the token in the data folder, which grants everything.
+    /// Whether this is the token in the data folder or one for the dashboard, which grant everything.
     pub(super) fn is_owner(&self, shown: &str) -> bool {
-        self.owner.opens(shown.as_bytes())
+        if !shown.starts_with(DASHBOARD) {
+            return self.owner.opens(shown.as_bytes());
+        }
+        let (hash, now_ms) = (blake3::hash(shown.as_bytes()), wall_clock::now_ms());
+        self.dashboards
+            .lock()
+            .iter()
+            .any(|(known, until_ms)| *known == hash && now_ms < *until_ms)
+    }
+
+    /// Returns a new token for the dashboard. If `shown` is such a token, the new one replaces it,
+    /// because the command line of a browser is visible to all users of the machine.
+    pub(super) fn for_dashboard(&self, shown: &str) -> Result<String, DoorFailure> {
+        let secret =
+            random::<32>().map_err(|error| DoorFailure::unavailable("unavailable", error))?;
+        let (hash, mut known) = (blake3::hash(shown.as_bytes()), self.dashboards.lock());
+        let until_ms = match known.iter().position(|(known, _)| *known == hash) {
+            Some(at) => known.remove(at).1,
+            None if self.owner.opens(shown.as_bytes()) => wall_clock::now_ms() + DASHBOARD_MS,
+            None => {
+                let message = "this needs the token in the data folder: run `meshwork open`";
+                return Err(DoorFailure::forbidden("not_granted", message));
+            }
+        };
+        let token = format!("{DASHBOARD}{}", HEXLOWER.encode(secret.as_slice()));
+        known.insert(0, (blake3::hash(token.as_bytes()), until_ms));
+        known.truncate(DASHBOARDS_MAX);
+        Ok(token)
     }
 
     /// Returns the access that a token for applications or of the identity provider grants, or

@@ -83,7 +83,7 @@ pub use refusal::RefuseReason;
 pub use stats::NetStats;
 pub(crate) use trial::Transport;
 pub use web::{ReadCertificate, WebCertificate};
-pub(crate) use web::{WEB_PORT, WebDoor, WebWire};
+pub(crate) use web::{WEB_PORT, WebDoor, WebProxies, WebWire};
 pub use wire::{
     DecodeFrame, Header, Hello, JoinGrant, JoinMessage, Kind, Reply, Welcome, Whereabouts,
     decode_join_answer, encode_join_answer,

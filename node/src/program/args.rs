@@ -6,9 +6,9 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
     backup, collections, completions, connect, doctor, document, elect, files, history, keep,
-    keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, query, queue, receipts,
-    saga, schedule, service, setup, sim, status, store, strong, synced_folder, token, txn,
-    undelete, up, values, view, watch,
+    keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, open, query, queue,
+    receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder, token,
+    txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -39,6 +39,9 @@ pub(crate) enum Command {
     Invite(mesh::InviteArgs),
     /// Show the members, and which of them lack changes
     Status(status::StatusArgs),
+    /// Open the dashboard in a browser
+    #[command(visible_alias = "dashboard")]
+    Open(open::OpenArgs),
     /// List, remove or limit members
     Members(members::MembersArgs),
     /// Give this node the address of another one

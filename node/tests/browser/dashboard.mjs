@@ -3,6 +3,7 @@
 //
 // MESHWORK_URL              where the page is, such as http://localhost:7119/; the node runs with `--origin '*'`
 // MESHWORK_TOKEN            a token of the node that may do everything
+// MESHWORK_LINK             an address from `meshwork open --print`
 // MESHWORK_BROWSER_MODULES  the folder in which `npm install playwright-core` was run
 
 import assert from 'node:assert/strict';
@@ -82,6 +83,18 @@ const namelessParts = page => page.evaluate(() => {
 });
 
 const checks = {
+  async 'the address of `meshwork open` signs in once, and both counts of keys agree'(page) {
+    await api('PUT', `keys/opened-${space}/a`, '1');
+    await page.goto(setting('MESHWORK_LINK'));
+    await page.waitForFunction(() => {
+      const chart = document.querySelector('#usage figure:last-child b')?.textContent;
+      return document.querySelector('#totals').textContent.includes(` ${chart} key`);
+    });
+    await Promise.all([page.waitForEvent('load'), page.click('#forget')]);
+    await page.goto(setting('MESHWORK_LINK'));
+    await shows(page, '#token-said', 'has been used');
+  },
+
   async 'a token signs in, is kept out of the address, and is forgotten'(page) {
     await page.goto(url.href);
     await page.fill('#token', 'wrong');

@@ -113,7 +113,7 @@ async fn pages_of_named_origins_may_ask_and_others_may_not() {
     let policy = dashboard.field("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'"));
     // The API for local programs has no dashboard, and accepts no tokens in addresses.
-    assert_eq!(home.get("/").await.status, 404);
+    assert_eq!(home.get("/files/").await.status, 404);
     let bare = format!("{names} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     let refused = client::raw(home.http.address(), &bare, b"").await;
     assert_eq!(refused.status, 401);

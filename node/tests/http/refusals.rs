@@ -47,7 +47,10 @@ async fn web_pages_and_other_names_are_refused_even_with_the_token() {
     let (address, token) = (home.http.address(), &home.token);
     let host = format!("Host: {address}\r\n");
     for (headers, refusal) in [
-        (format!("{host}Origin: http://{address}\r\n"), "403 origin"),
+        (
+            format!("{host}Origin: http://127.0.0.1:1\r\n"),
+            "403 origin",
+        ),
         (format!("{host}Origin: null\r\n"), "403 origin"),
         ("Host: evil.example\r\n".into(), "403 host"),
         ("Host: evil.example:80\r\n".into(), "403 host"),

@@ -65,7 +65,10 @@ impl Issuer {
             keys: Arc::new(Mutex::new(keys.iter().map(|key| key.public()).collect())),
             asked: Arc::default(),
         };
-        let discovery = async |State(issuer): State<Self>| {
+        let discovery = async |State(issuer): State<Self>, fields: axum::http::HeaderMap| {
+            if issuer.keys.lock().unwrap().is_empty() || !fields.contains_key("user-agent") {
+                return Json(Value::Null);
+            }
             let keys = format!("{}/keys", issuer.url());
             Json(json!({"issuer": issuer.url(), "jwks_uri": keys}))
         };
@@ -110,7 +113,7 @@ fn open_apps(home: &Home, issuer: &str) -> Http {
     let any = "127.0.0.1:0".parse().unwrap();
     let mut config = AppsConfig::new(home.folder.path().into(), any);
     let grants = ["write users/{sub}/", "write notes/ if groups=editors"];
-    config.sign_in = Some(SignInConfig::new(issuer, "todo", &grants).unwrap());
+    config.sign_in = Some(SignInConfig::new(issuer, "todo, phone", &grants).unwrap());
     Http::start_for_apps(&home.mesh, config).unwrap()
 }
 
@@ -173,7 +176,11 @@ async fn a_wrong_token_is_refused_with_the_reason() {
     for (token, why) in [
         (signed(json!({"exp": now_s() - 120})), "expired"),
         (signed(json!({"nbf": now_s() + 120})), "not valid yet"),
-        (signed(json!({"aud": "other"})), "audience"),
+        (
+            signed(json!({"aud": "other", "client_id": "todo"})),
+            "audience \"other\"",
+        ),
+        (signed(json!({"aud": []})), "audience"),
         (signed(json!({"iss": "https://evil.example"})), "issuer"),
         (signed(json!({"sub": null})), "sub"),
         (other.sign(&issuer.claims(&json!({}))), "signature"),
@@ -250,5 +257,52 @@ async fn a_stream_ends_when_the_user_has_to_sign_in_again() {
     }
     assert!(last.contains("event: failed"), "{last}");
     apps.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_of_common_providers_pass_also_after_a_restart_without_the_provider() {
+    let home = Home::open().await;
+    let key = IssuerKey::make("a", Algorithm::ES256);
+    let issuer = Issuer::open(&[&key]).await;
+    let mut cognito = issuer.claims(&json!({"client_id": "todo"}));
+    cognito.as_object_mut().unwrap().remove("aud");
+    let google = issuer.claims(&json!({"iss": issuer.address, "aud": "phone"}));
+    let keycloak = issuer.claims(&json!({"aud": ["account", "todo"]}));
+    for claims in [cognito, google, keycloak] {
+        let apps = open_apps(&home, &issuer.url());
+        let reply = send(&apps, "PUT", "/v1/keys/notes/a", &key.sign(&claims)).await;
+        assert!(reply.head.contains("vary: origin"));
+        reply.good();
+        apps.stop().await;
+        issuer.keys.lock().unwrap().clear();
+    }
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_of_the_dashboard_signs_in_once() {
+    let home = Home::open().await;
+    assert_eq!(send(&home.http, "GET", "/", "").await.status, 200);
+    let link = async |token: &str| send(&home.http, "POST", "/v1/dashboard", token).await;
+    let first = link(&home.token).await.good();
+    let first = first["url"]
+        .as_str()
+        .unwrap()
+        .split_once("/#token=")
+        .unwrap()
+        .1;
+    let second = link(first).await.good();
+    assert_eq!(link(first).await.status, 401);
+    send(
+        &home.http,
+        "GET",
+        "/v1/tokens",
+        second["token"].as_str().unwrap(),
+    )
+    .await
+    .good();
+    let (admin, _) = crate::apps::token(&home, "app", &json!({"admin": true})).await;
+    assert_eq!(link(&admin).await.status, 403);
     home.close().await;
 }

@@ -45,7 +45,9 @@ fn the_page_shows_the_node() {
     let url = open_apps(&mut site);
     let token = site.ok(&["token", "create", "page", "--admin"]);
     let script = root().join("node/tests/browser/dashboard.mjs");
+    let link = site.ok(&["open", "--print"]);
     let settings = [
+        ("MESHWORK_LINK", link.trim()),
         ("MESHWORK_URL", url.as_str()),
         ("MESHWORK_TOKEN", token.trim()),
     ];

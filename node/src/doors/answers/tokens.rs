@@ -63,3 +63,13 @@ pub struct OwnToken {
     /// When the token expires, in milliseconds since 1970; null: never.
     pub expires_ms: Option<u64>,
 }
+
+/// An address that opens the dashboard, signed in.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DashboardLink {
+    /// The address, which contains the token.
+    pub url: String,
+    /// The token.
+    pub token: String,
+}

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use meshwork_dht::Partition;
 
+use super::guard::shown_token;
+use super::tally::RouteClass;
 use super::{Door, DoorFailure, Json, JsonResult};
 use crate::doors::answers::members::NamedMember;
 use crate::doors::answers::node::PlacementAnswer;
+use crate::doors::answers::tokens::DashboardLink;
 
 /// The dashboard as one file, joined from its sources. All scripts share one scope, and `start.js`
 /// runs last.
@@ -75,6 +78,13 @@ pub(super) async fn client() -> Response {
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     (headers, CLIENT).into_response()
+}
+
+pub(super) async fn link(door: Door, headers: HeaderMap) -> JsonResult<DashboardLink> {
+    let shown = shown_token(RouteClass::Node, &headers).unwrap_or_default();
+    let token = door.tokens.for_dashboard(&shown)?;
+    let url = format!("{}/#token={token}", door.url);
+    Ok(Json(DashboardLink { url, token }))
 }
 
 pub(super) async fn placement(door: Door) -> JsonResult<PlacementAnswer> {

@@ -80,7 +80,9 @@ impl Next {
     }
 
     async fn answer(self, request: Request) -> Response {
-        let has_route = |route: &&ApiRoute| !route.is_for_pages() || self.door.gate.has_page();
+        let has_route = |route: &&ApiRoute| {
+            route.class == RouteClass::Page || !route.is_for_pages() || self.door.gate.has_page()
+        };
         let Some(route) = self.route.filter(has_route) else {
             let path = request.uri().path();
             let message = format!("there is no {path:?}; GET /v1/openapi.json lists all paths");

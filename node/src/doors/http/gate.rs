@@ -63,15 +63,19 @@ impl Gate {
 
     /// Allows the page that sent the request to read the answer.
     pub(super) fn show(&self, origin: Option<HeaderValue>, response: &mut Response) {
-        if let (Self::Apps(_), Some(origin)) = (self, origin) {
-            let headers = response.headers_mut();
+        if matches!(self, Self::Local) {
+            return;
+        }
+        let headers = response.headers_mut();
+        // Otherwise a cache would answer `fetch` with the answer to `<img>`, which names no origin.
+        headers.append(header::VARY, HeaderValue::from_static("origin"));
+        if let Some(origin) = origin {
             headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, headers::exposed());
-            headers.append(header::VARY, HeaderValue::from_static("origin"));
         }
     }
 
-    /// Whether this API server has the dashboard.
+    /// Whether this is the API server for applications.
     pub(super) const fn has_page(&self) -> bool {
         matches!(self, Self::Apps(_))
     }
@@ -104,7 +108,9 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
 pub(super) const ANY: &str = "*";
 
 fn check_local(uri: &Uri, headers: &HeaderMap) -> Result<(), DoorFailure> {
-    if headers.contains_key(header::ORIGIN) {
+    // The only page of this origin is the dashboard.
+    let is_foreign = |origin| !is_allowed(&BTreeSet::new(), origin, host(uri, headers));
+    if headers.get_all(header::ORIGIN).iter().any(is_foreign) {
         let message = "web pages cannot use this address: start the node with `meshwork up --apps`";
         return Err(DoorFailure::forbidden("origin", message));
     }

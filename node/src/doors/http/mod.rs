@@ -2,10 +2,10 @@
 //!
 //! The file `openapi.json`, served at `/v1/openapi.json`, describes the API. A node serves it at
 //! two addresses. The first is for programs on this machine, and the token in the data folder
-//! grants them everything. It refuses requests with an `Origin`, and requests to a host name, which
-//! any DNS server may point to this machine, before any other check. So a web page can do nothing
-//! there, even in a browser on this machine. The second address is for web pages of allowed origins
-//! and for other machines, with the tokens of the mesh. It also has the dashboard, WebSockets and
+//! grants them everything. It refuses pages of other origins, and requests to a host name, which
+//! any DNS server may point to this machine, before any other check. So a foreign page can do
+//! nothing there, even in a browser on this machine. The second address is for web pages of allowed
+//! origins and for other machines, with the tokens of the mesh. It also has WebSockets and
 //! WebDAV.
 //!
 //! Every resource that clients can use up has a limit: connections, open requests, streams, heads,

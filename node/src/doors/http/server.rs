@@ -17,7 +17,7 @@ use super::connection_tasks::{OfConnection, Requests};
 use super::gate::{ANY, Gate};
 use super::guard::{Caller, guard};
 use super::state::DoorPlan;
-use super::{Door, rest};
+use super::{Door, rest, usage};
 use crate::Mesh;
 use crate::admission::NoEntropy;
 use crate::doors::listener::{accept, bind};
@@ -273,14 +273,7 @@ impl Http {
         go_on_with_sagas(&door);
         sync_folders(&door);
         if door.gate.has_page() {
-            let door = door.clone();
-            let folder = opening.folder.clone();
-            door.tasks.clone().try_begin(async move {
-                let stopped = door.stop.cancelled();
-                let watched = door.history.watch(&door.mesh, &folder);
-                tokio::select! { () = stopped => {}, () = watched => {} }
-                door.history.save(&folder);
-            });
+            usage::record(&door);
         }
         let server = Server {
             listener,

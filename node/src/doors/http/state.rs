@@ -61,7 +61,7 @@ pub(super) struct DoorState {
     pub(super) gate: Gate,
     /// The documents that clients with their own automerge have open.
     pub(super) documents: Arc<OpenDocuments>,
-    pub(super) history: UsageHistory,
+    pub(super) history: Arc<UsageHistory>,
     pub(super) answers: Arc<GivenAnswers>,
     /// The locks of WebDAV clients, and the files that stay out of the mesh.
     pub(super) webdav: DavState,
@@ -106,7 +106,7 @@ impl Door {
         let mesh = mesh.without_session();
         let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
         Ok(Self(Arc::new(DoorState {
-            tokens: ShownTokens::new(plan.token, plan.sign_in),
+            tokens: ShownTokens::new(plan.token, plan.sign_in, mesh.running.folder.as_deref()),
             url: plan.url,
             faults: plan.faults,
             started_s: wall_clock::now_s(),
@@ -119,7 +119,7 @@ impl Door {
             tasks: plan.tasks,
             gate: plan.gate,
             documents: Arc::new(documents),
-            history: UsageHistory::default(),
+            history: mesh.running.extensions.get(""),
             answers: GivenAnswers::of(&mesh),
             webdav: DavState::default(),
             jobs: JobsAtWork::default(),

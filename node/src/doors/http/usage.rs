@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::{Door, Json};
@@ -13,9 +14,9 @@ use crate::limits::resident_bytes;
 use crate::locked::Locked;
 use crate::wall_clock;
 
-/// Samples of the last hour, the oldest first.
+/// Samples of the last hour, the oldest first, and whether an API server of the node records them.
 #[derive(Debug, Default)]
-pub(super) struct UsageHistory(Locked<VecDeque<UsageSample>>);
+pub(super) struct UsageHistory(Locked<VecDeque<UsageSample>>, AtomicBool);
 
 impl UsageHistory {
     /// Loads the samples of the previous run, and adds new ones until the future is dropped.
@@ -78,7 +79,27 @@ fn load(folder: &Path, now_ms: u64) -> VecDeque<UsageSample> {
     samples
 }
 
+/// Records samples until the API server stops, unless the node already does.
+pub(super) fn record(door: &Door) {
+    let Some(folder) = door.mesh.running.folder.clone() else {
+        return;
+    };
+    let door = door.clone();
+    door.tasks.clone().try_begin(async move {
+        if !door.history.1.swap(true, Ordering::AcqRel) {
+            door.stop
+                .run_until_cancelled(door.history.watch(&door.mesh, &folder))
+                .await;
+            door.history.save(&folder);
+            door.history.1.store(false, Ordering::Release);
+        }
+    });
+}
+
+/// Returns the samples. A node without the API for applications records them from the first request
+/// on, because an idle node should not wake up for a dashboard that is never opened.
 pub(super) async fn history(door: Door) -> Json<UsageAnswer> {
+    record(&door);
     Json(UsageAnswer {
         every_ms: EVERY_MS,
         samples: door.history.0.lock().clone(),

@@ -18,7 +18,9 @@ use super::rule::SignInRule;
 #[derive(Clone, Debug)]
 pub struct SignInConfig {
     pub(super) issuer: String,
-    pub(super) audience: String,
+    /// The accepted values of `iss`.
+    pub(super) spellings: Vec<String>,
+    pub(super) audiences: Vec<String>,
     pub(super) rules: Vec<SignInRule>,
     pub(super) discovery: Uri,
 }
@@ -58,6 +60,8 @@ pub enum InvalidSignIn {
 impl SignInConfig {
     /// Trusts the tokens that an issuer makes for an audience.
     ///
+    /// Commas separate several audiences, and further spellings of the issuer.
+    ///
     /// Each of the `grants` is written as `write notes/`. It may have a condition, as in
     /// `write notes/ if groups=editors`, and claims in its keys, as in `write users/{sub}/`.
     ///
@@ -68,6 +72,10 @@ impl SignInConfig {
         audience: &str,
         grants: &[impl AsRef<str>],
     ) -> Result<Self, InvalidSignIn> {
+        let mut spellings = listed(issuer);
+        let issuer = issuer.split(',').next().unwrap_or_default().trim();
+        // Google also writes its name without the scheme.
+        spellings.extend(issuer.split_once("://").map(|(_, name)| name.to_owned()));
         // The discovery address includes the path of the issuer (OpenID Connect Discovery 1.0,
         // section 4).
         let base = issuer.trim_end_matches('/');
@@ -79,8 +87,13 @@ impl SignInConfig {
             let issuer = issuer.to_owned();
             return Err(InvalidSignIn::Issuer { issuer });
         };
-        if audience.is_empty() {
+        let mut audiences = listed(audience);
+        if audiences.is_empty() {
             return Err(InvalidSignIn::NoAudience);
+        }
+        if audiences != [audience] {
+            // The comma may be a part of one name.
+            audiences.push(audience.to_owned());
         }
         if grants.is_empty() {
             return Err(InvalidSignIn::NoGrants);
@@ -94,11 +107,20 @@ impl SignInConfig {
         });
         Ok(Self {
             issuer: issuer.to_owned(),
-            audience: audience.to_owned(),
+            spellings,
+            audiences,
             rules: rules.collect::<Result<_, _>>()?,
             discovery,
         })
     }
+}
+
+fn listed(names: &str) -> Vec<String> {
+    let names = names.split(',').map(str::trim);
+    names
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Whether the connection to an address is safe from changes by others: HTTPS, or HTTP on this

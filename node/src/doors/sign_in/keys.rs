@@ -1,7 +1,9 @@
 //! The keys of an issuer.
 //!
 //! They are found by discovery, kept for an hour, and fetched again when a token names a new key.
+//! The data folder has a copy, because the node may restart while the issuer is unreachable.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +12,15 @@ use bytes::Bytes;
 use http_body_util::Full;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::config::{SignInConfig, is_private};
+use crate::files::{blocking, write_atomically};
 use crate::locked::Locked;
+use crate::wall_clock;
 use crate::web_client::{FailAsk, WebClient};
 
 /// The known keys of one issuer.
@@ -25,6 +29,7 @@ pub(super) struct IssuerKeys {
     issuer: String,
     discovery: Uri,
     web: WebClient,
+    file: Option<PathBuf>,
     known: Locked<Arc<KnownKeys>>,
     /// Held by the request that fetches the keys.
     fetching: tokio::sync::Mutex<()>,
@@ -33,8 +38,8 @@ pub(super) struct IssuerKeys {
 #[derive(Debug, Default)]
 struct KnownKeys {
     keys: Vec<IssuerKey>,
-    /// When the issuer last answered, and when it was last asked.
-    fetched: Option<Instant>,
+    /// When the issuer last answered, in milliseconds since 1970, and when this run last asked it.
+    fetched: Option<u64>,
     asked: Option<Instant>,
     /// The error of the last request, if it failed.
     problem: Option<String>,
@@ -52,7 +57,7 @@ struct IssuerKey {
 pub(super) enum FindKey {
     /// The issuer has no key of that name.
     Unknown,
-    /// The issuer has never answered.
+    /// The issuer has not answered the last request.
     Unreachable(String),
 }
 
@@ -70,13 +75,22 @@ struct KeySet {
     keys: Vec<Value>,
 }
 
+/// The last key set, as it is in the data folder.
+#[derive(Serialize, Deserialize)]
+struct StoredKeySet {
+    issuer: String,
+    fetched_ms: u64,
+    keys: Vec<Value>,
+}
+
+const FILE: &str = "sign-in-keys.json";
 /// How long fetched keys are fresh. A key that the issuer has withdrawn is accepted for at most
 /// this long.
 const KEPT_FOR: Duration = Duration::from_hours(1);
 /// How long the known keys are accepted while the issuer does not answer.
 const KEPT_WITHOUT_ANSWER: Duration = Duration::from_hours(24);
 /// The shortest pause between two requests to an issuer, whichever keys the tokens name. The second
-/// value applies until the issuer has answered once.
+/// value applies while no keys are accepted.
 const ASK_EVERY: Duration = Duration::from_mins(1);
 const ASK_FIRST_EVERY: Duration = Duration::from_secs(5);
 /// The time limit for both requests together.
@@ -86,12 +100,18 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 const KEYS_MAX: usize = 64;
 
 impl IssuerKeys {
-    pub(super) fn new(config: &SignInConfig) -> Self {
+    pub(super) fn new(config: &SignInConfig, folder: Option<&Path>) -> Self {
+        let file = folder.map(|folder| folder.join(FILE));
+        let stored = file
+            .as_ref()
+            .and_then(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok());
+        let stored = stored.filter(|stored: &StoredKeySet| stored.issuer == config.issuer);
         Self {
             issuer: config.issuer.clone(),
             discovery: config.discovery.clone(),
-            web: WebClient::default(),
-            known: Locked::default(),
+            web: WebClient::with_proxies(),
+            file,
+            known: Locked::new(Arc::new(stored.map(KnownKeys::of).unwrap_or_default())),
             fetching: tokio::sync::Mutex::default(),
         }
     }
@@ -121,7 +141,7 @@ impl IssuerKeys {
         let known = self.known();
         match (known.find(id, algorithm), &known.problem) {
             (Some(key), _) => Ok(key),
-            (None, Some(why)) if known.keys.is_empty() => Err(FindKey::Unreachable(why.clone())),
+            (None, Some(why)) => Err(FindKey::Unreachable(why.clone())),
             (None, _) => Err(FindKey::Unknown),
         }
     }
@@ -135,12 +155,13 @@ impl IssuerKeys {
         let fetched = self.ask(asked + PATIENCE).await;
         let before = self.known();
         let known = match fetched {
-            Ok(keys) => KnownKeys {
-                keys,
-                fetched: Some(asked),
-                asked: Some(asked),
-                problem: None,
-            },
+            Ok(set) => {
+                self.store(&set).await;
+                KnownKeys {
+                    asked: Some(asked),
+                    ..KnownKeys::of(set)
+                }
+            }
             Err(why) => {
                 tracing::warn!(
                     issuer = self.issuer,
@@ -158,8 +179,21 @@ impl IssuerKeys {
         *self.known.lock() = Arc::new(known);
     }
 
-    async fn ask(&self, deadline: Instant) -> Result<Vec<IssuerKey>, String> {
+    async fn store(&self, set: &StoredKeySet) {
+        let text = serde_json::to_vec(set);
+        if let Some(file) = self.file.clone()
+            && let Ok(Err(error)) | Err(error) =
+                blocking(move || write_atomically(&file, &text?)).await
+        {
+            tracing::warn!(%error, "the keys of an identity provider were not stored");
+        }
+    }
+
+    async fn ask(&self, deadline: Instant) -> Result<StoredKeySet, String> {
         let found: Discovered = self.get(&self.discovery, deadline).await?;
+        if found.issuer.contains("{tenantid}") {
+            return Err("this address is for all tenants: use that of a single tenant, https://login.microsoftonline.com/TENANT-ID/v2.0".into());
+        }
         if found.issuer != self.issuer {
             let issuer = found.issuer.escape_debug();
             return Err(format!(
@@ -175,8 +209,11 @@ impl IssuerKeys {
             .filter(is_as_private)
             .ok_or("the address of its keys (`jwks_uri`) is missing or not secure")?;
         let set: KeySet = self.get(&url, deadline).await?;
-        let keys = set.keys.into_iter().filter_map(IssuerKey::read);
-        Ok(keys.take(KEYS_MAX).collect())
+        Ok(StoredKeySet {
+            issuer: found.issuer,
+            fetched_ms: wall_clock::now_ms(),
+            keys: set.keys,
+        })
     }
 
     async fn get<T: DeserializeOwned>(&self, url: &Uri, deadline: Instant) -> Result<T, String> {
@@ -210,10 +247,26 @@ impl IssuerKeys {
 }
 
 impl KnownKeys {
+    fn of(set: StoredKeySet) -> Self {
+        let keys = set.keys.into_iter().filter_map(IssuerKey::read);
+        Self {
+            keys: keys.take(KEYS_MAX).collect(),
+            fetched: Some(set.fetched_ms),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the age of the keys. A clock that was set back also makes them old.
+    fn age(&self) -> Option<Duration> {
+        Some(Duration::from_millis(
+            self.fetched?.abs_diff(wall_clock::now_ms()),
+        ))
+    }
+
     /// Returns the key with this id. If a token names no key, it must be the only one for the
     /// algorithm.
     fn find(&self, id: Option<&str>, algorithm: Algorithm) -> Option<DecodingKey> {
-        let since = self.fetched?.elapsed();
+        let since = self.age()?;
         let mut fit = self.keys.iter().filter(|key| {
             let is_named = id.is_none_or(|id| key.id.as_deref() == Some(id));
             key.algorithm == algorithm && is_named
@@ -223,12 +276,11 @@ impl KnownKeys {
     }
 
     fn is_fresh(&self) -> bool {
-        self.fetched
-            .is_some_and(|fetched| fetched.elapsed() < KEPT_FOR)
+        self.asked.is_some() && self.age().is_some_and(|age| age < KEPT_FOR)
     }
 
     fn may_ask(&self) -> bool {
-        let pause = match self.fetched {
+        let pause = match self.age().filter(|age| *age < KEPT_WITHOUT_ANSWER) {
             Some(_) => ASK_EVERY,
             None => ASK_FIRST_EVERY,
         };

@@ -11,6 +11,7 @@ mod config;
 mod keys;
 mod rule;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use jsonwebtoken::crypto::{CryptoProvider, aws_lc};
@@ -44,7 +45,7 @@ const LEEWAY_S: u64 = 30;
 const SUBJECT_BYTES_MAX: usize = 255;
 
 impl SignIn {
-    pub(super) fn new(config: SignInConfig) -> Self {
+    pub(super) fn new(config: SignInConfig, folder: Option<&Path>) -> Self {
         // `jsonwebtoken` needs a default provider if the program that embeds this node has enabled
         // a second one and chosen neither.
         if CryptoProvider::try_get_default().is_none() {
@@ -54,7 +55,7 @@ impl SignIn {
                 "another thread was faster"
             );
         }
-        let keys = IssuerKeys::new(&config);
+        let keys = IssuerKeys::new(&config, folder);
         Self { config, keys }
     }
 
@@ -70,6 +71,9 @@ impl SignIn {
         }
         let key = self.keys.find(header.kid.as_deref(), algorithm).await;
         let key = key.map_err(|error| match error {
+            FindKey::Unknown if header.kid.is_none() => {
+                refused("it does not name its key in `kid`")
+            }
             FindKey::Unknown => refused("its issuer does not publish the key that signed it"),
             FindKey::Unreachable(why) => {
                 let message = format!("the keys of the identity provider cannot be fetched: {why}");
@@ -79,19 +83,41 @@ impl SignIn {
         let mut validation = Validation::new(algorithm);
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
-        validation.set_issuer(&[&self.config.issuer]);
-        validation.set_audience(&[&self.config.audience]);
-        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+        validation.validate_aud = false;
+        validation.set_required_spec_claims(&["exp", "iss", "sub"]);
         let token = decode::<JwtClaims>(shown, &key, &validation);
         let claims = token.map_err(|error| refused(explain(&error)))?.claims;
+        self.check_parties(&claims)?;
         self.access(&claims)
+    }
+
+    /// Checks the issuer and the audience of a token with a valid signature.
+    fn check_parties(&self, claims: &JwtClaims) -> Result<(), DoorFailure> {
+        let SignInConfig {
+            spellings,
+            audiences,
+            ..
+        } = &self.config;
+        let issuer = claims.get("iss").unwrap_or(&Value::Null);
+        if !spellings.iter().any(|known| issuer == known) {
+            return Err(refused(format_args!("it is from another issuer, {issuer}")));
+        }
+        // The access tokens of Cognito name only their client.
+        let named = claims.get("aud").or_else(|| claims.get("client_id"));
+        let named = named.ok_or_else(|| refused("it lacks the claim `aud`"))?;
+        match elements(named)
+            .iter()
+            .any(|named| audiences.iter().any(|known| named == known))
+        {
+            true => Ok(()),
+            false => Err(refused(format_args!(
+                "it is for the audience {named}, and this node accepts {audiences:?}"
+            ))),
+        }
     }
 
     fn access(&self, claims: &JwtClaims) -> Result<Access, DoorFailure> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        if text("iss") != Some(&self.config.issuer) {
-            return Err(refused("it names several issuers"));
-        }
         let subject = text("sub").unwrap_or_default();
         if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) {
             return Err(refused("its subject is empty or too long"));
@@ -106,13 +132,20 @@ impl SignIn {
             hash: [0; 32],
             created_ms: 0,
             expires_ms: Some(milliseconds(expires_s)),
-            grants: rules.filter_map(|rule| rule.grant(claims)).collect(),
+            grants: rules.flat_map(|rule| rule.grants(claims)).collect(),
         };
         Ok(Access::SignedIn(
             format!("user {subject}"),
             Arc::new(record),
         ))
     }
+}
+
+/// Returns the elements of a list, or else the claim itself.
+fn elements(claim: &Value) -> &[Value] {
+    claim
+        .as_array()
+        .map_or(std::slice::from_ref(claim), Vec::as_slice)
 }
 
 /// Whether a token has the form of a JWT: three parts separated by dots.
@@ -150,8 +183,6 @@ fn explain(error: &Error) -> String {
     match error.kind() {
         ErrorKind::ExpiredSignature => "it has expired".into(),
         ErrorKind::ImmatureSignature => "it is not valid yet".into(),
-        ErrorKind::InvalidIssuer => "it is from another issuer".into(),
-        ErrorKind::InvalidAudience => "it is for another audience".into(),
         ErrorKind::InvalidSignature => "its signature is wrong".into(),
         ErrorKind::MissingRequiredClaim(claim) => format!("it lacks the claim `{claim}`"),
         _ => error.to_string(),

@@ -4,7 +4,7 @@ use meshwork_sync::{Grant, Prefix, Right};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use super::JwtClaims;
+use super::{JwtClaims, elements};
 
 /// A grant for all users, or for the users with a certain claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,9 @@ pub(super) enum InvalidRule {
     #[error("write a condition as in `if groups=editors`")]
     Condition,
 }
+
+/// Maximum number of grants from one rule. Several lists in a rule multiply.
+const GRANTS_MAX: usize = 4_096;
 
 /// The characters that are not encoded in a claim, as in JavaScript's `encodeURIComponent`.
 const PLAIN: AsciiSet = NON_ALPHANUMERIC
@@ -72,8 +75,8 @@ impl SignInRule {
         let within = Some(keys.to_owned()).filter(|keys| keys != "*");
         if let Some(keys) = &within {
             check_claims(keys)?;
-            let example = fill_in(keys, |_| Some("x".into())).ok_or(InvalidRule::Claim)?;
-            Prefix::parse(&example).map_err(|_wrong| InvalidRule::Keys)?;
+            let example = fill_in(keys, |_| vec!["x".into()]).ok_or(InvalidRule::Claim)?;
+            Prefix::parse(&example.concat()).map_err(|_wrong| InvalidRule::Keys)?;
         }
         Ok(Self {
             right,
@@ -82,22 +85,39 @@ impl SignInRule {
         })
     }
 
-    /// Returns the grant that this rule gives to a user with these claims.
-    pub(super) fn grant(&self, claims: &JwtClaims) -> Option<Grant> {
-        if let Some((claim, wanted)) = &self.condition
-            && !says(find(claims, claim)?, wanted)
-        {
-            return None;
-        }
-        let within = match &self.within {
-            None => None,
-            Some(keys) => {
-                let keys = fill_in(keys, |claim| in_key(find(claims, claim)?))?;
-                Some(Prefix::parse(&keys).ok()?)
+    /// Returns the grants that this rule gives to a user with these claims.
+    pub(super) fn grants(&self, claims: &JwtClaims) -> Vec<Grant> {
+        if let Some((name, wanted)) = &self.condition {
+            let claim = find(claims, name).unwrap_or(&Value::Null);
+            // Scopes are one string with spaces (RFC 8693, section 4.2).
+            let scopes = claim
+                .as_str()
+                .filter(|_| ["scope", "scp"].contains(&&**name));
+            if !says(claim, wanted)
+                && !scopes.is_some_and(|all| all.split(' ').any(|it| it == wanted))
+            {
+                return Vec::new();
             }
+        }
+        let grant = |within| Grant {
+            right: self.right,
+            within,
         };
-        let right = self.right;
-        Some(Grant { right, within })
+        let Some(keys) = &self.within else {
+            return vec![grant(None)];
+        };
+        let values = |name: &str| {
+            find(claims, name)
+                .into_iter()
+                .flat_map(elements)
+                .filter_map(in_key)
+                .collect()
+        };
+        let keys = fill_in(keys, values).into_iter().flatten();
+        keys.filter_map(|keys| Prefix::parse(&keys).ok())
+            .map(Some)
+            .map(grant)
+            .collect()
     }
 }
 
@@ -106,8 +126,13 @@ fn find<'a>(claims: &'a JwtClaims, name: &str) -> Option<&'a Value> {
     if let Some(claim) = claims.get(name) {
         return Some(claim);
     }
-    let (first, rest) = name.split_once('.')?;
-    find(claims.get(first)?.as_object()?, rest)
+    // The name of a claim can be a URL, which has dots of its own.
+    name.match_indices('.').find_map(|(at, _)| {
+        find(
+            claims.get(name.get(..at)?)?.as_object()?,
+            name.get(at + 1..)?,
+        )
+    })
 }
 
 /// Whether a claim equals a value, or is a list that contains it.
@@ -144,20 +169,23 @@ fn check_claims(keys: &str) -> Result<(), InvalidRule> {
     is_sound.then_some(()).ok_or(InvalidRule::Claim)
 }
 
-/// Replaces the names in braces by their values. Returns `None` if a value or a brace is missing.
-fn fill_in(text: &str, value: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let mut filled = String::new();
+/// Replaces the names in braces by each of their values. Returns `None` if a brace is missing.
+fn fill_in(text: &str, values: impl Fn(&str) -> Vec<String>) -> Option<Vec<String>> {
+    let mut filled = vec![String::new()];
     let mut left = text;
     while let Some((before, behind)) = left.split_once('{') {
         let (name, rest) = behind.split_once('}')?;
         if name.is_empty() || name.contains('{') || before.contains('}') {
             return None;
         }
-        filled.push_str(before);
-        filled.push_str(&value(name)?);
+        let values = values(name);
+        let longer = filled
+            .iter()
+            .flat_map(|begin| values.iter().map(move |it| format!("{begin}{before}{it}")));
+        filled = longer.take(GRANTS_MAX).collect();
         left = rest;
     }
-    filled.push_str(left);
+    filled.iter_mut().for_each(|it| it.push_str(left));
     (!left.contains('}')).then_some(filled)
 }
 
@@ -169,8 +197,11 @@ mod tests {
 
     fn grant(rule: &str, claims: &Value) -> Option<String> {
         let rule = SignInRule::parse(rule).unwrap();
-        let grant = rule.grant(claims.as_object().unwrap());
-        grant.map(|grant| grant.to_string())
+        let grants = rule.grants(claims.as_object().unwrap());
+        grants
+            .iter()
+            .map(Grant::to_string)
+            .reduce(|all, next| format!("{all}, {next}"))
     }
 
     #[test]
@@ -182,6 +213,8 @@ mod tests {
             "https://example/plan": "free plan",
             "email_verified": true,
             "number": 7,
+            "scope": "openid notes:write",
+            "https://ex.com/meta": {"role": "ed"},
         });
         for (rule, allowed) in [
             ("write notes/ if groups=editors", Some("write notes/")),
@@ -192,7 +225,14 @@ mod tests {
             ("invite if missing=x", None),
             ("write users/{sub}/", Some("write users/auth0%7Cann/")),
             ("write users/{number}/in/", Some("write users/7/in/")),
-            ("write users/{groups}/", None),
+            (
+                "write a/{groups}/",
+                Some("write a/staff/, write a/editors/"),
+            ),
+            ("read a/ if scope=notes:write", Some("read a/")),
+            ("read a/ if scope=notes", None),
+            ("read a/ if https://example/plan=free", None),
+            ("read a/ if https://ex.com/meta.role=ed", Some("read a/")),
             ("write users/{missing}/", None),
         ] {
             assert_eq!(grant(rule, &claims).as_deref(), allowed, "{rule}");

@@ -1,7 +1,7 @@
 //! HTTP proxies, through which many organisations route all outgoing traffic.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -58,6 +58,15 @@ impl WebProxies {
     /// resolve.
     pub(crate) fn know(&self, host: &str) -> bool {
         self.to(host).is_some()
+    }
+
+    /// Connects to the server of an HTTPS address through its proxy. Returns `None` if it has none.
+    pub(crate) async fn tunnel(&self, url: &Uri) -> Option<io::Result<TcpStream>> {
+        let host = url.host().filter(|_| url.scheme_str() == Some("https"))?;
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_here = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+        let proxy = self.to(host).filter(|_| !is_here)?;
+        Some(through(&proxy, &format!("{host}:{}", url.port_u16().unwrap_or(443))).await)
     }
 
     /// Connects to a host, directly or through its proxy. Loopback addresses are always connected

@@ -21,6 +21,7 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('headline'), isCalm ? calmHeadline(problems, there) : worst.text);
   const others = isCalm ? problems : problems.slice(1);
   showCure($('cure'), !isCalm ? worst : there.length < 2 ? { cure: { label: 'Invite a member', act: invite } } : {});
+  showKeyCount(status.counting ? null : status.objects);
   setText($('totals'), `${online} of ${many(there.length, 'member')} online · ${status.counting ? 'more than ' : ''}${many(status.objects, 'key')} on this node · release ${version}`);
   $('more').hidden = !others.length;
   setText($('more').firstChild, isCalm ? many(others.length, 'note') : `${count(others.length)} more`);

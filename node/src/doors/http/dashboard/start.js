@@ -46,8 +46,14 @@ function takeToken() {
   const [, shown] = location.hash.match(/^#token=(.*)$/) ?? [];
   if (shown === undefined) return false;
   history.replaceState(null, '', location.pathname + location.search);
-  open(shown);
+  shown.startsWith('mwd_') ? exchange(shown) : open(shown);
   return true;
+}
+/** Replaces the token of `meshwork open`, so that its address works only once. */
+async function exchange(shown) {
+  const answer = await fetch('/v1/dashboard', { method: 'POST', headers: { Authorization: `Bearer ${shown}` } }).catch(() => null);
+  if (answer?.ok) return open((await answer.json()).token);
+  tab.token ? open(tab.token) : askForToken('This address has been used, or has expired. Run “meshwork open” again.');
 }
 
 function start() {

@@ -1,7 +1,20 @@
 // ---- Memory, disk and keys over the last hour ----
 const AXIS_MIN_MS = 600000;
 
-function showHistory({ every_ms: every, samples }) {
+const recorded = { history: null, keys: null };
+
+/** The chart of the keys ends with their number in the status, which is newer than the last sample. */
+function showKeyCount(keys) {
+  if (keys === recorded.keys) return;
+  recorded.keys = keys;
+  if (recorded.history) showHistory(recorded.history);
+}
+
+function showHistory(answer) {
+  recorded.history = answer;
+  const { every_ms: every, samples } = answer;
+  if (samples.length && recorded.keys !== null) samples.at(-1).keys = recorded.keys;
+  parts.history.every = samples.length ? every : 2000;
   const charts = [['Memory', 'memory_bytes', size], ['Disk', 'disk_bytes', size], ['Keys', 'keys', count]];
   $('usage').querySelector('.body').replaceChildren(...samples.length
     ? charts.map(([title, field, show]) => chart(title, samples.map(sample => ({ ...sample, value: sample[field] })), every, show))

@@ -20,7 +20,7 @@ use crate::doors::answers::{
         InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer, Readiness,
         UsageAnswer,
     },
-    tokens::{OwnToken, TokenAnswer, TokenList, TokenRevoked},
+    tokens::{DashboardLink, OwnToken, TokenAnswer, TokenList, TokenRevoked},
 };
 
 routes! {
@@ -128,6 +128,14 @@ routes! {
     POST "/v1/disconnect" => members::disconnect, Node, Everywhere(Admin), About::default()
         .body::<members::MemberAddress>()
         .answer::<AddressForgotten>("The node does not use the address any more.");
+
+    /// Create an address that opens the dashboard, signed in
+    ///
+    /// This needs the token in `door.token`, or that of an earlier address, which then ends. The new
+    /// token begins with `mwd_`. It grants everything on this API server, for a day or until the node
+    /// stops.
+    POST "/v1/dashboard" => dashboard::link, Node, Everywhere(Admin), About::default()
+        .answer::<DashboardLink>("The address.");
 
     /// Stop the node
     POST "/v1/stop" => node::stop, Node, Everywhere(Admin), About::default()

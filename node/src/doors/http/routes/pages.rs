@@ -1,4 +1,5 @@
-//! The routes of the API server for applications alone, which `openapi.json` does not describe.
+//! The routes that `openapi.json` does not describe. Apart from the dashboard, only the API server
+//! for applications has them.
 
 use super::super::needs::RouteRight::{AnyToken, Checked};
 use super::super::{dashboard, sockets, webdav};
