@@ -134,7 +134,7 @@ function refusalOf({ status, headers }, text) {
   const retryAfterMs = 1000 * Number(headers.get('Retry-After')) || 0;
   // An answer without a code comes from a proxy.
   const { code, message } = typeof answer?.error?.code === 'string' ? answer.error
-    : { code: [502, 503, 504].includes(status) ? 'unreachable' : 'http', message: `The answer has status ${status}.` };
+    : { code: [502, 503, 504].includes(status) ? 'unreachable' : 'http', message: `A proxy has answered with status ${status} in the place of the node: see the log of the proxy.` };
   return new MeshworkError(code, message, { status, retryAfterMs, answer });
 }
 
@@ -257,6 +257,10 @@ function dataOf(input) {
 export function percentEncoded(data) {
   return typeof data === 'string' ? encodeURIComponent(data) : Array.from(bytesOf(data), byte => `%${hex(byte)}`).join('');
 }
+
+/** The paths that a normalizing proxy changes, and one that has a route only behind such a proxy. */
+const NORMALIZED = /^[^?]*(\/|%2f)(%2f|(\.|%2e){1,2}(%2f|\?|$))|^docs[^?]*%2f(chunks|missing)(\?|$)/i;
+const PROBE = 'probe%2F..%2Ftoken';
 
 /**
  * Returns a key in the form that the path of a route ends with.
@@ -387,6 +391,9 @@ class Transport {
   #requests = new Set();
   /** @type {WeakMap<object, AbortSignal>} Keeps the signal of an unread body from being collected. */
   #unread = new WeakMap();
+  /** @type {WeakMap<AbortController, number>} The user or token of each open stream. */
+  #listeners = new WeakMap();
+  #keepsPaths = false;
 
   /**
    * @param {ClientOptions} options
@@ -429,6 +436,26 @@ class Transport {
     if (connection === before || this.closing.signal.aborted) return;
     this.state.update({ connection });
     if (connection === 'online' && before !== 'connecting') this.wake();
+  }
+
+  /** Interrupts the streams that were opened for another user than the present one. */
+  async followUser() {
+    const streams = [...this.#requests].filter(request => this.#listeners.has(request));
+    const user = streams.length && await this.currentToken().then(senderOf, () => undefined);
+    for (const stream of streams) if (this.#listeners.get(stream) !== user) stream.abort();
+  }
+
+  /**
+   * Refuses a key such as `a//b` or `a/../b` if a proxy would turn it into another key.
+   * @param {AbortSignal | undefined} signal
+   */
+  async #checkProxy(signal) {
+    const answer = await this.json('GET', PROBE, { ...signal && { signal } }).catch(error => {
+      if (![400, 403, 404].includes(error.status)) throw error;
+      this.#keepsPaths = error.code !== 'http';
+    });
+    const message = 'A proxy would turn this key into another one. In nginx, write proxy_pass without a path.';
+    if (answer) throw new MeshworkError('bad_key', message, { status: 400 });
   }
 
   /** Ends all pauses between retries. */
@@ -476,6 +503,7 @@ class Transport {
    * @returns {Promise<T>}
    */
   async send(method, path, options, read) {
+    if (!this.#keepsPaths && path !== PROBE && NORMALIZED.test(path)) await this.#checkProxy(options.signal);
     let token = await this.currentToken();
     const isRepeatable = !isStream(options.body);
     for (let mayRenew = this.renewsToken, mayRestart = true; ;) {
@@ -539,6 +567,7 @@ class Transport {
       // Of two concurrent answers the client can keep one session, and that of a change matters more.
       const next = response.headers.get('Meshwork-Session');
       if (next && session && (sending || this.session === session)) this.session = next;
+      if (response.headers.get('Content-Type')?.startsWith('text/event-stream')) this.#listeners.set(control, senderOf(token));
       const texts = textsOf(response, inTime);
       const refusal = response.ok ? undefined : refusalOf(response, await joined(texts));
       if (refusal?.status !== 401) this.#note(refusal?.code === 'unreachable' ? 'offline' : 'online');
@@ -1981,6 +2010,7 @@ export class Meshwork extends Store {
 
   /** Retries pending changes and interrupted streams now, for example after a user has signed in. */
   reconnect() {
+    this.#transport.followUser();
     this.#transport.wake();
   }
 
@@ -2412,6 +2442,9 @@ const OFFER_MS = 100;
 /** The refusals of a renewal that only a new sign-in can overcome. */
 const SIGNED_OUT = new Set(['invalid_grant', 'unauthorized_client', 'interaction_required', 'login_required', 'consent_required']);
 
+/** @type {Map<string, Promise<boolean>>} The sign-ins that this page is completing. */
+const finishing = new Map();
+
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
   #options;
@@ -2508,6 +2541,16 @@ export class SignIn {
    * @returns {Promise<boolean>}
    */
   async finish(address = location.href) {
+    // React calls effects twice, and the first call removes the answer from the address.
+    const running = finishing.get(this.#name);
+    if (running && !this.#load('flow')) return running.then(() => this.user !== undefined);
+    const own = this.#finish(address).finally(() => finishing.delete(this.#name));
+    finishing.set(this.#name, own);
+    return own;
+  }
+
+  /** @param {string | URL} address */
+  async #finish(address) {
     const url = new URL(address);
     const { code, state, iss, error, error_description: description } = Object.fromEntries(url.searchParams);
     if (!state || !(code || error)) return this.user !== undefined;

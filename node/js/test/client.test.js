@@ -462,3 +462,29 @@ test('a client needs an address and a token', () => {
   assert.throws(() => new Meshwork({ token: 'x' }), /url/);
   assert.throws(() => new Meshwork({ url: 'http://127.0.0.1:7119' }), /token/);
 });
+
+test('a proxy that normalizes paths writes no other key', LIMIT, async t => {
+  const normalizing = (url, request) => fetch(url.replace(/(%2f)+/gi, '/'), request);
+  const [direct, proxied] = [node.client(t), node.client(t, { fetch: normalizing })];
+  await proxied.put('paths/a/b', 'kept');
+  for (const key of ['paths/a//b', 'paths/a/x/../b', 'paths/./a/b']) {
+    await assert.rejects(async () => proxied.put(key, 'other'), { code: 'bad_key' });
+    await direct.put(key, 'other');
+  }
+  assert.equal((await direct.get('paths/a/b')).value, 'kept');
+});
+
+test('a live query has the typed rows of the present user', LIMIT, async t => {
+  const [admin, tokens] = [node.client(t), []];
+  await admin.call('PUT', 'views/own', { indexes: [['done']] });
+  for (const name of ['ann', 'ben']) {
+    await admin.putJson(`own/${name}/a`, { done: name === 'ann' });
+    tokens.push((await admin.call('POST', 'tokens', { name, read: [`own/${name}/`], valid_ms: null })).token);
+  }
+  const mesh = node.client(t, { token: () => tokens[0] });
+  const query = mesh.liveQuery('own', 'SELECT done FROM own', [], { typed: true });
+  await until(() => query.current.rows[0]?.done === true);
+  tokens.shift();
+  mesh.reconnect();
+  await until(() => query.current.rows[0]?.done === false);
+});

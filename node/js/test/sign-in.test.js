@@ -92,7 +92,7 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
   const answer = await visit(await signIn.begin(), 'ann');
   await assert.rejects(signIn.finish(answer.replace('state=', 'state=0')), { code: 'sign_in' });
   // The redirect loads the page anew.
-  assert.equal(await new SignIn(options).finish(answer), true);
+  assert.deepEqual(await Promise.all([answer, PAGE].map(address => new SignIn(options).finish(address))), [true, true]);
   assert.equal(signIn.user.sub, 'ann');
   await early;
   await assert.rejects(async () => mesh.put('users/ben/diary', 'x'), { code: 'not_granted' });
