@@ -112,6 +112,9 @@ impl ViewFile {
         match existing {
             Ok(Some(mut file)) => {
                 file.cursor = file.cursor.filter(|_| is_untouched);
+                let remains = format!("SELECT 1 FROM {} WHERE has_remains", file.tables.state);
+                file.statements.has_remains =
+                    !is_untouched || file.connection.prepare(&remains)?.exists([])?;
                 Ok(file)
             }
             Ok(None) | Err(FailView::Damaged) => {
@@ -125,7 +128,7 @@ impl ViewFile {
     fn create(path: &Path, namespace: &str, definition: &ViewDefinition) -> Result<Self, FailView> {
         let connection = connect(path)?;
         let tables = ViewTables::of(namespace);
-        let insert = format!("INSERT INTO {} VALUES (?1, NULL)", tables.state);
+        let insert = format!("INSERT INTO {} VALUES (?1, NULL, 0)", tables.state);
         connection.execute_batch("BEGIN")?;
         connection.execute_batch(&tables.create(definition))?;
         connection.execute(&insert, [text_of(definition)])?;
@@ -173,7 +176,6 @@ impl ViewFile {
         }
         let mut file = Self::with(connection, path, tables, definition)?;
         file.cursor = cursor.and_then(|cursor| cursor.parse().ok());
-        file.statements.has_remains = true;
         Ok(Some(file))
     }
 
@@ -324,7 +326,9 @@ impl ViewFile {
     /// Closes the file, and records its state, so that the next run can tell whether another program
     /// has changed it meanwhile.
     pub(super) fn close(self) {
-        let is_intact = self.check().is_ok();
+        let note = format!("UPDATE {} SET has_remains = ?1", self.tables.state);
+        let is_intact =
+            self.check().is_ok() && self.connection.execute(&note, [self.has_remains()]).is_ok();
         let Self {
             connection, path, ..
         } = self;

@@ -24,8 +24,13 @@ pub(super) struct AnswerColumn<'a> {
     pub(super) path: Option<&'a str>,
 }
 
+/// The types that change a cell. All others are null, so that they add no rows to `DISTINCT`.
+const FORMS: &str = "WHEN 'true' THEN 'boolean' WHEN 'false' THEN 'boolean' \
+    WHEN 'array' THEN 'nested' WHEN 'object' THEN 'nested' WHEN 'json' THEN 'json' \
+    WHEN 'text' THEN 'text'";
+
 impl TypedSql {
-    /// Adds a column for each type that SQLite can tell. `is_valid` prepares a statement.
+    /// Adds a column for each type that SQLite can tell. `is_valid` checks a statement.
     pub(super) fn of(
         sql: &str,
         columns: &[AnswerColumn<'_>],
@@ -51,10 +56,12 @@ impl TypedSql {
                 Some(path) => types_of_field(path, item, &tokens, tables),
                 None => types_of_expression(item),
             };
-            // The shares of replicas can be combined only for aggregates.
+            // Replicas can combine a type beside groups only as an aggregate.
             let mut candidates = candidates.into_iter().flat_map(|it| {
-                let grouped = has("group").then(|| format!(", max({it})"));
-                grouped.into_iter().chain([format!(", {it}")])
+                let form = format!("CASE {it} {FORMS} END");
+                [format!(", {form}")]
+                    .into_iter()
+                    .chain(has("group").then(|| format!(", max({form})")))
             });
             if let Some(found) = candidates.find(|it| is_valid(&with(it))) {
                 types += &found;
@@ -86,14 +93,14 @@ impl TypedSql {
 
 fn typed(cell: Cell, kind: &str) -> Cell {
     match (cell, kind) {
-        (Cell::Integer(bit @ (0 | 1)), "true" | "false") => Cell::Json((bit == 1).to_string()),
+        (Cell::Integer(bit @ (0 | 1)), "boolean") => Cell::Json((bit == 1).to_string()),
         (Cell::Text(text), "json") if text == "null" => Cell::Null,
         (Cell::Text(text), "json") if is_json(&text) => Cell::of_json(text.into()),
-        (Cell::Text(text), "array" | "object")
-            if text.starts_with(['[', '{']) && is_json(&text) =>
-        {
+        (Cell::Text(text), "nested") if text.starts_with(['[', '{']) && is_json(&text) => {
             Cell::Json(text)
         }
+        // JavaScript can cut an emoji in half, which is not UTF-8.
+        (Cell::Bytes(bytes), "text") => Cell::Text(String::from_utf8_lossy(&bytes).into_owned()),
         (cell, _) => cell,
     }
 }

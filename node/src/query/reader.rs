@@ -244,7 +244,7 @@ impl ViewReader {
     fn answer(&self, query: &ViewQuery) -> Result<RowSet, ReadFailure> {
         let mut statement = self.checked(query)?;
         let columns = distinct(statement.column_names().map(str::to_owned));
-        let typed = self.typed(query);
+        let typed = self.typed(query, |sql| self.prepared(sql).is_ok());
         let sql = typed.as_ref().map_or(&query.sql, |typed| &typed.sql);
         let searched = with_searched_texts(sql, &self.tables);
         let length_max = searched
@@ -280,7 +280,11 @@ impl ViewReader {
     }
 
     /// Returns a valid query with columns for its types, if its client wants these.
-    pub(super) fn typed(&self, query: &ViewQuery) -> Option<TypedSql> {
+    pub(super) fn typed(
+        &self,
+        query: &ViewQuery,
+        is_valid: impl Fn(&str) -> bool,
+    ) -> Option<TypedSql> {
         let statement = query
             .scope
             .is_typed
@@ -295,7 +299,6 @@ impl ViewReader {
                 path: origin.and_then(|name| self.definition.path_of(name)),
             }
         });
-        let is_valid = |sql: &str| self.prepared(sql).is_ok();
         Some(TypedSql::of(
             &query.sql,
             &columns.collect::<Vec<_>>(),

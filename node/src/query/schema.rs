@@ -63,7 +63,7 @@ impl ViewTables {
              version INTEGER NOT NULL, id INTEGER PRIMARY KEY{columns});\n\
              CREATE INDEX {deadlines} ON {rows} (expires_ms) WHERE expires_ms IS NOT NULL;\n\
              CREATE INDEX {skipped} ON {rows} (name) WHERE value IS NULL;\n\
-             CREATE TABLE {state} (definition TEXT NOT NULL, cursor TEXT);\n",
+             CREATE TABLE {state} (definition TEXT NOT NULL, cursor TEXT, has_remains);\n",
             skipped = quoted(&format!("{} skipped", self.namespace)),
             deadlines = quoted(&format!("{} deadlines", self.namespace)),
         );

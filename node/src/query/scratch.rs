@@ -69,7 +69,9 @@ impl ScratchTables {
 
     /// Returns the query with columns for its types, if its client wants these.
     pub(super) fn typed(&self) -> Result<Option<TypedSql>, QueryError> {
-        Ok(self.with_keys(&[])?.typed(&self.query))
+        let is_split =
+            |sql: &str| self.left().is_ok() && self.clone().with_sql(sql).split().is_ok();
+        Ok(self.with_keys(&[])?.typed(&self.query, is_split))
     }
 
     /// Returns the tables for another form of the query.

@@ -132,7 +132,7 @@ fn folded(text: &str) -> Option<String> {
         ("ħĦ", "h"),
         ("ı", "i"),
         ("ёЁ", "е"),
-        ("ـ", ""),
+        ("\u{640}\u{ad}", ""),
     ];
     let is_mark = |it: &char| matches!(*it as u32, 0x300..=0x36f | 0x591..=0x5bd | 0x5c1..=0x5c2 | 0x64b..=0x65f | 0x670);
     let mut folded = String::new();
@@ -158,11 +158,11 @@ fn folded(text: &str) -> Option<String> {
 }
 
 /// Whether a character is Thai, Lao, Burmese, Khmer, Chinese, Japanese or Korean, or a part of an
-/// emoji, which the tokenizer would take for a letter.
+/// emoji or a currency sign, which the tokenizer would take for a letter.
 const fn is_word(letter: char) -> bool {
     matches!(letter as u32,
         0x0e00..=0x0eff | 0x1000..=0x109f | 0x1780..=0x17ff | 0x2e80..=0x9fff | 0xac00..=0xd7af
-        | 0xf900..=0xfaff | 0xfe0f | 0xff66..=0xff9f | 0x1_f000..=0x3_ffff)
+        | 0x20a0..=0x20cf | 0xf900..=0xfaff | 0xfe0f | 0xff66..=0xff9f | 0x1_f000..=0x3_ffff)
 }
 
 /// Returns the query with `searched_text` around each search, or `None` if it does not name the

@@ -123,7 +123,7 @@ async fn a_search_takes_typed_text_and_shows_the_place() {
         "काम",
         "कम",
         "party🥰 \\ud83c",
-        "Łódź Straße cœur Αθήνα ёлка مُحَمَّد ＡＢＣ Tromso",
+        "Łódź Straße cœur Αθήνα ёлка مُحَمَّد ＡＢＣ Tromso 500₽ co\u{ad}op",
     ];
     fill(
         &home,
@@ -136,7 +136,7 @@ async fn a_search_takes_typed_text_and_shows_the_place() {
         let searches = json!({
             "cafe": ["0"], "don't": ["0"], "don’t caf*": ["0"], "AB-1234": ["1"], "ann@example.org": ["1"],
             "北京": ["2"], "京北": [], "会議\u{3000}東京": ["3"], "काम": ["4"], "party": ["6"], "\"party": ["6"],
-            "lodz STRASSE coeur αθηνα елка محمد abc": ["7"], "Łódź Tromsø": ["7"],
+            "lodz STRASSE coeur αθηνα елка محمد abc": ["7"], "Łódź Tromsø 500 coop": ["7"],
             "don't OR 北京": ["0", "2"], "京 NOT 北京": ["3"], "": [], "AND": [], "( * -": [], "cafe - don't": ["0"],
         });
         for (text, names) in searches.as_object().unwrap() {
@@ -204,6 +204,11 @@ async fn typed_answers_have_the_types_of_each_record() {
             .await,
         json!([2.0, 3, 3.0, 8.0, 3.0, null, null])
     );
+    home.put("/v1/keys/notes/00", "{}").await;
+    let last = typed("SELECT max(name), a FROM notes WHERE name < '3' GROUP BY kind");
+    assert_eq!(last.await, json!(["2", false]));
+    let nulls = typed("SELECT DISTINCT a FROM notes WHERE a IS NULL");
+    assert_eq!(nulls.await, json!([null]));
     let plain = json!({"sql": "SELECT a FROM notes WHERE name IN ('0', '3') ORDER BY name"});
     assert_eq!(
         cells(&home, &home.token, plain).await,
@@ -225,7 +230,8 @@ fn random_records(random: &mut u64) -> Vec<String> {
     let fields = [
         &deep,
         "true",
-        "1",
+        // In SQL, 1 would be in one group with `true`, and either could stand for it.
+        "2",
         "-0.5",
         "null",
         "\"tea\"",
