@@ -2588,7 +2588,7 @@ export class SignIn {
     // If the node also refuses the replacement of a refused token, as for a wrong audience, a further
     // renewal would not help.
     const isRefused = held.token === rejected;
-    if ((!isRefused || held.replacesRefused) && Date.now() < held.renewAt) return held.token;
+    if ((!isRefused || held.replacesRefused) && Date.now() < Math.min(held.renewAt, held.expiresAt)) return held.token;
     try {
       // A provider may accept a refresh token only once, so requests and tabs share one renewal.
       const renew = () => this.#renew({ ...held, replacesRefused: isRefused });
@@ -2597,6 +2597,9 @@ export class SignIn {
         .finally(() => { this.#renewal = undefined; }));
     } catch (error) {
       if (isRefused || Date.now() >= held.expiresAt) throw error;
+      // The token is still valid, so the provider gets a pause of half its remaining time.
+      const present = this.#load('tokens');
+      if (present?.token === held.token) this.#save('tokens', { ...present, renewAt: (Date.now() + held.expiresAt) / 2 });
     }
     return this.#load('tokens')?.token;
   };

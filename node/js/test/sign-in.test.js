@@ -138,3 +138,11 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
   for (let n = 0; n < 4; n += 1) await assert.rejects(other.get('users/ben/diary'), { status: 401 });
   assert.deepEqual(grants, ['refresh_token'], 'a wrong audience causes one renewal');
 });
+
+test('a busy provider is not asked again for each request', async () => {
+  const [storage, issuer, asked] = [new MemoryStorage(), 'https://id.invalid', []];
+  const held = { token: 'valid', refreshToken: 'r', renewAt: 0, expiresAt: Date.now() + 600_000 };
+  storage.setItem(`meshwork-sign-in ${issuer} todo tokens`, JSON.stringify(held));
+  const signIn = new SignIn({ issuer, clientId: 'todo', storage, fetch: async url => new Response(asked.push(url), { status: 429 }) });
+  assert.deepEqual([await signIn.token(), await signIn.token(), asked.length], ['valid', 'valid', 1]);
+});

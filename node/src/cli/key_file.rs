@@ -191,6 +191,12 @@ fn record_of<'a>(
         return Ok((name, value.to_owned()));
     }
     types.resize(header.names.len(), CsvColumn::default());
+    // As numbers, the keys `1.1` and `1.10` would be equal.
+    if name.parse::<i64>().is_err()
+        && let Some(keys) = header.position(wanted).and_then(|at| types.get_mut(at))
+    {
+        keys.keep_text();
+    }
     let cells = (1..).zip(&header.names).zip(row).zip(types);
     let fields = cells.filter_map(|(((number, name), cell), column)| {
         // R and pandas write the numbers of the rows in a column without a name.
@@ -348,6 +354,10 @@ mod tests {
         assert_eq!(
             read(b";ID;a, b, c, d\n0;x;y", BY_ID).unwrap(),
             [r#"n/x {"column 1":0,"ID":"x","a, b, c, d":"y"}"#]
+        );
+        assert_eq!(
+            read(b"id\n1.10", BY_ID).unwrap(),
+            [r#"n/1.10 {"id":"1.10"}"#]
         );
         assert_eq!(read(b"", BY_ID), Ok(Vec::new()));
     }

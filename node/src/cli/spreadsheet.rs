@@ -70,6 +70,11 @@ impl CsvColumn {
         }
     }
 
+    /// Makes the column a text, whatever its cells are.
+    pub(super) const fn keep_text(&mut self) {
+        self.kind = ColumnType::Text;
+    }
+
     /// Returns a note for the user if the column stays text although it has amounts.
     pub(super) fn note(&self) -> Option<String> {
         let (name, cell) = self.text_since.as_ref().filter(|_| self.has_amounts)?;

@@ -42,7 +42,7 @@ fn hint(typed: &str) -> Option<&'static str> {
             "`meshwork backup FILE` saves all keys, and `meshwork restore FILE` restores them. For strong keys alone: `meshwork strong backup FILE`"
         }
         "import" => {
-            "for a file: `meshwork put KEY --file FILE`. For an editing history: `meshwork doc import KEY FILE`"
+            "for CSV or JSON: `meshwork put --from FILE`. For one value: `meshwork put KEY --file FILE`. For an editing history: `meshwork doc import KEY FILE`"
         }
         "expire" | "ttl" => {
             "for one key: `meshwork put KEY VALUE --expires 1h`. For a namespace: `meshwork namespace set NAME --expires 30d`"

@@ -143,6 +143,9 @@ fn folded(text: &str) -> Option<String> {
             folded.push(letter);
         } else if let Some((_, plain)) = LETTERS.iter().find(|(forms, _)| forms.contains(letter)) {
             folded.push_str(plain);
+        } else if matches!(letter as u32, 0x2600..=0x27bf | 0x2b00..=0x2bff | 0x1_f000..=0x1_f6ff) {
+            // The tokenizer takes older emoji for separators, so they get names.
+            folded += &format!("\u{200b}0u{:x}\u{200b}", letter as u32);
         } else if is_decomposed && (letter.is_alphanumeric() || is_mark(&letter)) {
             let forms = DecomposingNormalizerBorrowed::new_nfkd();
             folded.extend(
