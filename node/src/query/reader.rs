@@ -73,7 +73,7 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest value in a query. The texts in the full-text index are longer than those in rows.
 const LENGTH_MAX: i32 = 4 << 20;
-const SEARCHED_LENGTH_MAX: i32 = 48 << 20;
+const SEARCHED_LENGTH_MAX: i32 = 16 << 20;
 
 impl QueryScope {
     pub(super) fn covers(&self, name: &[u8]) -> bool {

@@ -41,8 +41,10 @@ struct ShownKind<'a> {
     siblings: Vec<&'a RawValue>,
 }
 
-/// The longest value in a row, in bytes. The full-text index also contains the words of longer ones.
+/// The longest value in a row, in bytes. The full-text index also contains words of longer ones.
 pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The longest indexed text of a value. SQLite holds all words of a row in memory, which is limited.
+pub(super) const WORDS_BYTES_MAX: usize = 2 << 20;
 /// The deepest value that SQLite reads. A deeper one would fail every query that reads a field.
 const DEPTH_MAX: usize = 1_000;
 /// The fields that the API adds to the elements of maps and lists.
@@ -188,6 +190,7 @@ fn words(kinds: &[ShownKind<'_>]) -> String {
             add_texts(&value, added, &mut words);
         }
     }
+    words.truncate(words.floor_char_boundary(WORDS_BYTES_MAX));
     words
 }
 
@@ -255,6 +258,8 @@ mod tests {
         let map = r#"[{"kind":"map","value":{"title":{"kind":"register","value":"green tea"}}}]"#;
         assert_eq!(row(map).words, "green tea\n");
         let document = r#"[{"kind":"document","value":{"kind":"essay","n":[1,"two"]}}]"#;
+        let long = document.replace("two", &"北".repeat(WORDS_BYTES_MAX));
+        assert!(row(&long).words.len() <= WORDS_BYTES_MAX);
         assert_eq!(row(document).words, "essay\ntwo\n");
     }
 }

@@ -14,6 +14,7 @@ use super::cell::is_json;
 use super::definition::ViewDefinition;
 use super::json_text::add_texts;
 use super::math::PURE;
+use super::row::WORDS_BYTES_MAX;
 use super::schema::ViewTables;
 use super::tokens::{SqlToken, edited, tokens};
 
@@ -56,7 +57,8 @@ pub(super) fn register_for_reader(
                 it.prepare_cached("SELECT 1 FROM \"empty _words\"(?1)")?
                     .exists([text])
             };
-            empty.as_ref().is_some_and(|it| run(it).is_ok())
+            // A star at the beginning asks FTS5 for its statistics.
+            !text.starts_with('*') && empty.as_ref().is_some_and(|it| run(it).is_ok())
         };
         let text = separated(&argument(call).replace(char::is_whitespace, " "));
         let (with_operators, plain) = (
@@ -157,7 +159,11 @@ fn folded(text: &str) -> Option<String> {
             folded.push(letter);
         }
     }
-    (folded != text).then(|| separated(&folded.replace(SEPARATOR, "")))
+    // One ligature can stand for 18 letters.
+    let begin = folded
+        .split_at(folded.floor_char_boundary(WORDS_BYTES_MAX))
+        .0;
+    (folded != text).then(|| separated(&begin.replace(SEPARATOR, "")))
 }
 
 /// Whether a character is Thai, Lao, Burmese, Khmer, Chinese, Japanese or Korean, or a part of an
