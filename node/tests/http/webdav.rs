@@ -645,6 +645,9 @@ async fn an_unread_version_outlasts_a_restart_other_readers_and_a_renamed_folder
     let home = Home::open().await;
     let (editor, other) = (&["User-Agent: editor"][..], &["User-Agent: other"][..]);
     let renamed = [editor[0], "Destination: /files/docs/new"];
+    let elsewhere = [other[0], "Destination: /files/docs/far"];
+    // A folder with this name makes the writing of the records fail, as on a full disk.
+    let obstacle = home.folder.path().join("webdav-reads.jsonl.new");
     for (folder, between, saved, saver) in [
         ("a", ("OPTIONS docs", editor, 200), "a", editor),
         ("b", ("GET docs/b/f", other, 200), "b", editor),
@@ -655,7 +658,12 @@ async fn an_unread_version_outlasts_a_restart_other_readers_and_a_renamed_folder
             "d",
             &["User-Agent: editor 2"][..],
         ),
+        ("e", ("MOVE docs/e", &elsewhere[..], 201), "far", other),
+        ("full", ("OPTIONS docs", editor, 200), "full", editor),
     ] {
+        if folder == "full" {
+            std::fs::create_dir(&obstacle).unwrap();
+        }
         let (dav, path) = (Dav::open(&home), format!("/v1/files/docs/{folder}/f"));
         home.send("PUT", &path, "first").await.good();
         dav.expects(&[(&format!("GET docs/{folder}/f"), editor, 200)])

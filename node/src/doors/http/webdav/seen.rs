@@ -46,6 +46,9 @@ pub(super) fn program_of(request: &Parts) -> u64 {
 }
 
 impl SeenFile {
+    /// Matches no version, so that a change of the client keeps all of them.
+    pub(super) const UNKNOWN: Self = Self::Content([0; 32]);
+
     /// The hash of the version that a change of the client replaces.
     pub(super) const fn root(self) -> Option<[u8; 32]> {
         match self {
@@ -77,7 +80,11 @@ impl DavClient {
         let used = table
             .get(&own)
             .or_else(|| others.find(|file| file.seen != latest));
-        used.map_or(latest, |file| file.seen)
+        match used {
+            Some(file) => file.seen,
+            None if table.has_lost_records(own.token) => SeenFile::UNKNOWN,
+            None => latest,
+        }
     }
 
     fn at(&self, place: &DavPlace) -> UsedPlace {
@@ -94,12 +101,19 @@ impl DavClient {
         table.get(&self.at(place))?.moved_from.as_deref().cloned()
     }
 
-    /// Records a rename. The records of the files in a folder move with it.
+    /// Records a rename. The records of the files in a folder move with it. Those of the token's other
+    /// clients are copied, because they may come from an earlier address of this client.
     pub(super) fn note_moved(&self, from: &DavPlace, to: &DavPlace) {
-        let moved = self.forget_seen(from);
+        let (mut moved, folder) = (self.forget_seen(from), self.at(from));
         let mut table = self.door.webdav.seen.table.lock();
+        moved.extend(
+            table
+                .within(&folder)
+                .map(|(at, it)| (at.clone(), it.clone())),
+        );
         for (at, file) in moved.into_iter().filter(|(at, _)| at.place != *from) {
-            table.set(self.at(&at.place.moved(from, to)), Some(file));
+            let place = at.place.moved(from, to);
+            table.set(UsedPlace { place, ..at }, Some(file));
         }
         if let Some(&UsedFile { seen, .. }) = table.get(&self.at(to)) {
             let moved_from = Some(Box::new(from.clone()));

@@ -1,6 +1,7 @@
 //! The records of the versions that clients have seen, and their file in the data folder.
 //!
 //! Each change appends a line to the file. The file is rewritten when most of its lines are outdated.
+//! A missing record would let a save replace an unread version, so each loss of records is recorded, too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,8 @@ pub(super) struct SeenTable {
     uses: u64,
     /// The changes that the file lacks.
     unsaved: Vec<(UsedPlace, Option<UsedFile>)>,
+    /// Whether an earlier run ended with records that it could not store.
+    is_incomplete: bool,
 }
 
 /// A file of a client.
@@ -51,10 +54,28 @@ pub(super) struct UsedFile {
 }
 
 const NAME: &str = "webdav-reads.jsonl";
+/// An empty file, which fits on a full disk. It exists while the stored records are incomplete.
+const INCOMPLETE: &str = "webdav-reads-incomplete";
 /// Maximum number of records.
 const FILES_MAX: usize = 100_000;
 
+impl UsedPlace {
+    /// The place of the record which says that a token has lost records to the limit.
+    fn of_evictions(token: u64) -> Self {
+        Self {
+            token,
+            place: DavPlace::default(),
+            program: 0,
+        }
+    }
+}
+
 impl SeenTable {
+    /// Whether the clients of a token may have read files of which no record is left.
+    pub(super) fn has_lost_records(&self, token: u64) -> bool {
+        self.is_incomplete || self.files.contains_key(&UsedPlace::of_evictions(token))
+    }
+
     pub(super) fn get(&self, at: &UsedPlace) -> Option<&UsedFile> {
         self.files.get(at).map(|(_, file)| file)
     }
@@ -120,7 +141,13 @@ impl SeenTable {
         ranked.sort_unstable();
         let dropped = ranked.iter().skip(FILES_MAX / 10 * 9);
         let dropped: BTreeSet<u64> = dropped.map(|(_, used)| used.0).collect();
-        self.files.retain(|_, (used, _)| !dropped.contains(used));
+        let dropped = self.files.extract_if(.., |_, it| dropped.contains(&it.0));
+        // Reading the file repeats the eviction, so these records need no lines of their own.
+        for token in BTreeSet::from_iter(dropped.map(|(at, _)| at.token)) {
+            let (seen, moved_from) = (SeenFile::UNKNOWN, None);
+            let record = (0, UsedFile { seen, moved_from });
+            self.files.insert(UsedPlace::of_evictions(token), record);
+        }
     }
 
     fn in_order_of_use(&self) -> Vec<(UsedPlace, Option<UsedFile>)> {
@@ -132,8 +159,17 @@ impl SeenTable {
     }
 
     fn read(path: &Path) -> Self {
-        let (mut table, text) = (Self::default(), fs::read(path).unwrap_or_default());
-        for line in text.split(|byte| *byte == b'\n') {
+        let (mut table, text) = (Self::default(), fs::read(path));
+        let marker = path.with_file_name(INCOMPLETE);
+        table.is_incomplete = marker.exists() || text.is_err() && path.exists();
+        if table.is_incomplete {
+            tracing::warn!(
+                marker = %marker.display(),
+                "some reads of WebDAV clients were not stored, so their changes keep the present version of a file; \
+                 when the clients have closed their files, stop the node and delete the marker"
+            );
+        }
+        for line in text.unwrap_or_default().split(|byte| *byte == b'\n') {
             // A power failure can leave half a line.
             if let Ok((at, file)) = serde_json::from_slice(line) {
                 table.set(at, file);
@@ -176,21 +212,32 @@ impl SeenFiles {
                 kept => (kept, changes),
             }
         };
-        let path = folder.join(NAME);
-        let written = blocking(move || -> io::Result<usize> {
+        let (path, marker) = (folder.join(NAME), folder.join(INCOMPLETE));
+        let write = move || -> io::Result<usize> {
             let mut text = Vec::new();
             for change in &changes {
                 serde_json::to_writer(&mut text, change)?;
                 text.push(b'\n');
             }
             match kept {
-                Some(_) => OpenOptions::new()
-                    .append(true)
-                    .open(&path)?
-                    .write_all(&text)?,
+                Some(_) => {
+                    let mut file = OpenOptions::new().append(true).open(&path)?;
+                    file.write_all(&text)?;
+                    file.sync_data()?;
+                }
                 None => write_atomically(&path, &text)?,
             }
             Ok(kept.unwrap_or_default() + changes.len())
+        };
+        let is_incomplete = self.table.lock().is_incomplete;
+        let written = blocking(move || {
+            let written = write();
+            if written.is_err() || is_incomplete && kept.is_none() {
+                write_atomically(&marker, &[])?;
+            } else if kept.is_none() && marker.exists() {
+                fs::remove_file(marker)?;
+            }
+            written
         });
         match written.await {
             Ok(Ok(count)) => *lines = Some(count),
@@ -225,5 +272,6 @@ mod tests {
         }
         assert_eq!(table.within(&at(1, "a")).count(), 2);
         assert!(table.get(&at(2, "0")).is_none() && table.get(&at(2, "50000")).is_some());
+        assert!(table.has_lost_records(1) && !table.has_lost_records(2));
     }
 }
