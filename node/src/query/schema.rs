@@ -145,15 +145,17 @@ impl ViewTables {
         let texts = definition.search.iter().zip(&names);
         let texts: Vec<String> = texts
             .map(|(column, name)| match column.eq_ignore_ascii_case(VALUE) {
-                true => "indexed_text(?2)".to_owned(),
-                false => format!("indexed_text(CAST({name} AS TEXT))"),
+                true => format!("indexed_text(?2) AS {name}"),
+                false => format!("indexed_text(CAST({name} AS TEXT)) AS {name}"),
             })
             .collect();
         let Self { words, rows, .. } = self;
         let (names, texts) = (names.join(", "), texts.join(", "));
+        // With `OFFSET`, SQLite does not flatten the subquery, and so prepares each text once.
         Some(format!(
             "INSERT INTO {words} (rowid, {names}, {FOLDED}) \
-             SELECT id, {texts}, folded_text(concat_ws(char(10), {texts})) FROM {rows} WHERE id = ?1"
+             SELECT ?1, {names}, folded_text(concat_ws(char(10), {names})) \
+             FROM (SELECT {texts} FROM {rows} WHERE id = ?1 LIMIT 1 OFFSET 0)"
         ))
     }
 }

@@ -69,6 +69,9 @@ impl ScratchTables {
 
     /// Returns the query with columns for its types, if its client wants these.
     pub(super) fn typed(&self) -> Result<Option<TypedSql>, QueryError> {
+        if !self.query.scope.is_typed {
+            return Ok(None);
+        }
         let is_split =
             |sql: &str| self.left().is_ok() && self.clone().with_sql(sql).split().is_ok();
         Ok(self.with_keys(&[])?.typed(&self.query, is_split))

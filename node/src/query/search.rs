@@ -69,9 +69,30 @@ pub(super) fn register_for_reader(
             .into_iter()
             .find(is_valid)
             .unwrap_or(plain);
-        let either = folded(&query).map(|folded| format!("({query}) OR ({folded})"));
-        Ok(either.filter(is_valid).unwrap_or(query))
+        let forms = [each_operand_or_folded(&query), or_folded(&query)];
+        Ok(forms.into_iter().find(is_valid).unwrap_or(query))
     })
+}
+
+/// Returns a query that also finds the folded form.
+fn or_folded(query: &str) -> String {
+    folded(query).map_or(query.into(), |folded| format!("(({query}) OR ({folded}))"))
+}
+
+/// Adds the folded form to each operand, so that `NOT` excludes both forms.
+fn each_operand_or_folded(query: &str) -> String {
+    let mut quotes = 0;
+    let words = Vec::from_iter(query.split_inclusive([' ', '(', ')']).map(|word| {
+        quotes += word.matches('"').count();
+        let is_operator = ["AND", "OR", "NOT"].contains(&word.trim_end_matches([' ', '(']));
+        (word, is_operator && quotes % 2 == 0)
+    }));
+    let parts = words.chunk_by(|one, next| one.1 == next.1).map(|words| {
+        let part = String::from_iter(words.iter().map(|word| word.0));
+        let operand = part.trim_matches([' ', '(', ')']);
+        part.replacen(operand, &or_folded(operand), 1)
+    });
+    parts.collect()
 }
 
 fn argument(call: &Context<'_>) -> String {

@@ -137,6 +137,7 @@ async fn a_search_takes_typed_text_and_shows_the_place() {
             "cafe": ["0"], "don't": ["0"], "don’t caf*": ["0"], "AB-1234": ["1"], "ann@example.org": ["1"],
             "北京": ["2"], "京北": [], "会議\u{3000}東京": ["3"], "काम": ["4"], "party": ["6"], "\"party": ["6"],
             "lodz STRASSE coeur αθηνα елка محمد abc": ["7"], "Łódź Tromsø 500 coop": ["7"], "🍐": ["6"], "*id": [],
+            "coop NOT Tromsø": [], "(Tromsø OR cafe) NOT (Łódź AND abc)": ["0"], "NEAR(Tromsø coop)": ["7"],
             "don't OR 北京": ["0", "2"], "京 NOT 北京": ["3"], "": [], "AND": [], "( * -": [], "cafe - don't": ["0"],
         });
         for (text, names) in searches.as_object().unwrap() {
