@@ -125,6 +125,20 @@ fn host_is_fit(host: &str) -> bool {
         && !last.chars().all(|c| c.is_ascii_digit())
 }
 
+/// Returns whether an address is only valid within some network or on this machine.
+pub(crate) const fn is_local(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(ip) => {
+            // The range 100.64.0.0/10 is also local: providers use it for customers behind a shared
+            // address.
+            let [a, b, ..] = ip.octets();
+            let is_shared = a == 100 && b & 0xc0 == 64;
+            ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared
+        }
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,8 +20,6 @@ use crate::admission::{Credential, Invites, NoEntropy, ParseTicket, Ticket};
 use crate::byte_size::ByteSize;
 use crate::clock::NodeClock;
 use crate::contacts;
-#[cfg(feature = "query")]
-use crate::doors::http::shown_in_view;
 use crate::driver::{
     BackgroundWork, Command, Copies, Driver, Parts, Running, TimedStore, sponsors,
 };
@@ -573,7 +571,7 @@ fn begin(commands: mpsc::Sender<Command>, running: Arc<Running>, space: FileSpac
     let mesh = Mesh::new(commands, running);
     holders::start(&mesh, space);
     #[cfg(feature = "query")]
-    query::start(&mesh, shown_in_view);
+    query::start(&mesh);
     mesh
 }
 

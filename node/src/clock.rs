@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_membership::Time;
 
+use crate::platform::uptime;
 use crate::protocol::Clock;
 use crate::wall_clock::now_ms;
 
@@ -19,11 +20,11 @@ pub(crate) struct NodeClock {
 
 impl NodeClock {
     pub(crate) fn start() -> Self {
-        Self { started: reading() }
+        Self { started: uptime() }
     }
 
     pub(crate) fn now(&self) -> Time {
-        let since = reading().saturating_sub(self.started);
+        let since = uptime().saturating_sub(self.started);
         Time(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
     }
 
@@ -55,20 +56,6 @@ const PAST: Duration = Duration::from_millis(10);
 /// Longest sleep of an idle node. It limits the delay after which the node notices that the machine
 /// has slept.
 const IDLE: Duration = Duration::from_secs(3_600);
-
-#[cfg(target_os = "linux")]
-fn reading() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn reading() -> Duration {
-    use std::sync::OnceLock;
-    static BEGAN: OnceLock<Instant> = OnceLock::new();
-    BEGAN.get_or_init(Instant::now).elapsed()
-}
 
 #[cfg(test)]
 mod tests {

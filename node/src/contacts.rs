@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::address::Address;
-use crate::files::write_atomically;
 use crate::net::CONTACTS_MAX;
+use crate::platform::write_atomically;
 
 /// Reads all contacts, the latest last. Invalid lines are skipped with a warning.
 pub(crate) fn read(folder: &Path) -> Vec<Address> {

@@ -282,7 +282,7 @@ impl TriedMember {
 }
 
 fn is_public_v6(address: IpAddr) -> bool {
-    address.is_ipv6() && !crate::listen::is_local(address)
+    address.is_ipv6() && !crate::address::is_local(address)
 }
 
 /// Timeout of one test, which is longer than any handshake takes.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use meshwork_sync::Key;
 
-use crate::files::write_atomically;
+use crate::platform::write_atomically;
 
 /// Stores the namespaces for the next start.
 pub(crate) fn write(folder: &Path, namespaces: &[String]) -> io::Result<()> {

@@ -90,7 +90,7 @@ const ROOM_PART: u64 = 16;
 /// Lowers the limit for superseded values if the disk has little free space.
 pub(crate) fn fit(config: &mut Config, folder: &Path) {
     // If the free space is unknown, the fixed limit applies.
-    let free = fs4::available_space(folder).unwrap_or(u64::MAX);
+    let free = crate::platform::available_space(folder).unwrap_or(u64::MAX);
     config.history_bytes_max = config.history_bytes_max.min(free / ROOM_PART);
 }
 

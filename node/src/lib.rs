@@ -66,6 +66,7 @@
 //! Every release opens the data of earlier ones, and nodes of consecutive releases work in one mesh.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod access;
 mod address;
 #[doc(hidden)]
 pub mod admission;
@@ -87,7 +88,6 @@ pub mod errors;
 mod event_log;
 mod extensions;
 mod file_value;
-mod files;
 mod first_kept;
 mod folders;
 mod history;
@@ -95,6 +95,7 @@ mod holders;
 #[doc(hidden)]
 pub mod internals;
 mod invites;
+mod json;
 mod keeping;
 mod keys;
 mod limits;
@@ -113,6 +114,8 @@ mod open_texts;
     expect(dead_code, reason = "some mistakes belong to views")
 )]
 mod planted;
+#[doc(hidden)]
+pub mod platform;
 #[doc(hidden)]
 pub mod protocol;
 #[cfg(feature = "query")]
@@ -138,7 +141,6 @@ pub mod status;
 pub mod store;
 pub mod strong;
 mod text;
-mod tokens;
 mod topics;
 #[doc(hidden)]
 pub mod traces;
@@ -163,6 +165,7 @@ pub use meshwork_sync::{
     NamespaceSetting, Prefix, Published, ReadError, Right, WriteError, Written,
 };
 
+pub use access::{AccessToken, CreateToken};
 #[doc(inline)]
 pub use address::Address;
 #[doc(inline)]
@@ -201,7 +204,6 @@ pub use settings::{
 };
 #[doc(hidden)]
 pub use text::{DecodeText, decode_text};
-pub use tokens::{AccessToken, CreateToken};
 pub use transfer::NetworkCost;
 pub use views::{
     Answered, BoundedCounter, ChangeError, Counter, CustomValue, DwFlag, Fenced, Flag, GCounter,

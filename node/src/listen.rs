@@ -2,7 +2,7 @@
 //! port that the system chose is reused.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -122,20 +122,6 @@ pub(crate) fn worth_inviting_to(mut addresses: Vec<SocketAddr>) -> Vec<SocketAdd
         addresses.retain(|address| !address.ip().is_loopback());
     }
     addresses
-}
-
-/// Returns whether an address is only valid within some network or on this machine.
-pub(crate) const fn is_local(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(ip) => {
-            // The range 100.64.0.0/10 is also local: providers use it for customers behind a shared
-            // address.
-            let [a, b, ..] = ip.octets();
-            let is_shared = a == 100 && b & 0xc0 == 64;
-            ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared
-        }
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local(),
-    }
 }
 
 const FREE_AFTER: Duration = Duration::from_secs(1);

@@ -604,10 +604,7 @@ fn node_name(machine: &str, folder: &Path) -> String {
 }
 
 fn host_name() -> String {
-    let name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
+    let name = crate::platform::host_name();
     checked_name(&name).unwrap_or_else(|_| "node".to_owned())
 }
 

@@ -11,7 +11,7 @@ use meshwork_membership::NodeId;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::MeshId;
-use crate::files::{explained, write_new};
+use crate::platform::{explained, write_new};
 
 /// An ed25519 key pair, which identifies a node or a mesh.
 ///
@@ -210,14 +210,12 @@ pub(crate) fn random<const N: usize>() -> Result<Zeroizing<[u8; N]>, NoEntropy> 
     Ok(bytes)
 }
 
-#[cfg(unix)]
 fn refuse_exposed(file: &File, path: &Path) -> Result<(), KeyFile> {
-    use std::os::unix::fs::PermissionsExt;
     let metadata = file.metadata().map_err(|source| KeyFile::Io {
         path: path.into(),
         source,
     })?;
-    match metadata.permissions().mode() & 0o777 {
+    match crate::platform::mode_of(&metadata) {
         // Permissions of the group are the owner's decision. Kubernetes sets them on volumes for
         // the group that it assigns to the process.
         mode if mode & 0o007 == 0 => Ok(()),
@@ -226,11 +224,6 @@ fn refuse_exposed(file: &File, path: &Path) -> Result<(), KeyFile> {
             mode,
         }),
     }
-}
-
-#[cfg(not(unix))]
-fn refuse_exposed(_: &File, _: &Path) -> Result<(), KeyFile> {
-    Ok(())
 }
 
 /// Longer than any key file.
@@ -278,7 +271,7 @@ mod tests {
         let path = dir.path().join("node.key");
         for bytes in [&b""[..], b"meshwork-node-key-1:short", &[0xff; 300]] {
             std::fs::remove_file(&path).ok();
-            crate::files::write_atomically(&path, bytes).unwrap();
+            crate::platform::write_atomically(&path, bytes).unwrap();
             let loaded = Keypair::load(&path, KeyPurpose::Node);
             assert!(matches!(loaded, Err(KeyFile::Malformed { .. })));
         }

@@ -1,6 +1,6 @@
 //! Copies files between the mesh and the disk.
 
-use std::fs::{self, File, FileTimes};
+use std::fs::{File, FileTimes};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
@@ -8,8 +8,9 @@ use super::entry::FileRule;
 use super::error::FileError;
 use super::files::Files;
 use super::info::{FileInfo, NewFile};
-use crate::files::blocking;
-use crate::files::{beside, explained, rename_durably};
+use crate::platform::blocking;
+use crate::platform::{beside, explained, rename_durably};
+use crate::platform::{is_executable, make_executable};
 
 const READ_BYTES: usize = 1 << 20;
 
@@ -93,29 +94,6 @@ fn finish(file: &File, part: &Path, path: &Path, info: &FileInfo) -> io::Result<
     file.set_times(FileTimes::new().set_modified(info.modified))?;
     file.sync_all()?;
     rename_durably(part, path)
-}
-
-#[cfg(unix)]
-fn is_executable(found: &fs::Metadata) -> bool {
-    std::os::unix::fs::PermissionsExt::mode(&found.permissions()) & 0o111 != 0
-}
-
-#[cfg(not(unix))]
-const fn is_executable(_: &fs::Metadata) -> bool {
-    false
-}
-
-/// Makes a file executable for all users that may read it.
-#[cfg(unix)]
-fn make_executable(file: &File) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    let mode = file.metadata()?.permissions().mode();
-    file.set_permissions(fs::Permissions::from_mode(mode | ((mode & 0o444) >> 2)))
-}
-
-#[cfg(not(unix))]
-const fn make_executable(_: &File) -> io::Result<()> {
-    Ok(())
 }
 
 /// Returns the media type for the ending of a path, or nothing if it is unknown.

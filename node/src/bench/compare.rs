@@ -10,14 +10,14 @@ use tokio::runtime::Runtime;
 use super::args::LoadArgs;
 use super::load::{self, BenchFailed, Entrant, Group, Load, Round, Way, What};
 use super::ours::{HandleKeys, KeyKind, NodeGroup};
-use super::processes::cpu_seconds;
 use super::report::BenchReport;
 use super::rivals::{Rival, ServerGroup};
 use super::{measured_folder, page_cache};
 use crate::cli::exit::Failure;
 use crate::cli::output;
-use crate::cli::up::raise_descriptor_limit;
 use crate::demo::stage::{Stage, interrupted};
+use meshwork::internals::platform::cpu_seconds;
+use meshwork::internals::platform::raise_descriptor_limit;
 
 /// The measured keys, products and loads.
 pub(super) struct Comparison<'a> {

@@ -12,10 +12,10 @@ use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use super::processes::cpu_seconds;
 use crate::cli::exit::Failure;
 use crate::demo::commits::percentile;
 use crate::demo::stage::Stage;
+use meshwork::internals::platform::cpu_seconds;
 
 /// Keys that are stored by three nodes, as seen by clients.
 #[async_trait]

@@ -10,7 +10,6 @@ mod http2;
 mod load;
 mod ours;
 mod page_cache;
-mod processes;
 mod report;
 mod rivals;
 mod soak;

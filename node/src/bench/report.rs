@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::compare::Rounds;
 use super::load::{Load, Round, Way, What, median, middle};
-use super::processes::resident_mb;
 use crate::cli::output;
+use meshwork::internals::platform::resident_mb;
 
 /// The measured figures.
 #[derive(Debug, Default, Serialize)]

@@ -15,11 +15,11 @@ use serde::Serialize;
 
 use super::load::middle;
 use super::measured_folder;
-use super::processes::{cpu_seconds, resident_mb};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::demo::commits::percentile;
 use crate::demo::stage::{Stage, interrupted};
+use meshwork::internals::platform::{cpu_seconds, resident_mb};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -21,6 +21,7 @@ use zeroize::Zeroizing;
 use super::api_path::ApiPath;
 use super::connection::Dialler;
 use super::exit::{Exit, Failure};
+use meshwork::internals::platform;
 
 /// A client for the HTTP API of the node that runs on a data folder.
 #[derive(Debug)]
@@ -369,15 +370,7 @@ fn read(folder: &Path, name: &str) -> Result<Option<String>, Failure> {
 /// The lock itself is not tried, because a node that starts at this moment would find it taken.
 fn holder_is_alive(folder: &Path) -> bool {
     let text = fs::read_to_string(folder.join("lock")).unwrap_or_default();
-    let pid = text
-        .trim()
-        .parse()
-        .ok()
-        .and_then(rustix::process::Pid::from_raw);
-    pid.is_some_and(|pid| {
-        let asked = rustix::process::test_kill_process(pid);
-        asked.is_ok() || asked == Err(rustix::io::Errno::PERM)
-    })
+    text.trim().parse().is_ok_and(platform::is_running)
 }
 
 fn not_running(folder: &Path) -> Failure {

@@ -1,7 +1,6 @@
 //! Copies of many files, which are made by several threads.
 
 use std::fs::Metadata;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::UNIX_EPOCH;
@@ -46,7 +45,7 @@ impl FileFacts {
         Self {
             bytes: found.len(),
             modified_ms: ms_of(modified),
-            executable: found.permissions().mode() & 0o111 != 0,
+            executable: meshwork::internals::platform::is_executable(found),
         }
     }
 }

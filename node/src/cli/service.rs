@@ -14,6 +14,7 @@ use meshwork::setup::Member;
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::{first_start, folder, output};
+use meshwork::internals::platform;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -149,7 +150,7 @@ fn runs(folder: &Path) -> bool {
 /// Whether the services of this user continue after logout. An administrator may have enabled this
 /// for a user without the permission.
 fn lingers() -> bool {
-    let user = rustix::process::getuid().as_raw().to_string();
+    let user = platform::user_id().to_string();
     let asked = Command::new("loginctl")
         .args(["show-user", "--property=Linger", "--value", &user])
         .output();

@@ -8,6 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::exit::Failure;
+use meshwork::internals::platform;
 
 /// Receives these signals from its creation on. Before that, they end the program.
 pub(crate) struct Signals {
@@ -31,7 +32,7 @@ impl Signals {
     /// (`nohup`).
     pub(crate) fn listen_to_hangups() -> io::Result<Self> {
         let mut signals = Self::listen()?;
-        if !ignores_hangups() {
+        if !platform::ignores_hangups() {
             signals.hangup = Some(signal(SignalKind::hangup())?);
         }
         Ok(signals)
@@ -72,14 +73,4 @@ impl Signals {
 /// Creates a runtime that uses only the threads that block on it.
 pub(crate) fn thread_runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
-}
-
-/// Whether this program was started with SIGHUP ignored. If the system does not report it, the
-/// answer is no.
-fn ignores_hangups() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok());
-    // The lowest bit stands for signal 1, which is SIGHUP.
-    ignored.is_some_and(|ignored| ignored & 1 == 1)
 }

@@ -25,6 +25,7 @@ use super::logging::LogForm;
 use super::otlp::Collector;
 use super::signals::Signals;
 use super::{logging, output};
+use meshwork::internals::platform;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -127,7 +128,7 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     if args.stop_at_eof {
         stop_at_eof()?;
     }
-    raise_descriptor_limit();
+    platform::raise_descriptor_limit();
     limit_query_memory(QUERY_BYTES_MAX);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers())
@@ -148,17 +149,6 @@ async fn start(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     let member = Member::load(folder);
     let member = member.map_err(|error| first_start::failure(folder, &error))?;
     serve(folder, &member, args, signals).await
-}
-
-/// Raises the limit of open files and connections to the maximum that the system allows. The
-/// initial limit is low, for programs that use `select`.
-pub(crate) fn raise_descriptor_limit() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "the limit of open files could not be raised");
-    }
 }
 
 /// The number of worker threads: half of the processors, and at least one. The others are for the
@@ -354,10 +344,7 @@ fn stop_at_eof() -> Result<(), Failure> {
     let wait = || {
         // The data is ignored, and an error counts as the end.
         drop(io::copy(&mut io::stdin().lock(), &mut io::sink()));
-        let me = rustix::process::getpid();
-        if let Err(error) = rustix::process::kill_process(me, rustix::process::Signal::TERM) {
-            tracing::error!(%error, "the process cannot stop itself");
-        }
+        platform::terminate_self();
     };
     spawn("stop-at-eof", wait)?;
     Ok(())

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::files::{explained, read_at, rename_durably, uncache, write_at, write_atomically};
+use crate::platform::{explained, read_at, rename_durably, uncache, write_at, write_atomically};
 
 /// The operations on files that contents need.
 ///

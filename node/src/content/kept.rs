@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use meshwork_sync::Key;
 use tokio::sync::watch;
 
-use crate::files::write_atomically;
 use crate::locked::Locked;
+use crate::platform::write_atomically;
 
 /// The namespaces of which all files are stored on this node, because a user has requested it.
 ///

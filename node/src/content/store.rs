@@ -85,7 +85,7 @@ pub(crate) enum StoreContent {
 impl ContentStore {
     /// Uses the contents in a data folder. This reads nothing.
     pub(crate) fn new(data_folder: &Path) -> Self {
-        let measure = |folder: &Path| fs4::available_space(folder);
+        let measure = |folder: &Path| crate::platform::available_space(folder);
         Self::on(Arc::new(MachineDisk), data_folder, measure)
     }
 

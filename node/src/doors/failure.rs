@@ -8,6 +8,7 @@ use meshwork_sync::{
     InvalidKey, InvalidLifetime, KeepNamespace, LimitMember, ReadError, StoreFailure, WriteError,
 };
 
+use crate::access::AccessDenied;
 use crate::limits::{NoRoom, WorkFailed};
 use crate::net::FailContact;
 use crate::protocol::FindMember;
@@ -146,6 +147,16 @@ impl DoorFailure {
     /// The failure if another client holds the lock and the request no longer waits for it.
     pub(super) fn held() -> Self {
         Self::conflict("held", "another client holds the lock")
+    }
+}
+
+impl From<AccessDenied> for DoorFailure {
+    fn from(denied: AccessDenied) -> Self {
+        match denied {
+            AccessDenied::NoToken(message) => Self::new(FailureClass::NoToken, "token", message),
+            AccessDenied::NotGranted(message) => Self::forbidden("not_granted", message),
+            AccessDenied::MemberLimited(message) => Self::not_allowed(message),
+        }
     }
 }
 

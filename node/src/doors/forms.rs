@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
+use crate::json::bytes::DataForm;
 use meshwork_crdt::Kind;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
@@ -63,15 +64,6 @@ impl JsonSchema for KindForm {
         let pattern = format!("^({}|custom:[0-9]{{1,5}})$", names.join("|"));
         json_schema!({"type": "string", "pattern": pattern})
     }
-}
-
-/// Bytes: a string if they are valid UTF-8, and otherwise `{"base64": "…"}`. Requests may use either
-/// form.
-#[derive(JsonSchema)]
-#[schemars(rename = "Data", untagged, deny_unknown_fields)]
-pub(super) enum DataForm {
-    Text(String),
-    Encoded { base64: String },
 }
 
 /// The id of a store.

@@ -2,17 +2,15 @@
 //!
 //! An API server is thin: it parses a request, checks the rights of the client, calls the
 //! [`Mesh`](crate::Mesh) handle that embedding applications also use, and answers. This module
-//! contains the parts that API servers share: failures, access and listening. The module `limits`
+//! contains the parts that API servers share: failures, sign-in and listening. The module `limits`
 //! bounds the resources that all API servers together may take.
 //!
 //! The recipe "Add an API for another protocol" in `docs/recipes.md` lists the parts that a new API
 //! uses, and the places where it starts.
 
-mod access;
 // Public for the program `meshwork`, which is a crate of its own.
 #[doc(hidden)]
 pub mod answers;
-pub(crate) mod authority;
 mod automerge;
 mod failure;
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 
-use super::access::Access;
 use super::failure::DoorFailure;
 use super::sign_in::{SignIn, SignInConfig, is_signed_in};
 use super::token::Token;
+use crate::access::Access;
 use crate::admission::random;
 use crate::locked::Locked;
 use crate::{Mesh, wall_clock};

@@ -10,11 +10,12 @@ use meshwork_sync::{Grant, Space, StoreFailure};
 use tokio::sync::oneshot;
 
 use super::reply;
+use crate::address::is_local;
 use crate::admission::{
     CertificateRequest, Credential, InviteRecord, Invites, IssueInvite, MAY_ADMIT, NoEntropy,
     Redeemed, RefuseTicket, Ticket, TicketHost, TicketId, TicketSecret,
 };
-use crate::listen::{is_local, worth_inviting_to};
+use crate::listen::worth_inviting_to;
 use crate::net::{Address, JoinAnswer, JoinGrant, Net};
 use crate::protocol::{Clock, Node};
 use crate::setup::Member;

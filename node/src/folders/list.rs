@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::files::{explained, write_atomically};
+use crate::platform::{explained, write_atomically};
 
 /// A folder in the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

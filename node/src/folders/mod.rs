@@ -63,9 +63,9 @@ use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::files::blocking;
 use crate::locked::Locked;
 use crate::mesh::{Mesh, RequestError};
+use crate::platform::blocking;
 use control::SyncMarker;
 use list::{FolderList, ListedFolder};
 use managed::ManagedFolder;

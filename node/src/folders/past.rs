@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use meshwork_folder::{AgreedFile, Content, FolderAge, FolderPast, FolderPath};
 
 use super::content::is_short;
-use crate::files::write_atomically;
+use crate::platform::write_atomically;
 
 /// The fingerprints of earlier and present versions.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::tasks::HolderTools;
 use crate::content::{ContentId, ContentStore, ReadContent};
-use crate::files::blocking;
+use crate::platform::blocking;
 use crate::wall_clock::now_s;
 
 /// The contents that are verified next.

@@ -4,10 +4,8 @@
 //! sets. This share is divided by the maximum memory of one item. Connections and sockets also
 //! leave enough file descriptors for the store and the network.
 
-use std::fs;
-use std::path::Path;
-
 use super::FREE_BYTES;
+use crate::platform;
 
 /// The limits for a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,13 +86,9 @@ impl MachineRoom {
     }
 
     fn look() -> Self {
-        let all = fs::read_to_string("/proc/meminfo").ok();
-        let all = all.and_then(|text| size_in(&text, "MemTotal:"));
-        let memory = all.into_iter().chain(allowed_bytes());
-        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         Self {
-            memory_bytes: memory.min().unwrap_or(MEMORY_BYTES),
-            descriptors: limit.current.unwrap_or(DESCRIPTORS),
+            memory_bytes: platform::memory_bytes().unwrap_or(MEMORY_BYTES),
+            descriptors: platform::descriptor_limit().unwrap_or(DESCRIPTORS),
         }
     }
 }
@@ -103,36 +97,6 @@ impl MachineRoom {
 /// use, and at least `least`.
 pub(crate) fn object_cache_bytes(least: usize) -> usize {
     MachineRoom::look().object_cache_bytes(least)
-}
-
-/// Returns the resident memory of a process, in bytes, or `None` if the system has no `/proc`.
-#[must_use]
-pub fn resident_bytes(process: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    size_in(&status, "VmRSS:")
-}
-
-/// Parses a size in a file of `/proc`, in bytes. Its line looks like `MemTotal: 16316412 kB`.
-fn size_in(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes << 10)
-}
-
-/// Returns the lowest memory limit of the control groups of this process. It is set for a
-/// container, or by `MemoryMax` for a service.
-fn allowed_bytes() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let group = Path::new("/sys/fs/cgroup").join(group);
-    let folders = group
-        .ancestors()
-        .take_while(|folder| folder.starts_with("/sys/fs/cgroup"));
-    let limits = folders.filter_map(|folder| {
-        let limit = fs::read_to_string(folder.join("memory.max")).ok()?;
-        limit.trim().parse().ok()
-    });
-    limits.min()
 }
 
 #[cfg(test)]
@@ -167,12 +131,5 @@ mod tests {
         let caches =
             [1 << 29, 1 << 33, 1 << 40].map(|bytes| of(bytes).object_cache_bytes(32 << 20));
         assert_eq!(caches, [32 << 20, 256 << 20, 1 << 30]);
-    }
-
-    #[test]
-    fn the_system_says_how_much_memory_there_is() {
-        let text = "MemTotal:       16316412 kB\nMemFree:         1000 kB\n";
-        assert_eq!(size_in(text, "MemTotal:"), Some(16_316_412 << 10));
-        assert_eq!(size_in("MemFree: 1 kB", "MemTotal:"), None);
     }
 }

@@ -10,7 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use capacity::Capacity;
 pub(crate) use capacity::object_cache_bytes;
-pub use capacity::resident_bytes;
 #[cfg(test)]
 pub(crate) use room::ROOM_BYTES;
 pub(crate) use room::{FREE_BYTES, NoRoom, Room, Taken};

@@ -23,6 +23,7 @@ use super::driver::NetDriver;
 use super::shared::NetShared;
 use super::transport::DIAL_TIMEOUT;
 use crate::admission::{self, MeshId};
+use crate::platform::interface_of;
 
 /// Sends and receives announcements on one network interface.
 struct Ear {
@@ -167,24 +168,6 @@ fn open(interface: IpAddr) -> io::Result<(UdpSocket, SocketAddr)> {
     ))
 }
 
-/// Returns the number of the interface with this address, or 0, which lets the system choose one.
-fn interface_of(address: Ipv6Addr) -> u32 {
-    // This file exists only on Linux.
-    let interfaces = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
-    interface_in(&interfaces, address).unwrap_or(0)
-}
-
-/// Finds the interface in the table of the kernel, which contains addresses and interface numbers
-/// in hexadecimal digits.
-fn interface_in(interfaces: &str, address: Ipv6Addr) -> Option<u32> {
-    let mut fields = interfaces.lines().map(str::split_whitespace);
-    fields.find_map(|mut fields| {
-        let listed = u128::from_str_radix(fields.next()?, 16).ok()?;
-        let interface = u32::from_str_radix(fields.next()?, 16).ok()?;
-        (listed == address.to_bits()).then_some(interface)
-    })
-}
-
 /// An announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Call {
@@ -263,17 +246,6 @@ const SELDOM: Duration = Duration::from_secs(30);
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_interface_of_an_ipv6_address_is_found() {
-        let table = "fe800000000000000000000000000001 02 40 20 80     eth0\n\
-                     fd770000000000000000000000000001 1f 40 00 80     eth1\n";
-        let at = |address: &str| interface_in(table, address.parse().unwrap());
-        assert_eq!(at("fd77::1"), Some(0x1f));
-        assert_eq!(at("fe80::1"), Some(2));
-        assert_eq!(at("fd77::2"), None);
-        assert_eq!(interface_in("garbage", Ipv6Addr::LOCALHOST), None);
-    }
 
     #[test]
     fn a_call_is_understood_by_members_alone() {

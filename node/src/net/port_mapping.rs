@@ -21,8 +21,9 @@ use super::admit::{TaskReport, tell};
 use super::driver::NetDriver;
 use super::event::NetEvent;
 use super::shared::NetShared;
+use crate::address::is_local;
 use crate::admission::Keypair;
-use crate::listen::is_local;
+use crate::platform::default_gateway;
 
 /// The task that keeps the port mapping open, and the listening addresses of this node.
 #[derive(Debug)]
@@ -359,28 +360,6 @@ fn address_towards(gateway: Ipv4Addr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|address| address.ip())
 }
 
-/// Returns the default gateway of this machine.
-fn default_gateway() -> Option<Ipv4Addr> {
-    // This file exists only on Linux. On other systems, no router is asked.
-    let routes = std::fs::read_to_string("/proc/net/route").ok()?;
-    gateway_in(&routes)
-}
-
-/// Returns the gateway of the default route with the lowest metric in the table of the kernel.
-fn gateway_in(routes: &str) -> Option<Ipv4Addr> {
-    let defaults = routes.lines().skip(1).filter_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let [_, "00000000", gateway, _, _, _, metric, "00000000", ..] = fields.as_slice() else {
-            return None;
-        };
-        // The digits are in the byte order of the machine.
-        let gateway = u32::from_str_radix(gateway, 16).ok()?;
-        let metric: u32 = metric.parse().ok()?;
-        (gateway != 0).then(|| (metric, Ipv4Addr::from(gateway.to_ne_bytes())))
-    });
-    defaults.min().map(|(_, gateway)| gateway)
-}
-
 /// Requested lifetime of a mapping, in seconds. A router may grant less. After a crash, the port
 /// stays open for this long.
 const LIFETIME_S: u32 = 3_600;
@@ -419,19 +398,5 @@ mod tests {
         assert_eq!(names(1).nonce(InternetProtocol::Udp, port), udp);
         assert_ne!(names(1).nonce(InternetProtocol::Tcp, port), udp);
         assert_ne!(names(2).nonce(InternetProtocol::Udp, port), udp);
-    }
-
-    #[test]
-    #[cfg(target_endian = "little")]
-    fn the_nearest_default_route_is_found() {
-        let head =
-            "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n";
-        let lan = "eth0\t0001A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n";
-        let far = "wlan0\t00000000\t0100000A\t0003\t0\t0\t600\t00000000\t0\t0\t0\n";
-        let near = "eth0\t00000000\t0101A8C0\t0003\t0\t0\t100\t00000000\t0\t0\t0\n";
-        let found = gateway_in(&[head, lan, far, near].concat());
-        assert_eq!(found, Some(Ipv4Addr::new(192, 168, 1, 1)));
-        assert_eq!(gateway_in(&[head, lan].concat()), None);
-        assert_eq!(gateway_in("garbage\n\u{0}"), None);
     }
 }

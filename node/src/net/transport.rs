@@ -25,7 +25,6 @@ use libp2p::identity;
 use libp2p::multiaddr::{Multiaddr, Protocol};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::{PeerId, Swarm, SwarmBuilder, noise, quic, relay, tcp, yamux};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::address::identity;
@@ -36,6 +35,7 @@ use super::names::NamedPlace;
 use super::relay::{CIRCUITS_MAX, CIRCUITS_OF_PEER_MAX};
 use super::web::{WEB_PORT, WebDialer, WebDoor, WebProxies, web_at};
 use crate::admission::Keypair;
+use crate::platform::notice_silence;
 use crate::wall_clock::{CERTIFICATES_FROM_S, now_s};
 
 /// Creates a swarm that does not take part in relaying, for a node that is not a member yet.
@@ -189,27 +189,6 @@ impl Later {
             start,
         }
     }
-}
-
-/// Makes the system close a connection whose peer has been silent for this long. QUIC does this
-/// itself.
-pub(super) fn notice_silence(stream: &TcpStream, idle: Duration) {
-    if let Err(error) = set_patience(stream, idle) {
-        tracing::debug!(%error, "the timeout of a connection could not be set: the loss of the peer is noticed late");
-    }
-}
-
-fn set_patience(socket: &TcpStream, idle: Duration) -> io::Result<()> {
-    use rustix::net::sockopt;
-    sockopt::set_socket_keepalive(socket, true)?;
-    sockopt::set_tcp_keepidle(socket, idle * 2 / 3)?;
-    sockopt::set_tcp_keepintvl(socket, idle / 9)?;
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    {
-        let millis = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(socket, millis)?;
-    }
-    Ok(())
 }
 
 impl Transport for Later {

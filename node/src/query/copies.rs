@@ -9,11 +9,9 @@ use meshwork_sync::{Key, Level, ReadError};
 use super::definition::ViewDefinition;
 use super::file::RowChange;
 use super::row::ViewRow;
+use super::shown::shown_in_view;
 use crate::limits::Taken;
 use crate::mesh::{Mesh, Options, RequestError};
-
-/// Returns the values of a key in JSON, as the HTTP API shows them.
-pub(crate) type ShowValues = fn(&Mesh, &Key, &Object) -> String;
 
 /// The copies of some keys. A key without a copy was deleted, and has an empty object.
 pub(super) struct ReadCopies {
@@ -88,13 +86,12 @@ async fn read_copy(
 
 pub(super) fn rows_of(
     mesh: &Mesh,
-    show: ShowValues,
     copies: &[(Key, Object)],
     definition: &ViewDefinition,
 ) -> Vec<RowChange> {
     let rows = copies.iter().map(|(key, object)| {
         // A deleted key has no value to show.
-        let shown = object.has_value().then(|| show(mesh, key, object));
+        let shown = object.has_value().then(|| shown_in_view(mesh, key, object));
         RowChange {
             name: key.name().to_vec(),
             row: shown.and_then(|shown| ViewRow::of(object, &shown, definition)),

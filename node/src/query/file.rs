@@ -9,7 +9,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -559,13 +558,13 @@ fn commits_of_others(connection: &Connection) -> rusqlite::Result<i64> {
 
 fn number_of(path: &Path) -> Option<(u64, u64)> {
     let file = fs::metadata(path).ok()?;
-    Some((file.dev(), file.ino()))
+    Some(crate::platform::file_number(&file))
 }
 
 fn check_room(path: &Path) -> Result<(), FailView> {
     let folder = path.parent().unwrap_or(path);
     // If the system cannot report the free space, SQLite notices a full disk.
-    let free = fs4::available_space(folder).unwrap_or(u64::MAX);
+    let free = crate::platform::available_space(folder).unwrap_or(u64::MAX);
     match free < FREE_BYTES_MIN {
         true => Err(FailView::Full),
         false => Ok(()),

@@ -10,7 +10,7 @@ use meshwork_crdt::Object;
 use meshwork_sync::{Cursor, Key, Prefix, ReadError};
 use tokio::time::{Instant, sleep};
 
-use super::copies::{ReadCopies, ShowValues, read_copies, rows_of};
+use super::copies::{ReadCopies, read_copies, rows_of};
 use super::file::FailView;
 use super::local::{ChangedNames, LocalView, ViewChanged, ViewStage};
 use crate::mesh::{Mesh, RequestError};
@@ -21,7 +21,6 @@ use crate::resume::{CursorEvent, CursorWatch, WatchStart};
 pub(super) struct ViewFeed {
     pub(super) mesh: Mesh,
     pub(super) view: Arc<LocalView>,
-    pub(super) show: ShowValues,
 }
 
 /// The reason why a view does not follow the changes any more.
@@ -230,9 +229,9 @@ impl ViewFeed {
 
     /// Writes the rows of some keys.
     async fn write(&self, keys: Vec<(Key, Object)>, place: ChangePlace) -> Result<(), FailView> {
-        let (mesh, show) = (self.mesh.clone(), self.show);
+        let mesh = self.mesh.clone();
         let write = self.view.change(move |file, definition| {
-            let rows = rows_of(&mesh, show, &keys, definition);
+            let rows = rows_of(&mesh, &keys, definition);
             let (stage, has_changed) = match place {
                 ChangePlace::Listed(keys) => {
                     file.list(&rows)?;

@@ -46,6 +46,7 @@ mod schema;
 mod scratch;
 mod search;
 mod serve;
+mod shown;
 mod splice;
 mod split;
 #[cfg(test)]

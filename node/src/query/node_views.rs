@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::copies::ShowValues;
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::{is_view, remove};
@@ -37,7 +36,6 @@ pub(super) struct NodeViews {
 #[derive(Debug)]
 struct ViewKeeper {
     mesh: Mesh,
-    show: ShowValues,
     folder: PathBuf,
     views: Arc<NodeViews>,
     running: BTreeMap<String, RunningView>,
@@ -106,18 +104,17 @@ impl NodeViews {
 /// Keeps the views of a node until it stops, and answers the queries of other members.
 ///
 /// `show` returns the values of a key as the HTTP API shows them.
-pub(crate) fn start(mesh: &Mesh, show: ShowValues) {
+pub(crate) fn start(mesh: &Mesh) {
     let Some(folder) = &mesh.running.folder else {
         return;
     };
     let mut keeper = ViewKeeper {
         mesh: mesh.in_background(),
-        show,
         folder: folder.join(FOLDER),
         views: NodeViews::of(mesh),
         running: BTreeMap::new(),
     };
-    keeper.views.scanner.get_or_init(|| Scanner::new(show));
+    keeper.views.scanner.get_or_init(Scanner::new);
     let (task, stop) = (mesh.running.background.begin(), mesh.running.stop.clone());
     let requests = mesh.running.net.as_ref();
     let requests = requests.and_then(|net| net.take_query_requests());
@@ -202,7 +199,6 @@ impl ViewKeeper {
         let feed = ViewFeed {
             mesh: self.mesh.clone(),
             view: Arc::clone(&view),
-            show: self.show,
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone().cancelled_owned();

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::RowSet;
-use super::copies::{ReadCopies, ShowValues, read_copies, rows_of};
+use super::copies::{ReadCopies, read_copies, rows_of};
 use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::RowChange;
@@ -49,14 +49,12 @@ pub(super) struct ScannedShare {
 /// The scans of a node.
 #[derive(Debug)]
 pub(super) struct Scanner {
-    show: ShowValues,
     places: QueryPlaces,
 }
 
 /// One scan in progress.
 struct RunningScan<'a> {
     mesh: &'a Mesh,
-    show: ShowValues,
     tables: Arc<ScratchTables>,
     /// The partial statement and the merge.
     statements: Arc<(String, String)>,
@@ -80,9 +78,9 @@ pub(super) fn partition_of(seen: &SeenVersion) -> Option<Partition> {
 }
 
 impl Scanner {
-    pub(super) fn new(show: ShowValues) -> Self {
+    pub(super) fn new() -> Self {
         let places = QueryPlaces::new(SCANS_MAX);
-        Self { show, places }
+        Self { places }
     }
 
     /// Scans those of the partitions that this node has completely, with the versions that the
@@ -108,7 +106,6 @@ impl Scanner {
         let (covered, stale) = held(mesh, wanted, seen).await?;
         let mut scan = RunningScan {
             mesh,
-            show: self.show,
             tables: Arc::new(tables),
             statements: Arc::new((query.sql.clone(), share.merge.clone())),
             batch: Vec::new(),
@@ -183,9 +180,8 @@ impl RunningScan<'_> {
 
     /// Adds the rows of some keys to the batch.
     async fn add(&mut self, copies: Vec<(Key, Object)>) -> Result<(), QueryError> {
-        let (mesh, show) = (self.mesh.clone(), self.show);
-        let rows =
-            move |tables: &ScratchTables| Ok(rows_of(&mesh, show, &copies, tables.definition()));
+        let mesh = self.mesh.clone();
+        let rows = move |tables: &ScratchTables| Ok(rows_of(&mesh, &copies, tables.definition()));
         for change in self.tables.run(rows).await? {
             let row = change.row.iter();
             let siblings = |row: &ViewRow| row.siblings.as_ref().map_or(0, String::len);

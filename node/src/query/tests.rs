@@ -27,7 +27,6 @@ use super::local::{ChangedNames, LocalView, ViewChanged};
 use super::own_rows::RowCopies;
 use super::reader::{QueryScope, ReadRows, ViewQuery, ViewReader};
 use super::row::ViewRow;
-use crate::doors::http::shown_in_view;
 use crate::mesh::{Mesh, Options};
 use crate::planted::{NodeBug, crash_after, with};
 use crate::sim::{Setup, Simulation, World};
@@ -90,7 +89,6 @@ impl Viewer {
         let feed = ViewFeed {
             mesh: self.mesh(0).in_background(),
             view: self.view(),
-            show: shown_in_view,
         };
         let crashes = Rc::clone(&self.crashes);
         self.world.spawn(async move {

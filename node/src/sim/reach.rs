@@ -8,7 +8,7 @@ use meshwork_sync::Key;
 use super::workload::{Host, MeshClient};
 use super::world::World;
 use crate::Mesh;
-use crate::doors::authority::DeadlineClock;
+use crate::access::DeadlineClock;
 
 /// One machine of a world, across restarts of its process.
 #[derive(Debug)]

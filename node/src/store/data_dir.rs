@@ -10,7 +10,8 @@ use meshwork_sync::{Batch, ReadStore, Space, Store};
 use super::existing::if_exists;
 use super::fjall_journal::LOST;
 use super::marker::{CopySign, MARKER, Marker, STORE, witnessed};
-use crate::files::{explained, sync_folder, write_atomically};
+use crate::platform::create_private_folder;
+use crate::platform::{explained, write_atomically};
 
 /// A data folder that this process has locked until the value is dropped.
 ///
@@ -351,18 +352,6 @@ fn is_fresh(folder: &Path) -> bool {
             })
         })
     })
-}
-
-fn create_private_folder(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    let mut builder = fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(folder)?;
-    folder.parent().map_or(Ok(()), sync_folder)
 }
 
 /// The files that a first start creates before it has written the format.

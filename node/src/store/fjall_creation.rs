@@ -11,7 +11,7 @@ use std::path::Path;
 use super::existing::if_exists;
 use super::fjall_batches::end_of_data;
 use super::fjall_journal::{journals, numbered};
-use crate::files::{sync_folder, write_atomically};
+use crate::platform::{sync_folder, write_atomically};
 
 /// Deletes the remains of an interrupted creation, and restores the version file of a store that
 /// has lost it.

@@ -24,8 +24,8 @@ use super::group::Group;
 use super::open::StoreConfig;
 use super::spare;
 use super::{fjall_creation, fjall_journal, fjall_remains, fjall_settling, fjall_sums};
-use crate::files::allocated;
 use crate::locked::Locked;
+use crate::platform::allocated;
 
 /// `fjall` in a folder of its own, with one keyspace for each space.
 ///
@@ -61,7 +61,7 @@ enum Background {
 impl FjallEngine {
     /// Opens or creates the database in `folder`.
     pub(super) fn open(folder: &Path, config: &StoreConfig) -> Result<Self, String> {
-        if fs4::available_space(folder).is_ok_and(|free| free < spare::BYTES) {
+        if crate::platform::available_space(folder).is_ok_and(|free| free < spare::BYTES) {
             spare::give(folder);
         }
         let open = OpenDatabase::new(folder, config, Background::Works)?;

@@ -25,7 +25,7 @@ use meshwork_sync::Space;
 use super::existing::if_exists;
 use super::fjall_batches::{JournalBatches, LastBatch};
 use super::fjall_sums;
-use crate::files::{sync_folder, write_atomically};
+use crate::platform::{sync_folder, write_atomically};
 
 /// Repairs the journals of a store that is not open.
 pub(super) fn repair(folder: &Path) -> io::Result<()> {

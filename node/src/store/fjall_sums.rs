@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::existing::if_exists;
 use super::fjall_batches::LastBatch;
 use super::fjall_journal::journals;
-use crate::files::{sync_folder, write_atomically};
+use crate::platform::{sync_folder, write_atomically};
 
 /// Records a clean end.
 pub(super) fn give(folder: &Path) -> io::Result<()> {

@@ -79,7 +79,7 @@ impl OfFolder {
 
 impl FreeSpace for OfFolder {
     fn bytes_free(&self) -> io::Result<u64> {
-        fs4::available_space(&self.folder)
+        crate::platform::available_space(&self.folder)
     }
 
     fn bytes_free_lately(&self) -> io::Result<u64> {

@@ -45,7 +45,8 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 
 use super::existing::if_exists;
-use crate::files::{beside, create_private, rename_durably, write_atomically};
+use crate::platform::{beside, create_private, rename_durably, write_atomically};
+use crate::platform::{changed, file_number};
 
 /// The reason why a folder counts as a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -182,13 +183,7 @@ impl FileIdentity {
             .ok()
             .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
             .and_then(|age| u64::try_from(age.as_nanos()).ok());
-        #[cfg(unix)]
-        let (inode, device) = {
-            use std::os::unix::fs::MetadataExt;
-            (metadata.ino(), metadata.dev())
-        };
-        #[cfg(not(unix))]
-        let (inode, device) = (0, 0);
+        let (device, inode) = file_number(metadata);
         Self {
             inode,
             born,
@@ -201,23 +196,6 @@ impl FileIdentity {
     fn is_same(&self, other: &Self) -> bool {
         let births = self.born.zip(other.born);
         self.inode == other.inode && births.is_none_or(|(was, is)| was == is)
-    }
-}
-
-/// Returns the change time of a file.
-fn changed(metadata: &Metadata) -> (i64, i64) {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::MetadataExt;
-        (metadata.ctime(), metadata.ctime_nsec())
-    }
-    #[cfg(not(unix))]
-    {
-        let modified = metadata.modified().ok();
-        let age = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let seconds = age.and_then(|age| i64::try_from(age.as_secs()).ok());
-        let nanos = age.map(|age| i64::from(age.subsec_nanos()));
-        (seconds.unwrap_or(0), nanos.unwrap_or(0))
     }
 }
 

@@ -55,7 +55,7 @@ mod storage_thread;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use crate::files::{explained, write_atomically};
+pub use crate::platform::{explained, write_atomically};
 pub use committer::{
     BATCH_BYTES_MAX, CloseStore, Committer, KEY_BYTES_MAX, Outcome, StoreFailure, SubmitBatch,
 };

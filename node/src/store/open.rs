@@ -17,7 +17,7 @@ use super::salvage;
 #[cfg(feature = "sled")]
 use super::sled_engine::SledEngine;
 use super::storage_thread::{CommitLimits, OnOutcome};
-use crate::files::{self, explained, sync_folder};
+use crate::platform::{self, explained, sync_folder};
 
 /// The settings of a store.
 ///
@@ -240,7 +240,7 @@ pub(super) fn open_engine(
         EngineKind::Memory => Ok(Arc::new(Memory::new(0))),
     };
     // The errors of engines name neither the file that was denied nor its owner.
-    opened.map_err(|reason| match files::within(&folder) {
+    opened.map_err(|reason| match platform::within(&folder) {
         Some(source) => OpenStoreError::Folder { folder, source },
         None => OpenStoreError::Refused { folder, reason },
     })

@@ -13,7 +13,7 @@ use super::fjall_engine::FjallEngine;
 use super::fjall_journal::record_loss;
 use super::group::{Group, batch_bytes};
 use super::{StoreConfig, fjall_remains};
-use crate::files::sync_folder;
+use crate::platform::sync_folder;
 
 /// The readable contents of a damaged store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -100,7 +100,7 @@ pub fn check_store(folder: &Path) -> Result<Remains, SalvageStore> {
 pub fn salvage_store(folder: &Path) -> Result<Remains, SalvageStore> {
     let damaged = engine_folder(folder)?;
     let bytes_needed = taken(&damaged).map_err(failed(&damaged))?;
-    let bytes_free = fs4::available_space(folder).map_err(failed(folder))?;
+    let bytes_free = crate::platform::available_space(folder).map_err(failed(folder))?;
     if bytes_free < bytes_needed {
         return Err(SalvageStore::Full {
             bytes_free,
@@ -209,7 +209,7 @@ fn taken(folder: &Path) -> io::Result<u64> {
         bytes += if metadata.is_dir() {
             taken(&entry.path())?
         } else {
-            crate::files::allocated(&metadata)
+            crate::platform::allocated(&metadata)
         };
     }
     Ok(bytes)

@@ -21,8 +21,8 @@ use super::existing::if_exists;
 use super::fjall_engine::is_full_disk;
 use super::group::Group;
 use super::seal::space_byte;
-use crate::files::sync_folder;
 use crate::locked::Locked;
+use crate::platform::sync_folder;
 
 /// `sled` in a folder of its own.
 ///

@@ -26,7 +26,7 @@ fn fill(engine: &Path, mut bytes: u64) -> io::Result<()> {
     let path = path(engine);
     // The contents are not zeros, because some file systems store these without using any space.
     let piece = [0xa5; PIECE_BYTES];
-    while bytes > 0 && fs4::available_space(engine)? > LEFT_BYTES {
+    while bytes > 0 && crate::platform::available_space(engine)? > LEFT_BYTES {
         let mut spare = OpenOptions::new().create(true).append(true).open(&path)?;
         spare.write_all(&piece)?;
         bytes = bytes.saturating_sub(PIECE_BYTES as u64);

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::ids;
 use super::{Backup, RecoverStrong, StrongCopy};
-use crate::files::write_atomically;
 use crate::mesh::{Mesh, RequestError};
+use crate::platform::write_atomically;
 use crate::wall_clock;
 
 /// The result of a recovery: the strong group continues from this node's copy.

@@ -41,9 +41,9 @@ use tokio_util::sync::CancellationToken;
 use crate::content::{
     ContentId, ContentStore, GroupRanges, KeptNamespaces, NewContent, StoreContent,
 };
-use crate::files::blocking;
 use crate::locked::Locked;
 use crate::net::{ContentStream, Net};
+use crate::platform::blocking;
 use crate::settings::Settings;
 use errand::ERRANDS_MAX;
 pub(crate) use errand::HolderErrand;

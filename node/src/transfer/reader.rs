@@ -12,7 +12,7 @@ use meshwork_membership::NodeId;
 use super::Contents;
 use super::fetch::{FetchHandle, FetchProblem, FetchState};
 use crate::content::{GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency};
-use crate::files::{blocking, uncache};
+use crate::platform::{blocking, uncache};
 
 /// A reader of one content.
 ///

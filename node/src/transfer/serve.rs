@@ -15,8 +15,8 @@ use super::held_here;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
 use super::traffic::ContentTraffic;
 use crate::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
-use crate::files::blocking;
 use crate::net::{ContentSender, ContentStream};
+use crate::platform::blocking;
 
 /// Answers the requests on one stream.
 #[derive(Clone, Debug)]

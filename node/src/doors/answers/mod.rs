@@ -7,7 +7,6 @@
 //! A type parameter stands for JSON that the server writes without a copy of the data, and that a
 //! client reads by the default type.
 
-pub mod bytes;
 pub mod documents;
 pub mod failures;
 pub mod files;
@@ -29,6 +28,8 @@ pub mod watch;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+pub use crate::json::bytes;
 
 /// The answer to a request that was carried out and has no result.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

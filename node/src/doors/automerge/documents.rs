@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::open::{ClientNews, OpenDocument};
 use crate::Mesh;
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::tasks::DoorTasks;
 
 /// The open documents of a node. A document is opened for its first client, and closed when its

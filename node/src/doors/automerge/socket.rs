@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 use super::documents::OpenDocuments;
 use super::frame::{Frame, PeerMetadata};
 use super::open::{ClientNews, NewsOfClient, OpenClient, begin};
-use crate::doors::access::{Access, with_key};
-use crate::doors::authority::Authority;
+use crate::access::Authority;
+use crate::access::{Access, with_key};
 
 /// The protocol version of all published clients.
 const VERSION: &str = "1";
@@ -105,7 +105,7 @@ pub(in crate::doors) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         ended = authority.ended() => Err(ended),
     };
     let (last, why) = talked.unwrap_or_else(|ended| {
-        let why = client.error(&ended.message);
+        let why = client.error(&ended.to_string());
         (Some(why), CloseCode::Policy)
     });
     client.leave().await;
@@ -228,7 +228,7 @@ impl SocketClient {
         if !self.open.contains_key(&key) {
             let may = |right| self.access.check(&with_key(right, &key)).is_ok();
             if let Err(refused) = self.access.check(&with_key(Right::Read, &key)) {
-                let frame = self.error(&refused.message);
+                let frame = self.error(&refused.to_string());
                 // If the queue has no room for this error, the client is too slow to keep its
                 // connection anyway.
                 drop(self.frames.try_send(frame));

@@ -14,7 +14,7 @@ use super::ops::Data;
 use super::request::{KeyRequest, KeylessRequest};
 use super::strong_txn::parse;
 use super::{DoorFailure, Json, JsonResult, Parsed};
-use crate::doors::access::{Access, with_key};
+use crate::access::{Access, with_key};
 use crate::doors::answers::bytes::Bytes;
 use crate::doors::answers::keys::{CHANGES_MAX, ChangeOutcome, ChangeOutcomes};
 use crate::questions::Question;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::answers::tokens::TokenUse;
 use crate::locked::Locked;
 use crate::wall_clock;

@@ -10,7 +10,7 @@ use meshwork_sync::{Found, Written};
 use serde::Deserialize;
 
 use super::answer::found_bytes;
-use super::contents::{self, FieldEdit};
+use super::contents::FieldEdit;
 use super::keys::acknowledge;
 use super::marks::{self, Marking};
 use super::patch::{DocumentPatch, value_at};
@@ -18,6 +18,7 @@ use super::request::{KeyRequest, Part};
 use super::{DoorFailure, Json, Whole, text};
 use crate::doors::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField};
 use crate::doors::failure::FailureClass;
+use crate::json::contents;
 use crate::open_texts::{HeldText, TextState};
 
 /// An edit of a document.

@@ -9,13 +9,13 @@ use meshwork_sync::{Cursor, Found, Key, LostPlace, Prefix, ReadError};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::events::{event, event_at, feed, place};
-use super::values::{ShownValue, ValueReader, is_slow, shown_values};
 use super::watch::whole;
 use super::{Door, DoorFailure};
 use crate::doors::answers::bytes::Bytes;
 use crate::doors::answers::keys::ListedKey;
 use crate::doors::answers::watch::{SnapshotBegins, UpToDate};
 use crate::doors::failure::STRONG_NAMESPACE;
+use crate::json::{ShownValue, ValueReader, is_slow, shown_values};
 use crate::limits::FREE_BYTES;
 use crate::{CursorEvent, CursorWatch, Mesh, Options, RequestError, WatchStart};
 

@@ -21,7 +21,7 @@ use super::rest::{Rest, Sent, throw_away};
 use super::routes::{self, ApiRoute};
 use super::tally::RouteClass;
 use super::{Door, DoorFailure, webdav};
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::failure::FailureClass;
 use crate::limits::Taken;
 

@@ -7,10 +7,10 @@ use meshwork_sync::Written;
 use super::answer::{found_bytes, json};
 use super::changes::{Asked, answer_list};
 use super::request::KeyRequest;
-use super::values::{ValueReader, is_slow, shown_key};
 use super::watch::whole;
 use super::{DoorFailure, Json, JsonResult, Parsed, Whole};
 use crate::doors::answers::keys::{Acknowledged, ChangeAnswer};
+use crate::json::{ValueReader, is_slow, shown_key};
 use crate::questions::Question;
 use crate::strong::revision_of;
 

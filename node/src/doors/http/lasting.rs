@@ -18,8 +18,8 @@ use super::answer::{AnswerBody, LastFrame};
 use super::clients::OpenConnection;
 use super::routes::ApiRoute;
 use super::{Door, DoorFailure};
-use crate::doors::access::Access;
-use crate::doors::authority::Authority;
+use crate::access::Access;
+use crate::access::Authority;
 
 /// Records a request, and lets the handler of its route answer it. Refuses a read if its token ends
 /// while the read waits, and ends the body of a long answer. A change that has begun is completed.
@@ -55,7 +55,7 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
 async fn ended_while_reading(authority: impl FnOnce() -> Option<Authority>) -> DoorFailure {
     tokio::time::sleep(SHORT).await;
     match authority().filter(Authority::is_for_reading) {
-        Some(authority) => Box::pin(authority.ended()).await,
+        Some(authority) => Box::pin(authority.ended()).await.into(),
         None => pending().await,
     }
 }
@@ -84,7 +84,7 @@ async fn bounded(
     let begun = door.tasks.begin(async move {
         tokio::select! {
             () = closed.cancelled() => {}
-            why = authority.ended() => end.end(why),
+            why = authority.ended() => end.end(why.into()),
         }
     });
     match begun.await {

@@ -11,7 +11,7 @@ use super::session::SessionMesh;
 use super::strong_txn::parse;
 use super::{DoorFailure, Json, JsonResult, Parsed, follow};
 use crate::Mesh;
-use crate::doors::access::{Access, with_key};
+use crate::access::{Access, with_key};
 use crate::doors::answers::keys::FoundKeys;
 
 /// The largest number of keys in one request.

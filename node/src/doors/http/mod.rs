@@ -79,10 +79,7 @@ mod tokens;
 mod topics;
 mod two_phase;
 mod usage;
-mod values;
 mod versions;
-#[cfg(feature = "query")]
-mod view_values;
 mod watch;
 mod webdav;
 
@@ -96,5 +93,3 @@ pub use super::sign_in::{InvalidSignIn, SignInConfig};
 #[doc(hidden)]
 pub use ops::op_to_json;
 pub use server::{AppsConfig, Http, HttpConfig, StartHttp};
-#[cfg(feature = "query")]
-pub(crate) use view_values::shown_in_view;

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::request::{key_at, query};
 use super::routes::ApiRoute;
 use super::watch::parse;
-use crate::doors::access::{Need, with_key};
+use crate::access::{Need, with_key};
 use crate::doors::failure::DoorFailure;
 
 /// The right that a route requires, and the keys for which it requires the right.

@@ -186,7 +186,7 @@ impl Form<Vec<u8>> for OpBytes {
 #[derive(Debug)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, description = ""))]
 pub(super) struct Data(
-    #[cfg_attr(test, schemars(with = "crate::doors::forms::DataForm"))] pub(super) Vec<u8>,
+    #[cfg_attr(test, schemars(with = "crate::json::bytes::DataForm"))] pub(super) Vec<u8>,
 );
 
 impl<'de> Deserialize<'de> for Data {

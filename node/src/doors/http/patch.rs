@@ -13,9 +13,10 @@ use meshwork_crdt::automerge::{
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
-use super::contents::{DEPTH_MAX, object, scalar, shown_member, update};
+use super::contents::{scalar, update};
 use super::text;
 use crate::doors::failure::DoorFailure;
+use crate::json::contents::{DEPTH_MAX, object, shown_member};
 
 /// The changes of some fields.
 #[derive(Debug)]

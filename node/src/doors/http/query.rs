@@ -15,7 +15,7 @@ use super::request::timeout;
 use super::session::SessionMesh;
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path};
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::answers::Done;
 use crate::doors::answers::queries::{ChangedRows, QueryAnswer, SplicedRows, ViewList};
 use crate::limits::Taken;
@@ -188,11 +188,11 @@ fn query(access: &Access, asked: AskedRows) -> Result<ViewQuery, DoorFailure> {
             });
             let names: Vec<Vec<u8>> = keys.map(|it| it.name.clone()).collect();
             if names.is_empty() {
-                return Err(refused);
+                return Err(refused.into());
             }
             Some(names)
         }
-        (Err(refused), Access::Everything | Access::Nobody(_)) => return Err(refused),
+        (Err(refused), Access::Everything | Access::Nobody(_)) => return Err(refused.into()),
     };
     Ok(ViewQuery {
         namespace: asked.namespace,

@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::{Door, DoorFailure};
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::automerge::{self, NAMESPACE};
 
 /// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents of another namespace.

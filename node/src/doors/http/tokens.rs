@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed, Path};
 use crate::CreateToken;
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::answers::tokens::{OwnToken, TokenAnswer, TokenList, TokenRevoked};
 
 /// A token to create.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::{Door, Json};
 use crate::Mesh;
 use crate::doors::answers::node::{UsageAnswer, UsageSample};
-use crate::files::{folder_bytes, write_atomically};
-use crate::limits::resident_bytes;
 use crate::locked::Locked;
+use crate::platform::resident_bytes;
+use crate::platform::{folder_bytes, write_atomically};
 use crate::wall_clock;
 
 /// Samples of the last hour, the oldest first, and whether an API server of the node records them.

@@ -11,7 +11,6 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::names::{after, behind};
 use super::request::{is_one, options};
-use super::values::{ValueReader, shown_values};
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters};
 use crate::doors::answers::bytes::Bytes;
@@ -19,6 +18,7 @@ use crate::doors::answers::history::{
     DeletedKey, DeletedPage, KeyVersion, PurgedVersions, RestoredVersion, VersionsPage,
 };
 use crate::doors::answers::members::NamedMember;
+use crate::json::{ValueReader, shown_values};
 use crate::{Mesh, PresentValue, UndeleteError, WantedVersion};
 
 #[derive(Deserialize)]

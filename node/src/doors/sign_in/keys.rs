@@ -18,8 +18,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::config::{SignInConfig, is_private};
-use crate::files::{blocking, write_atomically};
 use crate::locked::Locked;
+use crate::platform::{blocking, write_atomically};
 use crate::wall_clock;
 use crate::web_client::{FailAsk, WebClient};
 

@@ -23,8 +23,8 @@ use serde_json::{Map, Value};
 pub use config::{InvalidSignIn, SignInConfig};
 use keys::{FindKey, IssuerKeys};
 
-use super::access::Access;
 use super::failure::{DoorFailure, FailureClass};
+use crate::access::Access;
 
 /// Checks the tokens of one issuer.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ use super::{PATH, WEB_PORT, certificate};
 use crate::net::address::socket_address;
 use crate::net::config::NetLimits;
 use crate::net::names::NamedPlace;
-use crate::net::transport::notice_silence;
+use crate::platform::notice_silence;
 
 /// Returns the WebSocket address of a place.
 pub(crate) fn web_at(place: NamedPlace) -> Multiaddr {

@@ -11,8 +11,8 @@ use futures_rustls::pki_types::pem::PemObject;
 use futures_rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::certificate::{Offered, acceptor, self_made};
-use crate::files::explained;
 use crate::locked::Locked;
+use crate::platform::explained;
 
 /// A certificate and its key in PEM files, for networks that inspect the certificate.
 ///

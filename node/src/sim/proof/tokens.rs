@@ -7,7 +7,7 @@ use std::time::Duration;
 use meshwork_sync::{Grant, Prefix, Right, TokenRecord};
 
 use crate::Mesh;
-use crate::doors::authority::Authority;
+use crate::access::{Access, Authority};
 use crate::sim::judge::CONVERGE_MAX;
 use crate::sim::queue::secs;
 use crate::sim::reach::Reach;
@@ -152,7 +152,9 @@ impl World {
             self.sleep(WRITE_EVERY).await;
         }
         let keys = watched();
-        let authority = Authority::of_reader(id.to_owned(), token, keys.clone(), &mesh);
+        let (right, within) = (Right::Read, Some(keys.clone()));
+        let access = Access::Granted(id.to_owned(), token.into());
+        let authority = Authority::new(access, Some(Grant { right, within }), &mesh);
         let changes = mesh.watch(keys).await;
         let mut changes = changes.ok_or_else(|| stopped(machine))?;
         let watch = GrantedWatch {
@@ -170,7 +172,7 @@ impl World {
             };
             tokio::select! {
                 biased;
-                _ = authority.ended_in_simulation(&clock) => has_ended.set(true),
+                _ = authority.ended_by(&clock) => has_ended.set(true),
                 () = deliver => {}
             }
         });

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meshwork_sync::{Batch, Space, Store};
 
 use super::{commit, config};
-use crate::files::folder_bytes;
+use crate::platform::folder_bytes;
 use crate::store::open::open_engine;
 use crate::store::{EngineKind, Group, Records, Settled, StoreConfig};
 

@@ -7,7 +7,7 @@ use axum::http::HeaderValue;
 
 use super::AnswerScope;
 use crate::Mesh;
-use crate::doors::access::Access;
+use crate::access::Access;
 
 /// The parts of a request in which its repetition must agree. The body is hashed by
 /// [`BodyHash`](super::BodyHash).

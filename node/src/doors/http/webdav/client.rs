@@ -4,8 +4,8 @@ use axum::http::Uri;
 use meshwork_sync::{Grant, Key, Level, Prefix, ReadError, Right};
 
 use super::place::{DavPlace, composed};
+use crate::access::{Access, Need, with_key};
 use crate::attachments::{FileEntry, FileRule};
-use crate::doors::access::{Access, Need, with_key};
 use crate::doors::failure::DoorFailure;
 use crate::doors::http::Door;
 use crate::file_value::{FileBody, FileValue};
@@ -105,7 +105,7 @@ impl DavClient {
     pub(super) fn check_sight(&self, place: &DavPlace) -> Result<(), DoorFailure> {
         match self.view(place) {
             FolderView::Parts(parts) if parts.is_empty() => {
-                self.access.check(&need(Right::Read, place.below()))
+                Ok(self.access.check(&need(Right::Read, place.below()))?)
             }
             FolderView::Whole | FolderView::Parts(_) => Ok(()),
         }
@@ -126,12 +126,12 @@ impl DavClient {
                 .to_vec(),
             namespace: below.namespace,
         });
-        self.access.check(&need(Right::Write, within))
+        Ok(self.access.check(&need(Right::Write, within))?)
     }
 
     /// Checks the right to write a folder and everything below it.
     pub(super) fn check_write_below(&self, folder: &DavPlace) -> Result<(), DoorFailure> {
-        self.access.check(&need(Right::Write, folder.below()))
+        Ok(self.access.check(&need(Right::Write, folder.below()))?)
     }
 
     /// Finds the spelling that a name has in the mesh. macOS decomposes characters with accents, so

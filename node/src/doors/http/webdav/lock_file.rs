@@ -6,8 +6,8 @@ use std::time::Instant;
 use tokio::sync::{Mutex, OnceCell};
 
 use super::locks::LockTable;
-use crate::files::{blocking, write_atomically};
 use crate::locked::Locked;
+use crate::platform::{blocking, write_atomically};
 
 /// The locks as they are in the data folder.
 #[derive(Debug, Default)]

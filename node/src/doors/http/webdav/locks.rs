@@ -25,7 +25,7 @@ pub(super) struct DavLock {
     pub(super) scope: LockScope,
     /// The name of its user, as XML.
     pub(super) owner: String,
-    /// The client that may use the lock, as in [`Access::client`](crate::doors::access::Access).
+    /// The client that may use the lock, as in [`Access::client`](crate::access::Access).
     pub(super) client: String,
     pub(super) lasts: Duration,
     #[serde(skip, default = "Instant::now")]

@@ -48,7 +48,7 @@ use super::files::next_data;
 use super::headers::{CROSS_ORIGIN_RESOURCE_POLICY, DAV, MS_AUTHOR_VIA};
 use super::tally::RouteClass;
 use super::{Door, DoorFailure};
-use crate::doors::access::Access;
+use crate::access::Access;
 use crate::doors::failure::FailureClass;
 use crate::locked::Locked;
 use client::DavClient;

@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, OnceCell};
 
 use super::place::DavPlace;
 use super::seen::SeenFile;
-use crate::files::{blocking, write_atomically};
 use crate::locked::Locked;
+use crate::platform::{blocking, write_atomically};
 
 /// The files that clients have used.
 #[derive(Debug, Default)]

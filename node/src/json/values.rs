@@ -11,13 +11,13 @@ use meshwork_sync::Found;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
+use super::answers::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
+use super::bytes::Bytes;
 use super::contents;
 use crate::Mesh;
-use crate::doors::answers::bytes::Bytes;
-use crate::doors::answers::keys::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
 
 /// Returns the answer for a key, which consists of the namespace and the name.
-pub(super) fn shown_key<'a>(
+pub(crate) fn shown_key<'a>(
     key: &'a [u8],
     found: &'a Found,
     reader: ValueReader<'a>,
@@ -31,7 +31,7 @@ pub(super) fn shown_key<'a>(
     }
 }
 
-pub(super) fn shown_values<'a>(object: &'a Object, reader: ValueReader<'a>) -> Vec<ShownValue<'a>> {
+pub(crate) fn shown_values<'a>(object: &'a Object, reader: ValueReader<'a>) -> Vec<ShownValue<'a>> {
     let show = |value| ShownValue {
         value,
         version: object.version(),
@@ -42,7 +42,7 @@ pub(super) fn shown_values<'a>(object: &'a Object, reader: ValueReader<'a>) -> V
 
 /// Whether it can take long to show a value of this kind, because a document is built, a list is
 /// sorted, or a merge function of the application is called.
-pub(super) const fn is_slow(kind: Kind) -> bool {
+pub(crate) const fn is_slow(kind: Kind) -> bool {
     match kind {
         Kind::Document | Kind::Map | Kind::Sequence | Kind::Custom(_) => true,
         Kind::Flag
@@ -64,7 +64,7 @@ pub(super) const fn is_slow(kind: Kind) -> bool {
 
 /// The node that shows a value. Some parts of an answer depend on it.
 #[derive(Clone, Copy)]
-pub(super) struct ValueReader<'a> {
+pub(crate) struct ValueReader<'a> {
     /// The replica for which rights on a bounded counter are shown.
     replica: ReplicaId,
     /// The merge functions of the application.
@@ -72,7 +72,7 @@ pub(super) struct ValueReader<'a> {
 }
 
 impl<'a> ValueReader<'a> {
-    pub(super) fn of(mesh: &'a Mesh) -> Self {
+    pub(crate) fn of(mesh: &'a Mesh) -> Self {
         Self {
             replica: mesh.replica(),
             merges: &mesh.running.merges,
@@ -81,7 +81,7 @@ impl<'a> ValueReader<'a> {
 }
 
 /// A value, which becomes a [`KeyValue`] when it is written.
-pub(super) struct ShownValue<'a> {
+pub(crate) struct ShownValue<'a> {
     value: &'a Value,
     /// The version of the object that contains the value.
     version: &'a CausalContext,

@@ -12,9 +12,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Bytes: a string if they are valid UTF-8, and otherwise `{"base64": "…"}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, description = ""))]
-pub struct Bytes<'a>(
-    #[cfg_attr(test, schemars(with = "crate::doors::forms::DataForm"))] pub Cow<'a, [u8]>,
-);
+pub struct Bytes<'a>(#[cfg_attr(test, schemars(with = "DataForm"))] pub Cow<'a, [u8]>);
+
+/// Bytes: a string if they are valid UTF-8, and otherwise `{"base64": "…"}`. Requests may use either
+/// form.
+#[cfg(test)]
+#[derive(Debug, schemars::JsonSchema)]
+#[schemars(rename = "Data", untagged, deny_unknown_fields)]
+pub(crate) enum DataForm {
+    Text(String),
+    Encoded { base64: String },
+}
 
 impl Serialize for Bytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -20,7 +20,7 @@ pub fn explained(path: &Path, error: io::Error) -> io::Error {
 
 /// Finds the first file or folder under `folder` that this process may not use, and returns the
 /// explained error. This is for engines that only report that something was denied.
-pub(crate) fn within(folder: &Path) -> Option<io::Error> {
+pub fn within(folder: &Path) -> Option<io::Error> {
     let mut folders = vec![folder.to_path_buf()];
     let mut looked_at: usize = 0;
     while let Some(folder) = folders.pop() {

@@ -4,11 +4,21 @@ use std::sync::Arc;
 
 use meshwork_sync::{Grant, Key, Prefix, Right, TokenRecord};
 
-use super::failure::{DoorFailure, FailureClass};
+/// The reason for which a client has no access, with the message for it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) enum AccessDenied {
+    /// The token is missing, unknown, expired or revoked.
+    NoToken(String),
+    /// The token lacks the right.
+    NotGranted(String),
+    /// This node lacks the right.
+    MemberLimited(String),
+}
 
 /// The access that a client has proved.
 #[derive(Clone, Debug)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// The token in the file `door.token` of the data folder, which grants everything.
     Everything,
     /// A token for applications, with its id.
@@ -20,30 +30,28 @@ pub(super) enum Access {
 }
 
 /// The right that a request needs; `None` if every client with a token may send it.
-pub(super) type Need = Option<Grant>;
+pub(crate) type Need = Option<Grant>;
 
 /// The need for a right on one key.
-pub(super) fn with_key(right: Right, key: &Key) -> Need {
+pub(crate) fn with_key(right: Right, key: &Key) -> Need {
     let within = Some(Prefix::from(key));
     Some(Grant { right, within })
 }
 
 impl Access {
     /// Identifies the client: clients with different tokens have different names.
-    pub(super) fn client(&self) -> &str {
+    pub(crate) fn client(&self) -> &str {
         match self {
             Self::Granted(id, _) | Self::SignedIn(id, _) => id,
             Self::Everything | Self::Nobody(_) => "",
         }
     }
 
-    pub(super) fn check(&self, need: &Need) -> Result<(), DoorFailure> {
+    pub(crate) fn check(&self, need: &Need) -> Result<(), AccessDenied> {
         let token = match self {
             Self::Everything => return Ok(()),
             Self::Granted(_, token) | Self::SignedIn(_, token) => token,
-            Self::Nobody(why) => {
-                return Err(DoorFailure::new(FailureClass::NoToken, "token", why));
-            }
+            Self::Nobody(why) => return Err(AccessDenied::NoToken(why.clone())),
         };
         let Some(need) = need else {
             return Ok(());
@@ -60,7 +68,7 @@ impl Access {
             "this needs a token that may {need}; the token {:?} may {granted}",
             token.name
         );
-        Err(DoorFailure::forbidden("not_granted", message))
+        Err(AccessDenied::NotGranted(message))
     }
 }
 
@@ -86,7 +94,7 @@ mod tests {
         assert!(access.check(&with_key(Right::Read, &key)).is_ok());
         let refused = access.check(&with_key(Right::Write, &key)).unwrap_err();
         assert_eq!(
-            refused.message,
+            refused.to_string(),
             "this needs a token that may write notes/a; the token \"todo\" may read notes/"
         );
         assert!(

@@ -5,14 +5,13 @@ use meshwork_crdt::Object;
 use meshwork_sync::Key;
 use serde_json::{Value as Json, json};
 
-use super::answer::text;
-use super::values::{ValueReader, shown_values};
 use crate::Mesh;
 use crate::file_value::FileValue;
+use crate::json::{ValueReader, shown_values};
 
 /// Returns the values of a key in JSON, as the answers of the API show them. A file appears with its
 /// facts instead of its content.
-pub(crate) fn shown_in_view(mesh: &Mesh, key: &Key, object: &Object) -> String {
+pub(super) fn shown_in_view(mesh: &Mesh, key: &Key, object: &Object) -> String {
     let register = object.as_register();
     let versions = register.into_iter().flat_map(|register| {
         let latest = register.latest().into_iter();
@@ -22,9 +21,10 @@ pub(crate) fn shown_in_view(mesh: &Mesh, key: &Key, object: &Object) -> String {
     match versions.collect::<Option<Vec<Json>>>() {
         Some(versions) if !versions.is_empty() => {
             let (latest, all) = versions.split_first().unzip();
-            text(&json!([{ "kind": "file", "value": latest, "siblings": all }]))
+            json!([{ "kind": "file", "value": latest, "siblings": all }]).to_string()
         }
-        Some(_) | None => text(&shown_values(object, ValueReader::of(mesh))),
+        Some(_) | None => serde_json::to_string(&shown_values(object, ValueReader::of(mesh)))
+            .expect("values have no maps with keys that are not text"),
     }
 }
 

@@ -28,7 +28,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// [`io::ErrorKind::AlreadyExists`] if the file exists, which leaves it unchanged. After any other
 /// error of the system, the file does not exist.
-pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = beside(path);
     let mut file = create_private(&beside)?;
     file.write_all(bytes)?;
@@ -48,20 +48,20 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Moves a synced file to its final path, durably.
-pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     to.parent().map_or(Ok(()), sync_folder)
 }
 
 /// Returns the path of the temporary file for `path`.
-pub(crate) fn beside(path: &Path) -> PathBuf {
+pub fn beside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     PathBuf::from(name)
 }
 
 /// Creates or truncates a file that only its owner may read.
-pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+pub fn create_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]
@@ -71,7 +71,7 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
 
 /// Makes the entries of a folder durable. Windows has no such call, so the function does nothing
 /// there.
-pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
     // The parent of a relative file name is the empty path.
     let folder = if folder.as_os_str().is_empty() {
         Path::new(".")
@@ -86,7 +86,7 @@ pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Returns the disk space that the files of a folder and its subfolders use, in bytes.
-pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+pub fn folder_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
         Ok(found) if found.is_dir() => folder_bytes(&entry.path()),
@@ -97,7 +97,7 @@ pub(crate) fn folder_bytes(folder: &Path) -> u64 {
 }
 
 /// Returns the disk space that a file uses, in bytes. It is less than the length of a sparse file.
-pub(crate) fn allocated(file: &fs::Metadata) -> u64 {
+pub fn allocated(file: &fs::Metadata) -> u64 {
     #[cfg(unix)]
     {
         std::os::unix::fs::MetadataExt::blocks(file) * 512

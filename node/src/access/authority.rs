@@ -8,11 +8,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use meshwork_sync::Right;
-#[cfg(feature = "sim")]
-use meshwork_sync::{Grant, Prefix, TokenRecord};
 
-use super::access::{Access, Need};
-use super::failure::{DoorFailure, FailureClass};
+use super::rights::{Access, AccessDenied, Need};
 use crate::{Mesh, wall_clock};
 
 /// The rights that an open stream depends on: those of its token, and those of this node.
@@ -50,7 +47,7 @@ impl DeadlineClock for SystemClock {
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 impl Authority {
-    pub(super) fn new(access: Access, need: Need, mesh: &Mesh) -> Self {
+    pub(crate) fn new(access: Access, need: Need, mesh: &Mesh) -> Self {
         Self {
             access,
             need,
@@ -58,19 +55,8 @@ impl Authority {
         }
     }
 
-    /// Returns the authority of a stream that reads these keys with a token.
-    #[cfg(feature = "sim")]
-    pub(crate) fn of_reader(id: String, token: TokenRecord, keys: Prefix, mesh: &Mesh) -> Self {
-        let need = Grant {
-            right: Right::Read,
-            within: Some(keys),
-        };
-        let access = Access::Granted(id, std::sync::Arc::new(token));
-        Self::new(access, Some(need), mesh)
-    }
-
     /// Whether the stream only reads.
-    pub(super) fn is_for_reading(&self) -> bool {
+    pub(crate) fn is_for_reading(&self) -> bool {
         let need = self.need.as_ref();
         need.is_none_or(|need| need.right == Right::Read)
     }
@@ -78,18 +64,12 @@ impl Authority {
     /// Completes with the reason as soon as a new request of the same kind would be refused: the
     /// token was revoked or has expired, or this node was limited. It never completes because the
     /// node stops.
-    pub(super) async fn ended(&self) -> DoorFailure {
+    pub(crate) async fn ended(&self) -> AccessDenied {
         self.ended_by(&SystemClock).await
     }
 
-    /// Does the same as [`Authority::ended`] in a simulated mesh, and returns the message for the
-    /// client.
-    #[cfg(feature = "sim")]
-    pub(crate) async fn ended_in_simulation(&self, clock: &impl DeadlineClock) -> String {
-        self.ended_by(clock).await.message
-    }
-
-    async fn ended_by(&self, clock: &impl DeadlineClock) -> DoorFailure {
+    /// Does the same as [`Authority::ended`] by another clock.
+    pub(crate) async fn ended_by(&self, clock: &impl DeadlineClock) -> AccessDenied {
         let revoked = async {
             let Some(mut changes) = self.mesh.setting_changes().await else {
                 return pending().await;
@@ -113,7 +93,7 @@ impl Authority {
     }
 
     /// Returns the reason for which a new request would be refused at this moment.
-    async fn refusal(&self) -> Option<DoorFailure> {
+    async fn refusal(&self) -> Option<AccessDenied> {
         if let Access::Granted(id, granted) = &self.access {
             let known = self.mesh.known_token(id).await;
             // A new token may have taken over the id.
@@ -129,7 +109,7 @@ impl Authority {
         let may = own.iter().any(|own| own.allows(Right::Read, keys));
         (!may).then(|| {
             let message = format!("this node is a member with limits, and may not {reads}");
-            DoorFailure::not_allowed(message)
+            AccessDenied::MemberLimited(message)
         })
     }
 
@@ -153,7 +133,6 @@ impl Authority {
     }
 }
 
-fn over() -> DoorFailure {
-    let message = "the token has expired or was revoked";
-    DoorFailure::new(FailureClass::NoToken, "token", message)
+fn over() -> AccessDenied {
+    AccessDenied::NoToken("the token has expired or was revoked".into())
 }

@@ -5,19 +5,19 @@ use std::io;
 
 /// Fills `bytes` from a position of the file.
 #[cfg(unix)]
-pub(crate) fn read_at(file: &File, bytes: &mut [u8], position: u64) -> io::Result<()> {
+pub fn read_at(file: &File, bytes: &mut [u8], position: u64) -> io::Result<()> {
     std::os::unix::fs::FileExt::read_exact_at(file, bytes, position)
 }
 
 /// Writes all bytes at a position of the file.
 #[cfg(unix)]
-pub(crate) fn write_at(file: &File, bytes: &[u8], position: u64) -> io::Result<()> {
+pub fn write_at(file: &File, bytes: &[u8], position: u64) -> io::Result<()> {
     std::os::unix::fs::FileExt::write_all_at(file, bytes, position)
 }
 
 /// Fills `bytes` from a position of the file.
 #[cfg(windows)]
-pub(crate) fn read_at(file: &File, mut bytes: &mut [u8], mut position: u64) -> io::Result<()> {
+pub fn read_at(file: &File, mut bytes: &mut [u8], mut position: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         let count = std::os::windows::fs::FileExt::seek_read(file, bytes, position)?;
         if count == 0 {
@@ -31,7 +31,7 @@ pub(crate) fn read_at(file: &File, mut bytes: &mut [u8], mut position: u64) -> i
 
 /// Writes all bytes at a position of the file.
 #[cfg(windows)]
-pub(crate) fn write_at(file: &File, mut bytes: &[u8], mut position: u64) -> io::Result<()> {
+pub fn write_at(file: &File, mut bytes: &[u8], mut position: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         let count = std::os::windows::fs::FileExt::seek_write(file, bytes, position)?;
         if count == 0 {
