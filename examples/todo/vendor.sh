@@ -6,7 +6,7 @@
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
-client=$(realpath "${MESHWORK_JS:-$here/../../node/js/meshwork.js}")
+client=$(realpath "${MESHWORK_JS:-$here/../../node/server/js/meshwork.js}")
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 cd "$build"

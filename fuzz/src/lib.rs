@@ -23,29 +23,12 @@ pub mod strong;
 pub mod texts;
 pub mod writing;
 
-// These are the node's decoders for input from unknown peers. Their files are compiled here,
-// because the crate of the node would include the whole network stack: minutes of building for code
-// that is not tested here.
-#[path = "../../node/src/address.rs"]
-pub mod address;
-#[path = "../../node/src/admission/mod.rs"]
-#[expect(
-    dead_code,
-    unused_imports,
-    reason = "only the decoders are called here"
-)]
-pub mod admission;
-#[expect(dead_code, reason = "only messages about contents are decoded here")]
-mod content;
-#[path = "../../node/src/file_value.rs"]
-#[expect(dead_code, reason = "only values are decoded here")]
-mod file_value;
-mod files;
+// These are the node's decoders for input from peers. Their files are compiled here, because their
+// crates would include the network stack: minutes of building for code that is not tested here.
 pub mod net;
 pub mod transfer;
-#[path = "../../node/src/wall_clock.rs"]
-#[expect(dead_code, reason = "only dates are shown here")]
-mod wall_clock;
+
+pub use meshwork_base::{address, admission};
 
 use arbitrary::{Arbitrary, Unstructured};
 

@@ -2,12 +2,13 @@
 //!
 //! Applications do not need them, and they may change in any release.
 
-pub use crate::attachments::{content_type_of, is_of_desktop, time_of};
-pub use crate::file_value::is_file;
-pub use crate::folders::{FolderTrash, TrashedFile};
-pub use crate::platform::resident_bytes;
-pub use crate::platform::uncache;
+pub use meshwork_base::locked::Locked;
+pub use meshwork_base::platform::{self, resident_bytes, uncache};
+pub use meshwork_base::wall_clock::ms_of;
+pub use meshwork_node::internals::files::{content_type_of, is_of_desktop, time_of};
 #[cfg(feature = "query")]
-pub use crate::query::{compare_digits_too, limit_query_memory};
-pub use crate::wall_clock::ms_of;
-pub use crate::{admission, doors, net, platform, protocol, store, traces};
+pub use meshwork_node::internals::query::{compare_digits_too, limit_query_memory};
+pub use meshwork_server::folders::{FolderTrash, TrashedFile};
+pub use meshwork_store::file_value::is_file;
+
+pub use crate::{admission, doors, net, protocol, store, traces};

@@ -66,161 +66,19 @@
 //! Every release opens the data of earlier ones, and nodes of consecutive releases work in one mesh.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod access;
-mod address;
-#[doc(hidden)]
-pub mod admission;
-mod attachments;
-#[cfg(feature = "blocking")]
-mod blocking;
-mod builder;
-mod byte_size;
-mod changes;
-mod clock;
-pub mod config;
-mod contacts;
-mod content;
-mod doctor;
-#[doc(hidden)]
-pub mod doors;
-mod driver;
-pub mod errors;
-mod event_log;
-mod extensions;
-mod file_value;
-mod first_kept;
-mod folders;
-mod history;
-mod holders;
 #[doc(hidden)]
 pub mod internals;
-mod invites;
-mod json;
-mod keeping;
-mod keys;
-mod limits;
-mod listen;
-mod listeners;
-mod locked;
-mod mesh;
-mod names;
-mod namespace_settings;
-#[doc(hidden)]
-pub mod net;
-mod once;
-mod open_texts;
-#[cfg_attr(
-    not(feature = "query"),
-    expect(dead_code, reason = "some mistakes belong to views")
-)]
-mod planted;
-#[doc(hidden)]
-pub mod platform;
-#[doc(hidden)]
-pub mod protocol;
-#[cfg(feature = "query")]
-mod query;
-mod questions;
-pub mod queues;
-mod receipts;
-mod references;
-mod resume;
-mod retry;
-mod roles;
-pub mod sagas;
-mod session;
-mod settings;
-pub mod setup;
+
+#[doc(inline)]
+pub use meshwork_node::*;
 #[cfg(feature = "sim")]
-pub mod sim;
-pub mod spans;
-mod splitmix;
-mod standing;
-pub mod status;
+#[doc(inline)]
+pub use meshwork_sim as sim;
 #[doc(hidden)]
-pub mod store;
-pub mod strong;
-mod text;
-mod topics;
-#[doc(hidden)]
-pub mod traces;
-mod transfer;
-mod unsettled;
-mod views;
-mod wall_clock;
-mod wall_timer;
-mod web_client;
-
-// The signatures of this crate contain these types. With the re-exports, a program can name the
-// types without a dependency on other crates of Meshwork.
-#[doc(inline)]
-pub use meshwork_crdt::{
-    ApplyOp, CausalContext, Draft, EditText, Kind, Merges, Object, Op, ReplicaId, Text,
+pub use {
+    meshwork_base::admission, meshwork_net as net, meshwork_protocol as protocol,
+    meshwork_server as doors, meshwork_store as store,
 };
-#[doc(inline)]
-pub use meshwork_membership::{MemberRole, NodeId};
-#[doc(inline)]
-pub use meshwork_sync::{
-    Cursor, EntryId, Expires, Found, Grant, InvalidKey, Key, Level, Lifetime, List, Listed,
-    NamespaceSetting, Prefix, Published, ReadError, Right, WriteError, Written,
-};
-
-pub use access::{AccessToken, CreateToken};
-#[doc(inline)]
-pub use address::Address;
-#[doc(inline)]
-pub use admission::Ticket;
-pub use attachments::{FileError, FileInfo, FileProgress, FileReader, Files, NewFile};
-#[cfg(feature = "blocking")]
-pub use blocking::{BlockingMesh, JoinAndStart, OtherProcess};
-pub use builder::{Builder, StartMesh};
-pub use byte_size::{ByteSize, ParseByteSize};
-pub use changes::WatchEvent;
-pub use doctor::{Diagnosis, TriedMember};
-pub use driver::{Ended, InviteError, RemoveError};
-pub use event_log::{
-    Appended, EventLog, LogCursor, LogEntry, LogError, LogFollower, LogPage, ParseLogCursor,
-    Projection,
-};
-pub use history::{PresentValue, UndeleteError, Undeleted, WantedVersion};
-pub use keeping::KeepFiles;
-pub use keys::Watch;
-pub use listeners::Listening;
-pub use mesh::{Mesh, Options, RequestError};
-pub use names::Names;
-pub use once::{OnceBegun, OnceMemory, OnceTurn};
-#[doc(inline)]
-pub use protocol::{Battery, SetRole};
-#[cfg(feature = "query")]
-pub use query::{
-    InvalidView, LiveQuery, Query, QueryError, QueryRows, SetView, SqlPlace, ViewAge,
-    ViewDefinition, ViewInfo, ViewState,
-};
-pub use receipts::SyncError;
-pub use resume::{CursorEvent, CursorWatch, WatchStart};
-pub use session::RefuseSession;
-pub use settings::{
-    AppsSettings, ReadSettings, Settings, SignInSettings, StoreEngine, UnknownEngine,
-};
-#[doc(hidden)]
-pub use text::{DecodeText, decode_text};
-pub use transfer::NetworkCost;
-pub use views::{
-    Answered, BoundedCounter, ChangeError, Counter, CustomValue, DwFlag, Fenced, Flag, GCounter,
-    GSet, Map, Max, Min, Namespace, Register, RwSet, Sequence, Set, TextDocument, ValueBytes,
-    ValueError, ValueWatch,
-};
-
-/// Values that merge, for applications with [merge functions](Merges) of their own.
-///
-/// The crate `meshwork-crdt` documents all of its types, and has a law kit that tests such
-/// functions.
-pub mod crdt {
-    #[doc(hidden)]
-    pub use meshwork_crdt::*;
-    #[doc(inline)]
-    pub use meshwork_crdt::{Decode, Encode, Lattice, MergeRefused};
-}
 
 /// The former name of the module `protocol`. `use meshwork::*` also imports this module, which hides
 /// the `core` of the standard library. It therefore provides that crate as well, and is not

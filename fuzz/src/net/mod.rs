@@ -1,8 +1,8 @@
 //! Messages that nodes exchange before either trusts the other. These are the node's own files,
 //! without its network.
 
-#[path = "../../../node/src/net/refusal.rs"]
+#[path = "../../../node/net/src/refusal.rs"]
 pub mod refusal;
-#[path = "../../../node/src/net/wire.rs"]
+#[path = "../../../node/net/src/wire.rs"]
 #[expect(dead_code, reason = "only the decoders are called here")]
 pub mod wire;

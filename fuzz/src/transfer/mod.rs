@@ -1,14 +1,14 @@
 //! Messages about the content of files, which any member can send, and the values of files.
 
-#[path = "../../../node/src/transfer/message.rs"]
+#[path = "../../../node/node/src/transfer/message.rs"]
 #[expect(dead_code, reason = "only the decoders are called here")]
 mod message;
 
 use bytes::Bytes;
 use meshwork_sync::Key;
 
-use crate::content::{ContentId, GroupRanges};
-use crate::file_value::{FileBody, FileReference, FileValue, ReferenceId, sealed};
+use meshwork_store::content::{ContentId, GroupRanges};
+use meshwork_store::file_value::{FileBody, FileReference, FileValue, ReferenceId, sealed};
 use message::{ContentAnswer, ContentRequest, KeepAnswer, KeepWish};
 
 /// Bytes are refused, or decode to a request or an answer that encodes to an equal one.

@@ -8,8 +8,8 @@ use core::ptr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork::setup::SetupOptions;
-use meshwork::{BlockingMesh, Namespace, Prefix, Ticket, Watch, WatchEvent};
+use meshwork_node::setup::SetupOptions;
+use meshwork_node::{BlockingMesh, Namespace, Prefix, Ticket, Watch, WatchEvent};
 
 use answer::{Failure, NOTHING, OK, bytes, call, give, text, text_or_none};
 

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use meshwork::setup::SetupOptions;
-use meshwork::{BlockingMesh, Files, Namespace, Prefix, Ticket, ViewDefinition, WatchEvent};
+use meshwork_node::setup::SetupOptions;
+use meshwork_node::{BlockingMesh, Files, Namespace, Prefix, Ticket, ViewDefinition, WatchEvent};
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PySet};
@@ -29,7 +29,7 @@ struct Node(Arc<BlockingMesh>);
 #[pyclass(frozen, module = "meshwork")]
 #[derive(Debug)]
 struct Watch {
-    watch: Mutex<meshwork::Watch>,
+    watch: Mutex<meshwork_node::Watch>,
     node: Arc<BlockingMesh>,
     timeout: Option<Duration>,
 }

@@ -22,7 +22,7 @@ pub(crate) enum LogForm {
 /// The formatter escapes the values of fields, so that names and keys from other members cannot
 /// forge lines.
 pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(filter).map_err(|error| {
+    let filter = EnvFilter::try_new(with_layers(filter)).map_err(|error| {
         Failure::from_error(Exit::Usage, &error)
             .hint("a filter looks like `info` or `warn,meshwork=debug`")
     })?;
@@ -35,4 +35,36 @@ pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
         LogForm::Json => format.json().try_init(),
     };
     started.map_err(|error| Failure::from_error(Exit::Failed, &*error))
+}
+
+/// Extends a filter, so that a target such as `meshwork::net` also selects the module in its crate.
+fn with_layers(filter: &str) -> String {
+    const HOMES: &str = "_ _base:: _store:: _net:: _server:: _node:: _node::access:: _node::admin:: _node::driver:: \
+        _node::files:: _node::keys:: _node::mesh:: _node::setup:: _node::start:: _node::strong:: _node::values::";
+    let mut all = filter.to_owned();
+    for rest in filter
+        .split(',')
+        .filter_map(|it| it.strip_prefix("meshwork::"))
+    {
+        let end = rest.find([':', '=', '[']).unwrap_or(rest.len());
+        let (module, rest) = match rest.split_at(end) {
+            ("attachments", rest) => ("files", rest),
+            ("doors", rest) => ("server", rest),
+            ("files", rest) => ("platform", rest),
+            ("views", rest) => ("values", rest),
+            parts => parts,
+        };
+        for home in HOMES.split(' ') {
+            all += &format!(",meshwork{home}{module}{rest}");
+        }
+    }
+    all
+}
+
+#[test]
+fn released_targets_select_the_modules_of_the_layers() {
+    let filter = with_layers("warn,meshwork::doors::http=debug,meshwork::builder=off");
+    let filter = EnvFilter::try_new(filter).unwrap().to_string();
+    assert!(filter.contains("meshwork_server::http=debug"));
+    assert!(filter.contains("meshwork_node::start::builder=off"));
 }

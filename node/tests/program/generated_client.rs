@@ -21,7 +21,7 @@ fn a_generated_client_reads_and_writes() {
     let client = site.root.path().join("client");
     let generated = Command::new(&generator)
         .args(["generate", "--meta", "setup", "--path"])
-        .arg(source.join("src/doors/openapi.json"))
+        .arg(source.join("server/src/openapi.json"))
         .arg("--output-path")
         .arg(&client)
         .output()
@@ -64,7 +64,7 @@ fn generated_types_fit_a_program_in_typescript() {
         let told = [done.stdout, done.stderr].concat();
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&told));
     };
-    let described = source.join("src/doors/openapi.json");
+    let described = source.join("server/src/openapi.json");
     let types = folder.path().join("mesh.d.ts");
     run("openapi-typescript", &[&described, "-o".as_ref(), &types]);
     run("tsc", &["--noEmit".as_ref(), "--strict".as_ref(), &program]);

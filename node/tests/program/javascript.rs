@@ -1,4 +1,4 @@
-//! Runs the tests of the JavaScript client in `node/js`, which start their own nodes.
+//! Runs the tests of the JavaScript client in `node/server/js`, which start their own nodes.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +25,7 @@ fn run_tests(names: &[&str], nginx: Option<&str>) {
     }
     let built = env!("CARGO_BIN_EXE_meshwork");
     let program = std::env::var("MESHWORK_TEST_PROGRAM").unwrap_or(built.into());
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("js/test");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("server/js/test");
     for name in names {
         let mut command = Command::new("node");
         // Node.js 20 has `WebSocket` only with this flag.

@@ -102,7 +102,7 @@ fn every_operation_that_the_help_lists_does_what_it_says() {
         assert_eq!(site.ok(&["get", &key(kind)]), value, "{kind}");
     }
     let described: Json =
-        serde_json::from_str(include_str!("../../src/doors/openapi.json")).unwrap();
+        serde_json::from_str(include_str!("../../server/src/openapi.json")).unwrap();
     let described = described["components"]["schemas"]["Op"]["oneOf"]
         .as_array()
         .unwrap();
@@ -136,7 +136,7 @@ fn every_kind_is_backed_up_and_in_the_dashboard(site: &Site, kinds: &[&str]) {
     }
     site.ok(&["restore", file]);
     assert_eq!(values(), before, "{keys}");
-    let dashboard = include_str!("../../src/doors/http/dashboard/kinds.js");
+    let dashboard = include_str!("../../server/src/http/dashboard/kinds.js");
     for kind in kinds.iter().filter(|kind| !kind.starts_with("custom:")) {
         assert!(dashboard.contains(&format!("  '{kind}': {{")), "{kind}");
     }

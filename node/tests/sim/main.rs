@@ -13,6 +13,7 @@ mod files;
 mod keeping;
 mod long_life;
 mod offline;
+mod oracle;
 #[cfg(feature = "planted")]
 mod planted;
 mod quiet;

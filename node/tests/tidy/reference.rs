@@ -20,7 +20,7 @@ fn listed(page: &str) -> BTreeSet<String> {
 #[test]
 fn every_setting_is_in_the_reference() {
     let listed = listed("docs/settings.md");
-    let source = read("node/src/settings.rs");
+    let source = read("node/node/src/setup/settings/mod.rs");
     let mut settings = 0;
     for (of, table) in [
         ("Settings", ""),
@@ -51,7 +51,7 @@ fn every_setting_is_in_the_reference() {
 #[test]
 fn every_route_is_in_the_reference() {
     let listed = listed("docs/http.md");
-    let description = read("node/src/doors/openapi.json");
+    let description = read("node/server/src/openapi.json");
     let description: serde_json::Value = serde_json::from_str(&description).unwrap();
     let mut routes = BTreeSet::new();
     for (path, methods) in description["paths"].as_object().unwrap() {

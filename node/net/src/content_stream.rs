@@ -1,0 +1,273 @@
+//! Streams for the content of files and for queries, beside the three streams of a link.
+//!
+//! A node opens one while it fetches a content, or waits for the rows of a query. They have
+//! protocols of their own, which members of earlier releases refuse without closing the link.
+//! Content is less urgent than all other traffic: its sender waits while frames of any class are
+//! queued for the peer, though never for long. Its bytes count as activity of the link, so that a
+//! link does not rest during a copy.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::io::{ReadHalf, WriteHalf};
+use libp2p::Stream;
+use libp2p::swarm::ConnectionId;
+use meshwork_base::locked::Locked;
+use meshwork_membership::NodeId;
+use meshwork_sync::Terms;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::address::peer_id;
+use super::behaviour::{Protocol, RequestKind};
+use super::driver::{NetDriver, Stage};
+use super::frames::{FrameReader, FrameWriter, WriteFrame};
+use super::fused::Fused;
+use super::handshake::Framed;
+use super::lanes::Pulse;
+use super::link::LinkHandle;
+use super::shared::NetShared;
+use super::stats::add;
+use super::wire::{Header, Kind};
+
+/// A stream for content, or for the answers to a query, between two members.
+#[derive(Debug)]
+pub struct ContentStream {
+    pub peer: NodeId,
+    pub sender: ContentSender,
+    pub receiver: ContentReceiver,
+}
+
+/// The sending half of a [`ContentStream`].
+#[derive(Debug)]
+pub struct ContentSender {
+    writer: FrameWriter<WriteHalf<Fused<Stream>>>,
+    link: Arc<ContentLink>,
+}
+
+/// The receiving half of a [`ContentStream`].
+#[derive(Debug)]
+pub struct ContentReceiver {
+    reader: FrameReader<ReadHalf<Fused<Stream>>>,
+    link: Arc<ContentLink>,
+}
+
+/// The link to which a stream belongs.
+#[derive(Debug)]
+struct ContentLink {
+    peer: NodeId,
+    pulse: Arc<Pulse>,
+    shared: Arc<NetShared>,
+    /// Counts the streams that the peer has opened.
+    _place: Option<Arc<()>>,
+}
+
+/// A request for a stream to a member. If it is not opened, the channel is closed.
+#[derive(Debug)]
+pub(super) struct WantedStream {
+    pub(super) peer: NodeId,
+    pub(super) kind: RequestKind,
+    pub(super) answer: oneshot::Sender<ContentStream>,
+}
+
+/// The streams of one kind that members have opened.
+#[derive(Debug)]
+pub(super) struct RequestQueue {
+    sender: mpsc::Sender<ContentStream>,
+    /// The other end of the queue, until the part of the node that serves the requests takes it.
+    requests: Locked<Option<mpsc::Receiver<ContentStream>>>,
+}
+
+impl RequestQueue {
+    pub(super) fn take(&self) -> Option<mpsc::Receiver<ContentStream>> {
+        self.requests.lock().take()
+    }
+}
+
+impl Default for RequestQueue {
+    fn default() -> Self {
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        Self {
+            sender,
+            requests: Locked::new(Some(requests)),
+        }
+    }
+}
+
+/// The streams for requests that belong to the connections of a node.
+#[derive(Debug, Default)]
+pub(super) struct ContentStreams {
+    /// The callers that wait for a stream of each kind on a connection.
+    opening: BTreeMap<(ConnectionId, RequestKind), VecDeque<oneshot::Sender<ContentStream>>>,
+    /// A counter for the streams of each kind that the peer of a connection has opened.
+    of_peers: BTreeMap<(ConnectionId, RequestKind), Arc<()>>,
+}
+
+impl ContentStreams {
+    /// Forgets a connection that was closed.
+    pub(super) fn close(&mut self, id: ConnectionId) {
+        self.opening.retain(|(conn, _), _| *conn != id);
+        self.of_peers.retain(|(conn, _), _| *conn != id);
+    }
+}
+
+impl NetDriver {
+    /// Requests the streams for which callers wait.
+    pub(super) fn open_content_streams(&mut self) {
+        let wanted = std::mem::take(&mut self.shared.desired.lock().streams);
+        for WantedStream { peer, kind, answer } in wanted {
+            let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
+            let link = link.filter(|link| link.peer.version >= Terms::V3);
+            if let Some((peer, conn)) = peer_id(peer).zip(link.map(|link| link.conn)) {
+                let streams = &mut self.swarm.behaviour_mut().streams;
+                streams.open(peer, conn, Protocol::Request(kind));
+                let opening = self.content_streams.opening.entry((conn, kind));
+                opening.or_default().push_back(answer);
+            }
+        }
+    }
+
+    /// Passes an open stream to the caller that has waited longest, or refuses that caller if the
+    /// peer does not support such streams.
+    pub(super) fn on_request_stream(
+        &mut self,
+        id: ConnectionId,
+        kind: RequestKind,
+        stream: Option<Stream>,
+    ) {
+        let opening = self.content_streams.opening.get_mut(&(id, kind));
+        let answer = opening.and_then(VecDeque::pop_front);
+        if let Some((answer, stream)) = answer.zip(stream)
+            && let Some(stream) = self.content_stream(id, stream, None)
+            && answer.send(stream).is_err()
+        {
+            tracing::trace!("a stream for a request is not needed any more");
+        }
+    }
+
+    /// Accepts a stream that a member has opened.
+    pub(super) fn on_request(&mut self, id: ConnectionId, kind: RequestKind, stream: Stream) {
+        let stage = self.conns.get(&id).map(|conn| &conn.stage);
+        if !matches!(stage, Some(Stage::Member(_))) {
+            return self.drop_conn(id);
+        }
+        let place = self.content_streams.of_peers.entry((id, kind));
+        let place = Arc::clone(place.or_default());
+        // The map and this function have one clone each.
+        if Arc::strong_count(&place) > kind.streams_max() + 1 {
+            tracing::debug!("a member has opened too many streams for requests");
+            return;
+        }
+        if let Some(stream) = self.content_stream(id, stream, Some(place))
+            && self.shared.requests(kind).sender.try_send(stream).is_err()
+        {
+            tracing::debug!(?kind, "a request was refused, because too many wait");
+        }
+    }
+
+    /// Adds the link of a connection to a stream, or returns `None` if the link has ended.
+    fn content_stream(
+        &self,
+        id: ConnectionId,
+        stream: Stream,
+        place: Option<Arc<()>>,
+    ) -> Option<ContentStream> {
+        let peer = self.conns.get(&id)?.peer;
+        let link: &LinkHandle = self.peers.get(&peer)?.link.as_ref()?;
+        let Framed { mut reader, writer } =
+            Framed::new(stream, self.shared.limits.progress_timeout);
+        reader.count_in(link.pulse.hearing());
+        let link = Arc::new(ContentLink {
+            peer,
+            pulse: Arc::clone(&link.pulse),
+            shared: Arc::clone(&self.shared),
+            _place: place,
+        });
+        Some(ContentStream {
+            peer,
+            sender: ContentSender {
+                writer,
+                link: Arc::clone(&link),
+            },
+            receiver: ContentReceiver { reader, link },
+        })
+    }
+}
+
+impl ContentSender {
+    /// Sends a frame. If the future is dropped, the stream must not be used any more.
+    pub async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
+        let sent: Result<(), WriteFrame> = async {
+            self.writer.put(Kind::Payload, frame).await?;
+            self.writer.flush().await
+        }
+        .await;
+        sent.map_err(io::Error::other)?;
+        let counters = &self.link.shared.counters;
+        add(&counters.frames_out, 1);
+        add(&counters.bytes_out, frame.len() + Header::BYTES);
+        self.link.pulse.note_use();
+        Ok(())
+    }
+
+    /// Waits while other frames are queued for the peer. The wait is limited, so that content is
+    /// slow on a busy link, but never stops.
+    pub async fn give_way(&self) {
+        let link = &self.link;
+        let is_busy = || {
+            let route = link.shared.route(link.peer);
+            route.is_some_and(|route| route.has_queued_frames())
+        };
+        let all_sent = async {
+            while is_busy() {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        if timeout(GIVE_WAY_MAX, all_sent).await.is_err() {
+            tracing::trace!(peer = %link.peer, "content is sent although other frames wait");
+        }
+    }
+}
+
+impl ContentReceiver {
+    /// Returns the next frame, or `None` at the end of the stream. Dropping the future loses
+    /// nothing.
+    pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let frame = self.reader.next(self.link.shared.limits.frame_bytes_max);
+        let Some((kind, frame)) = frame.await.map_err(io::Error::other)? else {
+            return Ok(None);
+        };
+        if kind != Kind::Payload {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let counters = &self.link.shared.counters;
+        add(&counters.frames_in, 1);
+        add(&counters.bytes_in, frame.len() + Header::BYTES);
+        self.link.pulse.note_use();
+        Ok(Some(frame))
+    }
+}
+
+impl RequestKind {
+    /// The number of streams that a member may have open at the same time. A live query keeps its
+    /// stream.
+    const fn streams_max(self) -> usize {
+        match self {
+            // A member fetches eight contents at once. It opens the next stream before this node has
+            // seen the end of the last one, and also asks which contents this node keeps.
+            Self::Content => 20,
+            #[cfg(feature = "query")]
+            Self::Query => 64,
+        }
+    }
+}
+
+/// Maximum number of streams of one kind that wait to be served. Further ones are refused.
+const REQUESTS_MAX: usize = 64;
+/// The interval at which a sender checks for more urgent frames.
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The longest wait for them before each piece of up to 256 KiB.
+const GIVE_WAY_MAX: Duration = Duration::from_millis(100);

@@ -1,0 +1,147 @@
+//! Accepts connections on the TCP port of a node. They come from members by TCP or WebSocket, and
+//! from browsers.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::future::Either as Way;
+use futures_rustls::{TlsAcceptor, TlsStream};
+use libp2p::tcp::tokio::TcpStream as PlainStream;
+use meshwork_base::locked::Locked;
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
+use tokio_tungstenite::tungstenite::handshake::server::{Request, create_response, write_response};
+use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+use tokio_util::either::Either;
+
+use super::certificate::Offered;
+use super::head::read_head;
+use super::shown::{ReadCertificate, ShownCertificate, WebCertificate};
+use super::stream::{WebStream, WebWire, bounds, failure};
+
+/// Accepts connections for all ports of a node. Clones share their state.
+#[derive(Clone, Default)]
+#[expect(missing_debug_implementations, reason = "it holds a private key")]
+pub struct WebDoor {
+    shown: Arc<ShownCertificate>,
+    guests: Guests,
+}
+
+/// The addresses of peers that are connected by WebSocket. libp2p names a connection before any
+/// data have arrived, so the name does not show this.
+type Guests = Arc<Locked<BTreeSet<SocketAddr>>>;
+
+/// A peer that is connected by WebSocket, until this is dropped.
+#[derive(Debug)]
+pub(super) struct Guest {
+    address: SocketAddr,
+    guests: Guests,
+}
+
+impl WebDoor {
+    /// Loads the certificate of the owner, if there is one.
+    pub fn new(certificate: Option<WebCertificate>) -> Result<Self, ReadCertificate> {
+        Self::offering(certificate, Offered::WebSockets)
+    }
+
+    /// Creates the acceptor of an API server for clients that may use HTTP/2.
+    pub fn for_pages(certificate: WebCertificate) -> Result<Self, ReadCertificate> {
+        Self::offering(Some(certificate), Offered::Pages)
+    }
+
+    fn offering(
+        certificate: Option<WebCertificate>,
+        offered: Offered,
+    ) -> Result<Self, ReadCertificate> {
+        let is_own = certificate.is_some();
+        let door = Self {
+            shown: Arc::new(ShownCertificate::new(certificate, offered)),
+            ..Self::default()
+        };
+        if is_own {
+            door.shown.tls()?;
+        }
+        Ok(door)
+    }
+
+    /// Detects the protocol of a connection by its first byte, and completes the handshake. The
+    /// caller limits the time.
+    pub async fn open(self, stream: TcpStream) -> io::Result<Way<PlainStream, WebStream>> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        let address = stream.peer_addr()?;
+        let wire = match first {
+            [MULTISTREAM] => return Ok(Way::Left(PlainStream(stream))),
+            [TLS_HANDSHAKE] => {
+                let secured = self.tls()?.accept(stream.compat()).await?;
+                Either::Right(TlsStream::from(secured).compat())
+            }
+            // The first letter of an HTTP method.
+            [b'A'..=b'Z'] => Either::Left(stream),
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        };
+        let socket = upgrade(wire).await?;
+        let guests = Arc::clone(&self.guests);
+        guests.lock().insert(address);
+        let guest = Guest { address, guests };
+        Ok(Way::Right(WebStream::new(socket, Some(guest))))
+    }
+
+    /// Accepts a TLS connection of an application, without a WebSocket.
+    pub async fn secure(&self, stream: TcpStream) -> io::Result<WebWire> {
+        let secured = self.tls()?.accept(stream.compat()).await?;
+        Ok(Either::Right(TlsStream::from(secured).compat()))
+    }
+
+    /// Whether the peer with this address is connected by WebSocket.
+    pub(crate) fn has_let_in(&self, address: SocketAddr) -> bool {
+        self.guests.lock().contains(&address)
+    }
+
+    /// Returns the TLS acceptor with the current certificate. A self-signed certificate is created
+    /// on first use.
+    pub fn tls(&self) -> io::Result<TlsAcceptor> {
+        self.shown.tls().map_err(io::Error::other)
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        self.guests.lock().remove(&self.address);
+    }
+}
+
+/// Upgrades an HTTP connection to a WebSocket if the client requests this. Any path is accepted,
+/// because a web server in between may have changed it.
+async fn upgrade(wire: WebWire) -> io::Result<WebSocketStream<WebWire>> {
+    let mut wire = BufReader::new(wire);
+    let head = read_head(&mut wire).await?;
+    let request = Request::try_parse(&head).ok().flatten();
+    let agreed = request.and_then(|(_, request)| create_response(&request).ok());
+    let Some(agreed) = agreed else {
+        wire.write_all(NO_PAGE.as_bytes()).await?;
+        wire.shutdown().await?;
+        return Err(io::Error::other("the request is not for a WebSocket"));
+    };
+    let mut answer = Vec::new();
+    write_response(&mut answer, &agreed).map_err(failure)?;
+    wire.write_all(&answer).await?;
+    wire.flush().await?;
+    let early = wire.buffer().to_vec();
+    let wire = wire.into_inner();
+    Ok(WebSocketStream::from_partially_read(wire, early, Role::Server, Some(bounds())).await)
+}
+
+/// The length of `/multistream/1.0.0` with its line end, which is the first byte of libp2p
+/// connections.
+const MULTISTREAM: u8 = 19;
+/// The type of the first TLS record.
+const TLS_HANDSHAKE: u8 = 22;
+
+const NO_PAGE: &str = "HTTP/1.1 426 Upgrade Required\r\nConnection: close, Upgrade\r\nUpgrade: websocket\r\nContent-Type: text/plain\r\n\r\n\
+    This is a Meshwork node. Other nodes reach it here, by WebSocket; there is no page to see.\n";

@@ -1,0 +1,140 @@
+//! Authority that lasts: everything that a token has opened ends with the token.
+//!
+//! The API server checks a request when it arrives. Streams, sockets, locks, leases and workers
+//! outlive that check, so each of them holds an [`Authority`] and ends when the authority ends.
+//! Every API server of a node uses this module.
+#![doc(hidden)]
+
+use std::future::pending;
+use std::time::Duration;
+
+use meshwork_base::wall_clock;
+use meshwork_sync::Right;
+
+use super::rights::{Access, AccessDenied, Need};
+use crate::Mesh;
+
+/// The rights that an open stream depends on: those of its token, and those of this node.
+#[derive(Clone, Debug)]
+pub struct Authority {
+    access: Access,
+    /// The right that the stream requires, if it is known.
+    need: Need,
+    mesh: Mesh,
+}
+
+/// The clock by which tokens expire: the clock of the machine, or that of a simulated machine.
+pub trait DeadlineClock {
+    /// The time of day, in milliseconds since 1970.
+    fn now_ms(&self) -> u64;
+
+    /// Sleeps for this time.
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
+}
+
+/// The clock of this machine.
+struct SystemClock;
+
+impl DeadlineClock for SystemClock {
+    fn now_ms(&self) -> u64 {
+        wall_clock::now_ms()
+    }
+
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()> {
+        tokio::time::sleep(time)
+    }
+}
+
+/// How often the deadline is compared with the wall clock, which may be set while a stream is open.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+impl Authority {
+    pub fn new(access: Access, need: Need, mesh: &Mesh) -> Self {
+        Self {
+            access,
+            need,
+            mesh: mesh.clone(),
+        }
+    }
+
+    /// Whether the stream only reads.
+    pub fn is_for_reading(&self) -> bool {
+        let need = self.need.as_ref();
+        need.is_none_or(|need| need.right == Right::Read)
+    }
+
+    /// Completes with the reason as soon as a new request of the same kind would be refused: the
+    /// token was revoked or has expired, or this node was limited. It never completes because the
+    /// node stops.
+    pub async fn ended(&self) -> AccessDenied {
+        self.ended_by(&SystemClock).await
+    }
+
+    /// Does the same as [`Authority::ended`] by another clock.
+    pub async fn ended_by(&self, clock: &impl DeadlineClock) -> AccessDenied {
+        let revoked = async {
+            let Some(mut changes) = self.mesh.setting_changes().await else {
+                return pending().await;
+            };
+            loop {
+                changes.borrow_and_update();
+                if let Some(refusal) = self.refusal().await {
+                    return refusal;
+                }
+                if changes.changed().await.is_err() {
+                    return pending().await;
+                }
+            }
+        };
+        tokio::select! {
+            // A fixed order, because simulated runs must be repeatable.
+            biased;
+            refusal = revoked => refusal,
+            () = self.expired(clock) => over(),
+        }
+    }
+
+    /// Returns the reason for which a new request would be refused at this moment.
+    async fn refusal(&self) -> Option<AccessDenied> {
+        if let Access::Granted(id, granted) = &self.access {
+            let known = self.mesh.known_token(id).await;
+            // A new token may have taken over the id.
+            let is_valid = known
+                .is_some_and(|known| known.hash == granted.hash && known.grants == granted.grants);
+            if !is_valid {
+                return Some(over());
+            }
+        }
+        let reads = self.need.as_ref().filter(|_| self.is_for_reading())?;
+        let own = self.mesh.own_grants().await?;
+        let keys = reads.within.as_ref();
+        let may = own.iter().any(|own| own.allows(Right::Read, keys));
+        (!may).then(|| {
+            let message = format!("this node is a member with limits, and may not {reads}");
+            AccessDenied::MemberLimited(message)
+        })
+    }
+
+    /// Completes when the wall clock reaches the deadline of the token.
+    async fn expired(&self, clock: &impl DeadlineClock) {
+        let expires_ms = match &self.access {
+            Access::Granted(_, token) | Access::SignedIn(_, token) => token.expires_ms,
+            Access::Everything | Access::Nobody(_) => None,
+        };
+        let Some(expires_ms) = expires_ms else {
+            return pending().await;
+        };
+        loop {
+            let left_ms = expires_ms.saturating_sub(clock.now_ms());
+            if left_ms == 0 {
+                return;
+            }
+            let left = Duration::from_millis(left_ms);
+            clock.sleep(LOOK_EVERY.min(left)).await;
+        }
+    }
+}
+
+fn over() -> AccessDenied {
+    AccessDenied::NoToken("the token has expired or was revoked".into())
+}

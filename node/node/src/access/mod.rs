@@ -1,0 +1,7 @@
+//! Access tokens for applications, their rights, and the end of these rights.
+
+pub(crate) mod authority;
+pub(crate) mod rights;
+mod tokens;
+
+pub use tokens::{AccessToken, CreateToken};

@@ -1,0 +1,107 @@
+//! The rights of clients, which are the same in every API server.
+#![doc(hidden)]
+
+use std::sync::Arc;
+
+use meshwork_sync::{Grant, Key, Prefix, Right, TokenRecord};
+
+/// The reason for which a client has no access, with the message for it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub enum AccessDenied {
+    /// The token is missing, unknown, expired or revoked.
+    NoToken(String),
+    /// The token lacks the right.
+    NotGranted(String),
+    /// This node lacks the right.
+    MemberLimited(String),
+}
+
+/// The access that a client has proved.
+#[derive(Clone, Debug)]
+pub enum Access {
+    /// The token in the file `door.token` of the data folder, which grants everything.
+    Everything,
+    /// A token for applications, with its id.
+    Granted(String, Arc<TokenRecord>),
+    /// A token of an identity provider, with a name for its user that no other token has.
+    SignedIn(String, Arc<TokenRecord>),
+    /// No access, with the reason.
+    Nobody(String),
+}
+
+/// The right that a request needs; `None` if every client with a token may send it.
+pub type Need = Option<Grant>;
+
+/// The need for a right on one key.
+pub fn with_key(right: Right, key: &Key) -> Need {
+    let within = Some(Prefix::from(key));
+    Some(Grant { right, within })
+}
+
+impl Access {
+    /// Identifies the client: clients with different tokens have different names.
+    pub fn client(&self) -> &str {
+        match self {
+            Self::Granted(id, _) | Self::SignedIn(id, _) => id,
+            Self::Everything | Self::Nobody(_) => "",
+        }
+    }
+
+    pub fn check(&self, need: &Need) -> Result<(), AccessDenied> {
+        let token = match self {
+            Self::Everything => return Ok(()),
+            Self::Granted(_, token) | Self::SignedIn(_, token) => token,
+            Self::Nobody(why) => return Err(AccessDenied::NoToken(why.clone())),
+        };
+        let Some(need) = need else {
+            return Ok(());
+        };
+        if token.allows(need.right, need.within.as_ref()) {
+            return Ok(());
+        }
+        let granted: Vec<String> = token.grants.iter().map(Grant::to_string).collect();
+        let granted = match granted.is_empty() {
+            true => "nothing".into(),
+            false => granted.join(", "),
+        };
+        let message = format!(
+            "this needs a token that may {need}; the token {:?} may {granted}",
+            token.name
+        );
+        Err(AccessDenied::NotGranted(message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_says_what_the_token_lacks() {
+        let notes = Prefix::parse("notes/").unwrap();
+        let token = TokenRecord {
+            name: "todo".into(),
+            hash: [0; 32],
+            created_ms: 0,
+            expires_ms: None,
+            grants: vec![Grant {
+                right: Right::Read,
+                within: Some(notes),
+            }],
+        };
+        let access = Access::Granted("id".into(), Arc::new(token));
+        let key = Key::parse("notes/a").unwrap();
+        assert!(access.check(&with_key(Right::Read, &key)).is_ok());
+        let refused = access.check(&with_key(Right::Write, &key)).unwrap_err();
+        assert_eq!(
+            refused.to_string(),
+            "this needs a token that may write notes/a; the token \"todo\" may read notes/"
+        );
+        assert!(
+            Access::Everything
+                .check(&with_key(Right::Write, &key))
+                .is_ok()
+        );
+    }
+}

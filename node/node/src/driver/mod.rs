@@ -1,0 +1,107 @@
+//! The driver of a real node: one task that owns the core and carries out its outputs.
+
+pub(crate) mod admit;
+pub(crate) mod background;
+pub(crate) mod changes;
+pub(crate) mod command;
+pub(crate) mod copies;
+pub(crate) mod dispatcher;
+mod doubt;
+mod ended;
+pub(crate) mod extensions;
+mod folder_marker;
+pub(crate) mod followers;
+pub(crate) mod leaving;
+pub(crate) mod limits;
+pub(crate) mod listeners;
+mod read_ahead;
+pub(crate) mod removing;
+mod request_spans;
+mod run;
+pub(crate) mod unsettled;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use admit::InviteError;
+pub(crate) use admit::WantedInvite;
+pub(crate) use background::BackgroundWork;
+pub(crate) use command::{Command, DriverCommand, NodeCall, NodeRequest, OpenedSession};
+pub(crate) use copies::Copies;
+pub(crate) use doubt::sponsors;
+pub use ended::Ended;
+pub(crate) use followers::{Follower, Since};
+use meshwork_crdt::{ActorSeed, Merges, ReplicaId};
+use meshwork_membership::NodeId;
+use meshwork_net::Net;
+pub(crate) use read_ahead::TimedStore;
+pub(crate) use removing::Removal;
+pub use removing::RemoveError;
+pub(crate) use run::{Driver, Parts, mark_out};
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::driver::extensions::Extensions;
+use crate::driver::limits::Limits;
+use crate::driver::unsettled::UnsettledReferences;
+use crate::spans::SpanSink;
+use crate::transfer::Contents;
+
+/// The state that all handles of a running node share.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Running {
+    pub id: NodeId,
+    pub mesh_name: String,
+    pub is_ephemeral: bool,
+    /// The data folder, or `None` in a simulated mesh.
+    pub folder: Option<PathBuf>,
+    /// A key that is the same for all members of a mesh, and that only they know.
+    pub mesh_key: [u8; 32],
+    pub merges: Merges,
+    pub replica: ReplicaId,
+    /// The number of the next editing session. It begins at a random number in each process, so
+    /// that no two sessions share an actor.
+    pub next_session: AtomicU64,
+    /// This node's copies of ordinary keys.
+    pub copies: Copies,
+    /// The network, or `None` in a simulated mesh.
+    pub net: Option<Net>,
+    /// The content of files, or `None` in a simulated mesh.
+    pub contents: Option<Contents>,
+    pub unsettled: UnsettledReferences,
+    pub limits: Limits,
+    pub extensions: Extensions,
+    /// The exporter of traces, if one is configured.
+    pub spans: Option<SpanSink>,
+    pub background: BackgroundWork,
+    pub stop: CancellationToken,
+    pub ended: watch::Receiver<Option<Ended>>,
+}
+
+impl Running {
+    /// Returns a name that no node has used or will use.
+    pub fn unused_name(&self) -> String {
+        let number = self.next_session.fetch_add(1, Ordering::Relaxed);
+        format!("{}{number:016x}", self.replica)
+    }
+
+    /// Returns the actor for a newly opened document.
+    pub(crate) fn next_actor(&self) -> ActorSeed {
+        ActorSeed::new(
+            self.replica,
+            self.next_session.fetch_add(1, Ordering::Relaxed),
+        )
+    }
+}
+
+/// The state that the driver and all handles share.
+pub(crate) type SharedRunning = Arc<Running>;
+
+/// Answers a command. The caller may have gone.
+pub fn reply<T>(answer: oneshot::Sender<T>, value: T) {
+    if answer.send(value).is_err() {
+        tracing::trace!("the caller of a command did not wait for the answer");
+    }
+}

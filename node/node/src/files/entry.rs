@@ -1,0 +1,496 @@
+//! The file under one key.
+#![doc(hidden)]
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Object, Op, ReplicaId};
+use meshwork_membership::NodeId;
+use meshwork_membership::planted::{Bug, planted};
+use meshwork_store::content::{ContentId, PinnedContent};
+use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
+use meshwork_sync::{Expires, Found, Key, ReadError, WriteError, Written};
+
+use super::error::FileError;
+use super::info::{FileInfo, NewFile};
+use super::reader::{FileReader, FileSource};
+use super::upload::{FileUpload, ReceivedFile};
+use crate::mesh::{Mesh, Options, RequestError};
+use crate::transfer::Contents;
+use crate::{Answered, ChangeError};
+
+/// The place of a file: a key, with the options of requests about it.
+#[derive(Clone, Debug)]
+pub struct FileEntry {
+    mesh: Mesh,
+    key: Key,
+    options: Options,
+}
+
+/// A file that exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundFile {
+    /// All concurrent versions, the latest first. There is at least one.
+    versions: Vec<FileValue>,
+    /// Whether the answer may be outdated.
+    pub stale: bool,
+}
+
+/// A version of a file that is not written yet.
+#[derive(Debug)]
+pub struct NewVersion {
+    pub file: FileValue,
+    /// Keeps the content on this node until the version has its reference.
+    pinned: Option<PinnedContent>,
+}
+
+/// The versions of a file with their dots, the latest first.
+pub(crate) type FileVersions = Vec<(Dot, FileValue)>;
+
+/// A condition for a write, by the hash of the present content.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum FileRule {
+    #[default]
+    None,
+    /// There must be no file.
+    Absent,
+    /// There must be a file.
+    Present,
+    /// The latest version must have one of these hashes.
+    OneOf(Vec<[u8; 32]>),
+    /// The latest version must have none of these hashes.
+    NoneOf(Vec<[u8; 32]>),
+    /// There is no condition. The write replaces exactly the versions with these dots, and others
+    /// stay as siblings.
+    Over(CausalContext),
+    /// The latest version must not be later than this time, in seconds since 1970.
+    UnmodifiedSince(u64),
+    /// The inner condition applies. The write replaces only the versions with one of these hashes.
+    OverContents(Vec<[u8; 32]>, Box<Self>),
+}
+
+/// The result of a change function.
+enum FileChange {
+    /// The rule does not allow the change.
+    Forbidden,
+    /// There is no file to delete.
+    Absent,
+    /// The key has another value, which a deletion of files must not touch.
+    OtherValue,
+    /// The references of the versions that were replaced.
+    Done(Vec<FileReference>),
+}
+
+/// The size above which a value is not read, because it can be no file. It has room for many
+/// concurrent versions.
+const VALUE_BYTES_MAX: usize = 8 << 20;
+
+impl FoundFile {
+    /// Returns the latest version.
+    pub fn latest(&self) -> &FileValue {
+        self.versions.first().expect("there is at least one")
+    }
+
+    /// Does the same without copying it.
+    pub fn into_latest(mut self) -> FileValue {
+        self.versions.swap_remove(0)
+    }
+
+    /// Returns the version with this hash.
+    pub fn version(&self, root: &[u8; 32]) -> Option<&FileValue> {
+        self.versions.iter().find(|file| file.root == *root)
+    }
+
+    /// Returns all concurrent versions, the latest first.
+    pub fn versions(&self) -> &[FileValue] {
+        &self.versions
+    }
+}
+
+impl NewVersion {
+    fn new(id: ContentId, body: FileBody, properties: &NewFile) -> Self {
+        let file = FileValue {
+            root: id.root,
+            bytes: id.bytes,
+            modified_ms: properties.modified_ms(),
+            executable: properties.executable,
+            content_type: properties.content_type(),
+            body,
+            properties: Vec::new(),
+        };
+        Self { file, pinned: None }
+    }
+}
+
+impl FileRule {
+    /// Lets a write replace only the versions with these hashes.
+    pub fn over(self, roots: impl IntoIterator<Item = [u8; 32]>) -> Self {
+        Self::OverContents(roots.into_iter().collect(), Box::new(self))
+    }
+
+    /// Whether the rule shows that its client knows the latest version.
+    pub const fn names_version(&self) -> bool {
+        matches!(self, Self::OneOf(_) | Self::UnmodifiedSince(_))
+    }
+
+    pub fn allows(&self, latest: Option<&FileValue>) -> bool {
+        let is_in = |roots: &[[u8; 32]]| latest.is_some_and(|file| roots.contains(&file.root));
+        match self {
+            Self::None | Self::Over(_) => true,
+            Self::OverContents(_, rule) => rule.allows(latest),
+            Self::UnmodifiedSince(since) => latest
+                .is_none_or(|file| u64::try_from(file.modified_ms / 1_000).unwrap_or(0) <= *since),
+            Self::Absent => latest.is_none(),
+            Self::Present => latest.is_some(),
+            Self::OneOf(roots) => is_in(roots),
+            Self::NoneOf(roots) => !is_in(roots),
+        }
+    }
+}
+
+impl FileEntry {
+    pub const fn new(mesh: Mesh, key: Key, options: Options) -> Self {
+        Self { mesh, key, options }
+    }
+
+    pub const fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// Returns the contents on this node.
+    pub fn contents(&self) -> Result<Contents, FileError> {
+        let contents = self.mesh.running.contents.clone();
+        contents.ok_or(FileError::Simulated)
+    }
+
+    /// Begins to receive content.
+    pub fn upload(&self) -> Result<FileUpload, FileError> {
+        Ok(FileUpload::new(self.contents()?))
+    }
+
+    /// Refuses a write that would fail later, before its content is received. `bytes` is the length
+    /// of the content, or 0 if it is unknown.
+    pub async fn check(&self, rule: &FileRule, bytes: u64) -> Result<(), FileError> {
+        let namespace = self.key.namespace();
+        let policy = self.mesh.policy(namespace).await;
+        let policy = policy.ok_or(RequestError::<WriteError>::Stopped)?;
+        if policy.is_strong() {
+            let namespace = namespace.to_owned();
+            return Err(RequestError::Refused(WriteError::Strong { namespace }).into());
+        }
+        if bytes > INLINE_BYTES_MAX as u64 {
+            self.contents()?.check_room(bytes).await?;
+        }
+        if *rule == FileRule::None {
+            return Ok(());
+        }
+        let found = match self.read().await {
+            Err(FileError::NotAFile | FileError::LaterRelease) => None,
+            found => found?,
+        };
+        let latest = found.as_ref().map(FoundFile::latest);
+        rule.allows(latest).then_some(()).ok_or(FileError::Changed)
+    }
+
+    /// Reads the description of the file, or `None` if there is none.
+    pub async fn read(&self) -> Result<Option<FoundFile>, FileError> {
+        let found = self.found().await?;
+        let versions = files_in(&self.key, &found.object);
+        if versions.is_empty() {
+            return match found.object.has_value() {
+                true => Err(no_file(&found.object)),
+                false => Ok(None),
+            };
+        }
+        Ok(Some(FoundFile {
+            versions,
+            stale: found.stale,
+        }))
+    }
+
+    /// Reads the versions of the file, and the dots of all writes that the key has seen.
+    pub async fn versions(&self) -> Result<(FileVersions, CausalContext), FileError> {
+        let found = self.found().await?;
+        let versions = versions_in(&self.key, &found.object);
+        match versions.is_empty() && found.object.has_value() {
+            true => Err(no_file(&found.object)),
+            false => Ok((versions, found.object.version().clone())),
+        }
+    }
+
+    async fn found(&self) -> Result<Found, FileError> {
+        let since = CausalContext::new();
+        let read = self
+            .mesh
+            .read_up_to(&self.key, since, self.options, VALUE_BYTES_MAX);
+        match read.await {
+            Err(RequestError::Refused(ReadError::TooLong { .. })) => Err(FileError::NotAFile),
+            found => Ok(found?),
+        }
+    }
+
+    /// Opens the content of a version.
+    pub async fn open(&self, file: &FileValue) -> Result<FileReader, FileError> {
+        let source = match &file.body {
+            FileBody::Inline(content) => FileSource::Inline(Bytes::copy_from_slice(content)),
+            FileBody::Stored(reference) => {
+                let (contents, id) = (self.contents()?, file.content_id());
+                let reader = contents.open(id).await?;
+                FileSource::Stored(match reader.is_here() {
+                    true => reader,
+                    false => {
+                        let holders = contents.likely_holders(id).await;
+                        reader.expected_at(self.wake(holders, reference.replica()).await)
+                    }
+                })
+            }
+        };
+        Ok(FileReader::new(FileInfo::of(file), source))
+    }
+
+    /// Wakes the links to members that probably have the content, and returns them with the writer.
+    async fn wake(&self, mut holders: Vec<NodeId>, writer: ReplicaId) -> Vec<NodeId> {
+        let woken = self.mesh.call(move |node, clock| {
+            for holder in &holders {
+                node.wake(clock.now, *holder);
+            }
+            holders.extend(node.wake_replica(clock.now, writer));
+            holders
+        });
+        woken.await.unwrap_or_default()
+    }
+
+    /// Writes the file. Its content is on this node.
+    ///
+    /// The write continues if the future is dropped.
+    pub async fn put(
+        &self,
+        content: ReceivedFile,
+        properties: &NewFile,
+        rule: FileRule,
+    ) -> Result<(FileInfo, Written), FileError> {
+        let version = self.version(content, properties);
+        self.write(version, rule).await
+    }
+
+    /// Creates a version of the file, which [`write`](Self::write) stores. Its content is on this
+    /// node.
+    pub fn version(&self, content: ReceivedFile, properties: &NewFile) -> NewVersion {
+        match content {
+            ReceivedFile::Short(content) => {
+                let id = ContentId {
+                    root: *blake3::hash(&content).as_bytes(),
+                    bytes: content.len() as u64,
+                };
+                NewVersion::new(id, FileBody::Inline(content), properties)
+            }
+            ReceivedFile::Stored(content) => {
+                let version = self.version_with(content.id(), properties);
+                NewVersion {
+                    pinned: Some(content),
+                    ..version
+                }
+            }
+        }
+    }
+
+    /// Creates a version with a long content that some member has.
+    pub fn version_with(&self, id: ContentId, properties: &NewFile) -> NewVersion {
+        NewVersion::new(id, FileBody::Stored(self.mesh.new_reference()), properties)
+    }
+
+    /// Creates the empty file that marks a directory. Its key ends with a slash.
+    pub fn directory(&self) -> NewVersion {
+        let properties = NewFile {
+            content_type: "inode/directory".to_owned(),
+            ..NewFile::default()
+        };
+        self.version(ReceivedFile::Short(Vec::new()), &properties)
+    }
+
+    /// Creates a version with the content and the properties of another file. No bytes are copied.
+    pub fn copy_of(&self, file: &FileValue) -> NewVersion {
+        let mut file = file.clone();
+        if let FileBody::Stored(reference) = &mut file.body {
+            // Each version has a reference of its own.
+            *reference = self.mesh.new_reference();
+        }
+        NewVersion { file, pinned: None }
+    }
+
+    /// Writes a version of the file.
+    ///
+    /// The write continues if the future is dropped.
+    pub async fn write(
+        &self,
+        version: NewVersion,
+        rule: FileRule,
+    ) -> Result<(FileInfo, Written), FileError> {
+        let NewVersion { file, pinned } = version;
+        let info = FileInfo::of(&file);
+        let stored = pinned.as_ref().map(PinnedContent::id);
+        let change = self.clone().carry_out(Some(file), pinned, rule);
+        let written = in_background(change).await;
+        if let Some(id) = stored {
+            self.contents()?.protect(id);
+        }
+        Ok((info, written?.ok_or(FileError::Changed)?))
+    }
+
+    /// Deletes the file with all its concurrent versions. Returns `None` if there is none.
+    ///
+    /// The deletion continues if the future is dropped.
+    pub async fn delete(&self, rule: FileRule) -> Result<Option<Written>, FileError> {
+        in_background(self.clone().carry_out(None, None, rule)).await
+    }
+
+    /// Replaces the file, or deletes it without a new one. References are added before, and retired
+    /// after the write. The content of the new file is pinned until it has its reference.
+    pub async fn carry_out(
+        self,
+        file: Option<FileValue>,
+        _pinned: Option<PinnedContent>,
+        rule: FileRule,
+    ) -> Result<Option<Written>, FileError> {
+        let added: Vec<FileReference> = file.iter().filter_map(FileValue::reference).collect();
+        // Planted bug: a crash leaves a file without its reference.
+        if planted(Bug::FileBeforeReference) {
+            let written = self.replace_file(file, rule).await?;
+            let referred = self.mesh.refer_to(&self.key, &added, self.options);
+            referred.await?.settle();
+            return Ok(written);
+        }
+        let held = self.mesh.refer_to(&self.key, &added, self.options).await?;
+        let written = self.replace_file(file, rule).await;
+        match &written {
+            Ok(_) | Err(FileError::Write(RequestError::Refused(WriteError::Timeout { .. }))) => {
+                held.settle();
+            }
+            Err(error) if error.leaves_open() => {}
+            Err(_) => {
+                let options = self.options;
+                self.mesh
+                    .withdraw_references(&self.key, &added, options)
+                    .await;
+                held.settle();
+            }
+        }
+        written
+    }
+
+    /// Writes or deletes the file, and retires the references of the versions that this has
+    /// replaced.
+    async fn replace_file(
+        &self,
+        file: Option<FileValue>,
+        rule: FileRule,
+    ) -> Result<Option<Written>, FileError> {
+        let (key, value) = (self.key.clone(), file.map(|file| file.encode(&self.key)));
+        let change = move |draft: &mut Draft<'_>| replace(&key, value.as_deref(), &rule, draft);
+        let changed = self
+            .mesh
+            .change_until(&self.key, change, Expires::default(), self.options);
+        match changed.await {
+            Ok(Answered { answer, written }) => match answer {
+                FileChange::Done(replaced) => {
+                    self.retire(&replaced).await;
+                    Ok(written)
+                }
+                FileChange::Absent => Ok(None),
+                FileChange::OtherValue => Err(FileError::NotAFile),
+                FileChange::Forbidden => Err(FileError::Changed),
+            },
+            Err(ChangeError::Unacknowledged { answer, error }) => {
+                // After a timeout the file is stored here. After a failure of the disk this is
+                // unknown, so all references stay.
+                if let (WriteError::Timeout { .. }, FileChange::Done(replaced)) = (&error, answer) {
+                    self.retire(&replaced).await;
+                }
+                Err(RequestError::Refused(error).into())
+            }
+            Err(ChangeError::Refused(error)) => Err(error.into()),
+            Err(ChangeError::Key(error)) => Err(error.into()),
+        }
+    }
+
+    async fn retire(&self, references: &[FileReference]) {
+        let (key, options) = (&self.key, self.options);
+        self.mesh.retire_references(key, references, options).await;
+    }
+}
+
+/// Runs a change to its end, even if the caller is dropped.
+async fn in_background(
+    change: impl Future<Output = Result<Option<Written>, FileError>> + Send + 'static,
+) -> Result<Option<Written>, FileError> {
+    tokio::spawn(change).await.map_err(std::io::Error::other)?
+}
+
+/// Replaces the value of a key, unless the rule forbids it.
+fn replace(
+    key: &Key,
+    value: Option<&[u8]>,
+    rule: &FileRule,
+    draft: &mut Draft<'_>,
+) -> Result<FileChange, ApplyOp> {
+    let mut versions = versions_in(key, draft.object());
+    if !rule.allows(versions.first().map(|(_, file)| file)) {
+        return Ok(FileChange::Forbidden);
+    }
+    let is_other = versions.is_empty() && draft.object().has_value();
+    let seen = match rule {
+        FileRule::Over(seen) => Some(seen.clone()),
+        FileRule::OverContents(roots, _) => {
+            let meant = versions
+                .iter()
+                .filter(|(_, file)| roots.contains(&file.root));
+            Some(CausalContext::from_dots(meant.map(|(dot, _)| *dot)))
+        }
+        FileRule::None
+        | FileRule::UnmodifiedSince(_)
+        | FileRule::Absent
+        | FileRule::Present
+        | FileRule::OneOf(_)
+        | FileRule::NoneOf(_) => None,
+    };
+    let seen = seen.as_ref();
+    if is_other && (value.is_none() || seen.is_some()) {
+        return Ok(FileChange::OtherValue);
+    }
+    versions.retain(|(dot, _)| seen.is_none_or(|seen| seen.contains(*dot)));
+    if value.is_none() && versions.is_empty() {
+        return Ok(FileChange::Absent);
+    }
+    let op = value.map_or(Op::Delete, |value| Op::Put(value.to_vec()));
+    match seen {
+        Some(seen) => draft.apply_over(&op, seen)?,
+        None => draft.apply(&op)?,
+    };
+    let replaced = versions.iter().filter_map(|(_, file)| file.reference());
+    Ok(FileChange::Done(replaced.collect()))
+}
+
+/// Returns the concurrent versions of the file in an object, the latest first.
+pub fn files_in(key: &Key, object: &Object) -> Vec<FileValue> {
+    let versions = versions_in(key, object).into_iter();
+    versions.map(|(_, file)| file).collect()
+}
+
+/// Returns the same with their dots.
+pub(crate) fn versions_in(key: &Key, object: &Object) -> FileVersions {
+    let register = object.as_register().into_iter();
+    let mut values: Vec<_> = register.flat_map(|register| register.siblings()).collect();
+    values.sort_by_key(|(dot, hlc, _)| Reverse((*hlc, *dot)));
+    let values = values.into_iter();
+    let files = values.filter_map(|(dot, _, value)| Some((dot, FileValue::decode(key, value)?)));
+    files.collect()
+}
+
+/// Returns the reason why the value of a key is no file.
+fn no_file(object: &Object) -> FileError {
+    let latest = object.as_register().and_then(|register| register.latest());
+    match latest.is_some_and(|value| FileValue::is_of_later_release(value)) {
+        true => FileError::LaterRelease,
+        false => FileError::NotAFile,
+    }
+}

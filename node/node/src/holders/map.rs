@@ -1,0 +1,201 @@
+//! Selects the members that should hold a content.
+#![doc(hidden)]
+
+use std::collections::BTreeSet;
+
+use meshwork_dht::{Seat, View};
+use meshwork_membership::NodeId;
+use meshwork_store::content::ContentId;
+
+/// The members that offer room for contents.
+///
+/// The method is the same as for keys: weighted rendezvous hashing, spread over zones. The weight of
+/// a member is its room for contents. All nodes compute the same order from the same member list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HolderMap {
+    view: View,
+    /// Members that rank before all others.
+    servers: BTreeSet<NodeId>,
+    /// Members that can take no further contents.
+    full: BTreeSet<NodeId>,
+    /// Members that have been unreachable for a short time. Most of them return.
+    away: BTreeSet<NodeId>,
+}
+
+/// A member that offers room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HolderSeat {
+    pub id: NodeId,
+    pub seat: Seat,
+    pub is_away: bool,
+    /// Whether it can take no further contents.
+    pub is_full: bool,
+}
+
+/// The difference between two maps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MapChange {
+    None,
+    /// Members have become reachable, unreachable or full, or have room again.
+    States,
+    /// Other members should hold some of the contents.
+    Seats,
+}
+
+/// The number of members that hold a content, unless a namespace has another setting.
+pub const COPIES: usize = 2;
+/// The number of further members that may hold a content instead. With more, fewer contents move
+/// when members join, and more members are asked for a content.
+const SPARE: usize = 2;
+
+impl HolderMap {
+    pub fn new(seats: impl IntoIterator<Item = HolderSeat>) -> Self {
+        let mut map = Self::default();
+        for seat in seats {
+            if seat.is_away {
+                map.away.insert(seat.id);
+            }
+            if seat.is_full {
+                map.full.insert(seat.id);
+            }
+            map.view.nodes.insert(seat.id, seat.seat);
+        }
+        map
+    }
+
+    pub(crate) fn with_servers(self, servers: BTreeSet<NodeId>) -> Self {
+        Self { servers, ..self }
+    }
+
+    /// Whether a member is a server that can take further contents.
+    pub(crate) fn is_open_server(&self, member: &NodeId) -> bool {
+        self.servers.contains(member) && !self.full.contains(member)
+    }
+
+    /// Returns the difference to a later map.
+    pub(crate) fn compare(&self, later: &Self) -> MapChange {
+        match self.view == later.view && self.servers == later.servers {
+            false => MapChange::Seats,
+            // A server that returns lacks the contents that were written meanwhile.
+            true if self
+                .away
+                .difference(&later.away)
+                .any(|it| self.servers.contains(it)) =>
+            {
+                MapChange::Seats
+            }
+            true if self == later => MapChange::None,
+            true => MapChange::States,
+        }
+    }
+
+    /// Whether any other member offers room.
+    pub(crate) fn has_others(&self, me: &NodeId) -> bool {
+        self.view.nodes.keys().any(|member| member != me)
+    }
+
+    pub(crate) fn is_away(&self, member: &NodeId) -> bool {
+        self.away.contains(member)
+    }
+
+    /// Returns the members that should hold a content, and then those that may hold it instead.
+    pub(crate) fn ranked(&self, id: ContentId, copies: usize) -> Vec<NodeId> {
+        let all = self.in_order(id);
+        let mut ranked: Vec<NodeId> = all.iter().take(copies).copied().collect();
+        let spare = all.iter().take(copies + SPARE);
+        for member in self.spacious(&all, copies).chain(spare) {
+            if !ranked.contains(member) {
+                ranked.push(*member);
+            }
+        }
+        ranked
+    }
+
+    /// Whether a member should hold a content, if the usual number of members do.
+    pub(crate) fn selects(&self, member: NodeId, id: ContentId) -> bool {
+        let all = self.in_order(id);
+        let mut selected = all.iter().take(COPIES).chain(self.spacious(&all, COPIES));
+        selected.any(|selected| *selected == member)
+    }
+
+    fn in_order(&self, id: ContentId) -> Vec<NodeId> {
+        let mut all = self.view.ranked(&id.root);
+        all.sort_by_key(|member| !self.servers.contains(member));
+        all
+    }
+
+    /// Returns the first members that can take further contents.
+    fn spacious<'a>(&'a self, all: &'a [NodeId], count: usize) -> impl Iterator<Item = &'a NodeId> {
+        let spacious = all.iter().filter(|member| !self.full.contains(*member));
+        spacious.take(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(members: &[(u8, u16)]) -> HolderMap {
+        HolderMap::new(members.iter().map(|(number, weight)| HolderSeat {
+            id: NodeId::from_bytes([*number; 32]),
+            seat: Seat::new("", *weight),
+            is_away: false,
+            is_full: false,
+        }))
+    }
+
+    fn contents() -> impl Iterator<Item = ContentId> {
+        (0..1_000_u64).map(|number| ContentId {
+            root: *blake3::hash(&number.to_le_bytes()).as_bytes(),
+            bytes: 100_000,
+        })
+    }
+
+    #[test]
+    fn members_hold_contents_in_proportion_to_their_room() {
+        let map = map(&[(1, 100), (2, 100), (3, 400), (4, 0)]);
+        let mut held = [0; 5];
+        for id in contents() {
+            let ranked = map.ranked(id, 1);
+            assert_eq!(ranked.len(), 3);
+            held[usize::from(ranked[0].as_bytes()[0])] += 1;
+            let selected = map.ranked(id, COPIES)[..COPIES].to_vec();
+            assert!(selected.iter().all(|member| map.selects(*member, id)));
+        }
+        assert!(held[3] > 550 && held[1] > 100 && held[2] > 100, "{held:?}");
+        assert_eq!(held[4], 0);
+    }
+
+    #[test]
+    fn another_member_replaces_a_full_one() {
+        let seats = |full: u8| {
+            HolderMap::new((1..=6).map(|number| HolderSeat {
+                id: NodeId::from_bytes([number; 32]),
+                seat: Seat::new("", 1),
+                is_away: false,
+                is_full: number <= full,
+            }))
+        };
+        let (before, after) = (seats(0), seats(4));
+        assert_eq!(before.compare(&after), MapChange::States);
+        let spacious = [5, 6].map(|number| NodeId::from_bytes([number; 32]));
+        for id in contents() {
+            let ranked = after.ranked(id, COPIES);
+            assert_eq!(ranked[..COPIES], before.ranked(id, COPIES)[..COPIES]);
+            assert!(spacious.iter().all(|member| ranked.contains(member)));
+            assert!(spacious.iter().all(|member| after.selects(*member, id)));
+        }
+    }
+
+    #[test]
+    fn few_contents_move_when_a_member_joins() {
+        let members = [(1, 9), (2, 9), (3, 9), (4, 9), (5, 9), (6, 9)];
+        let (before, after) = (map(&members[..5]), map(&members));
+        let stays = |id: &ContentId| {
+            let holders = before.ranked(*id, COPIES)[..COPIES].to_vec();
+            let ranked = after.ranked(*id, COPIES);
+            holders.iter().all(|holder| ranked.contains(holder))
+        };
+        assert_eq!(contents().filter(stays).count(), 1_000);
+    }
+}

@@ -1,0 +1,59 @@
+//! Decides on which members the content of files is stored.
+//!
+//! Each content has a number of copies, two by default, on members that [offer room](space). All
+//! nodes select the same [members](map). A node that has a content makes sure that these keep it,
+//! and deletes its own copy only if they have [promised](plan) to do so. Contents to which no file
+//! refers are deleted everywhere.
+//!
+//! ```text
+//!            members, errands        contents that are due
+//! transfer ───────────────▶ service ◀────────────────────── schedule
+//!     ▲                      │    ▲
+//!     └── tasks, need, count ◀    ▼
+//!         keys, disk, members    plan
+//! ```
+//!
+//! The [`plan`] decides, without sockets, disk or clock, so that the simulator runs it as well. The
+//! [`schedule`] chooses the contents to look after. The [`service`] passes events to both, and
+//! starts the [`tasks`] that wait for something. It looks after contents
+//!
+//! * when a file of this node refers to them;
+//! * when members join, leave, or have been down for an hour;
+//! * once an hour in any case, to find contents that files do not need any more.
+//!
+//! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
+//! Each content is [verified](verify) once a month, so that a damaged copy is noticed and repaired.
+
+mod count;
+pub(crate) mod map;
+mod mirror;
+pub(crate) mod need;
+pub(crate) mod plan;
+mod schedule;
+mod service;
+mod space;
+mod tasks;
+mod verify;
+
+use service::HolderService;
+pub(crate) use space::FileSpace;
+use tasks::HolderTools;
+
+use crate::mesh::Mesh;
+
+/// Looks after the contents of a node until it stops.
+pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
+    let Some(contents) = mesh.running.contents.clone() else {
+        return;
+    };
+    let Some(errands) = contents.take_errands() else {
+        return;
+    };
+    let tools = HolderTools {
+        mesh: mesh.downgrade(),
+        contents,
+    };
+    tokio::spawn(verify::verify_all(tools.clone()));
+    tokio::spawn(mirror::mirror_all(tools.clone()));
+    tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands));
+}

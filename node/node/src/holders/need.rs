@@ -1,0 +1,270 @@
+//! Reads the references of contents, and removes those that no file needs any more.
+#![doc(hidden)]
+
+use std::collections::BTreeSet;
+
+use meshwork_crdt::{CausalContext, Object};
+use meshwork_membership::NodeId;
+use meshwork_protocol::StoreOwner;
+use meshwork_store::file_value::{FileReference, FileValue};
+use meshwork_sync::{Key, Level, ReadError};
+
+use super::map::COPIES;
+use super::plan::ContentNeed;
+use crate::files::files_in;
+use crate::files::references::{ContentUse, ReferringFile, key_of, uses_in};
+use crate::mesh::{Mesh, Options, RequestError};
+use crate::transfer::WrittenReference;
+
+/// The references of a content.
+#[derive(Debug)]
+pub struct ReadReferences {
+    pub need: ContentNeed,
+    /// References without a file. Only these members know whether they will still write it.
+    pub doubtful: Vec<(NodeId, WrittenReference)>,
+}
+
+/// The result of examining references.
+#[derive(Debug, Default)]
+struct ExaminedReferences {
+    doubtful: Vec<(NodeId, WrittenReference)>,
+    /// Whether some were removed.
+    has_removed: bool,
+}
+
+/// The state of a file that a reference belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReferredFile {
+    /// A version has the reference.
+    Live,
+    /// No version has it.
+    Gone,
+    Unknown,
+}
+
+/// Maximum number of references of one content that are examined at a time.
+const EXAMINED_MAX: usize = 32;
+/// The time after which the next references of a content are examined, in milliseconds.
+const NEXT_AFTER_MS: u64 = 600_000;
+/// Maximum size of the value of a file. It has room for many concurrent versions.
+const VALUE_BYTES_MAX: usize = 8 << 20;
+
+/// Reads the need for a content, and examines its references. Contents of the namespaces in `kept`
+/// must stay on this node.
+///
+/// The writer of a reference adds it before the file. If it has crashed in between, or if the file
+/// was overwritten by other means than those for files, the reference remains. It is retired here,
+/// after a quorum has shown that no version of the file has it.
+pub async fn read_references(
+    mesh: &Mesh,
+    root: &[u8; 32],
+    kept: &BTreeSet<String>,
+) -> ReadReferences {
+    // This comes first, so that the read below sees all references of this node.
+    let is_delivered = has_arrived(mesh, &key_of(root)).await;
+    let mut found = ReadReferences {
+        need: ContentNeed::Unknown,
+        doubtful: Vec::new(),
+    };
+    let Some(mut uses) = read_uses(mesh, root).await else {
+        // Any reference is reason enough to copy a content. Only its deletion needs a quorum.
+        let uses = read_uses_at(mesh, root, Level::Any)
+            .await
+            .unwrap_or_default();
+        if !uses.is_empty() {
+            found.need = ContentNeed::CopiesAndHere(copies_for(mesh, namespaces_of(&uses)).await);
+        }
+        return found;
+    };
+    let examined = examine(mesh, root, &uses).await;
+    found.doubtful = examined.doubtful;
+    if examined.has_removed {
+        let Some(left) = read_uses(mesh, root).await else {
+            return found;
+        };
+        uses = left;
+    }
+    let namespaces = namespaces_of(&uses);
+    let is_kept = !namespaces.is_disjoint(kept);
+    found.need = match (uses.is_empty(), is_delivered) {
+        (true, true) => ContentNeed::Unused,
+        (true, false) => ContentNeed::Unknown,
+        (false, true) if !is_kept => ContentNeed::Copies(copies_for(mesh, namespaces).await),
+        (false, _) => ContentNeed::CopiesAndHere(copies_for(mesh, namespaces).await),
+    };
+    found
+}
+
+/// Returns the number of members that should keep a content, or `None` if this is unknown.
+pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
+    let uses = read_uses(mesh, root).await?;
+    if uses.is_empty() {
+        return Some(0);
+    }
+    u8::try_from(copies_for(mesh, namespaces_of(&uses)).await).ok()
+}
+
+fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
+    let files = uses.iter().filter_map(ContentUse::file);
+    files.map(|file| file.key.namespace().into()).collect()
+}
+
+/// Whether this node may still write a file, or has done so, for a reference of its own.
+pub async fn may_need(mesh: &Mesh, written: &WrittenReference) -> bool {
+    let WrittenReference { file, reference } = written;
+    // If the write ends after this check, the checks below see the file.
+    if mesh.running.unsettled.contains(reference.id) || !has_arrived(mesh, file).await {
+        return true;
+    }
+    let file = ReferringFile {
+        id: reference.id,
+        key: file.clone(),
+    };
+    state_of(mesh, &file, Level::Quorum).await != ReferredFile::Gone
+}
+
+/// Retires references that no file needs.
+pub async fn retire(mesh: &Mesh, unneeded: Vec<WrittenReference>) {
+    for WrittenReference { file, reference } in unneeded {
+        let options = Options::default();
+        mesh.retire_references(&file, &[reference], options).await;
+    }
+}
+
+/// Returns the references of a content that a quorum knows, or `None` if there is no quorum.
+async fn read_uses(mesh: &Mesh, root: &[u8; 32]) -> Option<Vec<ContentUse>> {
+    read_uses_at(mesh, root, Level::Quorum).await
+}
+
+async fn read_uses_at(mesh: &Mesh, root: &[u8; 32], level: Level) -> Option<Vec<ContentUse>> {
+    let (since, options) = (CausalContext::new(), Options::level(level));
+    let found = mesh.read(&key_of(root), since, options).await.ok()?;
+    Some(uses_in(&found.object))
+}
+
+async fn has_arrived(mesh: &Mesh, key: &Key) -> bool {
+    let key = key.clone();
+    let arrived = mesh.call(move |node, _| node.has_key_arrived(&key));
+    arrived.await.unwrap_or_default()
+}
+
+/// Returns the largest number of copies that the settings of some namespaces request.
+async fn copies_for(mesh: &Mesh, namespaces: BTreeSet<String>) -> usize {
+    let copies = mesh.call(move |node, _| {
+        let policies = node.replication().policies();
+        let copies = namespaces.iter().map(|namespace| {
+            let copies = policies.policy(namespace).file_copies();
+            copies.map_or(COPIES, usize::from)
+        });
+        copies.max()
+    });
+    copies.await.flatten().unwrap_or(COPIES)
+}
+
+/// Examines some references of a content. Others are examined next time.
+async fn examine(mesh: &Mesh, root: &[u8; 32], uses: &[ContentUse]) -> ExaminedReferences {
+    let reached_ms = mesh.call(|node, _| node.replication().reached_ms());
+    let reached_ms = reached_ms.await.unwrap_or_default();
+    let turn = usize::try_from(reached_ms / NEXT_AFTER_MS).unwrap_or_default();
+    let first = turn.wrapping_mul(EXAMINED_MAX) % uses.len().max(1);
+    let count = uses.len().min(EXAMINED_MAX);
+    let mut examined = ExaminedReferences::default();
+    for found in uses.iter().cycle().skip(first).take(count) {
+        match found {
+            ContentUse::Present(file) => {
+                let doubtful = examine_present(mesh, root, file).await;
+                examined.doubtful.extend(doubtful);
+            }
+            ContentUse::Past(file, at_ms) => {
+                let (namespace, at_ms) = (file.key.namespace().to_owned(), *at_ms);
+                let is_over = mesh.call(move |node, _| {
+                    let history = node.replication().policies().history(&namespace);
+                    let history_ms = u64::try_from(history.as_millis()).unwrap_or(u64::MAX);
+                    reached_ms >= at_ms.saturating_add(history_ms)
+                });
+                if is_over.await.unwrap_or_default() {
+                    examined.has_removed |= end_past(mesh, root, found).await.is_some();
+                }
+            }
+            ContentUse::Unknown => {}
+        }
+    }
+    examined
+}
+
+/// Retires the reference of a version that was replaced. Returns the question to its writer if only
+/// this one can know whether the file follows.
+async fn examine_present(
+    mesh: &Mesh,
+    root: &[u8; 32],
+    file: &ReferringFile,
+) -> Option<(NodeId, WrittenReference)> {
+    // Most files are found without a quorum.
+    if state_of(mesh, file, Level::Any).await == ReferredFile::Live
+        || state_of(mesh, file, Level::Quorum).await != ReferredFile::Gone
+    {
+        return None;
+    }
+    let written = WrittenReference {
+        file: file.key.clone(),
+        reference: FileReference {
+            root: *root,
+            id: file.id,
+        },
+    };
+    let writer = file.id.replica();
+    let owner = mesh.call(move |node, _| node.owner_of(writer)).await?;
+    let is_unneeded = match owner {
+        StoreOwner::Member(writer) => return Some((writer, written)),
+        StoreOwner::Myself => !may_need(mesh, &written).await,
+        StoreOwner::Gone => true,
+        StoreOwner::Unknown => false,
+    };
+    if is_unneeded {
+        retire(mesh, vec![written]).await;
+    }
+    None
+}
+
+/// Removes a retired reference after its time. If its version exists nevertheless, because it has
+/// arrived late, the reference is restored. Returns `None` if nothing has changed.
+async fn end_past(mesh: &Mesh, root: &[u8; 32], past: &ContentUse) -> Option<()> {
+    let file = past.file()?;
+    let added = match state_of(mesh, file, Level::Quorum).await {
+        ReferredFile::Live => vec![ContentUse::Present(file.clone())],
+        ReferredFile::Gone => Vec::new(),
+        ReferredFile::Unknown => return None,
+    };
+    let (removed, options) = (vec![past.clone()], Options::level(Level::Quorum));
+    let exchanged = mesh.exchange_uses(root, removed, added, options).await;
+    let exchanged = exchanged.inspect_err(|error| {
+        tracing::debug!(file = %file.key, %error, "a retired reference was not removed");
+    });
+    exchanged.ok()
+}
+
+async fn state_of(mesh: &Mesh, file: &ReferringFile, level: Level) -> ReferredFile {
+    let (since, options) = (CausalContext::new(), Options::level(level));
+    let read = mesh.read_up_to(&file.key, since, options, VALUE_BYTES_MAX);
+    match read.await {
+        Ok(found) => file_state(file, &found.object),
+        // A limited member may be allowed to write files, and not to read them. Its write has
+        // reached a quorum, so the member that asks has read the file itself.
+        Err(RequestError::Refused(ReadError::NotAllowed { .. })) => ReferredFile::Gone,
+        Err(_) => ReferredFile::Unknown,
+    }
+}
+
+fn file_state(file: &ReferringFile, object: &Object) -> ReferredFile {
+    let versions = files_in(&file.key, object);
+    let mut references = versions.iter().filter_map(FileValue::reference);
+    if references.any(|reference| reference.id == file.id) {
+        return ReferredFile::Live;
+    }
+    let register = object.as_register().into_iter();
+    let mut values = register.flat_map(|register| register.siblings());
+    match values.any(|(_, _, value)| FileValue::is_of_later_release(value)) {
+        true => ReferredFile::Unknown,
+        false => ReferredFile::Gone,
+    }
+}

@@ -1,0 +1,511 @@
+//! Decides when a node looks after which of its contents.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use meshwork_store::content::{ContentId, ListedContent};
+use tokio::time::Instant;
+
+use super::plan::{CareResult, HolderAim, HolderPlan};
+
+/// The contents that wait for the plan.
+///
+/// New contents come first, then those that too few members keep. In the background, a sweep looks
+/// after all contents of the node, one after another.
+#[derive(Debug)]
+pub(super) struct CareSchedule {
+    urgent: VecDeque<(ListedContent, HolderAim)>,
+    /// The contents that the plan works on.
+    working: BTreeMap<ContentId, (ListedContent, HolderAim)>,
+    short: BTreeMap<ContentId, ShortContent>,
+    /// The same contents, in the order in which they are due.
+    due: BTreeSet<(Instant, ContentId)>,
+    totals: ShortTotals,
+    /// The contents for which the last sweep got no confirmation. A restart may have interrupted their
+    /// first copy.
+    unconfirmed: BTreeSet<ContentId>,
+    sweep: CareSweep,
+    /// Whether the node is about to leave the mesh.
+    is_leaving: bool,
+    /// Whether no other member can keep contents.
+    is_alone: bool,
+}
+
+/// A content that too few members keep.
+#[derive(Clone, Copy, Debug)]
+struct ShortContent {
+    content: ListedContent,
+    aim: HolderAim,
+    others: usize,
+    taking: usize,
+    tries: u32,
+    due: Instant,
+}
+
+/// One pass over all contents of a node.
+#[derive(Debug)]
+struct CareSweep {
+    /// The first bytes of the contents that are listed next.
+    pages: RangeInclusive<u8>,
+    listed: Vec<ListedContent>,
+    is_listing: bool,
+    /// Whether the next sweep has not begun yet.
+    is_over: bool,
+    /// Whether members have changed, so that there is no pause between contents.
+    is_urgent: bool,
+    /// Whether members have changed since the sweep began.
+    again: bool,
+    next_at: Instant,
+}
+
+/// An action that is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ScheduledCare {
+    /// Let the plan look after a content.
+    LookAfter(ListedContent, HolderAim),
+    /// List the contents that begin with a byte.
+    List(u8),
+}
+
+/// The contents that too few members keep, in numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct ShortTotals {
+    pub(super) contents: u64,
+    /// Those that only this node has.
+    pub(super) alone: u64,
+    pub(super) alone_bytes: u64,
+}
+
+/// Maximum number of contents that are worked on at the same time.
+const WORKING_MAX: usize = 32;
+/// Maximum number of contents in a list. The next sweep finds the others again.
+const WAITING_MAX: usize = 100_000;
+/// The time between two sweeps, and the pause after each content of one.
+const SWEEP_EVERY: Duration = Duration::from_hours(1);
+const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+/// The time after which a content is looked after again. It doubles up to the maximum.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_mins(10);
+/// The same for a node that is about to leave.
+const RETRY_MAX_LEAVING: Duration = Duration::from_secs(2);
+/// The number of attempts after which no member will take a content of a leaving node.
+const TRIES_LEAVING: u32 = 3;
+
+impl CareSchedule {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            urgent: VecDeque::new(),
+            working: BTreeMap::new(),
+            short: BTreeMap::new(),
+            due: BTreeSet::new(),
+            totals: ShortTotals::default(),
+            unconfirmed: BTreeSet::new(),
+            sweep: CareSweep {
+                pages: 0..=u8::MAX,
+                listed: Vec::new(),
+                is_listing: false,
+                is_over: true,
+                is_urgent: false,
+                again: false,
+                next_at: now + SWEEP_EVERY,
+            },
+            is_leaving: false,
+            is_alone: false,
+        }
+    }
+
+    /// Looks after a content as soon as possible.
+    pub(super) fn add(&mut self, now: Instant, content: ListedContent, aim: HolderAim) {
+        match self.urgent.len() < WAITING_MAX {
+            true => self.urgent.push_back((content, aim)),
+            false => self.hurry(now),
+        }
+    }
+
+    /// Looks after all contents soon, because other members should hold some of them.
+    pub(super) fn hurry(&mut self, now: Instant) {
+        let sweep = &mut self.sweep;
+        sweep.next_at = now;
+        sweep.is_urgent = true;
+        sweep.again = !sweep.is_over;
+        self.retry(now);
+    }
+
+    /// Looks again after the contents that too few members keep, because members have returned or
+    /// have room again.
+    pub(super) fn retry(&mut self, now: Instant) {
+        for (id, short) in &mut self.short {
+            short.due = now;
+            short.tries = 0;
+            self.due.insert((now, *id));
+        }
+        self.due.retain(|(at, _)| *at == now);
+    }
+
+    /// Notes whether other members can keep contents. Without any, nothing is tried again until the
+    /// members change.
+    pub(super) fn note_others(&mut self, plan: &HolderPlan) {
+        self.is_alone = !plan.has_others();
+    }
+
+    /// Hands over all contents, because the node is about to leave the mesh.
+    pub(super) fn leave(&mut self, now: Instant) {
+        self.is_leaving = true;
+        self.hurry(now);
+    }
+
+    /// Ends this, because the node stays.
+    pub(super) fn stay(&mut self, now: Instant) {
+        self.is_leaving = false;
+        self.hurry(now);
+    }
+
+    /// Returns the next action that is due.
+    pub(super) fn poll(&mut self, now: Instant) -> Option<ScheduledCare> {
+        if self.working.len() >= WORKING_MAX {
+            return None;
+        }
+        while let Some((content, aim)) = self.next_waiting(now) {
+            if self.begin(content, aim) {
+                return Some(ScheduledCare::LookAfter(content, aim));
+            }
+        }
+        let aim = match self.is_leaving {
+            true => HolderAim::Spread,
+            false => HolderAim::Maintain,
+        };
+        while let Some(content) = self.sweep.next_listed(now) {
+            if self.begin(content, aim) {
+                return Some(ScheduledCare::LookAfter(content, aim));
+            }
+        }
+        self.sweep.next_page(now).map(ScheduledCare::List)
+    }
+
+    /// Returns when the next action is due, unless the end of present work is awaited.
+    pub(super) fn due_at(&self) -> Option<Instant> {
+        if self.working.len() >= WORKING_MAX {
+            return None;
+        }
+        let retry = self.due.first().map(|(at, _)| *at);
+        let sweep = (!self.sweep.is_listing).then_some(self.sweep.next_at);
+        retry.into_iter().chain(sweep).min()
+    }
+
+    /// Takes in the listed contents.
+    pub(super) fn handle_listed(&mut self, listed: Vec<ListedContent>) {
+        self.sweep.is_listing = false;
+        self.sweep.listed = listed;
+    }
+
+    /// Notes the result of the work on a content, and returns the purpose of this work.
+    pub(super) fn handle_end(
+        &mut self,
+        now: Instant,
+        id: ContentId,
+        result: CareResult,
+    ) -> Option<HolderAim> {
+        let (content, aim) = self.working.remove(&id)?;
+        match (aim, result) {
+            (_, CareResult::Deleted) => self.forget(id),
+            (HolderAim::Free, _) => {
+                let short = self.short.get(&id);
+                self.due.extend(short.map(|short| (short.due, id)));
+            }
+            (HolderAim::Maintain | HolderAim::Spread, _) => {
+                self.note_copies(now, (content, aim), result);
+            }
+        }
+        Some(aim)
+    }
+
+    /// Notes whether enough members keep a content.
+    fn note_copies(
+        &mut self,
+        now: Instant,
+        (content, aim): (ListedContent, HolderAim),
+        result: CareResult,
+    ) {
+        let id = content.id;
+        let before = self.short.get(&id).copied();
+        let (others, taking) = match result {
+            CareResult::Safe | CareResult::Deleted => return self.forget(id),
+            CareResult::Short { others, taking } => (others, taking),
+            // The state of an old content is known from the last sweep.
+            CareResult::Presumed | CareResult::Open | CareResult::InUse
+                if before.is_none() && aim != HolderAim::Spread =>
+            {
+                if content.is_whole && self.unconfirmed.len() < WAITING_MAX {
+                    self.unconfirmed.insert(id);
+                }
+                return;
+            }
+            CareResult::Presumed | CareResult::Open | CareResult::InUse => {
+                before.map_or((0, 0), |before| (before.others, before.taking))
+            }
+        };
+        self.forget(id);
+        if self.short.len() >= WAITING_MAX {
+            return;
+        }
+        let tries = before.map_or(0, |before| before.tries);
+        let max = match self.is_leaving {
+            true => RETRY_MAX_LEAVING,
+            false => RETRY_MAX,
+        };
+        let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16))).min(max);
+        let due = now + if self.is_alone { SWEEP_EVERY } else { wait };
+        let short = ShortContent {
+            content,
+            aim,
+            others,
+            taking,
+            tries: tries + 1,
+            due,
+        };
+        self.short.insert(id, short);
+        self.due.insert((due, id));
+        self.totals.contents += 1;
+        if others == 0 {
+            self.totals.alone += 1;
+            self.totals.alone_bytes += id.bytes;
+        }
+    }
+
+    pub(super) const fn short(&self) -> ShortTotals {
+        self.totals
+    }
+
+    /// Whether a node that is about to leave has handed over all that others take.
+    pub(super) fn is_handed_over(&self) -> bool {
+        let is_settled = |short: &ShortContent| {
+            let is_refused = self.is_alone || short.tries >= TRIES_LEAVING;
+            short.taking == 0 && (short.others > 0 || is_refused)
+        };
+        self.is_examined() && self.short.values().all(is_settled)
+    }
+
+    /// Returns the number of contents that no other member is known to keep.
+    pub(super) fn left(&self) -> usize {
+        let alone = self.short.values().filter(|short| short.others == 0);
+        alone.count() + self.urgent.len() + self.working.len() + self.sweep.listed.len()
+    }
+
+    /// Returns the number of contents that are being copied, or that fewer than `others_min` other
+    /// members keep. A caller waits for them, so they are examined again soon.
+    pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
+        if others_min > 0 {
+            for id in std::mem::take(&mut self.unconfirmed) {
+                self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
+            }
+        }
+        let is_open = |short: &ShortContent| short.taking > 0 || short.others < others_min;
+        let (soon, mut open) = (now + RETRY_FIRST, 0);
+        for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
+            open += 1;
+            if short.due > soon && self.due.remove(&(short.due, *id)) {
+                short.due = soon;
+                self.due.insert((soon, *id));
+            }
+        }
+        let is_new = |(content, aim): &&(ListedContent, HolderAim)| {
+            *aim != HolderAim::Free && !self.short.contains_key(&content.id)
+        };
+        let unexamined = self
+            .urgent
+            .iter()
+            .chain(self.working.values())
+            .filter(is_new);
+        (open + unexamined.count()).max(usize::from(self.sweep.is_urgent))
+    }
+
+    /// Whether all contents were looked after since the last change of members.
+    pub(super) fn is_examined(&self) -> bool {
+        let sweep = &self.sweep;
+        sweep.is_over && !sweep.is_urgent && self.urgent.is_empty() && self.working.is_empty()
+    }
+
+    /// Returns the next content that is new, or kept by too few members.
+    fn next_waiting(&mut self, now: Instant) -> Option<(ListedContent, HolderAim)> {
+        if let Some(waiting) = self.urgent.pop_front() {
+            return Some(waiting);
+        }
+        let (at, id) = self.due.first().copied()?;
+        if at > now {
+            return None;
+        }
+        self.due.remove(&(at, id));
+        let short = self.short.get(&id)?;
+        Some((short.content, short.aim))
+    }
+
+    /// Notes that the plan works on a content, unless it does already.
+    fn begin(&mut self, content: ListedContent, aim: HolderAim) -> bool {
+        let is_new = !self.working.contains_key(&content.id);
+        if is_new {
+            self.working.insert(content.id, (content, aim));
+        }
+        is_new
+    }
+
+    fn forget(&mut self, id: ContentId) {
+        self.unconfirmed.remove(&id);
+        let Some(short) = self.short.remove(&id) else {
+            return;
+        };
+        self.due.remove(&(short.due, id));
+        self.totals.contents -= 1;
+        if short.others == 0 {
+            self.totals.alone -= 1;
+            self.totals.alone_bytes -= id.bytes;
+        }
+    }
+}
+
+impl CareSweep {
+    fn next_listed(&mut self, now: Instant) -> Option<ListedContent> {
+        if self.next_at > now {
+            return None;
+        }
+        let next = self.listed.pop();
+        if next.is_some() && !self.is_urgent {
+            self.next_at = now + SWEEP_PAUSE;
+        }
+        next
+    }
+
+    /// Returns the first byte of the contents to list, if it is time.
+    fn next_page(&mut self, now: Instant) -> Option<u8> {
+        if self.is_listing || self.next_at > now || !self.listed.is_empty() {
+            return None;
+        }
+        if self.is_over {
+            self.is_over = false;
+            self.pages = 0..=u8::MAX;
+        }
+        let page = self.pages.next();
+        self.is_listing = page.is_some();
+        if page.is_none() {
+            self.is_over = true;
+            self.is_urgent = std::mem::take(&mut self.again);
+            if !self.is_urgent {
+                self.next_at = now + SWEEP_EVERY;
+            }
+        }
+        page
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn content(first: u8, number: u8) -> ListedContent {
+        let mut root = [number; 32];
+        root[0] = first;
+        let bytes = 100_000;
+        ListedContent {
+            id: ContentId { root, bytes },
+            is_whole: true,
+        }
+    }
+
+    /// A node with two contents on each of two pages.
+    fn list(page: u8) -> Vec<ListedContent> {
+        match page {
+            3 | 200 => vec![content(page, 1), content(page, 2)],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Does all that is due until some time, and returns the contents that were looked after.
+    fn run(
+        schedule: &mut CareSchedule,
+        (from, until): (Instant, Instant),
+        result: CareResult,
+    ) -> Vec<(ContentId, Duration)> {
+        let (mut now, mut seen) = (from, Vec::new());
+        while now <= until {
+            while let Some(due) = schedule.poll(now) {
+                match due {
+                    ScheduledCare::List(page) => schedule.handle_listed(list(page)),
+                    ScheduledCare::LookAfter(content, _) => {
+                        seen.push((content.id, now - from));
+                        schedule.handle_end(now, content.id, result);
+                    }
+                }
+            }
+            now = schedule.due_at().expect("nothing is in work").max(now);
+        }
+        seen
+    }
+
+    #[test]
+    fn a_sweep_finds_each_content_once_an_hour() {
+        let now = Instant::now();
+        let mut schedule = CareSchedule::new(now);
+        schedule.hurry(now);
+        let day = (now, now + Duration::from_hours(5) + Duration::from_mins(1));
+        let seen = run(&mut schedule, day, CareResult::Safe);
+        assert_eq!(seen.len(), 4 * 6);
+        assert!(schedule.is_examined());
+        // Without a change of members, the sweep takes its time.
+        let (first, second) = (&seen[..4], &seen[4..8]);
+        assert!(first.iter().all(|(_, at)| at.is_zero()));
+        assert!(second[3].1 - second[0].1 >= 3 * SWEEP_PAUSE);
+    }
+
+    #[test]
+    fn short_contents_are_retried_with_growing_pauses() {
+        let now = Instant::now();
+        let mut schedule = CareSchedule::new(now);
+        schedule.add(now, content(9, 9), HolderAim::Spread);
+        let short = CareResult::Short {
+            others: 0,
+            taking: 0,
+        };
+        let minute = (now, now + Duration::from_mins(1));
+        let seen = run(&mut schedule, minute, short);
+        let at: Vec<u64> = seen.iter().map(|(_, at)| at.as_secs()).collect();
+        assert_eq!(at, [0, 1, 3, 7, 15, 31]);
+        let (contents, alone, alone_bytes) = (1, 1, 100_000);
+        let totals = ShortTotals {
+            contents,
+            alone,
+            alone_bytes,
+        };
+        assert_eq!(schedule.short(), totals);
+        let later = minute.1;
+        schedule.retry(later);
+        assert_eq!(
+            run(&mut schedule, (later, later), CareResult::Safe).len(),
+            1
+        );
+        assert_eq!(schedule.short(), ShortTotals::default());
+    }
+
+    #[test]
+    fn a_leaving_node_ends_once_others_have_all_that_they_take() {
+        let now = Instant::now();
+        let mut schedule = CareSchedule::new(now);
+        schedule.leave(now);
+        assert!(!schedule.is_handed_over());
+        let (others, taking) = (0, 1);
+        run(
+            &mut schedule,
+            (now, now),
+            CareResult::Short { others, taking },
+        );
+        assert!(!schedule.is_handed_over());
+        let later = now + RETRY_MAX_LEAVING;
+        let (others, taking) = (1, 0);
+        run(
+            &mut schedule,
+            (later, later),
+            CareResult::Short { others, taking },
+        );
+        assert!(schedule.is_handed_over());
+        assert_eq!(schedule.short().alone, 0);
+    }
+}

@@ -1,0 +1,121 @@
+//! The parts of the node that the server, the simulator and the program use, by their folders.
+//!
+//! Applications do not need them, and they may change in any release.
+
+pub mod access {
+    pub use crate::access::authority::{Authority, DeadlineClock};
+    pub use crate::access::rights::{Access, AccessDenied, Need, with_key};
+}
+
+pub mod driver {
+    pub use crate::driver::admit::WantedInvite;
+    pub use crate::driver::background::BackgroundWork;
+    pub use crate::driver::changes::Changes;
+    pub use crate::driver::command::{Command, DriverCommand, NodeCall, NodeRequest};
+    pub use crate::driver::copies::Copies;
+    pub use crate::driver::dispatcher::Dispatcher;
+    pub use crate::driver::extensions::Extensions;
+    pub use crate::driver::followers::Follower;
+    pub use crate::driver::leaving::Leaving;
+    pub use crate::driver::limits::room::{FREE_BYTES, NoRoom, ROOM_BYTES, Room, Taken};
+    pub use crate::driver::limits::{HOLDS_MAX, Limits, WorkFailed};
+    pub use crate::driver::listeners::Listener;
+    pub use crate::driver::removing::Removal;
+    pub use crate::driver::unsettled::UnsettledReferences;
+    pub use crate::driver::{Running, reply};
+}
+
+pub mod event_log {
+    pub use crate::event_log::read::PAGE_MAX;
+}
+
+pub mod files {
+    pub use crate::files::entry::{FileEntry, FileRule, FoundFile, NewVersion, files_in};
+    pub use crate::files::info::time_of;
+    pub use crate::files::paths::{content_type_of, is_of_desktop};
+    pub use crate::files::references::HeldReferences;
+    pub use crate::files::upload::{FileUpload, ReceivedFile};
+}
+
+pub mod holders {
+    pub use crate::holders::map::{COPIES, HolderMap, HolderSeat, MapChange};
+    pub use crate::holders::need::{ReadReferences, may_need, read_references, retire};
+    pub use crate::holders::plan::{
+        CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
+    };
+}
+
+pub mod mesh {
+    pub use crate::mesh::Departure;
+    pub use crate::mesh::session::SeenVersion;
+}
+
+#[cfg(feature = "query")]
+pub mod query {
+    pub use crate::query::answer::{RowSet, ShownRow};
+    pub use crate::query::ask::{LiveRows, run};
+    pub use crate::query::cell::{Cell, CellContent};
+    pub use crate::query::file::{FailView, RowChange, ViewFile};
+    pub use crate::query::follow::{FeedEnd, ViewFeed};
+    pub use crate::query::fresh::Awaited;
+    pub use crate::query::json_types::compare_digits_too;
+    pub use crate::query::live::LiveView;
+    pub use crate::query::local::{ChangedNames, LocalView, ViewChanged, ViewStage};
+    pub use crate::query::own_rows::RowCopies;
+    pub use crate::query::reader::{QueryScope, ReadRows, TIMEOUT, ViewQuery, ViewReader};
+    pub use crate::query::restrict::limit_query_memory;
+    pub use crate::query::row::ViewRow;
+    pub use crate::query::splice::{RowSplice, differences};
+}
+
+#[cfg(feature = "queues")]
+pub mod queues {
+    pub use crate::queues::worker::Turn;
+}
+
+#[cfg(feature = "sagas")]
+pub mod sagas {
+    pub use crate::sagas::call::ServiceCaller;
+    pub use crate::sagas::changes::KeyWrite;
+    pub use crate::sagas::definition::{SagaStep, StepAction, StepCall};
+    pub use crate::sagas::handle::NewSaga;
+    pub use crate::sagas::held::{HeldSaga, SagaOrders};
+    pub use crate::sagas::plan::{StepEnd, StepWay};
+    pub use crate::sagas::records::lane_of;
+    pub use crate::sagas::run::StepHands;
+    pub use crate::sagas::served::CallRunner;
+    pub use crate::sagas::services::{CallCount, CalledServices};
+    pub use crate::sagas::step::as_result;
+    pub use crate::sagas::two_phase::{TransactionParts, TransactionPhases};
+    pub use crate::sagas::worker::{SagaChoice, SagaTurn, SagaWorker, TTL};
+}
+
+pub mod spans {
+    pub use crate::spans::OpenSpan;
+}
+
+pub mod strong {
+    pub use crate::strong::plain::revision_of;
+    pub use crate::strong::records;
+    pub use crate::strong::records::{decode, encode};
+}
+
+pub mod transfer {
+    pub use crate::transfer::figures::DeletedContent;
+    pub use crate::transfer::message::{KeepAnswer, KeepWish, WrittenReference};
+    pub use crate::transfer::traffic::ContentTraffic;
+    pub use crate::transfer::{ContentPlaces, Contents};
+}
+
+pub mod values {
+    pub use crate::values::json::answers::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
+    pub use crate::values::json::contents::{DEPTH_MAX, object, shown, shown_member};
+    pub use crate::values::json::values::{
+        ShownValue, ValueReader, is_slow, shown_key, shown_values,
+    };
+    pub use crate::values::json::{bytes, contents};
+    pub use crate::values::open_texts::{HeldText, TextState};
+    pub use crate::values::questions::{
+        Answer, Question, Unanswered, UnansweredReason, answer_all,
+    };
+}

@@ -1,0 +1,78 @@
+//! Mistakes and crashes that the tests of views and event logs plant, to prove that they would notice them.
+//!
+//! Without the feature `planted`, nothing is planted, and the compiler removes the checks.
+
+#[cfg(feature = "planted")]
+use std::cell::Cell;
+
+/// A mistake that a change could introduce.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeBug {
+    /// The cursor is committed before the rows.
+    CursorFirst,
+    /// Keys that were deleted while the node was down stay in the view.
+    DeletedStay,
+    /// An answer contains keys whose deadline has passed.
+    ExpiredStay,
+    /// A live query does not notice changes that are committed while it runs.
+    ChangeUnnoticed,
+    /// A combined query counts the rows of the members instead of adding their counts.
+    CountsCounted,
+    /// A projection does not look for entries before its last one.
+    LateEntriesIgnored,
+    /// A projection trusts its stored snapshots.
+    SnapshotsUnchecked,
+    /// A projection is computed again without the entries that have expired.
+    ExpiredEntriesLost,
+}
+
+#[cfg(feature = "planted")]
+thread_local! {
+    static PLANTED: Cell<Option<NodeBug>> = const { Cell::new(None) };
+    static POINTS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
+}
+
+/// Whether a mistake is planted on this thread.
+#[cfg(not(feature = "planted"))]
+pub(crate) const fn planted(_: NodeBug) -> bool {
+    false
+}
+
+/// Marks a place at which a test can crash the writer of a view.
+#[cfg(all(not(feature = "planted"), feature = "query"))]
+pub(crate) const fn crash_point() -> rusqlite::Result<()> {
+    Ok(())
+}
+
+#[cfg(feature = "planted")]
+pub(crate) fn planted(bug: NodeBug) -> bool {
+    PLANTED.get() == Some(bug)
+}
+
+/// Runs a function on this thread with a planted mistake.
+#[cfg(feature = "planted")]
+pub fn with<T>(bug: Option<NodeBug>, run: impl FnOnce() -> T) -> T {
+    PLANTED.set(bug);
+    let result = run();
+    PLANTED.set(None);
+    result
+}
+
+/// Crashes the writer on this thread after it has passed this many crash points. `None` cancels
+/// this.
+#[cfg(feature = "planted")]
+pub fn crash_after(points: Option<u32>) {
+    POINTS_LEFT.set(points);
+}
+
+#[cfg(feature = "planted")]
+pub(crate) fn crash_point() -> rusqlite::Result<()> {
+    match POINTS_LEFT.get() {
+        Some(0) => Err(rusqlite::Error::UnwindingPanic),
+        Some(left) => {
+            POINTS_LEFT.set(Some(left - 1));
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,101 @@
+//! Reads this node's copies of keys, and converts them to rows.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use meshwork_crdt::{CausalContext, Object};
+use meshwork_sync::{Key, Level, ReadError};
+
+use super::definition::ViewDefinition;
+use super::file::RowChange;
+use super::row::ViewRow;
+use super::shown::shown_in_view;
+use crate::driver::limits::Taken;
+use crate::mesh::{Mesh, Options, RequestError};
+
+/// The copies of some keys. A key without a copy was deleted, and has an empty object.
+pub(super) struct ReadCopies {
+    pub(super) short: Vec<(Key, Object)>,
+    /// The keys that have to be read one after another, because they need much memory.
+    pub(super) long: Vec<LongKey>,
+}
+
+pub(super) struct LongKey {
+    key: Key,
+    bytes: usize,
+}
+
+/// The number of keys that are read concurrently.
+const READ_AT_ONCE: usize = 64;
+/// The longest value that is read concurrently with others.
+const SHORT_BYTES: usize = 32 << 10;
+/// The interval at which a wait for memory is logged.
+const LOG_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn read_copies(
+    mesh: &Mesh,
+    keys: Vec<Key>,
+) -> Result<ReadCopies, RequestError<ReadError>> {
+    let (mut short, mut long) = (Vec::with_capacity(keys.len()), Vec::new());
+    let read = stream::iter(keys).map(|key| async move {
+        let found = read_copy(mesh, &key, SHORT_BYTES).await;
+        (key, found)
+    });
+    for (key, found) in read.buffered(READ_AT_ONCE).collect::<Vec<_>>().await {
+        match found {
+            Err(RequestError::Refused(ReadError::TooLong { bytes })) => {
+                long.push(LongKey { key, bytes });
+            }
+            found => short.push((key, found?)),
+        }
+    }
+    Ok(ReadCopies { short, long })
+}
+
+impl LongKey {
+    /// Waits for memory, and reads the key.
+    pub(super) async fn read(
+        self,
+        mesh: &Mesh,
+    ) -> Result<((Key, Object), Taken), RequestError<ReadError>> {
+        let taken = Taken::of(&mesh.running.limits.room);
+        while taken.take(self.bytes, LOG_EVERY).await.is_err() {
+            tracing::debug!("an SQL view or query waits for memory");
+        }
+        let object = read_copy(mesh, &self.key, usize::MAX).await?;
+        Ok(((self.key, object), taken))
+    }
+}
+
+async fn read_copy(
+    mesh: &Mesh,
+    key: &Key,
+    bytes_max: usize,
+) -> Result<Object, RequestError<ReadError>> {
+    let read = |level| mesh.read_up_to(key, CausalContext::new(), Options::level(level), bytes_max);
+    let mut found = read(Level::Local).await;
+    if let Err(RequestError::Refused(ReadError::Damaged)) = found {
+        // Another replica has the key.
+        found = read(Level::Any).await;
+    }
+    match found {
+        Err(RequestError::Refused(ReadError::NotHere)) => Ok(Object::new()),
+        found => Ok(found?.object),
+    }
+}
+
+pub(super) fn rows_of(
+    mesh: &Mesh,
+    copies: &[(Key, Object)],
+    definition: &ViewDefinition,
+) -> Vec<RowChange> {
+    let rows = copies.iter().map(|(key, object)| {
+        // A deleted key has no value to show.
+        let shown = object.has_value().then(|| shown_in_view(mesh, key, object));
+        RowChange {
+            name: key.name().to_vec(),
+            row: shown.and_then(|shown| ViewRow::of(object, &shown, definition)),
+        }
+    });
+    rows.collect()
+}

@@ -1,0 +1,78 @@
+//! Recovery of the strong group from the copy of one voter.
+
+use std::path::{Path, PathBuf};
+
+use meshwork_base::platform::write_atomically;
+use meshwork_base::wall_clock;
+
+use super::{Backup, RecoverStrong, StrongCopy, ids};
+use crate::mesh::{Mesh, RequestError};
+
+/// The result of a recovery: the strong group continues from this node's copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveredStrong {
+    /// The file in the data folder with a backup of the unchanged copy. `None` in a simulated mesh.
+    pub backup: Option<PathBuf>,
+    /// The copy from which the group continues.
+    pub copy: StrongCopy,
+}
+
+impl Mesh {
+    /// Returns the copy of the strong group from which [`Mesh::recover_strong`] would continue,
+    /// with its age and the voters that answer.
+    ///
+    /// # Errors
+    /// [`RecoverStrong`], with [`RecoverStrong::Majority`] while the group works, and
+    /// [`RecoverStrong::Early`] during the first seconds after the start of the node.
+    pub async fn strong_copy(&self) -> Result<StrongCopy, RequestError<RecoverStrong>> {
+        let copy = self.call(|node, clock| node.copy_strong(clock.now));
+        Ok(copy.await.ok_or(RequestError::Stopped)??)
+    }
+
+    /// Continues the strong group from this node's copy, after a majority of its voters was lost
+    /// for good.
+    ///
+    /// This node becomes the only voter, and other nodes that may vote join it. Before that, it
+    /// writes a [backup](Backup) of the copy to the data folder.
+    ///
+    /// **Writes that the lost voters acknowledged after the last entry of the copy are lost.**
+    /// Revisions, sessions, fencing tokens, sequences and ids continue far beyond those of the
+    /// copy, so that none is issued twice.
+    ///
+    /// Voters of the old group that return join the new group as learners. Their old records are
+    /// set aside in their stores.
+    ///
+    /// # Errors
+    /// [`RecoverStrong`]. The group is then unchanged.
+    pub async fn recover_strong(&self) -> Result<RecoveredStrong, RequestError<RecoverStrong>> {
+        let copy = self.strong_copy().await?;
+        let backup = match &self.running.folder {
+            Some(folder) => Some(save(folder, &copy).await?),
+            None => None,
+        };
+        let read = Backup::decode(&copy.backup).ok();
+        let rewritten = read.map_or_else(Vec::new, |read| {
+            ids::marks_beyond(&read, wall_clock::now_ms())
+        });
+        let id = copy.id;
+        let recover = self.call(move |node, clock| node.recover_strong(clock.now, id, &rewritten));
+        recover.await.ok_or(RequestError::Stopped)??;
+        Ok(RecoveredStrong { backup, copy })
+    }
+}
+
+/// Writes the backup into the data folder. The name of the file depends only on the copy.
+async fn save(folder: &Path, copy: &StrongCopy) -> Result<PathBuf, RecoverStrong> {
+    let group: String = copy.id.group.to_string().chars().take(8).collect();
+    let path = folder.join(format!("strong-{group}-{}.backup", copy.id.last));
+    let (to, bytes) = (path.clone(), copy.backup.clone());
+    let written = tokio::task::spawn_blocking(move || write_atomically(&to, &bytes)).await;
+    let reason = match written {
+        Ok(Ok(())) => return Ok(path),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    let path = path.display().to_string();
+    Err(RecoverStrong::Backup { path, reason })
+}

@@ -1,0 +1,140 @@
+//! Asks other members about contents and references.
+
+use std::time::Duration;
+
+use meshwork_membership::NodeId;
+use meshwork_net::ContentStream;
+use meshwork_store::content::ContentId;
+use meshwork_store::file_value::FileReference;
+use meshwork_sync::Key;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Contents;
+use super::message::{
+    CONTENTS_MAX, ContentAnswer, ContentRequest, KeepAnswer, KeepWish, REFERENCES_MAX,
+    WrittenReference,
+};
+
+/// The time for a link to wake, and the interval at which this is checked.
+const WAKES_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The time for a member to answer. It may have to read many references.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+
+impl Contents {
+    /// Asks a member whether it keeps contents, or can take them. Returns `None` if it does not
+    /// answer.
+    pub(crate) async fn ask_to_keep(
+        &self,
+        member: NodeId,
+        wishes: &[(ContentId, KeepWish)],
+    ) -> Option<Vec<KeepAnswer>> {
+        let mut answers = Vec::with_capacity(wishes.len());
+        for wishes in wishes.chunks(CONTENTS_MAX) {
+            let request = ContentRequest::Keep(wishes.to_vec());
+            let read = |answer: ContentAnswer<'_>| {
+                let ContentAnswer::Keep(kept) = answer else {
+                    return None;
+                };
+                (kept.len() == wishes.len()).then_some(kept)
+            };
+            answers.append(&mut self.ask(member, &request, read).await?);
+        }
+        Some(answers)
+    }
+
+    /// Asks a member which of its references its files may still need. Returns `None` if it does
+    /// not answer.
+    pub(crate) async fn ask_if_needed(
+        &self,
+        writer: NodeId,
+        references: &[WrittenReference],
+    ) -> Option<Vec<bool>> {
+        let mut answers = Vec::with_capacity(references.len());
+        for references in references.chunks(REFERENCES_MAX) {
+            let request = ContentRequest::Needed(references.to_vec());
+            let read = |answer: ContentAnswer<'_>| {
+                let ContentAnswer::Needed(needed) = answer else {
+                    return None;
+                };
+                (needed.len() == references.len()).then_some(needed)
+            };
+            answers.append(&mut self.ask(writer, &request, read).await?);
+        }
+        Some(answers)
+    }
+
+    /// Lets any connected member add a reference, because this node is a limited member. Returns
+    /// whether one has.
+    pub(crate) async fn ask_to_refer(
+        &self,
+        file: &Key,
+        reference: FileReference,
+        patience: Duration,
+    ) -> bool {
+        let request = ContentRequest::Refer(file.clone(), reference);
+        let read = |answer: ContentAnswer<'_>| {
+            let is_added = matches!(answer, ContentAnswer::Referred(true));
+            is_added.then_some(())
+        };
+        let asked = async {
+            for member in self.0.net.connected() {
+                if self.ask(member, &request, read).await.is_some() {
+                    return true;
+                }
+            }
+            false
+        };
+        timeout(patience, asked).await.unwrap_or_default()
+    }
+
+    /// Asks connected members how many of all should keep a content, because this node is a limited
+    /// member. Returns `None` if this is unknown.
+    pub(crate) async fn ask_for_copies(&self, id: ContentId) -> Option<u8> {
+        let request = ContentRequest::Copies(vec![id.root]);
+        let read = |answer: ContentAnswer<'_>| {
+            let ContentAnswer::Copies(copies) = answer else {
+                return None;
+            };
+            copies.first().copied().flatten()
+        };
+        let asked = async {
+            for member in self.0.net.connected() {
+                let copies = self.ask(member, &request, read).await;
+                if copies.is_some() {
+                    return copies;
+                }
+            }
+            None
+        };
+        timeout(ANSWERS_WITHIN, asked).await.ok().flatten()
+    }
+
+    async fn ask<T>(
+        &self,
+        member: NodeId,
+        request: &ContentRequest,
+        read: impl Fn(ContentAnswer<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let mut stream = self.stream_to(member).await?;
+        let asked = async {
+            stream.sender.send(&request.encode()).await.ok()?;
+            let answer = stream.receiver.next().await.ok()??;
+            read(ContentAnswer::decode(&answer).ok()?)
+        };
+        timeout(ANSWERS_WITHIN, asked).await.ok().flatten()
+    }
+
+    /// Opens a stream to a member, whose link may be waking.
+    async fn stream_to(&self, member: NodeId) -> Option<ContentStream> {
+        let until = Instant::now() + WAKES_WITHIN;
+        while !self.0.net.connected().contains(&member) {
+            if Instant::now() >= until {
+                return None;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        let stream = self.0.net.open_content_stream(member);
+        timeout(WAKES_WITHIN, stream).await.ok()?.ok()
+    }
+}

@@ -1,0 +1,126 @@
+//! Requests that the part of the node above the transfer answers, because it knows the members and
+//! the references of files.
+
+use std::time::Duration;
+
+use meshwork_membership::NodeId;
+use meshwork_store::content::ContentId;
+use meshwork_store::file_value::FileReference;
+use meshwork_sync::Key;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::Contents;
+use super::message::{KeepAnswer, KeepWish, WrittenReference};
+
+/// A request about contents, with the channel for its answer.
+#[derive(Debug)]
+pub(crate) enum HolderErrand {
+    /// A member asks whether this node keeps contents, or can take them.
+    Keep {
+        from: NodeId,
+        wishes: Vec<(ContentId, KeepWish)>,
+        answer: oneshot::Sender<Vec<KeepAnswer>>,
+    },
+    /// A member asks which references of this node its files may still need.
+    Needed {
+        references: Vec<WrittenReference>,
+        answer: oneshot::Sender<Vec<bool>>,
+    },
+    /// A limited member asks for a reference to be added.
+    Refer {
+        from: NodeId,
+        file: Key,
+        reference: FileReference,
+        answer: oneshot::Sender<bool>,
+    },
+    /// A limited member asks how many members should keep contents.
+    Copies {
+        roots: Vec<[u8; 32]>,
+        answer: oneshot::Sender<Vec<Option<u8>>>,
+    },
+    /// A file of this node refers to a content.
+    Protect(ContentId),
+    /// The user needs a content on this node no more.
+    Spare(ContentId),
+    /// Return the members that probably have a content, best first.
+    Holders {
+        id: ContentId,
+        answer: oneshot::Sender<Vec<NodeId>>,
+    },
+    /// Count the contents that are on their way to other members, or that wait for one.
+    Undelivered(oneshot::Sender<usize>),
+    /// The node is about to leave the mesh: let other members keep its contents. The answer is the
+    /// number of contents that only this node has.
+    HandOver {
+        patience: Duration,
+        answer: oneshot::Sender<usize>,
+    },
+}
+
+/// Maximum number of errands that wait.
+pub(super) const ERRANDS_MAX: usize = 1_024;
+
+impl Contents {
+    /// Lets other members keep a content that a file of this node refers to now. If too many
+    /// contents wait, the next regular look at this one has the same effect.
+    pub(crate) fn protect(&self, id: ContentId) {
+        if self.0.errands.try_send(HolderErrand::Protect(id)).is_err() {
+            tracing::debug!(content = %id, "a new content is copied to other members later");
+        }
+    }
+
+    /// Deletes a content on this node soon, because its user needs the space, if other members
+    /// keep it. Otherwise the content stays.
+    pub fn spare(&self, id: ContentId) {
+        if self.0.store.has_whole(id) {
+            // If too many errands wait, the content stays until the cache is full.
+            drop(self.0.errands.try_send(HolderErrand::Spare(id)));
+        }
+    }
+
+    /// Returns the members that probably have a content, best first.
+    pub(crate) async fn likely_holders(&self, id: ContentId) -> Vec<NodeId> {
+        let errand = |answer| HolderErrand::Holders { id, answer };
+        let holders = run_errand(&self.0.errands, errand).await;
+        holders.unwrap_or_default()
+    }
+
+    /// Returns the number of contents that this node still has to copy to other members.
+    pub async fn undelivered(&self) -> usize {
+        run_errand(&self.0.errands, HolderErrand::Undelivered)
+            .await
+            .unwrap_or_default()
+    }
+
+    /// Lets other members keep the contents of this node, because it is about to leave. Returns the
+    /// number of contents that only this node has, or `None` if [`stay`](Self::stay) has cancelled
+    /// the call.
+    pub(crate) async fn hand_over(&self, patience: Duration) -> Option<usize> {
+        let stays = CancellationToken::new();
+        *self.0.leaving.lock() = Some(stays.clone());
+        let errand = |answer| HolderErrand::HandOver { patience, answer };
+        let left = tokio::select! {
+            () = stays.cancelled() => None,
+            left = run_errand(&self.0.errands, errand) => Some(left.unwrap_or_default()),
+        };
+        self.0.leaving.lock().take();
+        left
+    }
+
+    /// Cancels [`hand_over`](Self::hand_over). Returns whether it was in progress.
+    pub(crate) fn stay(&self) -> bool {
+        let leaving = self.0.leaving.lock().take();
+        leaving.inspect(CancellationToken::cancel).is_some()
+    }
+}
+
+/// Sends an errand and waits for its answer. Returns `None` if the node stops.
+pub(super) async fn run_errand<T>(
+    errands: &mpsc::Sender<HolderErrand>,
+    errand: impl FnOnce(oneshot::Sender<T>) -> HolderErrand,
+) -> Option<T> {
+    let (answer, answered) = oneshot::channel();
+    errands.send(errand(answer)).await.ok()?;
+    answered.await.ok()
+}

@@ -1,0 +1,236 @@
+//! The messages about contents between two members.
+//!
+//! The side that has opened the stream sends requests, and the other side answers them in their
+//! order. A later version has another name of the protocol.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use meshwork_store::content::{ContentId, ContentPart, GroupRanges, PageId};
+use meshwork_store::file_value::FileReference;
+use meshwork_sync::Key;
+use serde::{Deserialize, Serialize};
+
+/// A request to a member that may have a content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ContentRequest {
+    /// Return the groups that the member has of each content.
+    Held(Vec<ContentId>),
+    /// Return a page of hashes.
+    Page(ContentId, PageId),
+    /// Return consecutive groups: the first one, and their number.
+    Groups(ContentId, u64, u64),
+    /// Does the member keep these contents, or can it take them?
+    Keep(Vec<(ContentId, KeepWish)>),
+    /// Which of these references, which the member has written, may its files still need?
+    Needed(Vec<WrittenReference>),
+    /// Add the reference of a file that the asking member may write. It is a limited member, whose
+    /// own references other members refuse.
+    Refer(Key, FileReference),
+    /// How many members should keep the contents with these hashes? A limited member cannot read
+    /// the references itself.
+    Copies(Vec<[u8; 32]>),
+}
+
+/// The reference of a version of a file, for the member that has written it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenReference {
+    pub(crate) file: Key,
+    pub(crate) reference: FileReference,
+}
+
+/// A question to a member about a content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum KeepWish {
+    /// Does the member keep the content?
+    Tell,
+    /// Fetch the content if the member does not have it.
+    Take,
+}
+
+/// The answer of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeepAnswer {
+    /// The member has the whole content. It will not delete it before enough others have promised
+    /// to keep it.
+    Keeps,
+    /// The member fetches the content.
+    Takes,
+    /// The member is busy. Ask again later.
+    Later,
+    /// The member does not have the content, and has no room for it.
+    Lacks,
+}
+
+/// The answer to a request, or a part of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ContentAnswer<'a> {
+    /// The ranges of groups for each content of the request, at most [`RANGES_MAX`] each.
+    Held(Vec<Vec<(u64, u64)>>),
+    /// The page.
+    Page(#[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
+    /// The next groups, up to [`PIECE_GROUPS`]. Further ones follow in their own answers.
+    Groups(#[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
+    /// The member does not have the page, or the next group.
+    Lacks,
+    /// An answer for each content of the request.
+    Keep(Vec<KeepAnswer>),
+    /// Whether each of the references may still be needed.
+    Needed(Vec<bool>),
+    /// Whether the reference was added.
+    Referred(bool),
+    /// The number of copies for each hash: 0 if no file refers to it, and nothing if this is
+    /// unknown.
+    Copies(Vec<Option<u8>>),
+}
+
+/// The message of a peer is malformed or exceeds a limit. Close the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the peer has sent a malformed message about a content")]
+pub(super) struct MalformedContent;
+
+/// Maximum number of contents in one request.
+pub(super) const CONTENTS_MAX: usize = 256;
+/// Maximum number of references in one request.
+pub(super) const REFERENCES_MAX: usize = 32;
+/// Maximum number of ranges of one content in an answer. Groups of further ranges count as missing.
+pub(super) const RANGES_MAX: usize = 256;
+/// Number of groups in one frame: 256 KiB. Other frames wait for it.
+pub(super) const PIECE_GROUPS: u64 = 16;
+/// Maximum number of groups in one request: 16 MiB.
+const GROUPS_MAX: u64 = 1_024;
+
+impl ContentRequest {
+    /// Returns the request for a part of a content.
+    pub(super) const fn of(id: ContentId, part: ContentPart) -> Self {
+        match part {
+            ContentPart::Page(page) => Self::Page(id, page),
+            ContentPart::Groups { first, count } => Self::Groups(id, first, count),
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, MalformedContent> {
+        let request = decode(bytes)?;
+        let fits = match &request {
+            Self::Held(contents) => contents.len() <= CONTENTS_MAX,
+            Self::Page(id, _) => id.is_valid(),
+            Self::Groups(id, first, count) => {
+                let end = first.checked_add(*count);
+                id.is_valid()
+                    && (1..=GROUPS_MAX).contains(count)
+                    && end.is_some_and(|end| end <= id.shape().groups())
+            }
+            Self::Keep(wishes) => {
+                wishes.len() <= CONTENTS_MAX && wishes.iter().all(|(id, _)| id.is_valid())
+            }
+            Self::Needed(references) => {
+                let is_key = |written: &WrittenReference| written.file.check().is_ok();
+                references.len() <= REFERENCES_MAX && references.iter().all(is_key)
+            }
+            Self::Refer(file, _) => file.check().is_ok(),
+            Self::Copies(roots) => roots.len() <= REFERENCES_MAX,
+        };
+        fits.then_some(request).ok_or(MalformedContent)
+    }
+}
+
+impl<'a> ContentAnswer<'a> {
+    /// Returns the answer about the groups that a member has of some contents.
+    pub(super) fn held<'s>(contents: impl Iterator<Item = &'s GroupRanges>) -> Self {
+        let ranges = contents.map(|held| {
+            let ranges = held.iter().take(RANGES_MAX);
+            ranges.map(|range| (range.start, range.end)).collect()
+        });
+        Self::Held(ranges.collect())
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub(super) fn decode(bytes: &'a Bytes) -> Result<Self, MalformedContent> {
+        decode(bytes)
+    }
+}
+
+fn encode(message: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(message).expect("lists and bytes have known lengths")
+}
+
+fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MalformedContent> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((message, [])) => Ok(message),
+        Ok(_) | Err(_) => Err(MalformedContent),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshwork_store::file_value::ReferenceId;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ID: ContentId = ContentId {
+        root: [7; 32],
+        bytes: 100_000,
+    };
+
+    #[test]
+    fn messages_round_trip_and_long_ones_are_refused() {
+        let part = ContentPart::Groups { first: 2, count: 5 };
+        let request = ContentRequest::of(ID, part);
+        assert_eq!(ContentRequest::decode(&request.encode()), Ok(request));
+        let beyond = ContentPart::Groups { first: 2, count: 6 };
+        let beyond = ContentRequest::of(ID, beyond).encode();
+        assert_eq!(ContentRequest::decode(&beyond), Err(MalformedContent));
+        let file = Key::parse("photos/a.png").unwrap();
+        let id = ReferenceId([5; 16]);
+        let reference = FileReference { root: ID.root, id };
+        let written = WrittenReference {
+            file: file.clone(),
+            reference,
+        };
+        for request in [
+            ContentRequest::Keep(vec![(ID, KeepWish::Tell), (ID, KeepWish::Take)]),
+            ContentRequest::Needed(vec![written]),
+            ContentRequest::Refer(file, reference),
+            ContentRequest::Copies(vec![ID.root; REFERENCES_MAX]),
+        ] {
+            assert_eq!(ContentRequest::decode(&request.encode()), Ok(request));
+        }
+        let many = ContentRequest::Held(vec![ID; CONTENTS_MAX + 1]).encode();
+        assert_eq!(ContentRequest::decode(&many), Err(MalformedContent));
+        let answers = [
+            ContentAnswer::held([GroupRanges::of(3..9)].iter()),
+            ContentAnswer::Groups(vec![7; 300_000].into()),
+            ContentAnswer::Lacks,
+            ContentAnswer::Keep(vec![KeepAnswer::Keeps, KeepAnswer::Later]),
+            ContentAnswer::Needed(vec![true, false]),
+            ContentAnswer::Referred(true),
+            ContentAnswer::Copies(vec![None, Some(0), Some(2)]),
+        ];
+        for answer in answers {
+            let bytes = Bytes::from(answer.encode());
+            assert_eq!(ContentAnswer::decode(&bytes), Ok(answer));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_decode_or_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            if let Ok(request) = ContentRequest::decode(&bytes) {
+                prop_assert!(ContentRequest::decode(&request.encode()).is_ok());
+            }
+            let bytes = Bytes::from(bytes);
+            if let Ok(answer) = ContentAnswer::decode(&bytes) {
+                let again = Bytes::from(answer.encode());
+                prop_assert_eq!(ContentAnswer::decode(&again), Ok(answer.clone()));
+            }
+        }
+    }
+}

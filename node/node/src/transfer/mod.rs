@@ -1,0 +1,328 @@
+//! Copies the content of files between members.
+//!
+//! Each node [serves](serve) the contents that it has to the other members. A node that lacks a
+//! content, or a part that a reader needs, [fetches](fetch) it from several members at once. The
+//! [plan](meshwork_store::content::FetchPlan) divides the work between them, and each piece is verified
+//! before it is stored, so that a member cannot do more than waste time.
+//!
+//! A content is served to every member that knows its address. An address cannot be guessed, and only
+//! readers of a file learn it.
+//!
+//! Questions about the members that should keep a content, and about its references, are
+//! [passed on](errand) to the part of the node that looks after contents.
+//!
+//! **Limits.** A node fetches eight contents at the same time, each from up to eight members, and
+//! asks each of them for at most 4 MiB in advance. It reads eight pieces for others at the same time.
+//! Content gives way to all other traffic of its link, and users can [limit it](traffic) further.
+#![doc(hidden)]
+
+mod asking;
+mod errand;
+mod fetch;
+pub(crate) mod figures;
+mod holder;
+pub(crate) mod message;
+mod reader;
+mod serve;
+pub(crate) mod traffic;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use errand::ERRANDS_MAX;
+pub(crate) use errand::HolderErrand;
+use fetch::{Fetch, FetchHandle};
+use figures::ContentFigures;
+pub(crate) use figures::{ContentTotals, DeletedContent};
+use futures::future::join_all;
+use meshwork_base::locked::Locked;
+use meshwork_base::platform::blocking;
+use meshwork_membership::NodeId;
+use meshwork_net::{ContentStream, Net};
+use meshwork_store::content::{
+    ContentId, ContentStore, GroupRanges, KeptNamespaces, NewContent, StoreContent,
+};
+use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
+pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
+pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
+use serve::{ContentServer, ServedContents};
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use traffic::ContentTraffic;
+
+use crate::setup::settings::Settings;
+
+/// The contents of a node, and the members from which it fetches others.
+///
+/// Clones refer to the same contents.
+#[derive(Clone, Debug)]
+pub struct Contents(Arc<ContentsState>);
+
+#[derive(Debug)]
+struct ContentsState {
+    store: Arc<ContentStore>,
+    net: Net,
+    /// The fetches in progress, which end with their last reader.
+    fetches: Locked<BTreeMap<ContentId, Weak<FetchHandle>>>,
+    /// Permits for fetches.
+    slots: Arc<Semaphore>,
+    errands: mpsc::Sender<HolderErrand>,
+    /// The errands, until the part of the node that runs them has started.
+    new_errands: Locked<Option<mpsc::Receiver<HolderErrand>>>,
+    /// Cancels the handover of a node that is about to leave the mesh.
+    leaving: Locked<Option<CancellationToken>>,
+    figures: Arc<ContentFigures>,
+    traffic: Arc<ContentTraffic>,
+    /// The namespaces whose files are all stored on this node.
+    kept: KeptNamespaces,
+    /// Notified when the node has received news about a member.
+    members_changed: Notify,
+    stop: CancellationToken,
+}
+
+/// The places of a content.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ContentPlaces {
+    /// The number of bytes on this node.
+    pub here_bytes: u64,
+    /// The number of connected members that have the whole content.
+    pub others: usize,
+}
+
+/// Maximum number of contents that are fetched at the same time.
+const FETCHES_MAX: usize = 8;
+/// Maximum number of members that are asked at the same time for the contents that they have.
+const ASKED_AT_ONCE: usize = 64;
+/// The time for a member to say which contents it has.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
+
+impl Contents {
+    /// Opens the contents in a data folder, and serves them to other members until the network
+    /// stops.
+    pub(crate) fn start(data_folder: &Path, net: Net, settings: &Settings) -> Self {
+        let stop = net.stopping();
+        let store = Arc::new(ContentStore::new(data_folder));
+        store.clean_uploads();
+        let (errands, new_errands) = mpsc::channel(ERRANDS_MAX);
+        let figures = Arc::new(ContentFigures::default());
+        let traffic = Arc::new(ContentTraffic::new(settings));
+        if let Some(requests) = net.take_content_requests() {
+            let server = ContentServer::new(ServedContents {
+                store: Arc::clone(&store),
+                errands: errands.clone(),
+                figures: Arc::clone(&figures),
+                traffic: Arc::clone(&traffic),
+            });
+            tokio::spawn(serve_all(server, requests, stop.clone()));
+        }
+        Self(Arc::new(ContentsState {
+            store,
+            net,
+            fetches: Locked::default(),
+            slots: Arc::new(Semaphore::new(FETCHES_MAX)),
+            errands,
+            new_errands: Locked::new(Some(new_errands)),
+            leaving: Locked::default(),
+            figures,
+            traffic,
+            kept: KeptNamespaces::read(data_folder),
+            members_changed: Notify::new(),
+            stop,
+        }))
+    }
+
+    /// Returns the errands of this node and of other members, once.
+    pub(crate) fn take_errands(&self) -> Option<mpsc::Receiver<HolderErrand>> {
+        self.0.new_errands.lock().take()
+    }
+
+    pub fn store(&self) -> &Arc<ContentStore> {
+        &self.0.store
+    }
+
+    pub(crate) fn figures(&self) -> &ContentFigures {
+        &self.0.figures
+    }
+
+    pub fn traffic(&self) -> &ContentTraffic {
+        &self.0.traffic
+    }
+
+    /// Returns the namespaces whose files are all stored on this node.
+    pub fn kept(&self) -> &KeptNamespaces {
+        &self.0.kept
+    }
+
+    /// Notes that the node has received news about a member.
+    pub(crate) fn note_member(&self) {
+        self.0.members_changed.notify_one();
+    }
+
+    /// Waits for news about members.
+    pub(crate) async fn members_changed(&self) {
+        self.0.members_changed.notified().await;
+    }
+
+    /// Stores all files of a namespace on this node from now on.
+    pub(crate) async fn keep_files(&self, namespace: String) -> io::Result<()> {
+        let state = Arc::clone(&self.0);
+        blocking(move || state.kept.add(&namespace)).await?
+    }
+
+    /// Ends this. Returns whether the node has stored them all.
+    pub(crate) async fn let_files_go(&self, namespace: String) -> io::Result<bool> {
+        let state = Arc::clone(&self.0);
+        blocking(move || state.kept.remove(&namespace)).await?
+    }
+
+    /// Returns a token that is cancelled when the node stops.
+    pub(crate) fn stopping(&self) -> CancellationToken {
+        self.0.stop.clone()
+    }
+
+    /// Begins an upload, or continues the one with this name.
+    pub(crate) async fn receive(
+        &self,
+        upload: Option<Vec<u8>>,
+    ) -> Result<NewContent, StoreContent> {
+        let store = Arc::clone(&self.0.store);
+        blocking(move || store.receive(upload.as_deref())).await?
+    }
+
+    /// Refuses bytes for which the disk has no room.
+    pub(crate) async fn check_room(&self, bytes: u64) -> Result<(), StoreContent> {
+        let store = Arc::clone(&self.0.store);
+        blocking(move || store.check_room(bytes)).await?
+    }
+
+    /// Returns the number of bytes for which the disk has room.
+    pub async fn free_bytes(&self) -> io::Result<u64> {
+        let store = Arc::clone(&self.0.store);
+        blocking(move || store.free_bytes()).await
+    }
+
+    /// Returns a reader of a content, wherever it is.
+    pub(crate) async fn open(&self, id: ContentId) -> io::Result<ContentReader> {
+        let store = Arc::clone(&self.0.store);
+        let opened = blocking(move || {
+            let content = store.find_or_create(id)?;
+            if content.has_all() {
+                store.note_use(id);
+            }
+            Ok::<_, io::Error>(content)
+        });
+        Ok(ContentReader::new(self.clone(), opened.await??))
+    }
+
+    /// Returns the number of bytes that this node has of an upload that can be continued.
+    pub async fn received(&self, upload: Vec<u8>) -> Result<u64, StoreContent> {
+        let store = Arc::clone(&self.0.store);
+        blocking(move || store.received(&upload)).await?
+    }
+
+    /// Returns the places of some contents, in their order.
+    pub async fn places(&self, contents: &[ContentId]) -> Vec<ContentPlaces> {
+        let mut places = Vec::with_capacity(contents.len());
+        for contents in contents.chunks(CONTENTS_MAX) {
+            let store = Arc::clone(&self.0.store);
+            let wanted = contents.to_vec();
+            let here = blocking(move || held_here(&store, &wanted)).await;
+            let here = here.unwrap_or_else(|_| vec![GroupRanges::default(); contents.len()]);
+            let mut found: Vec<ContentPlaces> = contents
+                .iter()
+                .zip(here)
+                .map(|(id, held)| ContentPlaces {
+                    here_bytes: held.iter().map(|groups| id.shape().bytes_of(&groups)).sum(),
+                    others: 0,
+                })
+                .collect();
+            let peers = self.0.net.connected().into_iter().take(ASKED_AT_ONCE);
+            let asked = peers.map(|peer| self.held_by(peer, contents));
+            for answer in join_all(asked).await.into_iter().flatten() {
+                for ((place, id), held) in found.iter_mut().zip(contents).zip(answer) {
+                    let all = 0..id.shape().groups();
+                    place.others += usize::from(held.covers(&all));
+                }
+            }
+            places.append(&mut found);
+        }
+        places
+    }
+
+    /// Asks a member for the groups that it has of some contents.
+    async fn held_by(&self, peer: NodeId, contents: &[ContentId]) -> Option<Vec<GroupRanges>> {
+        let request = ContentRequest::Held(contents.to_vec());
+        let asked = async {
+            let mut stream = self.0.net.open_content_stream(peer).await.ok()?;
+            ask_held(&mut stream, &request).await
+        };
+        let ranges = timeout(ANSWERS_WITHIN, asked).await.ok().flatten()?;
+        let held = ranges.into_iter().zip(contents);
+        let held = held.map(|(ranges, id)| GroupRanges::of_untrusted(ranges, id.shape().groups()));
+        Some(held.collect())
+    }
+
+    /// Returns the fetch of a content, and begins it if there is none.
+    fn fetch(&self, reader: &ContentReader) -> Arc<FetchHandle> {
+        let mut fetches = self.0.fetches.lock();
+        fetches.retain(|_, fetch| fetch.strong_count() > 0);
+        let id = reader.content().id();
+        if let Some(fetch) = fetches.get(&id).and_then(Weak::upgrade) {
+            return fetch;
+        }
+        let fetch = Fetch::begin(self.clone(), Arc::clone(reader.content()));
+        fetches.insert(id, Arc::downgrade(&fetch));
+        fetch
+    }
+}
+
+/// Serves each stream in a task of its own, until the network stops.
+async fn serve_all(
+    server: ContentServer,
+    mut requests: mpsc::Receiver<ContentStream>,
+    stop: CancellationToken,
+) {
+    let store = Arc::clone(server.store());
+    let mut tasks = JoinSet::new();
+    tasks.spawn_blocking(move || store.clean_parts());
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            Some(stream) = requests.recv() => {
+                tasks.spawn(server.clone().serve(stream));
+            }
+            Some(ended) = tasks.join_next() => {
+                if let Err(error) = ended {
+                    tracing::error!(%error, "serving a content ended in a panic");
+                }
+            }
+        }
+    }
+}
+
+/// Asks the other end of a stream for the groups that it has of some contents.
+async fn ask_held(
+    stream: &mut ContentStream,
+    request: &ContentRequest,
+) -> Option<Vec<Vec<(u64, u64)>>> {
+    stream.sender.send(&request.encode()).await.ok()?;
+    let answer = stream.receiver.next().await.ok()??;
+    match ContentAnswer::decode(&answer) {
+        Ok(ContentAnswer::Held(held)) => Some(held),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+/// Returns the groups that this node has of some contents.
+fn held_here(store: &ContentStore, contents: &[ContentId]) -> Vec<GroupRanges> {
+    let held = contents.iter().map(|id| {
+        let found = store.find(*id).ok().flatten();
+        found.map_or_else(GroupRanges::default, |found| found.present())
+    });
+    held.collect()
+}

@@ -1,0 +1,200 @@
+//! Serves contents to other members.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_base::platform::blocking;
+use meshwork_membership::NodeId;
+use meshwork_net::{ContentSender, ContentStream};
+use meshwork_store::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::errand::{HolderErrand, run_errand};
+use super::figures::ContentFigures;
+use super::held_here;
+use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
+use super::traffic::ContentTraffic;
+
+/// Answers the requests on one stream.
+#[derive(Clone, Debug)]
+pub(super) struct ContentServer {
+    served: Arc<ServedContents>,
+    /// Permits for reads from the disk, which all streams share.
+    reads: Arc<Semaphore>,
+    /// The last content that the stream has asked for, so that its file stays open.
+    last: Option<Arc<StoredContent>>,
+}
+
+/// The parts of a node that serve contents to members.
+#[derive(Debug)]
+pub(super) struct ServedContents {
+    pub(super) store: Arc<ContentStore>,
+    pub(super) errands: mpsc::Sender<HolderErrand>,
+    pub(super) figures: Arc<ContentFigures>,
+    pub(super) traffic: Arc<ContentTraffic>,
+}
+
+/// Maximum number of pieces that are read for other members at the same time. It leaves the disk to
+/// the node itself.
+const READS_MAX: usize = 8;
+/// The time without a request after which a stream is closed.
+const IDLE_MAX: Duration = Duration::from_mins(2);
+
+impl ContentServer {
+    pub(super) fn new(served: ServedContents) -> Self {
+        Self {
+            served: Arc::new(served),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            last: None,
+        }
+    }
+
+    pub(super) fn store(&self) -> &Arc<ContentStore> {
+        &self.served.store
+    }
+
+    /// Answers the requests of a stream until it ends.
+    pub(super) async fn serve(mut self, stream: ContentStream) {
+        let ContentStream {
+            peer,
+            mut sender,
+            mut receiver,
+        } = stream;
+        while let Ok(Ok(Some(frame))) = timeout(IDLE_MAX, receiver.next()).await {
+            let request = match ContentRequest::decode(&frame) {
+                Ok(request) => request,
+                Err(error) => return tracing::debug!(%peer, %error, "a stream was closed"),
+            };
+            let answered = self.answer(peer, request, &mut sender).await;
+            if let Err(error) = answered {
+                return tracing::debug!(%peer, %error, "a content was not sent");
+            }
+        }
+    }
+
+    async fn answer(
+        &mut self,
+        from: NodeId,
+        request: ContentRequest,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        match request {
+            ContentRequest::Held(contents) => {
+                let store = Arc::clone(self.store());
+                let held = match self.served.traffic.is_metered() {
+                    true => vec![GroupRanges::default(); contents.len()],
+                    false => self.read(move || held_here(&store, &contents)).await?,
+                };
+                let answer = ContentAnswer::held(held.iter()).encode();
+                sender.send(&answer).await
+            }
+            ContentRequest::Page(id, page) => {
+                let found = match self.find(id).await? {
+                    Some(content) => self.read(move || content.read_page(page)).await?,
+                    None => None,
+                };
+                let answer = found.map_or(ContentAnswer::Lacks, |page| {
+                    ContentAnswer::Page(page.into())
+                });
+                sender.send(&answer.encode()).await
+            }
+            ContentRequest::Groups(id, first, count) => {
+                self.send_groups(id, first..first + count, sender).await
+            }
+            ContentRequest::Keep(wishes) => {
+                let errand = |answer| HolderErrand::Keep {
+                    from,
+                    wishes,
+                    answer,
+                };
+                self.pass_on(errand, ContentAnswer::Keep, sender).await
+            }
+            ContentRequest::Needed(references) => {
+                let errand = |answer| HolderErrand::Needed { references, answer };
+                self.pass_on(errand, ContentAnswer::Needed, sender).await
+            }
+            ContentRequest::Refer(file, reference) => {
+                let errand = |answer| HolderErrand::Refer {
+                    from,
+                    file,
+                    reference,
+                    answer,
+                };
+                self.pass_on(errand, ContentAnswer::Referred, sender).await
+            }
+            ContentRequest::Copies(roots) => {
+                let errand = |answer| HolderErrand::Copies { roots, answer };
+                self.pass_on(errand, ContentAnswer::Copies, sender).await
+            }
+        }
+    }
+
+    async fn send_groups(
+        &mut self,
+        id: ContentId,
+        groups: Range<u64>,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let mut next = groups.start;
+        while next < groups.end {
+            let piece = next..groups.end.min(next + PIECE_GROUPS);
+            next = piece.end;
+            let content = self.find(id).await?;
+            let content = content.filter(|content| content.has(&piece));
+            let Some(content) = content else {
+                return sender.send(&ContentAnswer::Lacks.encode()).await;
+            };
+            // The receiver verifies the bytes, too. But only this check makes a holder notice that
+            // its copy is damaged, so that it stops counting as a copy and is repaired.
+            let bytes = match self.read(move || content.read(piece)).await? {
+                Ok(bytes) => bytes,
+                Err(ReadContent::Missing | ReadContent::Damaged) => {
+                    return sender.send(&ContentAnswer::Lacks.encode()).await;
+                }
+                Err(ReadContent::Io(error)) => return Err(error),
+            };
+            self.served.traffic.sent.wait_for(bytes.len() as u64).await;
+            sender.give_way().await;
+            self.served.figures.note_sent(bytes.len() as u64);
+            let answer = ContentAnswer::Groups(bytes.into()).encode();
+            sender.send(&answer).await?;
+        }
+        Ok(())
+    }
+
+    /// Passes on a request that is not about the bytes of contents, and sends the answer.
+    async fn pass_on<T>(
+        &self,
+        errand: impl FnOnce(oneshot::Sender<T>) -> HolderErrand,
+        as_answer: fn(T) -> ContentAnswer<'static>,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let answer = run_errand(&self.served.errands, errand).await;
+        let answer = answer.map_or(ContentAnswer::Lacks, as_answer);
+        sender.send(&answer.encode()).await
+    }
+
+    /// Returns a content if this node has any of it, and may send it.
+    async fn find(&mut self, id: ContentId) -> io::Result<Option<Arc<StoredContent>>> {
+        if self.served.traffic.is_metered() {
+            return Ok(None);
+        }
+        if self.last.as_ref().is_none_or(|last| last.id() != id) {
+            let store = Arc::clone(self.store());
+            self.last = self.read(move || store.find(id)).await??;
+        }
+        Ok(self.last.clone())
+    }
+
+    /// Reads from the disk when it is this stream's turn.
+    async fn read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let _turn = self.reads.acquire().await.map_err(io::Error::other)?;
+        blocking(work).await
+    }
+}

@@ -1,0 +1,399 @@
+//! Values in JSON.
+#![doc(hidden)]
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use data_encoding::BASE64;
+use meshwork_crdt::{
+    ActorSeed, CausalContext, Dot, Hlc, Kind, Merges, Object, OrMap, ReplicaId, Text, Value,
+};
+use meshwork_sync::Found;
+use serde::{Serialize, Serializer};
+use serde_json::Value as Json;
+
+use super::answers::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
+use super::bytes::Bytes;
+use super::contents;
+use crate::Mesh;
+
+/// Returns the answer for a key, which consists of the namespace and the name.
+pub fn shown_key<'a>(
+    key: &'a [u8],
+    found: &'a Found,
+    reader: ValueReader<'a>,
+) -> KeyAnswer<'a, ShownValue<'a>> {
+    KeyAnswer {
+        key: Bytes(key.into()),
+        values: shown_values(&found.object, reader),
+        answered: found.answered,
+        expires_at_ms: found.object.expires_ms(),
+        stale: found.stale,
+    }
+}
+
+pub fn shown_values<'a>(object: &'a Object, reader: ValueReader<'a>) -> Vec<ShownValue<'a>> {
+    let show = |value| ShownValue {
+        value,
+        version: object.version(),
+        reader,
+    };
+    object.values().map(show).collect()
+}
+
+/// Whether it can take long to show a value of this kind, because a document is built, a list is
+/// sorted, or a merge function of the application is called.
+pub const fn is_slow(kind: Kind) -> bool {
+    match kind {
+        Kind::Document | Kind::Map | Kind::Sequence | Kind::Custom(_) => true,
+        Kind::Flag
+        | Kind::DwFlag
+        | Kind::Counter
+        | Kind::GCounter
+        | Kind::BoundedCounter
+        | Kind::Max
+        | Kind::Min
+        | Kind::Expiry
+        | Kind::Register
+        | Kind::Fenced
+        | Kind::Set
+        | Kind::GSet
+        | Kind::RwSet
+        | Kind::Unknown(..) => false,
+    }
+}
+
+/// The node that shows a value. Some parts of an answer depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct ValueReader<'a> {
+    /// The replica for which rights on a bounded counter are shown.
+    replica: ReplicaId,
+    /// The merge functions of the application.
+    merges: &'a Merges,
+}
+
+impl<'a> ValueReader<'a> {
+    pub fn of(mesh: &'a Mesh) -> Self {
+        Self {
+            replica: mesh.replica(),
+            merges: &mesh.running.merges,
+        }
+    }
+}
+
+/// A value, which becomes a [`KeyValue`] when it is written.
+#[derive(Debug)]
+pub struct ShownValue<'a> {
+    value: &'a Value,
+    /// The version of the object that contains the value.
+    version: &'a CausalContext,
+    reader: ValueReader<'a>,
+}
+
+/// The value itself. Its form depends on the kind.
+#[derive(Default, Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    #[default]
+    Null,
+    Flag(bool),
+    Number(i128),
+    Count(u128),
+    Data(Bytes<'a>),
+    Elements(Vec<Bytes<'a>>),
+    List(Vec<ListElement<'a>>),
+    Fields(ShownFields<'a>),
+    Document(Json),
+}
+
+impl Serialize for ShownValue<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.answer().serialize(serializer)
+    }
+}
+
+impl<'a> ShownValue<'a> {
+    fn answer(&self) -> KeyValue<'a, Content<'a>> {
+        let mut shown = KeyValue {
+            kind: self.value.kind().to_string(),
+            ..KeyValue::default()
+        };
+        shown.value = Some(match self.value {
+            Value::Flag(flag) => Content::Flag(flag.is_enabled()),
+            Value::DwFlag(flag) => Content::Flag(flag.is_enabled()),
+            Value::Counter(counter) => Content::Number(counter.value()),
+            Value::GCounter(counter) => Content::Count(counter.value()),
+            Value::BoundedCounter(counter) => {
+                shown.rights = Some(counter.rights(self.reader.replica));
+                Content::Count(counter.value())
+            }
+            Value::Max(max) => number(max.value()),
+            Value::Min(min) => number(min.value()),
+            Value::Expiry(expiry) => number(expiry.latest_ms()),
+            Value::Register(register) => {
+                shown.siblings = list(register.siblings().map(|(_, _, value)| value));
+                if shown.siblings.len() > 1 {
+                    let origin = |(dot, hlc, _): (Dot, Hlc, _)| ValueOrigin {
+                        replica: dot.replica.to_string(),
+                        at_ms: hlc.wall_ms(),
+                    };
+                    shown.written = register.siblings().map(origin).collect();
+                }
+                data(register.latest())
+            }
+            Value::Fenced(fenced) => {
+                let (token, value) = fenced.value().unzip();
+                shown.token = token;
+                data(value)
+            }
+            Value::Set(set) => Content::Elements(list(set.iter())),
+            Value::GSet(set) => Content::Elements(list(set.iter())),
+            Value::RwSet(set) => Content::Elements(list(set.iter())),
+            Value::Sequence(sequence) => {
+                let element = |(name, value): (Dot, &'a [u8])| ListElement {
+                    element: name.to_string(),
+                    value: Bytes(value.into()),
+                };
+                Content::List(sequence.elements().into_iter().map(element).collect())
+            }
+            Value::Map(fields) => {
+                let (text, other) = self.fields(fields);
+                shown.fields_base64 = (!other.is_empty()).then_some(Content::Fields(other));
+                Content::Fields(text)
+            }
+            Value::Document(document) => {
+                let text = Text::open(document, self.version, READER);
+                Content::Document(contents::shown(&text))
+            }
+            Value::Custom(tag, custom) => {
+                let payloads = custom.payloads();
+                shown.payloads = payloads.map(|(_, it)| Bytes(it.into())).collect();
+                match custom.joined(*tag, self.reader.merges) {
+                    Some(joined) => Content::Data(Bytes(joined.into())),
+                    None => return shown,
+                }
+            }
+            // Only a later release can show the contents of an unknown kind.
+            Value::Unknown(..) => return shown,
+        });
+        shown
+    }
+
+    /// Returns the fields of a map. In JSON each name occurs once and is valid UTF-8. So values of
+    /// other kinds under the same name follow the first one, and fields with other names are
+    /// returned apart, with their names in base64.
+    fn fields(&self, fields: &'a OrMap) -> (ShownFields<'a>, ShownFields<'a>) {
+        let (mut text, mut other) = (ShownFields::new(), ShownFields::new());
+        for (_, name, value) in fields.fields() {
+            let field = match std::str::from_utf8(name) {
+                Ok(name) => text.entry(name.into()),
+                Err(_) => other.entry(BASE64.encode(name).into()),
+            };
+            field.or_default().0.push(Self { value, ..*self });
+        }
+        (text, other)
+    }
+}
+
+type ShownFields<'a> = BTreeMap<Cow<'a, str>, ShownField<'a>>;
+
+/// The values of all kinds under one name. The list is never empty.
+#[derive(Default)]
+struct ShownField<'a>(Vec<ShownValue<'a>>);
+
+impl Serialize for ShownField<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut values = self.0.iter().map(ShownValue::answer);
+        let first = values.next().unwrap_or_default();
+        let also = values.collect();
+        KeyValue { also, ..first }.serialize(serializer)
+    }
+}
+
+fn number<'a>(number: Option<impl Into<i128>>) -> Content<'a> {
+    number.map_or(Content::Null, |number| Content::Number(number.into()))
+}
+
+fn data(value: Option<&Vec<u8>>) -> Content<'_> {
+    value.map_or(Content::Null, |value| Content::Data(Bytes(value.into())))
+}
+
+fn list<'a>(values: impl Iterator<Item = &'a Vec<u8>>) -> Vec<Bytes<'a>> {
+    values.map(|value| Bytes(value.into())).collect()
+}
+
+/// An actor seed for reading only. No change is written with it.
+const READER: ActorSeed = ActorSeed::new(ReplicaId::from_bytes([0; 8]), 0);
+
+#[cfg(test)]
+mod tests {
+    use meshwork_crdt::{Kind, Limits, Op, Stamp};
+
+    use super::*;
+
+    fn object(replica: [u8; 8], ops: &[Op]) -> Object {
+        let mut object = Object::new();
+        for (counter, op) in (1..).zip(ops) {
+            let stamp = Stamp {
+                dot: Dot::new(ReplicaId::from_bytes(replica), counter),
+                claim_after: None,
+                hlc: Hlc::default(),
+            };
+            object.join(&object.apply(&stamp, op, &Merges::default()).unwrap());
+        }
+        object
+    }
+
+    fn shown(object: &Object) -> String {
+        let mut merges = Merges::default();
+        merges.register_fn(7, |a, b| Ok(a.max(b).to_vec()));
+        let reader = ValueReader {
+            replica: ReplicaId::from_bytes(*b"replicaA"),
+            merges: &merges,
+        };
+        let found = Found {
+            object: object.clone(),
+            answered: 1,
+            stale: false,
+        };
+        serde_json::to_string(&shown_key(b"n/k", &found, reader)).unwrap()
+    }
+
+    fn field(name: &[u8], kind: Kind, op: Op) -> Op {
+        Op::Field {
+            name: name.to_vec(),
+            kind,
+            op: Box::new(op),
+        }
+    }
+
+    #[test]
+    fn values_are_shown_by_kind() {
+        let put = object(*b"replicaA", &[Op::Put(vec![0xff])]);
+        assert_eq!(
+            shown(&put),
+            r#"{"key":"n/k","values":[{"kind":"register","value":{"base64":"/w=="},"siblings":[{"base64":"/w=="}]}],"answered":1}"#
+        );
+        let bytes = |text: &str| text.as_bytes().to_vec();
+        let insert = |value| Op::InsertAfter {
+            after: None,
+            value: bytes(value),
+        };
+        let fenced = Op::PutFenced {
+            token: u64::MAX,
+            value: bytes("v"),
+        };
+        let merge = |tag, payload| Op::Merge {
+            tag,
+            payload: bytes(payload),
+        };
+        let cases = [
+            (
+                vec![Op::Insert(bytes("b")), Op::Insert(bytes("a"))],
+                r#"{"kind":"set","value":["a","b"]}"#,
+            ),
+            (
+                vec![Op::Gather(bytes("b"))],
+                r#"{"kind":"g-set","value":["b"]}"#,
+            ),
+            (
+                vec![Op::Admit(bytes("b")), Op::Ban(bytes("a"))],
+                r#"{"kind":"rw-set","value":["b"]}"#,
+            ),
+            (vec![Op::Enable], r#"{"kind":"flag","value":true}"#),
+            (
+                vec![Op::Switch(false)],
+                r#"{"kind":"dw-flag","value":false}"#,
+            ),
+            (vec![Op::Max(-3)], r#"{"kind":"max","value":-3}"#),
+            (
+                vec![Op::Min(i64::MIN)],
+                r#"{"kind":"min","value":-9223372036854775808}"#,
+            ),
+            (
+                vec![fenced],
+                r#"{"kind":"fenced","value":"v","token":18446744073709551615}"#,
+            ),
+            (
+                vec![Op::Deposit(5), Op::Withdraw(2)],
+                r#"{"kind":"bounded-counter","value":3,"rights":3}"#,
+            ),
+            (
+                vec![insert("b"), insert("a")],
+                r#"{"kind":"sequence","value":[{"element":"7265706c69636141:2","value":"a"},{"element":"7265706c69636141:1","value":"b"}]}"#,
+            ),
+            (
+                vec![merge(7, "a"), merge(7, "b")],
+                r#"{"kind":"custom:7","value":"b","payloads":["a","b"]}"#,
+            ),
+            (
+                vec![merge(8, "a")],
+                r#"{"kind":"custom:8","payloads":["a"]}"#,
+            ),
+        ];
+        for (ops, value) in cases {
+            let shown = shown(&object(*b"replicaA", &ops));
+            assert!(shown.contains(&format!(r#""values":[{value}]"#)), "{shown}");
+        }
+    }
+
+    #[test]
+    fn rights_are_those_of_the_node_that_is_asked() {
+        let counter = object(*b"replicaB", &[Op::Deposit(5)]);
+        assert!(shown(&counter).contains(r#""value":5,"rights":0"#));
+    }
+
+    #[test]
+    fn concurrent_values_are_shown_with_their_writers() {
+        let mut register = object(*b"replicaA", &[Op::Put(b"a".to_vec())]);
+        register.join(&object(*b"replicaB", &[Op::Put(b"b".to_vec())]));
+        let written = r#""siblings":["a","b"],"written":[{"replica":"7265706c69636141","at_ms":0},{"replica":"7265706c69636142","at_ms":0}]"#;
+        assert!(shown(&register).contains(written));
+    }
+
+    #[test]
+    fn of_kinds_of_later_releases_the_name_is_shown() {
+        let mut bytes = object(*b"replicaA", &[Op::Switch(true)]).encode();
+        let flag = bytes.iter().rposition(|byte| *byte == 7).unwrap();
+        bytes[flag] = 77;
+        let later = Object::decode(&bytes, &Limits::DEFAULT).unwrap();
+        assert!(shown(&later).contains(r#""values":[{"kind":"unknown:77"}]"#));
+    }
+
+    #[test]
+    fn counters_beyond_64_bits_are_shown_exactly() {
+        let mut counter = object(*b"replicaA", &[Op::Add(i64::MAX)]);
+        for replica in [*b"replicaB", *b"replicaC"] {
+            counter.join(&object(replica, &[Op::Add(i64::MAX)]));
+        }
+        let sum = 3 * i128::from(i64::MAX);
+        assert!(shown(&counter).contains(&format!(r#"{{"kind":"counter","value":{sum}}}"#)));
+        let mut counter = object(*b"replicaA", &[Op::Increase(u64::MAX)]);
+        counter.join(&object(*b"replicaB", &[Op::Increase(1)]));
+        let sum = u128::from(u64::MAX) + 1;
+        assert!(shown(&counter).contains(&format!(r#"{{"kind":"g-counter","value":{sum}}}"#)));
+    }
+
+    #[test]
+    fn no_field_of_a_map_is_hidden() {
+        let map = object(
+            *b"replicaA",
+            &[
+                field(b"f", Kind::Flag, Op::Enable),
+                field(b"f", Kind::Counter, Op::Add(2)),
+                field(b"\xff", Kind::Counter, Op::Add(7)),
+            ],
+        );
+        let shown = shown(&map);
+        assert!(
+            shown.contains(
+                r#""f":{"kind":"flag","value":true,"also":[{"kind":"counter","value":2}]}"#
+            ),
+            "{shown}"
+        );
+        assert!(
+            shown.contains(r#""fields_base64":{"/w==":{"kind":"counter","value":7}}"#),
+            "{shown}"
+        );
+    }
+}

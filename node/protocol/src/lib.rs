@@ -1,0 +1,47 @@
+//! `Node` combines membership, placement and replication in one core, which is as free of side
+//! effects as its parts.
+#![allow(missing_docs, clippy::missing_errors_doc, reason = "an inner layer")]
+
+mod availability;
+mod batches;
+mod battery;
+mod class;
+mod clock;
+mod config;
+mod disk;
+mod enrolment;
+mod follow;
+mod last_copies;
+mod lineage;
+mod links;
+mod majority;
+mod members;
+mod near;
+mod news;
+mod node;
+pub mod node_clock;
+mod pacing;
+mod places;
+mod requests;
+mod room;
+mod servers;
+mod status;
+mod steady;
+#[cfg(feature = "query")]
+mod views;
+
+pub use availability::{Availability, MemberShare, ReplicaProblem};
+pub use battery::{Battery, NetworkCost};
+pub use class::Class;
+pub use clock::Clock;
+pub use config::{NodeConfig, roles};
+pub use lineage::Standing;
+pub use links::LinkConfig;
+pub use members::ShutOutMember;
+pub use node::{Node, NodeSetup, OpenNode, Output, RejectFrame};
+pub use room::{MemberRoom, RoomOffer, RoomSurvey, StoreOwner};
+pub use servers::SetRole;
+pub use status::{
+    FilesStatus, FindMember, GatheredStatus, HAND_OVER_TIMEOUT, LinkStatus, MemberStatus, Status,
+    StoreStatus, Word, known_word,
+};

@@ -1,0 +1,703 @@
+//! Selects the members with which a node stays connected, and manages the links that rest.
+//!
+//! In a small mesh, all members are connected with each other. In a larger mesh, each node keeps a
+//! few connections: to its neighbours on several rings, each of which has all members in another
+//! order (as in Rapid: Suresh and others, USENIX ATC 2018). These connections carry news and detect
+//! failures. Every other link *rests* after a while without traffic: its connection is closed, but
+//! the other parts of the node still treat the link as connected. A message over a resting link
+//! wakes it, which takes a few round trips. If the member does not answer, it counts as
+//! unreachable.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshwork_crdt::ReplicaId;
+use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
+use meshwork_sync::Terms;
+
+use super::class::Class;
+use super::near::{Beside, RELAYS, beside, relays_of};
+use super::node::{Node, Output};
+use super::pacing::{DialPacer, WAKES_WITHIN};
+
+/// Settings that determine when links may rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkConfig {
+    /// Maximum number of members that all stay connected with each other; 32 by default. A higher
+    /// value avoids waiting for links to wake. A lower value reduces the traffic of an idle mesh.
+    pub all_connected_max: usize,
+    /// Number of rings on which a node stays connected with both neighbours; 4 by default, which
+    /// makes eight members. With more rings, news needs fewer hops, and more members can fail at
+    /// once before the mesh is split.
+    pub rings: u8,
+}
+
+impl Default for LinkConfig {
+    fn default() -> Self {
+        Self {
+            all_connected_max: 32,
+            rings: 4,
+        }
+    }
+}
+
+/// The links of a node.
+#[derive(Debug)]
+pub(super) struct Links {
+    config: LinkConfig,
+    /// The time of the latest input.
+    pub(super) now: Time,
+    /// Connected members.
+    up: BTreeMap<NodeId, FarEnd>,
+    /// When data was last sent on each connection that may become idle.
+    sent_at: BTreeMap<NodeId, Time>,
+    pacer: DialPacer,
+    resting: BTreeMap<NodeId, Resting>,
+    /// Members that are alive according to others, but lost their connection or did not answer when
+    /// their link was woken.
+    missed: BTreeSet<NodeId>,
+    /// When each missed member is suspected unless it has connected.
+    suspect_at: BTreeMap<NodeId, Time>,
+    /// Whether this node has connections in a large mesh, and is not on battery.
+    is_paced: bool,
+    /// The members with which this node stays connected. `None` in a small mesh, where these are
+    /// all members.
+    near: Option<BTreeSet<NodeId>>,
+    /// Number of members on each side of each ring that are tried until one is connected.
+    pub(super) reach: usize,
+    /// When `reach` grows because too few members are connected.
+    widen_at: Option<Time>,
+    /// The relays of members that were not reached directly.
+    helpers: BTreeSet<NodeId>,
+    /// The members on battery.
+    pub(super) spared: Spared,
+    /// The members with a full or failed disk, which may include this node.
+    refusing: BTreeSet<NodeId>,
+}
+
+/// The other end of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FarEnd {
+    /// Identifies the process, so that a restart is noticed.
+    instance: u64,
+    /// The protocol terms that the process supports, or is presumed to support.
+    terms: Terms,
+}
+
+/// Returns the newest protocol version that a member supports.
+pub(super) fn spoken_version(meta: &Meta) -> u16 {
+    let by_release = || match meta.field(Meta::RELEASE) {
+        Some(_) => Terms::GROWN,
+        None => Terms::FIRST.version,
+    };
+    meta.protocol().unwrap_or_else(by_release)
+}
+
+impl FarEnd {
+    /// Whether frames for the earlier end may be delivered to the present one.
+    const fn is_still(self, now: Self) -> bool {
+        self.instance == now.instance && self.terms.version == now.terms.version
+    }
+}
+
+/// A link without a connection.
+#[derive(Debug)]
+struct Resting {
+    other: FarEnd,
+    /// Whether the parts of this node treat the link as connected. This is not so if the member is
+    /// down, and this node only checks whether it has returned.
+    counts: bool,
+    waking: Option<Waking>,
+}
+
+/// Frames that wait until their connection is established.
+#[derive(Debug)]
+struct Waking {
+    until: Time,
+    is_slow: bool,
+    /// Whether the link is needed for data, and not only for gossip.
+    is_urgent: bool,
+    frames: Vec<(Class, Vec<u8>)>,
+    bytes: usize,
+}
+
+/// Time before the closing of an idle connection in which a frame may have been sent in vain.
+const CLOSES_WITHIN: Duration = Duration::from_secs(3);
+/// Maximum size of the frames that wait for a connection, in bytes. It equals the limit of an open
+/// connection. A single frame may be longer.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+/// Time after which a member that has not answered is also sought through relays.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// Time for the nearest neighbours to connect before further ones are tried.
+const WIDENS_AFTER: Duration = Duration::from_secs(2);
+
+impl Waking {
+    fn new(now: Time) -> Self {
+        Self {
+            until: now + WAKES_WITHIN,
+            is_slow: false,
+            is_urgent: false,
+            frames: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// When this attempt needs attention next.
+    fn due(&self) -> Time {
+        match self.is_slow {
+            true => self.until,
+            false => self.until - (WAKES_WITHIN - SLOW_AFTER),
+        }
+    }
+}
+
+impl Links {
+    pub(super) fn new(config: LinkConfig, now: Time) -> Self {
+        Self {
+            config,
+            now,
+            up: BTreeMap::new(),
+            sent_at: BTreeMap::new(),
+            pacer: DialPacer::default(),
+            resting: BTreeMap::new(),
+            missed: BTreeSet::new(),
+            suspect_at: BTreeMap::new(),
+            is_paced: false,
+            near: None,
+            reach: 1,
+            widen_at: None,
+            helpers: BTreeSet::new(),
+            spared: Spared::default(),
+            refusing: BTreeSet::new(),
+        }
+    }
+
+    /// Whether this node has no connection.
+    pub(super) fn is_alone(&self) -> bool {
+        self.up.is_empty()
+    }
+
+    pub(super) fn is_up(&self, peer: NodeId) -> bool {
+        self.up.contains_key(&peer)
+    }
+
+    /// Whether the member is reachable over a resting link, which wakes when a message is sent.
+    pub(super) fn rests(&self, peer: NodeId) -> bool {
+        self.resting.get(&peer).is_some_and(|link| link.counts)
+    }
+
+    /// Whether this node stays connected with the member in a large mesh.
+    fn is_near(&self, peer: NodeId) -> bool {
+        self.near.as_ref().is_some_and(|near| near.contains(&peer))
+    }
+
+    /// Whether a connection to a member should be kept or established.
+    pub(super) fn keeps(&self, member: &Member) -> bool {
+        let Some(near) = &self.near else {
+            return true;
+        };
+        let wakes = |link: &Resting| link.waking.is_some();
+        let is_due = match self.pacer.is_waiting(member.id) {
+            true => self.pacer.has_turn(self.now, member.id),
+            false => near.contains(&member.id) || self.missed.contains(&member.id),
+        };
+        is_due
+            || self.helpers.contains(&member.id)
+            || self.resting.get(&member.id).is_some_and(wakes)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        let waking = self
+            .resting
+            .values()
+            .filter_map(|link| link.waking.as_ref());
+        let waking = waking.map(Waking::due).min();
+        let suspect_at = self.suspect_at.values().copied().min();
+        [waking, suspect_at, self.widen_at, self.pacer.poll_timeout()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Stores the selected neighbours of this node.
+    fn set_near(&mut self, now: Time, beside: Beside, members: usize) {
+        let Beside {
+            near,
+            lacks,
+            deepest,
+        } = beside;
+        self.near = Some(near);
+        if !lacks {
+            (self.widen_at, self.reach) = (None, deepest);
+        } else if self.reach < members {
+            self.widen_at.get_or_insert(now + WIDENS_AFTER);
+        }
+    }
+
+    /// Selects the relays through which this node seeks the members that it has not reached.
+    fn choose_helpers(&mut self, relays: &BTreeSet<NodeId>, suspects: &BTreeSet<NodeId>) {
+        let near = self.near.iter().flatten();
+        let near = near.filter(|peer| !self.is_up(**peer) && self.widen_at.is_some());
+        let unreached = near.chain(self.missed.difference(suspects));
+        let mut helpers: BTreeSet<NodeId> = unreached
+            .flat_map(|peer| relays_of(*peer, relays))
+            .collect();
+        for (peer, link) in &self.resting {
+            let Some(waking) = link.waking.as_ref().filter(|waking| waking.is_slow) else {
+                continue;
+            };
+            let mut relays = relays_of(*peer, relays);
+            if !waking.is_urgent {
+                // A single relay is tried, if possible without a further dial.
+                let fits = |relay: &NodeId| !suspects.contains(peer) && !suspects.contains(relay);
+                let best = relays.into_iter().filter(fits);
+                relays = best.max_by_key(|it| self.is_up(*it)).into_iter().collect();
+            }
+            helpers.extend(relays);
+        }
+        self.helpers = &helpers - suspects;
+    }
+}
+
+impl Node {
+    /// Handles a connection to a member, which may replace an earlier one.
+    ///
+    /// `instance` identifies the process of the member.
+    pub fn handle_connected(&mut self, now: Time, peer: NodeId, terms: Terms, instance: u64) {
+        self.links.now = now;
+        let (other, was_alone) = (FarEnd { instance, terms }, self.links.up.is_empty());
+        if self.links.up.insert(peer, other).is_some() {
+            // The member was reachable all the time. Unacknowledged messages are sent again.
+            self.end_link(now, peer);
+            self.begin_link(now, peer, terms);
+        } else {
+            self.links.missed.remove(&peer);
+            self.links.suspect_at.remove(&peer);
+            let rested = self.links.resting.remove(&peer);
+            if self.seeds.remove(&peer) {
+                self.membership.join(now, peer);
+            }
+            self.membership.handle_reachable(now, peer);
+            if let Some(newcomer) = &mut self.newcomer {
+                newcomer.meet(peer);
+            }
+            let is_still = |rested: &Resting| rested.other.is_still(other);
+            let (counted, same) = rested
+                .as_ref()
+                .map_or((false, false), |rested| (rested.counts, is_still(rested)));
+            // Otherwise, the parts of this node have treated the link as connected all the time.
+            if !counted || !same {
+                if counted {
+                    self.end_link(now, peer);
+                }
+                self.begin_link(now, peer, terms);
+            }
+            let was_slow = rested.as_ref().and_then(|rested| rested.waking.as_ref());
+            let was_slow = was_slow.is_some_and(|waking| waking.is_slow);
+            // Frames for an earlier process of the member are dropped.
+            if same && let Some(waking) = rested.and_then(|rested| rested.waking) {
+                let frames = waking.frames.into_iter();
+                let frames = frames.map(|(class, frame)| Output::Send {
+                    to: peer,
+                    class,
+                    frame,
+                });
+                self.outputs.extend(frames);
+            }
+            // On battery, the connections to the relays that helped to find the member are closed
+            // at once.
+            let lets_go = was_slow && self.links.spared.is_everybody();
+            let was_paced = self.links.pacer.connected(peer);
+            if was_alone || lets_go || was_paced || self.links.is_near(peer) {
+                self.follow_links(now);
+            } else if self.links.near.is_some() && !self.links.helpers.contains(&peer) {
+                // The driver closes this connection after a while without traffic.
+                self.unwant(peer);
+            }
+        }
+        self.after(now);
+    }
+
+    /// Handles the loss of a connection to a member.
+    pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
+        self.links.now = now;
+        self.links.sent_at.remove(&peer);
+        if self.links.up.remove(&peer).is_some() {
+            self.membership.handle_unreachable(now, peer);
+            self.end_link(now, peer);
+            if self.links.near.is_some() {
+                self.links.missed.insert(peer);
+                self.links.suspect_at.insert(peer, now + WAKES_WITHIN);
+                self.follow_links(now);
+            }
+        }
+        self.after(now);
+    }
+
+    /// Handles a connection that was closed because it had no traffic for a while.
+    pub fn handle_idle(&mut self, now: Time, peer: NodeId) {
+        self.links.now = now;
+        let may_rest = self.links.near.is_some() && !self.links.is_near(peer);
+        let live = self.membership.member(peer);
+        if !may_rest || !live.is_some_and(|member| member.state.is_live()) {
+            return self.handle_disconnected(now, peer);
+        }
+        if let Some(other) = self.links.up.remove(&peer) {
+            self.rest(peer, other);
+            let sent_at = self.links.sent_at.remove(&peer);
+            if sent_at.is_some_and(|at| at + CLOSES_WITHIN > now) {
+                // The frame may be lost, and reports of changes are not acknowledged.
+                self.end_link(now, peer);
+                self.begin_link(now, peer, other.terms);
+            }
+            if self.links.up.is_empty() {
+                self.follow_links(now);
+            }
+        }
+        self.after(now);
+    }
+
+    fn rest(&mut self, peer: NodeId, other: FarEnd) {
+        let resting = Resting {
+            other,
+            counts: true,
+            waking: None,
+        };
+        self.links.resting.insert(peer, resting);
+    }
+
+    /// Returns the presumed other end of a link to a member that has not connected yet.
+    fn presumed(&self, member: &Member) -> FarEnd {
+        let version = spoken_version(&member.meta).min(spoken_version(self.meta()));
+        FarEnd {
+            instance: member.meta.instance,
+            terms: Terms::of_version(version),
+        }
+    }
+
+    fn begin_link(&mut self, now: Time, peer: NodeId, terms: Terms) {
+        self.replication.handle_connected(now, peer, terms);
+        self.strong.handle_connected(now, peer, terms);
+    }
+
+    fn end_link(&mut self, now: Time, peer: NodeId) {
+        self.replication.handle_disconnected(now, peer);
+        self.strong.handle_disconnected(now, peer);
+    }
+
+    /// Starts anti-entropy over the distant links of a node whose disk accepts writes again, as after
+    /// a new connection.
+    ///
+    /// The hints for this node may be lost with their holder, and only neighbours sync in each round.
+    pub(super) fn follow_disks(&mut self, now: Time) {
+        let mut refusing = self.short_of_room();
+        refusing.extend(self.meta().field(Meta::DISK).map(|_| self.me));
+        let links = &mut self.links;
+        let recovered = &links.refusing - &refusing;
+        links.refusing = refusing;
+        if recovered.is_empty() || links.near.is_none() {
+            return;
+        }
+        let resting = links.resting.iter().filter(|(_, link)| link.counts);
+        for (peer, other) in resting
+            .map(|(peer, link)| (peer, &link.other))
+            .chain(&links.up)
+        {
+            if !links.is_near(*peer) && (recovered.contains(peer) || recovered.contains(&self.me)) {
+                self.replication.handle_connected(now, *peer, other.terms);
+            }
+        }
+    }
+
+    /// Updates the links after a change of the live members or of the connections.
+    pub(super) fn follow_links(&mut self, now: Time) {
+        let waiting = self.choose_links(now);
+        let live = self.membership.members();
+        let live = live.filter(|member| member.state.is_live());
+        let live = live.map(|member| (member.id, self.presumed(member)));
+        let live: BTreeMap<NodeId, FarEnd> = live.collect();
+        let links = &mut self.links;
+        let mut was_sought = links
+            .missed
+            .extract_if(.., |peer| !live.contains_key(peer))
+            .count()
+            > 0;
+        // A node that reaches no member has lost its network, so resting links cannot be woken
+        // either.
+        let may_rest = links.near.is_some() && !links.up.is_empty();
+        let stays = |peer: &NodeId, link: &Resting| match link.counts {
+            true => {
+                !links.up.is_empty()
+                    && live
+                        .get(peer)
+                        .is_some_and(|now| link.other.instance == now.instance)
+            }
+            false => !live.contains_key(peer),
+        };
+        let over = links
+            .resting
+            .extract_if(.., |peer, link| !stays(peer, link));
+        let over: Vec<(NodeId, Resting)> = over.collect();
+        was_sought |= over.iter().any(|(_, link)| link.waking.is_some());
+        for (peer, _) in over.into_iter().filter(|(_, link)| link.counts) {
+            self.end_link(now, peer);
+        }
+        if was_sought && !self.links.helpers.is_empty() {
+            // The relays of a member that is no longer sought would be dialled again and again.
+            return self.follow_links(now);
+        }
+        let strangers = live.into_iter().filter(|(peer, _)| {
+            let links = &self.links;
+            let known = links.is_up(*peer) || links.missed.contains(peer);
+            may_rest && !known && !links.resting.contains_key(peer) && !links.is_near(*peer)
+        });
+        for (peer, other) in strangers.collect::<Vec<_>>() {
+            if let Some(newcomer) = &mut self.newcomer {
+                newcomer.meet(peer);
+            }
+            self.rest(peer, other);
+            self.begin_link(now, peer, other.terms);
+        }
+        let links = &mut self.links;
+        let turns = links.pacer.plan(now, waiting, links.up.len());
+        for (peer, link) in &mut links.resting {
+            if turns.contains(peer) || links.near.as_ref().is_none_or(|near| near.contains(peer)) {
+                // This link has become one that stays connected.
+                link.waking.get_or_insert_with(|| Waking::new(now));
+            }
+        }
+        self.follow_wants();
+    }
+
+    /// Selects the members with which this node stays connected. Returns those that have to wait
+    /// for their turn to be dialled.
+    fn choose_links(&mut self, now: Time) -> BTreeMap<NodeId, State> {
+        let is_member = |member: &&Member| member.state != State::Left;
+        self.follow_batteries();
+        let links = &mut self.links;
+        let before = links.near.clone();
+        let count = self.membership.members().filter(is_member).count();
+        // A node without any connection may wrongly believe that all other members are dead.
+        let alone = links.up.is_empty();
+        let sleeps = |member: &&Member| links.spared.speaks_first(&member.id);
+        let members = self.membership.members().filter(is_member);
+        let members = members.filter(|member| alone || member.state.is_live());
+        let members = members.filter(|member| !sleeps(member));
+        let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
+        let unconnected = members.iter().filter(|id| !links.is_up(**id)).count();
+        links.pacer.count_members(now, count, unconnected);
+        // A mesh that grows quickly may be large in a moment.
+        let is_small = count < links.config.all_connected_max && !links.pacer.is_surge();
+        links.is_paced = !is_small && !alone && !links.spared.is_everybody();
+        if is_small && links.spared == Spared::default() {
+            (links.near, links.widen_at, links.reach) = (None, None, 1);
+            links.helpers.clear();
+            self.tell_near(now, before.as_ref());
+            return BTreeMap::new();
+        }
+        let steady = self.steady();
+        let steady = &steady & &members;
+        let relays = if steady.len() < RELAYS {
+            &members
+        } else {
+            &steady
+        };
+        let own = match steady.contains(&self.me) || self.links.spared.is_everybody() {
+            true => BTreeSet::new(),
+            false => relays_of(self.me, relays),
+        };
+        let links = &self.links;
+        let (rings, reach) = (links.config.rings, links.reach);
+        let (mut waiting, mut suspects) = (BTreeMap::new(), BTreeSet::new());
+        let mut beside = if is_small || links.spared.is_everybody() {
+            self.beside_batteries()
+        } else if alone {
+            beside(self.me, &members, rings, reach, |_| false)
+        } else {
+            let all = self.membership.members();
+            let all = all.filter(|it| it.state == State::Suspect && !links.is_up(it.id));
+            suspects = all.map(|member| member.id).collect();
+            let beside;
+            (beside, waiting) = self.paced_neighbours(&members, &own, &suspects);
+            beside
+        };
+        let own = own.into_iter().filter(|it| !waiting.contains_key(it));
+        beside.near.extend(own.chain(self.guests()));
+        self.links.set_near(now, beside, members.len());
+        self.links.choose_helpers(relays, &suspects);
+        self.tell_near(now, before.as_ref());
+        waiting
+    }
+
+    /// Returns the neighbours of a connected node in a large mesh, and the members to dial in turn.
+    ///
+    /// A neighbour is not probed before it was dialled. Until then, the next connected member on
+    /// the ring takes its place.
+    fn paced_neighbours(
+        &self,
+        members: &BTreeSet<NodeId>,
+        relays: &BTreeSet<NodeId>,
+        suspects: &BTreeSet<NodeId>,
+    ) -> (Beside, BTreeMap<NodeId, State>) {
+        let (links, rings) = (&self.links, self.links.config.rings);
+        let may_answer = |id: &NodeId| !links.missed.contains(id) && !suspects.contains(id);
+        let mut wanted = beside(self.me, members, rings, members.len(), may_answer).near;
+        wanted.extend(relays);
+        let up = members.iter().copied().filter(|id| links.is_up(*id));
+        let mut beside = beside(self.me, &up.collect(), rings, 1, |_| true);
+        beside.lacks = false;
+        beside.near.extend(wanted.intersection(&links.missed));
+        let waits = |id: &NodeId| match suspects.contains(id) {
+            true => Some((*id, State::Suspect)),
+            false => (may_answer(id) && !links.is_up(*id)).then_some((*id, State::Alive)),
+        };
+        let waiting = wanted.union(&links.missed).filter_map(waits).collect();
+        (beside, waiting)
+    }
+
+    /// Informs the parts of this node when the set of permanently connected members has changed.
+    fn tell_near(&mut self, now: Time, before: Option<&BTreeSet<NodeId>>) {
+        let near = &self.links.near;
+        if near.as_ref() != before {
+            self.membership.keep_to(near.clone());
+            self.replication.keep_to(near.clone());
+            self.strong.keep_to(now, near.clone());
+        }
+    }
+
+    /// Returns the member with a replica id, and wakes its link if that rests.
+    pub fn wake_replica(&mut self, now: Time, replica: ReplicaId) -> Option<NodeId> {
+        let is_it = |member: &&Member| ReplicaId::from_bytes(member.meta.replica) == replica;
+        let peer = self.membership.members().find(is_it)?.id;
+        self.wake(now, peer);
+        Some(peer)
+    }
+
+    /// Wakes the link to a member if it rests.
+    pub fn wake(&mut self, now: Time, peer: NodeId) {
+        if let Some(link) = self.links.resting.get_mut(&peer) {
+            link.waking
+                .get_or_insert_with(|| Waking::new(now))
+                .is_urgent = true;
+            self.follow_wants();
+        }
+    }
+
+    /// Informs the driver which members it should connect with.
+    fn follow_wants(&mut self) {
+        let members = self.membership.members();
+        let members: BTreeMap<NodeId, Option<Vec<String>>> = members
+            .filter(|member| member.state != State::Left)
+            .map(|member| {
+                let wanted = self.links.keeps(member);
+                let places = || member.meta.places().cloned().collect();
+                (member.id, wanted.then(places))
+            })
+            .collect();
+        for peer in self.wanted.keys().copied().collect::<Vec<_>>() {
+            let unwanted = match members.get(&peer) {
+                Some(places) => places.is_none(),
+                None => !self.seeds.contains(&peer),
+            };
+            if unwanted {
+                self.unwant(peer);
+            }
+        }
+        for (peer, places) in members {
+            if let Some(places) = places {
+                self.want(peer, places);
+            }
+        }
+    }
+
+    fn unwant(&mut self, peer: NodeId) {
+        if self.wanted.remove(&peer).is_some() {
+            self.outputs.push_back(Output::Unwant { peer });
+        }
+    }
+
+    pub(super) fn want(&mut self, peer: NodeId, addresses: Vec<String>) {
+        if peer != self.me && self.wanted.get(&peer) != Some(&addresses) {
+            self.wanted.insert(peer, addresses.clone());
+            self.outputs.push_back(Output::Want { peer, addresses });
+        }
+    }
+
+    /// Returns the frame for sending, or keeps it until its link is awake.
+    pub(super) fn send_or_wake(
+        &mut self,
+        to: NodeId,
+        class: Class,
+        frame: Vec<u8>,
+    ) -> Option<Output> {
+        let links = &mut self.links;
+        if links.is_up(to) || (links.near.is_none() && !links.rests(to)) {
+            if links.near.is_some() && class != Class::Gossip {
+                links.sent_at.insert(to, links.now);
+            }
+            return Some(Output::Send { to, class, frame });
+        }
+        let member = self.membership.member(to)?;
+        if !self.links.resting.contains_key(&to) {
+            // Down members are contacted now and then to check whether they have returned.
+            if member.state != State::Down {
+                return None;
+            }
+            let sought = Resting {
+                other: self.presumed(member),
+                counts: false,
+                waking: None,
+            };
+            self.links.resting.insert(to, sought);
+        }
+        let places = member.meta.places().cloned().collect();
+        let link = self.links.resting.get_mut(&to)?;
+        let waking = link
+            .waking
+            .get_or_insert_with(|| Waking::new(self.links.now));
+        waking.is_urgent |= class != Class::Gossip;
+        if waking.bytes > 0 && waking.bytes + frame.len() > WAITING_BYTES_MAX {
+            self.handle_unsent(self.links.now, to, class, &frame);
+        } else {
+            waking.bytes += frame.len();
+            waking.frames.push((class, frame));
+        }
+        self.want(to, places);
+        None
+    }
+
+    /// Gives up links whose members have not answered, and tries further neighbours where too few
+    /// are connected.
+    pub(super) fn look_after_links(&mut self, now: Time) {
+        if self.links.poll_timeout().is_none_or(|at| at > now) {
+            return;
+        }
+        let resting = self.links.resting.values_mut();
+        for waking in resting.filter_map(|link| link.waking.as_mut()) {
+            waking.is_slow |= waking.due() <= now;
+        }
+        let late = |_: &NodeId, link: &mut Resting| {
+            let waking = link.waking.as_ref();
+            waking.is_some_and(|waking| waking.until <= now)
+        };
+        let late: Vec<(NodeId, Resting)> = self.links.resting.extract_if(.., late).collect();
+        for (peer, link) in late {
+            if link.counts {
+                self.links.missed.insert(peer);
+                self.links.suspect_at.insert(peer, now);
+                self.membership.handle_unreachable(now, peer);
+                self.end_link(now, peer);
+            }
+        }
+        for (peer, _) in self.links.suspect_at.extract_if(.., |_, at| *at <= now) {
+            if self.links.is_paced && self.links.missed.contains(&peer) {
+                self.membership.handle_unanswered(now, peer);
+            }
+        }
+        if self.links.widen_at.is_some_and(|at| at <= now) {
+            self.links.widen_at = None;
+            self.links.reach *= 2;
+        }
+        self.follow_links(now);
+    }
+}

@@ -1,0 +1,183 @@
+//! Computes the neighbours of each member in a large mesh. All nodes that know the same members get
+//! the same result.
+
+use std::collections::BTreeSet;
+
+use meshwork_base::splitmix::{STEP, mix};
+use meshwork_membership::NodeId;
+
+/// The neighbours of a member.
+#[derive(Debug, Default)]
+pub(super) struct Beside {
+    pub(super) near: BTreeSet<NodeId>,
+    /// Whether a side of a ring has no connected member within `reach`.
+    pub(super) lacks: bool,
+    /// The greatest number of members on one side that had to be tried to find a connected one.
+    pub(super) deepest: usize,
+}
+
+/// Returns the members on both sides of `me` on each ring, up to the first connected one, and at
+/// most `reach` of them.
+pub(super) fn beside(
+    me: NodeId,
+    members: &BTreeSet<NodeId>,
+    rings: u8,
+    reach: usize,
+    is_up: impl Fn(&NodeId) -> bool,
+) -> Beside {
+    let mut beside = Beside {
+        deepest: 1,
+        ..Beside::default()
+    };
+    for ring in 0..rings {
+        let own = place_on(ring, me);
+        let from_me = |id: &NodeId| (place_on(ring, *id).wrapping_sub(own), *id);
+        let others = members.iter().filter(|member| **member != me);
+        let mut ahead: Vec<(u64, NodeId)> = others.map(from_me).collect();
+        ahead.sort_unstable();
+        let ahead: Vec<NodeId> = ahead.into_iter().map(|(_, id)| id).collect();
+        let behind: Vec<NodeId> = ahead.iter().rev().copied().collect();
+        for side in [ahead, behind] {
+            let first = side.iter().take(reach).position(&is_up);
+            let depth = first.map_or(reach, |first| first + 1);
+            beside.lacks |= first.is_none();
+            beside.deepest = beside.deepest.max(depth);
+            beside.near.extend(side.into_iter().take(depth));
+        }
+    }
+    beside
+}
+
+/// Returns the position of a member on a ring. It differs from ring to ring.
+fn place_on(ring: u8, id: NodeId) -> u64 {
+    let words = id.as_bytes().chunks_exact(8);
+    words.fold(u64::from(ring), |mixed, word| {
+        let word = word
+            .iter()
+            .fold(0, |word, byte| (word << 8) | u64::from(*byte));
+        mix((mixed ^ word).wrapping_add(STEP))
+    })
+}
+
+/// Returns the relays of a member that cannot be reached directly. The member stays connected with
+/// them, and other nodes connect to them in order to reach it.
+pub(super) fn relays_of(member: NodeId, among: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    nearest(member, among, RELAYS).into_iter().collect()
+}
+
+/// Returns the `count` members with the ids nearest to the id of `member`, the nearest first.
+fn nearest(member: NodeId, among: &BTreeSet<NodeId>, count: usize) -> Vec<NodeId> {
+    let others = among.iter().filter(|other| **other != member);
+    let mut others: Vec<([u8; NodeId::BYTES], NodeId)> = others
+        .map(|other| (other.distance(&member), *other))
+        .collect();
+    if count < others.len() {
+        others.select_nth_unstable(count);
+        others.truncate(count);
+    }
+    others.sort_unstable();
+    others.into_iter().map(|(_, other)| other).collect()
+}
+
+/// Returns the hosts of a member on battery: the members with the nearest ids, up to the second
+/// connected one. After the first, at most `reach` members are tried.
+pub(super) fn hosts_of(
+    member: NodeId,
+    among: &BTreeSet<NodeId>,
+    reach: usize,
+    is_up: impl Fn(&NodeId) -> bool,
+) -> Beside {
+    let nearest = nearest(member, among, HOSTS - 1 + reach);
+    let connected = nearest.iter().enumerate().filter(|(_, id)| is_up(id));
+    let last = connected.map(|(place, _)| place + 1).nth(HOSTS - 1);
+    let depth = last.unwrap_or(nearest.len());
+    Beside {
+        lacks: last.is_none() && nearest.len() == HOSTS - 1 + reach,
+        deepest: (depth + 1).saturating_sub(HOSTS).max(1),
+        near: nearest.into_iter().take(depth).collect(),
+    }
+}
+
+/// Number of hosts of a node on battery. One of them may fail.
+const HOSTS: usize = 2;
+
+/// Number of relays of a member. Two of them may fail.
+pub(super) const RELAYS: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn members(count: u64) -> BTreeSet<NodeId> {
+        let id = |n: u64| NodeId::from_bytes(*blake3::hash(&n.to_be_bytes()).as_bytes());
+        (0..count).map(id).collect()
+    }
+
+    fn reached(graph: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> usize {
+        let first = *graph.keys().next().unwrap();
+        let (mut seen, mut next) = (BTreeSet::from([first]), vec![first]);
+        while let Some(at) = next.pop() {
+            let on = graph[&at].iter().filter(|id| graph.contains_key(id));
+            next.extend(on.copied().filter(|id| seen.insert(*id)));
+        }
+        seen.len()
+    }
+
+    #[test]
+    fn a_few_links_each_hold_a_thousand_together_also_when_every_third_is_gone_at_once() {
+        let all = members(1_000);
+        let near = |me: NodeId| beside(me, &all, 4, 1, |_| true).near;
+        let mut graph: BTreeMap<NodeId, BTreeSet<NodeId>> =
+            all.iter().map(|me| (*me, near(*me))).collect();
+        for (me, near) in &graph {
+            assert!((4..=8).contains(&near.len()));
+            assert!(
+                near.iter().all(|other| graph[other].contains(me)),
+                "both know it"
+            );
+        }
+        assert_eq!(reached(&graph), 1_000);
+        let mut number = 0;
+        graph.retain(|_, _| {
+            number += 1;
+            number % 3 != 0
+        });
+        assert_eq!(reached(&graph), graph.len());
+    }
+
+    #[test]
+    fn the_hosts_of_a_member_are_the_same_for_all_and_who_does_not_answer_is_passed_over() {
+        let all = members(20);
+        let me = *all.first().unwrap();
+        let hosts = hosts_of(me, &all, 1, |_| true);
+        assert!(hosts.near.len() == 2 && !hosts.lacks && !hosts.near.contains(&me));
+        assert!(hosts.near.is_subset(&relays_of(me, &all)));
+        let up = |id: &NodeId| !hosts.near.contains(id);
+        assert!(hosts_of(me, &all, 1, up).lacks);
+        let further = hosts_of(me, &all, 4, up);
+        assert_eq!(
+            (further.near.len(), further.deepest, further.lacks),
+            (4, 3, false)
+        );
+        let pair: BTreeSet<NodeId> = all.iter().take(2).copied().collect();
+        let other = hosts_of(me, &pair, 1, |_| false);
+        assert!(
+            other.near.len() == 1 && !other.lacks,
+            "there is nobody else"
+        );
+    }
+
+    #[test]
+    fn who_does_not_answer_is_passed_over() {
+        let all = members(100);
+        let me = *all.first().unwrap();
+        let direct = beside(me, &all, 1, 1, |_| true);
+        let up = |id: &NodeId| !direct.near.contains(id);
+        let short = beside(me, &all, 1, 1, up);
+        assert!(short.lacks && short.near == direct.near);
+        let longer = beside(me, &all, 1, 4, up);
+        assert!(!longer.lacks && longer.deepest == 2 && longer.near.len() == 4);
+    }
+}

@@ -1,0 +1,124 @@
+// Runs the examples of `docs/javascript.md`, and its options for identity providers against mocks.
+
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { Meshwork, SignIn } from '../meshwork.js';
+import { LIMIT, MemoryStorage, TestNode, until } from './node.js';
+
+const GUIDE = readFileSync(new URL('../../../../docs/javascript.md', import.meta.url), 'utf8');
+const AUTOMERGE = new URL('../../../../examples/todo/vendor/automerge-repo.js', import.meta.url);
+const PAGE = 'http://127.0.0.1/app';
+const examples = [...GUIDE.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
+const untested = new Set(examples);
+
+let node;
+before(async () => { node = await TestNode.start(); });
+after(() => node.stop());
+
+const evaluate = (code, scope) => (async () => {}).constructor(...Object.keys(scope), code)(...Object.values(scope));
+const moduleOf = text => import(`data:text/javascript;base64,${Buffer.from(text).toString('base64')}`);
+
+/** Tests the example that contains a text. `run` takes its free variables, and an expression to return. */
+function example(text, check, options) {
+  const code = examples.find(one => one.includes(text));
+  untested.delete(code);
+  const load = async url => moduleOf(await (await fetch(url)).text());
+  test(`the example with ${text} runs`, { ...LIMIT, ...options }, t => check(t, (scope, result = '') => {
+    const local = code.replaceAll('http://localhost:7119', node.url).replace(/^import (.*) from (.*);/gm, 'const $1 = await load($2);');
+    return evaluate(`${local}return ${result}`, { load, ...scope });
+  }));
+}
+
+/** Returns a mock of a provider: its `fetch`, and `visit` for its sign-in page. */
+function mockProvider(issuer, { scopes = ['openid', 'offline_access'], secret, iss = issuer, access, refreshes, forbidsConsent }) {
+  let [query, serial] = [undefined, 0];
+  const jwt = claims => `e30.${Buffer.from(JSON.stringify({ iss, sub: 'ann', jti: serial++, ...claims })).toString('base64url')}.x`;
+  return {
+    visit(address) {
+      query = Object.fromEntries(new URL(address).searchParams);
+      assert.ok(query.scope.split(' ').every(scope => scopes.includes(scope)), 'invalid_scope');
+      assert.ok(!forbidsConsent || !query.prompt, 'consent needs an administrator');
+      return `${query.redirect_uri}?code=code&state=${query.state}`;
+    },
+    async fetch(_address, { body }) {
+      if (!body) return Response.json({ issuer, authorization_endpoint: PAGE, token_endpoint: PAGE, scopes_supported: scopes });
+      if ((body.get('client_secret') ?? undefined) !== secret) return Response.json({ error: 'invalid_request' }, { status: 400 });
+      return Response.json({
+        access_token: access?.(query) ? jwt(access(query)) : 'opaque.token',
+        id_token: jwt({ aud: 'todo', nonce: query.nonce }),
+        ...body.has('code') && (refreshes?.(query) ?? query.scope.includes('offline_access')) && { refresh_token: 'refresh' },
+      });
+    },
+  };
+}
+
+const PROVIDERS = {
+  'Google': { scopes: ['openid'], secret: 'secret', iss: 'accounts.google.com', refreshes: query => query.access_type === 'offline' },
+  'Entra ID': { access: () => ({ aud: 'graph' }), forbidsConsent: true },
+  'Keycloak': { access: () => ({ aud: 'account' }), refreshes: () => true },
+  'Cognito': { scopes: ['openid'], access: () => ({ client_id: 'todo' }), refreshes: () => true },
+  'Auth0': { access: ({ audience }) => audience && { aud: audience } },
+};
+
+for (const [name, traits] of Object.entries(PROVIDERS)) {
+  test(`the options for ${name} yield tokens with the audience, and renew them once`, LIMIT, async () => {
+    const row = GUIDE.split('\n').find(line => line.startsWith(`| ${name} |`));
+    const [issuer, options, audience = 'todo'] = [...row.matchAll(/`(.*?)`/g)].map(([, text]) => text);
+    const { fetch, visit } = mockProvider(issuer, traits);
+    const signIn = new SignIn({ issuer, clientId: 'todo', redirectUri: PAGE, fetch, ...await evaluate(`return ${options}`, { clientSecret: 'secret' }) });
+    await signIn.finish(visit(await signIn.begin()));
+    const first = await signIn.token();
+    const second = await signIn.token({ rejected: first });
+    assert.notEqual(second, first);
+    assert.equal(await signIn.token({ rejected: second }), second);
+    const claims = [first, second].map(token => JSON.parse(Buffer.from(token.split('.')[1], 'base64url')));
+    assert.deepEqual(claims.map(({ aud, client_id }) => aud ?? client_id), [audience, audience]);
+  });
+}
+
+example('change.undo()', async (t, run) => {
+  const shown = [];
+  const mesh = await run({ token: node.token, localStorage: new MemoryStorage(), show: entries => shown.push(entries.get('notes/tea')) }, 'mesh');
+  t.after(() => mesh.close());
+  const { value, state } = shown.find(Boolean);
+  assert.deepEqual([value, state, await mesh.get('notes/tea')], [{ title: 'buy green tea' }, 'pending', undefined]);
+});
+
+example('change.dismiss()', async (t, run) => {
+  const storage = new MemoryStorage();
+  await Promise.allSettled([node.client(t, { storage, token: 'expired' }).put('notes/late', 'x')]);
+  const mesh = node.client(t, { storage });
+  await Promise.allSettled([mesh.restore('notes/never')]);
+  await run({ mesh, confirm: () => true });
+  await Promise.all(mesh.current.changes);
+  assert.deepEqual([(await mesh.get('notes/late')).value, storage.length], ['x', 0]);
+});
+
+example('mesh.batch(', async (t, run) => {
+  const shown = [];
+  await run({ mesh: node.client(t, { token: (await node.tokenFor('notes/')).token }), show: codes => shown.push(...codes) });
+  assert.deepEqual(shown, ['not_granted', 'withheld']);
+});
+
+example('new SignIn(', async (t, run) => {
+  const { fetch, visit } = mockProvider('https://accounts.example', {});
+  const location = Object.assign(new URL(PAGE), { assign(address) { location.href = visit(address); } });
+  const browser = { location, sessionStorage: new MemoryStorage(), history: { replaceState(_state, _title, url) { location.href = url; } } };
+  Object.assign(globalThis, browser);
+  t.after(() => Object.keys(browser).forEach(name => delete globalThis[name]));
+  t.mock.method(globalThis, 'fetch', fetch);
+  const started = [];
+  const scope = { SignIn, Meshwork, url: node.url, start: mesh => started.push(mesh) };
+  await run(scope);
+  assert.deepEqual([await run(scope, 'signIn.user.sub'), started.length, location.href], ['ann', 1, PAGE]);
+});
+
+example('mesh.automerge(', async (t, run) => {
+  const { Repo, WebSocketClientAdapter, cbor } = await moduleOf(readFileSync(AUTOMERGE));
+  const { repo, link, handle } = await run({ mesh: node.client(t), Repo, WebSocketClientAdapter, cbor }, '{ repo, link, handle }');
+  t.after(() => repo.shutdown());
+  await until(() => link.stateOf(handle) === 'saved');
+}, { skip: (!existsSync(AUTOMERGE) && 'examples/todo/vendor is not set up') || (!globalThis.WebSocket && '--experimental-websocket is not set') });
+
+test('each example has a test', () => assert.deepEqual([...untested], []));

@@ -1,0 +1,515 @@
+//! Carries out the steps of a plan on the disk and in the mesh.
+//!
+//! Each batch of steps runs on a thread of its own, because most of them wait for the disk.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::sync::Arc;
+
+use meshwork_base::platform::{DiskEntry, EntryType, is_absent, set_executable, set_private};
+use meshwork_crdt::CausalContext;
+use meshwork_folder::{
+    AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath,
+    FolderRecord, NewFile, NewVersion, Removal, VersionId,
+};
+use meshwork_node::FileError;
+use meshwork_node::internals::files::{FileRule, is_of_desktop};
+use meshwork_store::content::PinnedContent;
+
+use super::content::{id_of, is_short};
+use super::open::{OpenFolder, dot_of};
+use super::privacy::PrivateParts;
+use super::problem::SyncFailure;
+use super::stage::StagedFile;
+use super::trash;
+
+impl FolderHost for OpenFolder {
+    type Error = SyncFailure;
+    type Staged = StagedFile;
+    type Trashed = FolderPath;
+
+    fn look(&self, path: &FolderPath) -> Result<Option<DiskFile>, SyncFailure> {
+        self.go_on()?;
+        if let Some(directory) = path.marked_directory() {
+            return match self.folder.folder(Some(&directory)) {
+                Err(error) if is_absent(&error) => Ok(None),
+                opened => Ok(self
+                    .files()
+                    .marker(&directory, &self.folder.names(opened?)?)),
+            };
+        }
+        let found = self.folder.entry(path)?;
+        // A user may have replaced a file by a folder with the same name.
+        let found = found.filter(|entry| entry.kind != EntryType::Directory);
+        Ok(found.map(|entry| self.files().describe(path.clone(), &entry)))
+    }
+
+    fn read(&self, file: &DiskFile) -> Result<Content, SyncFailure> {
+        // A user may have removed the ending of a placeholder.
+        let placeholder = self
+            .files()
+            .read_placeholder(&file.path, file.facts.bytes)
+            .filter(|content| self.has_in_mesh(content));
+        if placeholder.is_some() {
+            self.learn(DiskFile {
+                form: FileForm::Placeholder,
+                content: placeholder,
+                ..file.clone()
+            });
+            return Err(SyncFailure::Changed);
+        }
+        let mut source = self.folder.open_file(&file.path)?;
+        self.expect(&source, file)?;
+        let entry = DiskEntry::of_file(&source)?;
+        let content = self.read_content(&mut source, file)?;
+        self.expect(&source, file)?;
+        self.state.lock().change_times.note(&file.path, &entry);
+        self.recall(&file.path, &content);
+        Ok(content)
+    }
+
+    fn learn(&self, file: DiskFile) {
+        self.state.lock().learn(file, &self.disk.rules);
+    }
+
+    fn stage(&self, new: &[&NewFile]) -> Vec<Result<StagedFile, SyncFailure>> {
+        self.stage_all(new)
+    }
+
+    fn staged(&self, staged: &StagedFile, to: &FolderPath) -> DiskFile {
+        staged.found_at(to)
+    }
+
+    fn place(&self, staged: Vec<(StagedFile, &FolderPath)>) -> Vec<Result<(), SyncFailure>> {
+        let may_change = self.go_on();
+        let moved = staged.into_iter().map(|(mut staged, to)| {
+            may_change.clone()?;
+            let _turn = self.directories_turn.read();
+            staged.private.protect_directories(&self.folder, to)?;
+            if let Some(directory) = to.marked_directory() {
+                self.folder.create_parents(to)?;
+                return Ok(directory);
+            }
+            staged.move_by(|from| self.move_unflushed(from, to))?;
+            Ok(to.clone())
+        });
+        // All files are moved first, so that one flush of a folder serves all its new names.
+        let moved: Vec<Result<FolderPath, SyncFailure>> = moved.collect();
+        let mut flushed: BTreeMap<Option<FolderPath>, Result<(), SyncFailure>> = BTreeMap::new();
+        let placed = moved.into_iter().map(|to| {
+            let to = to?;
+            let flush = || self.flush_name(&to);
+            flushed.entry(to.parent()).or_insert_with(flush).clone()
+        });
+        placed.collect()
+    }
+
+    fn replace(&self, mut staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
+        self.check_unused(over)?;
+        staged
+            .private
+            .protect_directories(&self.folder, &over.path)?;
+        let _turn = self.trash.enter(&self.folder);
+        let find_place = || trash::place_for(&self.folder, &over.path);
+        let trashed = find_place()?;
+        staged.move_by(|from| self.folder.rename_new(from, &trashed))?;
+        // From here on, the old file is in its place or in the trash.
+        let replaced = self
+            .folder
+            .exchange(&trashed, &over.path, find_place)
+            .map_err(SyncFailure::from)
+            .and_then(|()| {
+                let is_same = self.has_facts(&trashed, &over.facts);
+                if !is_same {
+                    self.folder.exchange(&trashed, &over.path, find_place)?;
+                }
+                is_same.then_some(()).ok_or(SyncFailure::Changed)
+            });
+        if let Err(error) = replaced {
+            // If the old file could not return, it stays in the trash.
+            if self.has_facts(&trashed, &staged.facts) {
+                self.discard(&trashed);
+            }
+            return Err(error);
+        }
+        self.flush_name(&trashed)?;
+        self.flush_name(&over.path)?;
+        if over.form == FileForm::Placeholder {
+            self.discard(&trashed);
+        }
+        Ok(trashed)
+    }
+
+    fn take_back(&self, trashed: FolderPath, to: &FolderPath) -> Result<(), SyncFailure> {
+        self.move_new(&trashed, to)
+    }
+
+    fn rename(&self, file: &DiskFile, to: &FolderPath) -> Result<(), SyncFailure> {
+        self.check_unused(file)?;
+        let turn = self.directories_turn.read();
+        match to.marked_directory() {
+            Some(_) => self.folder.create_parents(to)?,
+            None => self.move_unflushed(&file.path, to)?,
+        }
+        self.remove_empty_parents(&file.path);
+        drop(turn);
+        self.flush_name(to)?;
+        self.flush_name(&file.path)
+    }
+
+    fn remove(&self, file: &DiskFile, removal: Removal) -> Result<(), SyncFailure> {
+        self.check_unused(file)?;
+        if file.path.marked_directory().is_some() {
+            let _turn = self.directories_turn.read();
+            self.remove_empty_parents(&file.path);
+            return self.flush_name(&file.path);
+        }
+        if removal == Removal::Free {
+            let source = self.folder.open_file(&file.path)?;
+            self.expect(&source, file)?;
+            let content = self.hash(&source, file)?;
+            if file.content != Some(content) {
+                return Err(SyncFailure::Changed);
+            }
+        }
+        let _trash_turn = self.trash.enter(&self.folder);
+        let turn = self.directories_turn.read();
+        let trashed = match removal {
+            Removal::Trash => trash::place_for(&self.folder, &file.path)?,
+            Removal::Placeholder | Removal::Free => {
+                let place = self.new_place();
+                self.folder.create_parents(&place)?;
+                place
+            }
+        };
+        self.folder.rename_new(&file.path, &trashed)?;
+        if !self.has_facts(&trashed, &file.facts) {
+            // If there is another file by now, the changed one goes to the trash.
+            if self.folder.rename_new(&trashed, &file.path).is_err() {
+                let place = trash::place_for(&self.folder, &file.path)?;
+                self.folder.rename_new(&trashed, &place)?;
+            }
+            return Err(SyncFailure::Changed);
+        }
+        self.remove_empty_parents(&file.path);
+        drop(turn);
+        self.flush_name(&trashed)?;
+        self.flush_name(&file.path)?;
+        match removal {
+            Removal::Trash => {}
+            Removal::Placeholder => self.discard(&trashed),
+            Removal::Free => {
+                self.discard(&trashed);
+                if let Some(content) = file.content {
+                    self.contents()?.spare(id_of(&content));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn set_mode(&self, file: &DiskFile, mode: FileMode) -> Result<FileFacts, SyncFailure> {
+        self.go_on()?;
+        let opened = self.folder.open_file(&file.path)?;
+        self.expect(&opened, file)?;
+        set_executable(&opened, mode)?;
+        Ok(self.disk.facts(&DiskEntry::of_file(&opened)?))
+    }
+
+    fn release(&self, content: &Content) -> Result<bool, SyncFailure> {
+        if is_short(content.bytes) {
+            return Ok(true);
+        }
+        // The part of the node that looks after contents keeps enough copies of each.
+        self.wait(self.is_stored(content))
+    }
+
+    fn last_writes(&self, names: &[&FolderPath]) -> Vec<Result<u64, SyncFailure>> {
+        let own = self.mesh.replica();
+        let last_write = async |name: &FolderPath| Ok(self.writes_to(name).await?.max_of(own));
+        self.wait_all(names.iter().map(|name| last_write(name)))
+    }
+
+    fn send(&self, new: &[&NewVersion]) -> Vec<Result<VersionId, SyncFailure>> {
+        self.send_all(new)
+    }
+
+    fn delete(&self, name: &FolderPath, versions: &[VersionId]) -> Result<(), SyncFailure> {
+        self.wait(self.keep_for_placeholder(name, versions))?;
+        if self.replace_by_kept(name, versions)? {
+            return Ok(());
+        }
+        let entry = self.entry(name)?;
+        let seen = CausalContext::from_dots(versions.iter().map(dot_of));
+        match self.wait(entry.delete(FileRule::Over(seen))) {
+            Ok(Some(written)) => {
+                self.note_write((name, written.dot), versions, None);
+                Ok(())
+            }
+            // Another value has replaced the file.
+            Ok(None) | Err(SyncFailure::File(FileError::NotAFile)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn agreed(&self, path: &FolderPath) -> Option<AgreedFile> {
+        let slot = self.disk.rules.slot(path);
+        self.state.lock().records.agreed.get(&slot).cloned()
+    }
+
+    fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), SyncFailure> {
+        for record in &records {
+            if let FolderRecord::Agreed(file) = record {
+                self.complete(file);
+            }
+        }
+        Ok(self.append(records)?)
+    }
+
+    fn changed(&self, _: &FolderPath) -> SyncFailure {
+        SyncFailure::Changed
+    }
+
+    fn has_moved_despite(&self, error: &SyncFailure) -> bool {
+        matches!(error, SyncFailure::Unflushed(_))
+    }
+}
+
+impl OpenFolder {
+    /// Refuses to change anything in a folder that is not mounted, paused or has no marker.
+    pub(super) fn go_on(&self) -> Result<(), SyncFailure> {
+        if self.stop.is_cancelled() {
+            return Err(SyncFailure::Interrupted);
+        }
+        self.check().map_err(|_no_marker| SyncFailure::NotMounted)
+    }
+
+    /// Refuses to take a file away that a program has open for writing, or may have changed unnoticed.
+    pub(super) fn check_unused(&self, file: &DiskFile) -> Result<(), SyncFailure> {
+        self.go_on()?;
+        let Some(entry) = self
+            .folder
+            .entry(&file.path)?
+            .filter(|_| file.form == FileForm::Whole)
+        else {
+            return Ok(());
+        };
+        if self.writers.lock().has(&file.path, &entry) {
+            return Err(SyncFailure::InUse);
+        }
+        match self
+            .state
+            .lock()
+            .change_times
+            .is_unchecked(&file.path, &entry)
+        {
+            true => Err(SyncFailure::Changed),
+            false => Ok(()),
+        }
+    }
+
+    /// Applies the private modes of a new version, and notes the change time of a file that a step has placed.
+    fn complete(&self, file: &AgreedFile) {
+        let slot = self.disk.rules.slot(&file.path);
+        let (private, is_placed) = {
+            let state = self.state.lock();
+            let is_new = state
+                .records
+                .agreed
+                .get(&slot)
+                .is_none_or(|known| known.versions != file.versions);
+            let applies =
+                is_new && self.disk.rules.has_modes && !state.records.sending.contains_key(&slot);
+            (
+                match applies {
+                    true => state.private_parts(&file.name),
+                    false => PrivateParts::NONE,
+                },
+                state.records.placing.contains_key(&slot),
+            )
+        };
+        let protected = private
+            .protect_directories(&self.folder, &file.path)
+            .and_then(|()| {
+                match private.has_file(&file.path) && file.content != Content::DIRECTORY {
+                    true => set_private(&self.folder.open_file(&file.path)?),
+                    false => Ok(()),
+                }
+            });
+        if let Err(error) = protected {
+            tracing::warn!(path = %file.path, %error, "a private file keeps its mode: change it with `chmod`");
+        }
+        if is_placed && let Ok(Some(entry)) = self.folder.entry(&file.path) {
+            self.state.lock().change_times.note(&file.path, &entry);
+        }
+    }
+
+    /// Removes the empty directories above a path, unless they have a marker.
+    fn remove_empty_parents(&self, path: &FolderPath) {
+        self.folder.remove_empty_parents(path, |directory| {
+            let (marker, state) = (directory.marker(), self.state.lock());
+            let known = state.records.agreed.get(&self.disk.rules.slot(&marker));
+            let is_marked =
+                state.mesh.contains_key(&marker) || known.is_some_and(|it| !it.is_leaving);
+            drop(state);
+            is_marked || self.remove_desktop_caches(directory).is_none()
+        });
+    }
+
+    /// Empties a directory that has only ignored caches of file managers. Returns `None` otherwise.
+    fn remove_desktop_caches(&self, directory: &FolderPath) -> Option<()> {
+        let names = self
+            .folder
+            .names_in(self.folder.folder(Some(directory)).ok()?)
+            .ok()?;
+        let caches = names.map(|name| {
+            let path = trash::below(directory, &name.ok().filter(|it| is_of_desktop(it))?);
+            self.ignore_rules().ignores(&path).then_some(path)
+        });
+        caches
+            .collect::<Option<Vec<_>>>()?
+            .iter()
+            .try_for_each(|path| self.folder.remove_file(path).ok())
+    }
+
+    /// Checks that an open file is still the one that was planned for.
+    fn expect(&self, opened: &File, file: &DiskFile) -> Result<(), SyncFailure> {
+        let entry = DiskEntry::of_file(opened)?;
+        match entry.kind == EntryType::File && self.disk.facts(&entry) == file.facts {
+            true => Ok(()),
+            false => Err(SyncFailure::Changed),
+        }
+    }
+
+    /// Whether a file that was moved has these facts.
+    fn has_facts(&self, place: &FolderPath, facts: &FileFacts) -> bool {
+        let found = self.folder.entry(place).ok().flatten();
+        found
+            .is_some_and(|found| found.kind == EntryType::File && self.disk.facts(&found) == *facts)
+    }
+
+    /// Makes the name of a file durable after a move, or its absence.
+    fn flush_name(&self, path: &FolderPath) -> Result<(), SyncFailure> {
+        let flushed = self.folder.sync_name(path);
+        flushed.map_err(|error| SyncFailure::Unflushed(error.to_string()))
+    }
+
+    /// Durably moves a file to a free place in the folder.
+    fn move_new(&self, from: &FolderPath, to: &FolderPath) -> Result<(), SyncFailure> {
+        self.go_on()?;
+        self.move_unflushed(from, to)?;
+        self.flush_name(to)
+    }
+
+    /// Moves a file to a free place in the folder, and creates the folders above it.
+    fn move_unflushed(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
+        let mut moved = self.folder.rename_new(from, to);
+        // Another step may remove the new folder again, because it is empty.
+        for _ in 0..2 {
+            if moved.as_ref().is_err_and(is_absent) {
+                self.folder.create_parents(to)?;
+                moved = self.folder.rename_new(from, to);
+            }
+        }
+        moved
+    }
+
+    /// Removes a temporary file.
+    fn discard(&self, place: &FolderPath) {
+        if let Err(error) = self.folder.remove_file(place) {
+            tracing::debug!(%place, %error, "a temporary file was not removed");
+        }
+    }
+}
+
+/// The contents of files in the folder.
+impl OpenFolder {
+    /// Whether the folder knows a long content, or a reachable member has it.
+    fn has_in_mesh(&self, content: &Content) -> bool {
+        let is_known = self.state.lock().past.has_had_content(content);
+        is_known || self.wait(self.is_stored(content)) == Ok(true)
+    }
+
+    /// Whether this node or a reachable member has a long content.
+    pub(super) async fn is_stored(&self, content: &Content) -> Result<bool, SyncFailure> {
+        let (contents, id) = (self.contents()?, id_of(content));
+        if is_short(id.bytes) || !id.is_valid() {
+            return Ok(false);
+        }
+        Ok(contents.store().has_whole(id)
+            || contents.places(&[id]).await.iter().any(|it| it.others > 0))
+    }
+
+    /// Reads a file. If its content is not in the mesh yet, this node takes a copy of it.
+    fn read_content(&self, source: &mut File, file: &DiskFile) -> Result<Content, SyncFailure> {
+        let known: Vec<Content> = {
+            let state = self.state.lock();
+            let versions = state.mesh.get(&file.path).into_iter().flatten();
+            versions.map(|version| version.content).collect()
+        };
+        let may_be_known = known.iter().any(|known| known.bytes == file.facts.bytes);
+        if is_short(file.facts.bytes) || may_be_known {
+            let content = self.hash(source, file)?;
+            if is_short(content.bytes) || known.contains(&content) {
+                return Ok(content);
+            }
+            source.rewind()?;
+        }
+        let pinned = self.store_copy(source, file.facts.bytes)?;
+        let id = pinned.id();
+        let content = Content {
+            hash: id.root,
+            bytes: id.bytes,
+        };
+        self.pinned.lock().insert(content, pinned);
+        Ok(content)
+    }
+
+    /// Copies a file of this length into the store of the node.
+    pub(super) fn store_copy(
+        &self,
+        source: &File,
+        bytes: u64,
+    ) -> Result<PinnedContent, SyncFailure> {
+        let store = Arc::clone(self.contents()?.store());
+        self.trash.make_room(&self.folder, bytes);
+        store.check_room(bytes).map_err(FileError::from)?;
+        let mut new = store.receive(None).map_err(FileError::from)?;
+        while new.copy_from(source).map_err(FileError::from)? > 0 {
+            self.go_on()?;
+            if new.received() > bytes {
+                return Err(SyncFailure::Changed);
+            }
+        }
+        if new.received() != bytes {
+            return Err(SyncFailure::Changed);
+        }
+        Ok(new.finish().map_err(FileError::from)?)
+    }
+
+    /// Computes the hash of a file that must not change meanwhile.
+    fn hash(&self, source: &File, file: &DiskFile) -> Result<Content, SyncFailure> {
+        let (mut hasher, mut bytes, mut piece) = (blake3::Hasher::new(), 0, Vec::new());
+        loop {
+            self.go_on()?;
+            piece.clear();
+            let length = source.take(PIECE_BYTES).read_to_end(&mut piece)?;
+            bytes += length as u64;
+            hasher.update(&piece);
+            if (length as u64) < PIECE_BYTES || bytes > file.facts.bytes {
+                break;
+            }
+        }
+        match bytes == file.facts.bytes {
+            true => Ok(Content {
+                hash: *hasher.finalize().as_bytes(),
+                bytes,
+            }),
+            false => Err(SyncFailure::Changed),
+        }
+    }
+}
+
+/// The number of bytes that are read at once.
+const PIECE_BYTES: u64 = 1 << 20;

@@ -1,0 +1,169 @@
+//! Opens a folder of the list, and again after a failure.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_base::locked::Locked;
+use meshwork_node::Mesh;
+use meshwork_sync::Prefix;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::list::ListedFolder;
+use super::open::{FolderPlace, OpenFolder};
+use super::problem::FolderFailure;
+use super::runner::{FolderRequests, FolderRunner, SyncOptions};
+use super::status::{FolderStatus, SyncState};
+
+/// A folder of the list, with its state.
+#[derive(Debug)]
+pub(super) struct ManagedFolder {
+    pub(super) path: PathBuf,
+    state: Locked<ManagedState>,
+    pub(super) requests: Arc<FolderRequests>,
+}
+
+#[derive(Debug)]
+struct ManagedState {
+    /// `None` after the folder has left the list.
+    listed: Option<ListedFolder>,
+    open: Option<Arc<OpenFolder>>,
+    failure: Option<FolderFailure>,
+    /// Ends the present run.
+    ends: CancellationToken,
+}
+
+/// The pause before a folder is opened again. Its disk may have been mounted meanwhile.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+impl ManagedFolder {
+    pub(super) fn new(path: PathBuf, listed: ListedFolder) -> Self {
+        Self {
+            path,
+            state: Locked::new(ManagedState {
+                listed: Some(listed),
+                open: None,
+                failure: None,
+                ends: CancellationToken::new(),
+            }),
+            requests: Arc::default(),
+        }
+    }
+
+    /// Changes the entry of the folder in the list, or removes it. The present run ends.
+    pub(super) fn set(&self, listed: Option<ListedFolder>) {
+        let mut state = self.state.lock();
+        state.listed = listed;
+        state.failure = None;
+        state.ends.cancel();
+        drop(state);
+        self.requests.news.notify_one();
+    }
+
+    /// Returns the folder while it is being synced.
+    pub(super) fn open(&self) -> Option<Arc<OpenFolder>> {
+        self.state.lock().open.clone()
+    }
+
+    /// Describes the folder. This blocks.
+    pub(super) fn status(&self) -> Option<FolderStatus> {
+        let (status, open) = {
+            let state = self.state.lock();
+            let path = self.path.display().to_string();
+            let (listed, failure) = (state.listed.as_ref()?, state.failure.as_ref());
+            let status = FolderStatus::closed(path, listed, failure);
+            // After a pause, the last steps may not have ended yet.
+            (status, state.open.clone().filter(|_| !listed.paused))
+        };
+        let has_requests = self.requests.are_open();
+        let mut status = match &open {
+            Some(open) => status.with(open),
+            None => status,
+        };
+        if has_requests && status.state == SyncState::Synced {
+            status.state = SyncState::Working;
+        }
+        if let Some(open) = open.filter(|_| status.state == SyncState::Synced) {
+            if let Some(problem) = open.runtime.block_on(open.store_problem()) {
+                (status.state, status.problem) = (SyncState::Failed, Some(problem));
+            } else if !open.runtime.block_on(open.is_delivered()) {
+                (status.state, status.undelivered) = (SyncState::Waiting, true);
+            }
+        }
+        Some(status)
+    }
+
+    /// Keeps the folder in sync until it leaves the list or the node stops.
+    pub(super) async fn run(self: Arc<Self>, mesh: Mesh, stop: CancellationToken) {
+        loop {
+            let ends = stop.child_token();
+            let listed = {
+                let mut state = self.state.lock();
+                state.ends = ends.clone();
+                state.listed.clone()
+            };
+            let Some(listed) = listed else {
+                return;
+            };
+            if listed.paused {
+                ends.cancelled().await;
+            } else {
+                let failure = self.sync(mesh.clone(), &listed, ends.child_token()).await;
+                let mut state = self.state.lock();
+                state.open = None;
+                // Otherwise, the run has ended because the entry has changed.
+                if !ends.is_cancelled() && failure != FolderFailure::Replaced {
+                    let path = self.path.display();
+                    tracing::debug!(%path, error = %failure, "a folder is not in sync");
+                    state.failure = Some(failure);
+                }
+            }
+            if stop.is_cancelled() {
+                return;
+            }
+            if self.state.lock().failure.is_some() {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = self.requests.news.notified() => {}
+                    () = sleep(RETRY_AFTER) => {}
+                }
+            }
+        }
+    }
+
+    /// Opens the folder, and keeps it in sync until it fails.
+    async fn sync(
+        &self,
+        mesh: Mesh,
+        listed: &ListedFolder,
+        stop: CancellationToken,
+    ) -> FolderFailure {
+        let target = match Prefix::parse(&listed.target) {
+            Ok(target) => target,
+            Err(error) => return error.into(),
+        };
+        let place = FolderPlace {
+            path: self.path.clone(),
+            target,
+        };
+        let open = spawn_blocking(move || OpenFolder::open(mesh, place, stop)).await;
+        let open = match open {
+            Ok(Ok(open)) => Arc::new(open),
+            Ok(Err(failure)) => return failure,
+            Err(error) => return FolderFailure::Io(error.to_string()),
+        };
+        {
+            let mut state = self.state.lock();
+            state.open = Some(Arc::clone(&open));
+            state.failure = None;
+        }
+        let options = SyncOptions {
+            is_on_demand: listed.on_demand,
+            quota_bytes: listed.quota_bytes,
+        };
+        let runner = FolderRunner::new(open, options, Arc::clone(&self.requests));
+        runner.run().await
+    }
+}

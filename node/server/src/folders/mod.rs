@@ -1,0 +1,449 @@
+//! Folders that stay in sync with the files under a prefix of the mesh.
+//!
+//! The planner is a crate of its own, `meshwork-folder`: it compares the files in the mesh, those
+//! on the disk, and the versions on which both last agreed. This module carries out its steps.
+//!
+//! ```text
+//!               files in the mesh                       steps
+//! follow ──────────────────────────▶ state ──▶ runner ──────────▶ host ──▶ disk and mesh
+//! hints ──▶ runner ──▶ scan ────────▶  ▲                            │
+//!               files on the disk      └──────── records ◀──────────┘
+//! ```
+//!
+//! * The [list] of the folders is in the data folder. Each of them is [managed] by a task.
+//! * In each synced folder, the hidden folder [`.meshwork`](control) has a marker, the records and
+//!   the [trash]. Without the marker, nothing in the folder is changed, and nothing counts as
+//!   deleted.
+//! * Many steps with short files run in [batches](queue), which share a flush of the disk.
+//! * All access to the folder goes through [system]: no link is followed, and no path leads out.
+//! * The loop runs in the node, so that it continues after a restart, and with the rights of the
+//!   node's user.
+
+mod busy_files;
+mod change_times;
+mod content;
+mod control;
+mod copies;
+mod deletions;
+mod delivery;
+mod follow;
+mod hints;
+mod host;
+mod journal;
+mod list;
+mod managed;
+mod open;
+mod past;
+mod placeholder;
+mod plan_room;
+mod planning;
+mod privacy;
+mod probe;
+mod problem;
+mod queue;
+mod quota;
+mod repair;
+mod runner;
+mod scan;
+mod send;
+mod stage;
+mod state;
+mod status;
+mod trash;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use control::SyncMarker;
+use list::{FolderList, ListedFolder};
+use managed::ManagedFolder;
+use meshwork_base::locked::Locked;
+use meshwork_base::platform::blocking;
+use meshwork_folder::{FileForm, FolderPath};
+use meshwork_node::{Mesh, RequestError};
+use meshwork_sync::Prefix;
+use open::{check_marker, id_of, open_beneath, text_of};
+pub(crate) use problem::FolderFailure;
+use runner::FolderRequest;
+pub use status::{DeletedFiles, FileProblem, FolderStatus, SyncState};
+use tokio::sync::{Mutex, Notify, OnceCell};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+pub use trash::{FolderTrash, TrashedFile};
+
+/// The synced folders of a node.
+#[derive(Debug, Default)]
+pub(crate) struct SyncedFolders {
+    folders: Locked<BTreeMap<PathBuf, Arc<ManagedFolder>>>,
+    /// Set when the folders of the last run are known.
+    restored: OnceCell<()>,
+    /// Notified when a folder was added.
+    added: Notify,
+    /// Held while the list is changed.
+    changing: Mutex<()>,
+}
+
+/// A folder to sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NewFolder {
+    pub(crate) path: PathBuf,
+    /// The files in the mesh: a namespace, or a folder in it.
+    pub(crate) target: String,
+    pub(crate) on_demand: bool,
+    pub(crate) quota_bytes: Option<u64>,
+}
+
+/// A change that a user requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FolderChange {
+    Pause,
+    Resume,
+    /// End the sync. The files stay.
+    Stop,
+    /// Delete files in the mesh, although they are a large part of the folder.
+    Confirm,
+    /// Bring these files back instead.
+    Undo,
+    /// Get the content of placeholders.
+    Fetch,
+    /// Let files become placeholders.
+    Free,
+    /// Keep these versions of files, and delete the others.
+    Resolve,
+    /// Look for changes now.
+    Scan,
+}
+
+/// Keeps the listed folders of a node in sync until the token is cancelled.
+pub(crate) async fn sync_all(mesh: Mesh, stop: CancellationToken) {
+    let mesh = mesh.without_session();
+    let folders = SyncedFolders::of(&mesh);
+    folders.restore(&mesh).await;
+    let mut tasks = JoinSet::new();
+    let mut running: Vec<Arc<ManagedFolder>> = Vec::new();
+    loop {
+        let known: Vec<Arc<ManagedFolder>> = folders.folders.lock().values().cloned().collect();
+        running.retain(|folder| known.iter().any(|known| Arc::ptr_eq(known, folder)));
+        for folder in known {
+            if !running.iter().any(|known| Arc::ptr_eq(known, &folder)) {
+                running.push(Arc::clone(&folder));
+                tasks.spawn(folder.run(mesh.clone(), stop.clone()));
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => break,
+            () = folders.added.notified() => {}
+            Some(ended) = tasks.join_next() => {
+                if let Err(error) = ended {
+                    tracing::error!(%error, "syncing a folder ended in a panic");
+                }
+            }
+        }
+    }
+    while tasks.join_next().await.is_some() {}
+}
+
+impl SyncedFolders {
+    pub(crate) fn of(mesh: &Mesh) -> Arc<Self> {
+        mesh.running.extensions.get("")
+    }
+
+    /// Reads the list of the last run, once. A request may arrive before the folders are started.
+    async fn restore(&self, mesh: &Mesh) {
+        let restore = || async {
+            match read_list(mesh).await {
+                Ok(list) => {
+                    let folders = list.into_iter().map(|(path, listed)| {
+                        (path.clone(), Arc::new(ManagedFolder::new(path, listed)))
+                    });
+                    self.folders.lock().extend(folders);
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the synced folders of this node are unknown")
+                }
+            }
+        };
+        self.restored.get_or_init(restore).await;
+    }
+
+    /// Describes all folders.
+    pub(crate) async fn list(&self, mesh: &Mesh) -> Result<Vec<FolderStatus>, FolderFailure> {
+        self.restore(mesh).await;
+        let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
+        let list = move || {
+            Ok(folders
+                .iter()
+                .filter_map(|folder| folder.status())
+                .collect())
+        };
+        off_runtime(list).await
+    }
+
+    /// Begins to sync a folder, or changes its options.
+    pub(crate) async fn sync(
+        &self,
+        mesh: &Mesh,
+        new: NewFolder,
+    ) -> Result<FolderStatus, FolderFailure> {
+        self.restore(mesh).await;
+        let _turn = self.changing.lock().await;
+        let target = target_of(&new.target)?;
+        match mesh.keep(&target.namespace).await {
+            Ok(()) => {}
+            Err(RequestError::Refused(error)) => return Err(error.into()),
+            Err(RequestError::Stopped | RequestError::Group(_)) => {
+                return Err(FolderFailure::Stopped);
+            }
+            Err(_) => unreachable!("the layers have the same version"),
+        }
+        let others: Vec<PathBuf> = self.folders.lock().keys().cloned().collect();
+        let listed = ListedFolder {
+            target: text_of(&target),
+            on_demand: new.on_demand,
+            quota_bytes: new.quota_bytes,
+            paused: false,
+        };
+        let prepared = mesh.clone();
+        let prepare = move || prepare(&prepared, &new.path, &target, &others);
+        let path = off_runtime(prepare).await?;
+        store(mesh, &path, Some(listed.clone())).await?;
+        let known = self.folders.lock().get(&path).cloned();
+        let folder = match known {
+            Some(known) => {
+                known.set(Some(listed));
+                known
+            }
+            None => {
+                let folder = Arc::new(ManagedFolder::new(path.clone(), listed));
+                self.folders.lock().insert(path, Arc::clone(&folder));
+                self.added.notify_one();
+                folder
+            }
+        };
+        folder.requests.add(FolderRequest::Retry);
+        status_of(folder).await
+    }
+
+    /// Changes a folder. `files` are paths in it, for changes that concern files.
+    pub(crate) async fn change(
+        &self,
+        mesh: &Mesh,
+        path: &Path,
+        change: FolderChange,
+        files: &[String],
+    ) -> Result<FolderStatus, FolderFailure> {
+        self.restore(mesh).await;
+        let _turn = self.changing.lock().await;
+        let path = absolute(path)?;
+        let folder = self.folders.lock().get(&path).cloned();
+        let Some(folder) = folder else {
+            return match change == FolderChange::Stop {
+                true => off_runtime(move || stop_unlisted(&path)).await,
+                false => Err(FolderFailure::Unknown(path)),
+            };
+        };
+        let mut status = status_of(Arc::clone(&folder)).await?;
+        let listed = |paused| ListedFolder {
+            target: status.target.clone(),
+            on_demand: status.on_demand,
+            quota_bytes: status.quota_bytes,
+            paused,
+        };
+        let form = match change {
+            FolderChange::Pause | FolderChange::Resume => {
+                let listed = listed(change == FolderChange::Pause);
+                store(mesh, &path, Some(listed.clone())).await?;
+                folder.set(Some(listed));
+                folder.requests.add(FolderRequest::Retry);
+                return status_of(folder).await;
+            }
+            FolderChange::Stop => {
+                store(mesh, &path, None).await?;
+                self.folders.lock().remove(&path);
+                folder.set(None);
+                off_runtime(move || forget(&path)).await?;
+                status.state = SyncState::Paused;
+                return Ok(status);
+            }
+            FolderChange::Confirm | FolderChange::Undo => {
+                if folder.open().is_none() || status.deleted.is_none() {
+                    return Err(FolderFailure::NoQuestion);
+                }
+                folder.requests.add(match change == FolderChange::Confirm {
+                    true => FolderRequest::Confirm,
+                    false => FolderRequest::Undo,
+                });
+                return Ok(status);
+            }
+            FolderChange::Scan => {
+                folder.requests.add(FolderRequest::Retry);
+                return Ok(status);
+            }
+            FolderChange::Resolve => return resolve(&folder, files).await.map(|()| status),
+            FolderChange::Fetch => FileForm::Whole,
+            FolderChange::Free => FileForm::Placeholder,
+        };
+        if !status.on_demand {
+            return Err(FolderFailure::HasAllFiles);
+        }
+        for file in files {
+            let file = (!file.is_empty()).then(|| path_of(file)).transpose()?;
+            folder.requests.add(FolderRequest::Show(file, form));
+        }
+        Ok(status)
+    }
+}
+
+fn path_of(file: &str) -> Result<FolderPath, FolderFailure> {
+    FolderPath::new(file.as_bytes()).map_err(|_invalid| FolderFailure::NotAPath(file.into()))
+}
+
+async fn resolve(folder: &ManagedFolder, files: &[String]) -> Result<(), FolderFailure> {
+    for file in files {
+        let found = folder.open().zip(path_of(file).ok());
+        let (open, path) = found.ok_or_else(|| FolderFailure::NoConflict(file.clone()))?;
+        off_runtime(move || open.resolve(&path)).await?;
+    }
+    folder.requests.add(FolderRequest::Retry);
+    Ok(())
+}
+
+/// Stores the entry of a folder in the list, or removes it.
+async fn store(
+    mesh: &Mesh,
+    path: &Path,
+    listed: Option<ListedFolder>,
+) -> Result<(), FolderFailure> {
+    let mut list = read_list(mesh).await?;
+    match listed {
+        Some(listed) => list.insert(path.to_path_buf(), listed),
+        None => list.remove(path),
+    };
+    let data_folder = data_folder(mesh)?;
+    off_runtime(move || Ok(list::write(&data_folder, &list)?)).await
+}
+
+/// Checks that a folder can be synced, creates it if only its last part is missing, and writes its
+/// marker. Returns its path without links.
+fn prepare(
+    mesh: &Mesh,
+    path: &Path,
+    target: &Prefix,
+    others: &[PathBuf],
+) -> Result<PathBuf, FolderFailure> {
+    let path = absolute(path)?;
+    let contains = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
+    if contains(&path, &data_folder(mesh)?) {
+        return Err(FolderFailure::DataFolder(path));
+    }
+    let mut others = others.iter().filter(|other| **other != path);
+    if let Some(other) = others.find(|other| contains(&path, other)) {
+        return Err(FolderFailure::Nested(other.clone()));
+    }
+    let mut above = path.parent();
+    while let Some(folder) = above {
+        // The folder of another user may not be readable.
+        if open_beneath(folder).is_ok_and(|folder| SyncMarker::is_there(&folder)) {
+            return Err(FolderFailure::Nested(folder.to_path_buf()));
+        }
+        above = folder.parent();
+    }
+    if let Err(error) = std::fs::create_dir(&path)
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(match error.kind() == io::ErrorKind::NotFound {
+            true => FolderFailure::Missing(path),
+            false => error.into(),
+        });
+    }
+    let folder = open_beneath(&path)?;
+    if let Some(marker) = SyncMarker::read(&folder)? {
+        check_marker(&marker, mesh, target)?;
+        return Ok(path);
+    }
+    // Records without a marker belong to an earlier sync.
+    SyncMarker::remove(&folder)?;
+    let replica = mesh.replica().to_string();
+    SyncMarker::new(id_of(mesh), text_of(target), replica).write(&folder)?;
+    Ok(path)
+}
+
+/// Ends the sync of a folder that is not in the list, for example of a copy of a synced one.
+fn stop_unlisted(path: &Path) -> Result<FolderStatus, FolderFailure> {
+    let unknown = || FolderFailure::Unknown(path.to_path_buf());
+    let folder = open_beneath(path)?;
+    let marker = SyncMarker::read(&folder)?.ok_or_else(unknown)?;
+    // Another node of this machine may sync the folder.
+    let _lock = control::lock(&folder)?;
+    SyncMarker::remove(&folder)?;
+    let listed = ListedFolder {
+        target: marker.target,
+        on_demand: false,
+        quota_bytes: None,
+        paused: true,
+    };
+    Ok(FolderStatus::closed(
+        path.display().to_string(),
+        &listed,
+        None,
+    ))
+}
+
+/// Removes the marker and the records of a folder. Its disk may not be mounted.
+fn forget(path: &Path) -> Result<(), FolderFailure> {
+    match open_beneath(path) {
+        Ok(folder) => Ok(SyncMarker::remove(&folder)?),
+        Err(FolderFailure::Missing(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Parses the files in the mesh: `photos`, `photos/` or `photos/album`.
+fn target_of(text: &str) -> Result<Prefix, FolderFailure> {
+    let text = text.trim_end_matches('/');
+    Ok(Prefix::parse(&format!("{text}/"))?)
+}
+
+/// Returns a full path without links, also if its last part does not exist.
+fn absolute(path: &Path) -> Result<PathBuf, FolderFailure> {
+    let not_a_path = || FolderFailure::NotAPath(path.to_path_buf());
+    if !path.is_absolute() || path.to_str().is_none() {
+        return Err(not_a_path());
+    }
+    if let Ok(path) = path.canonicalize() {
+        return Ok(path);
+    }
+    let parent = path.parent().ok_or_else(not_a_path)?;
+    let name = path.file_name().ok_or_else(not_a_path)?;
+    match parent.canonicalize() {
+        Ok(parent) => Ok(parent.join(name)),
+        // The disk may not be mounted.
+        Err(_) => Ok(path.to_path_buf()),
+    }
+}
+
+fn data_folder(mesh: &Mesh) -> Result<PathBuf, FolderFailure> {
+    let folder = mesh.running.folder.as_ref().ok_or(FolderFailure::Stopped)?;
+    Ok(folder.canonicalize()?)
+}
+
+async fn read_list(mesh: &Mesh) -> Result<FolderList, FolderFailure> {
+    let data_folder = data_folder(mesh)?;
+    off_runtime(move || Ok(list::read(&data_folder)?)).await
+}
+
+async fn status_of(folder: Arc<ManagedFolder>) -> Result<FolderStatus, FolderFailure> {
+    let path = folder.path.clone();
+    let status = off_runtime(move || Ok(folder.status())).await?;
+    status.ok_or(FolderFailure::Unknown(path))
+}
+
+/// Runs work that waits for the disk.
+async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, FolderFailure> + Send + 'static,
+) -> Result<T, FolderFailure> {
+    blocking(work).await?
+}

@@ -1,0 +1,482 @@
+//! An open folder: its disk, its files in the mesh, and its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use data_encoding::HEXLOWER;
+use futures::{StreamExt, stream};
+use meshwork_base::locked::Locked;
+use meshwork_base::platform::{Beneath, EntryType, OpenWriters, disk_time, is_absent};
+use meshwork_base::text::{DecodeText, decode_text};
+use meshwork_crdt::{CausalContext, Dot, ReplicaId};
+use meshwork_folder::{
+    AgreedFile, Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX,
+    IGNORE_FILE, IgnoreRules, VersionId,
+};
+use meshwork_node::internals::files::FileEntry;
+use meshwork_node::internals::transfer::Contents;
+use meshwork_node::{FileError, Mesh, Options, RequestError};
+use meshwork_store::content::PinnedContent;
+use meshwork_sync::{Key, Prefix, ReadError};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::content::is_of;
+use super::control::{self, SyncMarker, is_control};
+use super::journal::RecordFile;
+use super::past::PastVersions;
+use super::problem::{FolderFailure, SyncFailure};
+use super::scan::{FolderFiles, FolderScan};
+use super::state::{FolderState, ScannedPart};
+use super::trash::TrashSpace;
+use crate::folders::probe::ProbedDisk;
+
+/// The parts of an open folder, which its tasks share.
+#[derive(Debug)]
+pub(super) struct OpenFolder {
+    pub(super) mesh: Mesh,
+    /// The files in the mesh. The name is empty, or ends with a slash.
+    pub(super) target: Prefix,
+    pub(super) folder: Arc<Beneath>,
+    pub(super) disk: ProbedDisk,
+    pub(super) state: Locked<FolderState>,
+    pub(super) records: RecordFile,
+    pub(super) ignore: RwLock<Arc<IgnoreRules>>,
+    /// Locked for this process. Its time shows that of the disk.
+    pub(super) lock: File,
+    /// Contents that this node has read, and that no file in the mesh refers to yet.
+    pub(super) pinned: Locked<BTreeMap<Content, PinnedContent>>,
+    /// Notified after each write to the mesh.
+    pub(super) written: Notify,
+    /// The number of the last file on its way into the folder.
+    pub(super) staged: AtomicU64,
+    pub(super) writers: Locked<OpenWriters>,
+    /// Held while the marker is changed.
+    marker_turn: Locked<()>,
+    pub(super) trash: TrashSpace,
+    /// Held for writing during a scan, which must not see a directory that a step has emptied or just created.
+    pub(super) directories_turn: RwLock<()>,
+    pub(super) runtime: Handle,
+    /// Cancelled when the folder is paused or the node stops.
+    pub(super) stop: CancellationToken,
+}
+
+/// The place of a folder on the disk and in the mesh.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FolderPlace {
+    pub(super) path: PathBuf,
+    pub(super) target: Prefix,
+}
+
+/// The number of requests to the mesh that a batch of steps makes at the same time.
+const REQUESTS_AT_ONCE: usize = 16;
+
+impl OpenFolder {
+    /// Opens a folder, and restores its records. This blocks.
+    pub(super) fn open(
+        mesh: Mesh,
+        place: FolderPlace,
+        stop: CancellationToken,
+    ) -> Result<Self, FolderFailure> {
+        let FolderPlace { path, target } = place;
+        let folder = open_beneath(&path)?;
+        let marker = SyncMarker::read(&folder)?.ok_or(FolderFailure::NoMarker)?;
+        check_marker(&marker, &mesh, &target)?;
+        let lock = control::lock(&folder)?;
+        clean(&folder);
+        let disk = ProbedDisk::probe(&folder)?;
+        let (records, restored) = RecordFile::open(&folder, &disk.rules)?;
+        let own = mesh.replica();
+        let mut past = PastVersions::open(
+            &super::data_folder(&mesh)?,
+            &own.to_string(),
+            &marker.target,
+        )?;
+        past.age = match marker.replica == own.to_string() {
+            true => marker.age,
+            false => FolderAge::Joining,
+        };
+        let mut state = FolderState::new(restored, past, own.to_bytes());
+        state
+            .change_times
+            .advance(disk_time(&lock)?.min(marker.checked_ns.unwrap_or(i64::MAX)));
+        let opened = Self {
+            // Each read shows at least the versions that earlier ones have shown.
+            mesh: mesh.with_new_session(),
+            target,
+            folder: Arc::new(folder),
+            disk,
+            state: Locked::new(state),
+            records,
+            ignore: RwLock::default(),
+            lock,
+            pinned: Locked::default(),
+            written: Notify::new(),
+            staged: AtomicU64::default(),
+            writers: Locked::default(),
+            marker_turn: Locked::default(),
+            trash: TrashSpace::default(),
+            directories_turn: RwLock::default(),
+            runtime: Handle::current(),
+            stop,
+        };
+        opened.load_ignore_rules()?;
+        opened.settle_sent()?;
+        Ok(opened)
+    }
+
+    /// Whether the folder is mounted and has its marker. Otherwise, nothing in it may be believed
+    /// or changed.
+    pub(super) fn check(&self) -> Result<(), FolderFailure> {
+        match SyncMarker::is_there(&self.folder) {
+            true => Ok(()),
+            false => Err(FolderFailure::NoMarker),
+        }
+    }
+
+    /// Looks at the files in a part of the folder. Programs have written to the `closed` files.
+    pub(super) fn scan(
+        &self,
+        part: ScannedPart,
+        closed: BTreeSet<FolderPath>,
+    ) -> Result<(), FolderFailure> {
+        self.check()?;
+        let _turn = self.directories_turn.write();
+        self.state.lock().begin_scan();
+        let ignore = self.ignore_rules();
+        let scan = FolderScan {
+            files: self.files(),
+            ignore: &ignore,
+            path_bytes_max: Key::NAME_BYTES_MAX - self.target.name.len(),
+            clock: &self.lock,
+            fresh_from_ns: disk_time(&self.lock)?.saturating_sub(self.disk.tick_ns),
+            stop: &self.stop,
+        };
+        let found = scan.run(part, closed)?;
+        // If the disk was unmounted meanwhile, the files only seem to be absent.
+        self.check()?;
+        if self.records.is_replaced(&self.folder, &self.disk)? {
+            self.store_age(FolderAge::Restored);
+            return Err(FolderFailure::Replaced);
+        }
+        self.state.lock().end_scan(found, &self.disk.rules);
+        Ok(())
+    }
+
+    pub(super) fn files(&self) -> FolderFiles<'_> {
+        FolderFiles {
+            folder: &self.folder,
+            disk: &self.disk,
+            state: &self.state,
+        }
+    }
+
+    pub(super) fn ignore_rules(&self) -> Arc<IgnoreRules> {
+        let rules = self.ignore.read().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&rules)
+    }
+
+    /// Reads the patterns of the folder. Returns whether they have changed.
+    pub(super) fn load_ignore_rules(&self) -> io::Result<bool> {
+        let text = self.read_patterns()?;
+        if self.ignore_rules().text() == text {
+            return Ok(false);
+        }
+        let new = IgnoreRules::new(&text);
+        if let Some(problem) = new.problem() {
+            return Err(bad_patterns(problem));
+        }
+        *self.ignore.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        Ok(true)
+    }
+
+    /// Returns the text of the patterns, with that of concurrent versions before it.
+    pub(super) fn read_patterns(&self) -> io::Result<String> {
+        let main = FolderPath::new(IGNORE_FILE.as_bytes()).map_err(io::Error::other)?;
+        let further: Vec<FolderPath> = {
+            let state = self.state.lock();
+            let alike = state
+                .records
+                .agreed
+                .range(main.clone()..)
+                .take_while(|(slot, _)| slot.as_bytes().starts_with(main.as_bytes()));
+            alike
+                .filter(|(_, it)| it.name == main && it.path != main)
+                .map(|(_, it)| it.path.clone())
+                .collect()
+        };
+        let mut text = String::new();
+        for path in further.iter().chain([&main]) {
+            match self.folder.entry(path)?.map(|found| found.kind) {
+                None | Some(EntryType::Directory) => continue,
+                Some(EntryType::Symlink | EntryType::Special) => {
+                    return Err(bad_patterns("links are not followed: replace it by a file"));
+                }
+                Some(EntryType::File) => {}
+            }
+            let mut bytes = Vec::new();
+            self.folder
+                .open_file(path)?
+                .take(IGNORE_BYTES_MAX + 1)
+                .read_to_end(&mut bytes)?;
+            if bytes.len() as u64 > IGNORE_BYTES_MAX {
+                return Err(bad_patterns("it is longer than 1 MiB"));
+            }
+            text += &match decode_text(bytes.clone()) {
+                // Comments may have any encoding, and the parser reports such patterns.
+                Err(DecodeText::Encoding { .. }) => {
+                    String::from_utf8_lossy(&bytes).replace('\u{feff}', "")
+                }
+                decoded => decoded.map_err(bad_patterns)?,
+            };
+            text.push('\n');
+        }
+        Ok(text)
+    }
+
+    /// Changes the marker of the folder.
+    pub(super) fn update_marker(
+        &self,
+        change: impl FnOnce(&mut SyncMarker),
+    ) -> Result<(), FolderFailure> {
+        let _turn = self.marker_turn.lock();
+        let mut marker = SyncMarker::read(&self.folder)?.ok_or(FolderFailure::NoMarker)?;
+        change(&mut marker);
+        self.go_on()?;
+        Ok(marker.write(&self.folder)?)
+    }
+
+    /// Stores the age of the folder for the next run. A full disk does not stop this one.
+    pub(super) fn store_age(&self, age: FolderAge) {
+        let path = self.folder.path().display();
+        if age == FolderAge::Restored {
+            tracing::warn!(%path, "a folder was restored from a backup: newer files return, and outdated ones go to its trash");
+        }
+        if let Err(error) = self.update_marker(|marker| marker.age = age) {
+            tracing::debug!(%path, %error, "the age of a folder was not stored");
+        }
+    }
+
+    /// Returns the file in the mesh with this name.
+    pub(super) fn entry(&self, name: &FolderPath) -> Result<FileEntry, SyncFailure> {
+        let key = match name.marked_directory() {
+            // WebDAV marks directories in the same way.
+            Some(directory) => [&self.target.name, directory.as_bytes(), b"/"].concat(),
+            None => [self.target.name.as_slice(), name.as_bytes()].concat(),
+        };
+        let key = Key::new(&self.target.namespace, &key).map_err(FileError::from)?;
+        Ok(FileEntry::new(self.mesh.clone(), key, Options::default()))
+    }
+
+    /// Returns the name that a key in the mesh has in the folder. Some keys have none, because it
+    /// would be no valid path, or is ignored.
+    pub(super) fn name_of(&self, key: &Key) -> Option<FolderPath> {
+        let name = key.name().strip_prefix(self.target.name.as_slice())?;
+        if let Some(directory) = name.strip_suffix(b"/") {
+            let directory = FolderPath::new(directory)
+                .ok()
+                .filter(|it| !is_control(it))?;
+            return (!self.ignore_rules().ignores_folder(&directory)).then(|| directory.marker());
+        }
+        let name = FolderPath::new(name).ok()?;
+        let is_synced = !is_control(&name) && !self.ignore_rules().ignores(&name);
+        is_synced.then_some(name)
+    }
+
+    pub(super) fn contents(&self) -> Result<Contents, SyncFailure> {
+        let contents = self.mesh.running.contents.clone();
+        Ok(contents.ok_or(FileError::Simulated)?)
+    }
+
+    /// Runs a request on this thread, unless the folder is paused or the node stops.
+    pub(super) fn wait<T, E: Into<SyncFailure>>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, SyncFailure> {
+        self.runtime.block_on(self.unless_stopped(request))
+    }
+
+    /// Runs several requests at the same time, and returns their results in their order. They may
+    /// also wait for the disk, because this thread belongs to their batch.
+    pub(super) fn wait_all<T>(
+        &self,
+        requests: impl Iterator<Item = impl Future<Output = Result<T, SyncFailure>>>,
+    ) -> Vec<Result<T, SyncFailure>> {
+        let requests = stream::iter(requests).map(|request| self.unless_stopped(request));
+        let results = requests.buffered(REQUESTS_AT_ONCE).collect();
+        self.runtime.block_on(results)
+    }
+
+    async fn unless_stopped<T, E: Into<SyncFailure>>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, SyncFailure> {
+        let result = self.stop.run_until_cancelled(request).await;
+        result.ok_or(SyncFailure::Interrupted)?.map_err(Into::into)
+    }
+
+    /// Records changes durably, and applies them.
+    pub(super) fn append(&self, records: Vec<FolderRecord>) -> io::Result<()> {
+        self.records.append(records, |records| {
+            let mut state = self.state.lock();
+            for record in records {
+                state.apply(record, &self.disk.rules);
+            }
+        })
+    }
+
+    /// Returns the dots of all writes to a file that this node knows.
+    pub(super) async fn writes_to(&self, name: &FolderPath) -> Result<CausalContext, SyncFailure> {
+        match self.entry(name)?.versions().await {
+            Ok((_, seen)) => Ok(seen),
+            // Without a network, a new name is unknown. The folder shows no other values.
+            Err(
+                FileError::NotAFile
+                | FileError::LaterRelease
+                | FileError::Read(RequestError::Refused(ReadError::NotHere)),
+            ) => Ok(CausalContext::new()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Finds out which of the writes that an earlier run has begun have reached the mesh.
+    fn settle_sent(&self) -> Result<(), FolderFailure> {
+        let records = {
+            let state = self.state.lock();
+            FolderRecords {
+                sending: state.records.sending.clone(),
+                ..FolderRecords::default()
+            }
+        };
+        let own = self.mesh.replica();
+        let settled = records.settle(|name, after| {
+            let number = self.wait(self.writes_to(name))?.max_of(own);
+            // Another client of this node may have written the file instead.
+            let (versions, _) = self.wait(self.entry(name)?.versions()).unwrap_or_default();
+            let is_sent = |file| {
+                records
+                    .sending
+                    .values()
+                    .any(|it| is_of(file, &it.file.content))
+            };
+            if versions
+                .iter()
+                .any(|(dot, file)| *dot == Dot::new(own, number) && !is_sent(file))
+            {
+                return Ok(None);
+            }
+            let version = VersionId {
+                writer: own.to_bytes(),
+                number,
+            };
+            Ok::<_, SyncFailure>(Some(version).filter(|_| number > after))
+        });
+        Ok(self.append(settled?)?)
+    }
+
+    /// Takes over the records of another store, because the folder was moved to this node, or the
+    /// store was restored from a backup.
+    ///
+    /// Versions that only the other store has known are forgotten. Their files count as new, and
+    /// not as deleted ones.
+    pub(super) fn take_over_records(&self) -> Result<(), FolderFailure> {
+        let Some(marker) = SyncMarker::read(&self.folder)? else {
+            return Err(FolderFailure::NoMarker);
+        };
+        let own = self.mesh.replica().to_string();
+        if marker.replica == own {
+            return Ok(());
+        }
+        let replaced: Vec<AgreedFile> = {
+            let state = self.state.lock();
+            let is_replaced = |file: &&AgreedFile| {
+                let versions = state.mesh.get(&file.name).into_iter().flatten();
+                let mut ids = versions.map(|version| version.id);
+                !ids.any(|id| file.versions.contains(&id))
+            };
+            let agreed = state.records.agreed.values();
+            agreed.filter(is_replaced).cloned().collect()
+        };
+        for file in replaced {
+            let seen = self.wait(self.writes_to(&file.name))?;
+            if !file.versions.iter().any(|id| seen.contains(dot_of(id))) {
+                self.append(vec![FolderRecord::Gone(file.path)])?;
+            }
+        }
+        self.update_marker(|marker| (marker.replica, marker.age) = (own, FolderAge::Joining))
+    }
+}
+
+fn bad_patterns(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!(
+        "nothing is synced until {IGNORE_FILE} is corrected: {reason}"
+    ))
+}
+
+/// Opens a folder on the disk.
+pub(super) fn open_beneath(path: &Path) -> Result<Beneath, FolderFailure> {
+    match Beneath::open(path) {
+        Ok(folder) => Ok(folder),
+        Err(error) if is_absent(&error) => Err(FolderFailure::Missing(path.to_path_buf())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Checks that a marker belongs to these files of this mesh.
+pub(super) fn check_marker(
+    marker: &SyncMarker,
+    mesh: &Mesh,
+    target: &Prefix,
+) -> Result<(), FolderFailure> {
+    if marker.mesh != id_of(mesh) {
+        return Err(FolderFailure::OtherMesh);
+    }
+    match marker.target == text_of(target) {
+        true => Ok(()),
+        false => Err(FolderFailure::OtherTarget {
+            target: marker.target.clone(),
+        }),
+    }
+}
+
+/// Returns the files in the mesh as users write them, such as `photos/album/`.
+pub(super) fn text_of(target: &Prefix) -> String {
+    let name = String::from_utf8_lossy(&target.name);
+    format!("{}/{name}", target.namespace)
+}
+
+/// Returns a text that is the same on all members of a mesh, and different in other meshes.
+pub(super) fn id_of(mesh: &Mesh) -> String {
+    let id = blake3::derive_key("meshwork 2026-12-23 synced folder", &mesh.running.mesh_key);
+    let (begin, _) = id.split_at(8);
+    HEXLOWER.encode(begin)
+}
+
+pub(super) fn dot_of(id: &VersionId) -> Dot {
+    Dot::new(ReplicaId::from_bytes(id.writer), id.number)
+}
+
+pub(super) fn id_of_dot(dot: Dot) -> VersionId {
+    VersionId {
+        writer: dot.replica.to_bytes(),
+        number: dot.counter,
+    }
+}
+
+/// Removes the files that an earlier run was about to put into the folder.
+fn clean(folder: &Beneath) {
+    let names = folder
+        .folder(Some(&control::staging()))
+        .and_then(|staging| folder.names(staging));
+    for name in names.unwrap_or_default() {
+        let name = String::from_utf8_lossy(&name);
+        if let Err(error) = folder.remove_file(&control::probe(&name)) {
+            tracing::debug!(%name, %error, "an unfinished file was not removed");
+        }
+    }
+}

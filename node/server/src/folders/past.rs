@@ -1,0 +1,104 @@
+//! The versions that a folder has had, by which files from a backup are recognized.
+//!
+//! Their fingerprints are in the data folder of the node, so that neither a restore of the synced
+//! folder nor the end of its sync removes them.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use meshwork_base::platform::write_atomically;
+use meshwork_folder::{AgreedFile, Content, FolderAge, FolderPast, FolderPath};
+
+use super::content::is_short;
+
+/// The fingerprints of earlier and present versions.
+#[derive(Debug, Default)]
+pub(super) struct PastVersions {
+    pub(super) age: FolderAge,
+    known: HashSet<[u8; 8]>,
+    /// The fingerprints that the file lacks.
+    unsaved: Vec<[u8; 8]>,
+    path: PathBuf,
+}
+
+/// Maximum number of fingerprints. At the limit, the older half is dropped.
+const FINGERPRINTS_MAX: usize = 4 << 20;
+
+impl PastVersions {
+    /// Reads the fingerprints for a target. Those of another store do not count, because a restored
+    /// mesh may lack versions that no user has deleted.
+    pub(super) fn open(data_folder: &Path, replica: &str, target: &str) -> io::Result<Self> {
+        let name = blake3::hash(format!("{replica} {target}").as_bytes());
+        let path = data_folder
+            .join("folder-versions")
+            .join(name.to_hex().as_str());
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            read => read?,
+        };
+        Ok(Self {
+            known: bytes.as_chunks().0.iter().copied().collect(),
+            path,
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn add(&mut self, name: &[u8], content: &Content) {
+        let print = fingerprint(name, content);
+        if self.known.insert(print) {
+            self.unsaved.push(print);
+        }
+    }
+
+    pub(super) fn add_file(&mut self, file: &AgreedFile) {
+        self.add(file.name.as_bytes(), &file.content);
+        if file.path != file.name {
+            self.add(file.path.as_bytes(), &file.content);
+        }
+        if !is_short(file.content.bytes) {
+            self.add(b"", &file.content);
+        }
+    }
+
+    /// Whether the folder has had a long content under any name.
+    pub(super) fn has_had_content(&self, content: &Content) -> bool {
+        self.known.contains(&fingerprint(b"", content))
+    }
+
+    /// Appends the new fingerprints to the file.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        if self.unsaved.is_empty() {
+            return Ok(());
+        }
+        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut file = File::options().append(true).create(true).open(&self.path)?;
+        // A crash or a full disk may have left a part of a fingerprint.
+        file.set_len(file.metadata()?.len() / 8 * 8)?;
+        file.write_all(self.unsaved.as_flattened())?;
+        self.unsaved = Vec::new();
+        if self.known.len() > FINGERPRINTS_MAX {
+            let bytes = fs::read(&self.path)?;
+            let (_, newer) = bytes.split_at(bytes.len() / 16 * 8);
+            write_atomically(&self.path, newer)?;
+            self.known = newer.as_chunks().0.iter().copied().collect();
+        }
+        Ok(())
+    }
+}
+
+impl FolderPast for PastVersions {
+    fn age(&self) -> FolderAge {
+        self.age
+    }
+
+    fn has_had(&self, name: &FolderPath, content: &Content) -> bool {
+        self.known.contains(&fingerprint(name.as_bytes(), content))
+    }
+}
+
+fn fingerprint(name: &[u8], content: &Content) -> [u8; 8] {
+    let hash = blake3::keyed_hash(&content.hash, name);
+    *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+}

@@ -1,0 +1,165 @@
+//! Makes one plan for an open folder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use meshwork_folder::{
+    DeletionQuestion, FolderAge, FolderPath, FolderPlan, FolderRules, FolderView, NewVersion, Step,
+};
+use meshwork_node::internals::files::time_of;
+
+use super::copies::copies_in;
+use super::open::OpenFolder;
+use super::plan_room::{OmittedSteps, PlanRoom, is_for_patterns};
+use super::privacy::PrivateParts;
+use super::state::{FolderState, below};
+
+/// The parts of a plan that the runner knows.
+#[derive(Debug)]
+pub(super) struct Planning {
+    pub(super) folder: Arc<OpenFolder>,
+    pub(super) on_demand_above: Option<u64>,
+    pub(super) writers: BTreeMap<[u8; 8], String>,
+    pub(super) deleted_lately: usize,
+    pub(super) confirmed: BTreeSet<FolderPath>,
+}
+
+/// The time without old files after which a restore has ended.
+const RESTORE_ENDS_AFTER: Duration = Duration::from_secs(5);
+
+impl Planning {
+    /// Plans. Also returns the omitted steps, and the new files in the plan that may be renamed ones.
+    pub(super) fn run(&self) -> (FolderPlan, OmittedSteps, BTreeSet<FolderPath>) {
+        let mut state = self.folder.state.lock();
+        state.pack();
+        let before = state.past.age;
+        if before == FolderAge::Joining {
+            if !state.is_mesh_complete {
+                return Default::default();
+            }
+            if state.mesh.is_empty() {
+                state.past.age = FolderAge::Current;
+            }
+        }
+        let (mut plan, omitted) = self.plan(&mut state);
+        if state.past.age == FolderAge::Restored {
+            state.restored_at = Some(SystemTime::now());
+        }
+        end_judging(&mut state, &plan, omitted);
+        self.share_modes(&mut state, &mut plan);
+        // The patterns of other machines apply before any file is sent.
+        if plan.steps.iter().any(is_for_patterns) {
+            plan.steps.retain(|step| {
+                is_for_patterns(step) || !matches!(step, Step::Read(_) | Step::Send(_))
+            });
+        }
+        let copies = copies_in(&plan.steps, |content| state.past.has_had_content(content));
+        if let Err(error) = state.past.save() {
+            tracing::debug!(%error, "the past versions of a folder are stored later");
+        }
+        let age = state.past.age;
+        drop(state);
+        if age != before {
+            self.folder.store_age(age);
+        }
+        (plan, omitted, copies)
+    }
+
+    fn plan(&self, state: &mut FolderState) -> (FolderPlan, OmittedSteps) {
+        let rules = FolderRules {
+            disk: self.folder.disk.rules,
+            on_demand_above: self.on_demand_above,
+        };
+        let mut view = FolderView {
+            rules: &rules,
+            mesh: &state.mesh,
+            is_mesh_complete: state.is_mesh_complete,
+            disk: &state.disk,
+            records: &state.records,
+            writers: &self.writers,
+            deleted_lately: self.deleted_lately,
+            is_deletion_confirmed: false,
+        };
+        let mut room = PlanRoom::new(&state.failed);
+        let (mut plan, age) =
+            view.plan_changes(&mut state.differing, &state.past, &|it| room.admit(it));
+        state.past.age = age;
+        let is_confirmed = |question: &DeletionQuestion| {
+            question
+                .deleted
+                .iter()
+                .all(|path| self.confirmed.contains(path))
+        };
+        if plan.question.as_ref().is_some_and(is_confirmed) {
+            view.is_deletion_confirmed = true;
+            room = PlanRoom::new(&state.failed);
+            (plan, _) = view.plan_changes(&mut state.differing, &state.past, &|it| room.admit(it));
+        }
+        (plan, room.omitted())
+    }
+
+    /// Writes a version again if a user has made its file, or a directory above it, private.
+    fn share_modes(&self, state: &mut FolderState, plan: &mut FolderPlan) {
+        let mut names = BTreeSet::new();
+        for slot in std::mem::take(&mut state.made_private) {
+            let agreed = &state.records.agreed;
+            let Some((at, known)) = agreed
+                .get_key_value(&slot)
+                .or_else(|| below(agreed, Some(&slot)).next())
+            else {
+                continue;
+            };
+            if !state.differing.contains(at) {
+                let shared = state.private_parts(&known.name);
+                let is_new =
+                    PrivateParts::on_disk(&self.folder.folder, &known.path).with(shared) != shared;
+                let latest = state
+                    .mesh
+                    .get(&known.name)
+                    .and_then(|versions| versions.first());
+                let Some((file, latest)) = state
+                    .disk
+                    .files
+                    .get(at)
+                    .zip(latest)
+                    .filter(|_| is_new && names.insert(at))
+                else {
+                    continue;
+                };
+                plan.steps.push(Step::Send(NewVersion {
+                    file: file.clone(),
+                    content: known.content,
+                    name: known.name.clone(),
+                    executable: latest.executable,
+                    seen: known.versions.clone(),
+                    instead_of: None,
+                }));
+            }
+            state.made_private.insert(slot);
+        }
+    }
+}
+
+/// Lets the folder count as current once all files from before the join or the restore are judged.
+fn end_judging(state: &mut FolderState, plan: &FolderPlan, omitted: OmittedSteps) {
+    if state.past.age == FolderAge::Current {
+        return;
+    }
+    let now = SystemTime::now();
+    let (begun, last) = state.judging.get_or_insert((now, now));
+    let is_pending = plan.steps.iter().any(|step| {
+        let (Step::Read(file) | Step::Remove(file, _) | Step::Send(NewVersion { file, .. })) = step
+        else {
+            return matches!(step, Step::Forget(_));
+        };
+        !(*begun..=now).contains(&time_of(file.facts.modified_ns / 1_000_000))
+            && !state.failed.contains_key(&file.path)
+    });
+    let may_continue = plan.looks_again || state.past.age == FolderAge::Restored;
+    if is_pending || omitted.count > 0 || !state.is_mesh_complete {
+        *last = now;
+    } else if !(may_continue && last.elapsed().is_ok_and(|it| it < RESTORE_ENDS_AFTER)) {
+        (state.past.age, state.judging) = (FolderAge::Current, None);
+    }
+}

@@ -1,0 +1,49 @@
+//! Repairs damaged contents of the node with the files of a folder.
+//!
+//! The file may be the only intact copy. It also saves a transfer if other members have the content.
+
+use std::collections::BTreeMap;
+
+use meshwork_folder::FolderPath;
+use meshwork_store::content::ContentId;
+
+use super::content::id_of;
+use super::open::OpenFolder;
+use super::problem::SyncFailure;
+
+/// Copies the files into the store again whose contents are damaged there. This blocks.
+pub(super) fn repair_contents(folder: &OpenFolder) -> Result<(), SyncFailure> {
+    let contents = folder.contents()?;
+    let store = contents.store();
+    let damaged = store.follow_damaged().borrow().clone();
+    if damaged.is_empty() {
+        return Ok(());
+    }
+    let sources: BTreeMap<ContentId, FolderPath> = {
+        let state = folder.state.lock();
+        let files = state.whole_files();
+        let files = files.filter(|file| damaged.contains(&id_of(&file.content)));
+        files
+            .map(|file| (id_of(&file.content), file.path.clone()))
+            .collect()
+    };
+    for (id, path) in sources {
+        folder.go_on()?;
+        if !store.has_whole(id)
+            && let Err(error) = copy(folder, &path, id)
+        {
+            tracing::debug!(%path, %error, "a content is repaired later");
+        }
+    }
+    Ok(())
+}
+
+/// Copies a file into the store. If the file has changed, the copy has another hash and repairs
+/// nothing.
+fn copy(folder: &OpenFolder, path: &FolderPath, id: ContentId) -> Result<(), SyncFailure> {
+    let source = folder.folder.open_file(path)?;
+    if folder.store_copy(&source, id.bytes)?.id() == id {
+        tracing::info!(%path, content = %id, "a content was repaired with a file of a synced folder");
+    }
+    Ok(())
+}

@@ -1,0 +1,637 @@
+//! Keeps one folder in sync: it scans, plans, and lets the steps run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use meshwork_base::locked::Locked;
+use meshwork_base::platform::disk_time;
+use meshwork_crdt::ReplicaId;
+use meshwork_folder::{
+    AgreedFile, FileForm, FolderAge, FolderPath, FolderPlan, FolderRecord, Step, carry_out,
+    placeholder_of,
+};
+use meshwork_store::file_value::INLINE_BYTES_MAX;
+use notify::RecommendedWatcher;
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
+
+use super::busy_files::BusyFiles;
+use super::control::is_control;
+use super::copies::PossibleRenames;
+use super::deletions::UserDeletions;
+use super::follow::MeshFollower;
+use super::hints::ChangeHints;
+use super::open::OpenFolder;
+use super::planning::Planning;
+use super::problem::{FolderFailure, SyncFailure};
+use super::queue::{StepQueue, StepResult};
+use super::state::ScannedPart;
+use super::{off_runtime, quota, repair, trash};
+
+/// The loop of an open folder.
+#[derive(Debug)]
+pub(super) struct FolderRunner {
+    folder: Arc<OpenFolder>,
+    options: SyncOptions,
+    requests: Arc<FolderRequests>,
+    hints: Arc<ChangeHints>,
+    /// Ends with the runner. `None` if the system does not watch the folder.
+    watcher: Option<RecommendedWatcher>,
+    follower: JoinHandle<()>,
+    queue: StepQueue,
+    steps: JoinSet<EndedBatch>,
+    deletions: UserDeletions,
+    renames: PossibleRenames,
+    busy: BusyFiles,
+    /// The time of the disk before the last scan of the whole folder, until its changes are examined.
+    scanned_ns: Option<i64>,
+    /// The names of nodes by replica id.
+    writers: BTreeMap<[u8; 8], String>,
+    times: RunnerTimes,
+}
+
+/// The options of a folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SyncOptions {
+    /// Whether new files from the mesh become placeholders.
+    pub(super) is_on_demand: bool,
+    pub(super) quota_bytes: Option<u64>,
+}
+
+/// The requests of users to a folder.
+#[derive(Debug, Default)]
+pub(super) struct FolderRequests {
+    open: Locked<Vec<FolderRequest>>,
+    /// Notified when a user or the mesh has changed something.
+    pub(super) news: Arc<Notify>,
+}
+
+/// A request of a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FolderRequest {
+    /// Delete the files in the mesh that the folder has asked about.
+    Confirm,
+    /// Bring these files back.
+    Undo,
+    /// Show a file, or all files in a folder, in this form. `None` is the synced folder itself.
+    Show(Option<FolderPath>, FileForm),
+    /// Look at everything again, and repeat failed steps at once.
+    Retry,
+}
+
+/// The times of the next actions.
+#[derive(Clone, Copy, Debug)]
+struct RunnerTimes {
+    /// When the whole folder is scanned again.
+    scan: Instant,
+    /// When files that have just changed are looked at again.
+    look: Option<Instant>,
+    /// Whether something has changed since the last plan.
+    is_outdated: bool,
+    planned: Instant,
+    /// The earliest time for the next plan, and the same while quick steps of the last one are left.
+    plan: Instant,
+    plan_early: Instant,
+    upkeep: Instant,
+    expiry: Instant,
+}
+
+#[derive(Debug)]
+struct EndedBatch {
+    number: u64,
+    steps: Vec<EndedStep>,
+}
+
+#[derive(Debug)]
+struct EndedStep {
+    /// The first place of the step, and the others.
+    path: FolderPath,
+    others: Vec<FolderPath>,
+    is_deletion: bool,
+    result: Result<(), SyncFailure>,
+}
+
+/// The interval between two scans of the whole folder, which find changes without a hint.
+const SCAN_EVERY: Duration = Duration::from_hours(1);
+/// The same if the system gives no hints.
+const SCAN_EVERY_UNWATCHED: Duration = Duration::from_mins(1);
+/// The pause after a scan, in proportion to its duration.
+const SCAN_PAUSES: u32 = 20;
+/// The pause between two plans, and the same while quick steps of the last one are left.
+const PLAN_PAUSE: Duration = Duration::from_millis(200);
+const PLAN_PAUSE_EARLY: Duration = Duration::from_secs(10);
+/// The least pause after a plan, in proportion to its duration.
+const PLAN_PAUSES: u32 = 10;
+/// The time by which each quick step of a plan shortens this pause. The pause only has to limit the
+/// processor time for plans that find little to do.
+const STEP_SHORTENS: Duration = Duration::from_micros(200);
+/// The interval at which the quota and the records are looked at, and the same for the trash.
+const UPKEEP_EVERY: Duration = Duration::from_mins(5);
+const EXPIRY_EVERY: Duration = Duration::from_hours(24);
+
+impl FolderRequests {
+    pub(super) fn add(&self, request: FolderRequest) {
+        self.open.lock().push(request);
+        self.news.notify_one();
+    }
+
+    /// Whether the runner has not taken over all requests yet.
+    pub(super) fn are_open(&self) -> bool {
+        !self.open.lock().is_empty()
+    }
+}
+
+impl FolderRunner {
+    pub(super) fn new(
+        folder: Arc<OpenFolder>,
+        options: SyncOptions,
+        requests: Arc<FolderRequests>,
+    ) -> Self {
+        let now = Instant::now();
+        let hints = ChangeHints::new(folder.folder.path());
+        Self {
+            follower: follow(&folder, &requests),
+            folder,
+            options,
+            requests,
+            hints: Arc::new(hints),
+            watcher: None,
+            queue: StepQueue::default(),
+            steps: JoinSet::new(),
+            deletions: UserDeletions::default(),
+            renames: PossibleRenames::default(),
+            busy: BusyFiles::default(),
+            scanned_ns: None,
+            writers: BTreeMap::new(),
+            times: RunnerTimes {
+                scan: now,
+                look: None,
+                is_outdated: true,
+                planned: now,
+                plan: now,
+                plan_early: now,
+                upkeep: now,
+                expiry: now,
+            },
+        }
+    }
+
+    /// Runs until the folder is paused, or cannot be synced for a reason that concerns all files.
+    pub(super) async fn run(mut self) -> FolderFailure {
+        let contents = self.folder.contents().ok();
+        let mut cost = contents.as_ref().map(|it| it.traffic().follow_cost());
+        let mut damaged = contents.map(|it| it.store().follow_damaged());
+        let failure = loop {
+            if let Err(failure) = self.turn().await {
+                break failure;
+            }
+            let due = self.due_at();
+            tokio::select! {
+                () = self.folder.stop.cancelled() => break FolderFailure::Stopped,
+                () = self.requests.news.notified() => self.times.is_outdated = true,
+                () = self.hints.added() => {}
+                Some(Ok(())) = OptionFuture::from(cost.as_mut().map(watch::Receiver::changed)) => {
+                    self.queue.retry();
+                    self.times.is_outdated = true;
+                }
+                Some(Ok(())) = OptionFuture::from(damaged.as_mut().map(watch::Receiver::changed)) => {
+                    self.times.upkeep = Instant::now();
+                }
+                Some(ended) = self.steps.join_next() => match ended {
+                    Ok(ended) => self.end(ended),
+                    Err(error) => break FolderFailure::Io(error.to_string()),
+                },
+                () = sleep_until(due) => {}
+            }
+        };
+        // Steps on other threads end before their next change.
+        self.folder.stop.cancel();
+        self.follower.abort();
+        // The follower uses the folder until it has ended, and keeps it locked.
+        drop(self.follower.await);
+        while self.steps.join_next().await.is_some() {}
+        failure
+    }
+
+    async fn turn(&mut self) -> Result<(), FolderFailure> {
+        self.look_after().await?;
+        self.take_requests()?;
+        self.scan().await?;
+        self.plan().await?;
+        while let Some((number, steps)) = self.queue.next() {
+            let folder = Arc::clone(&self.folder);
+            self.steps
+                .spawn_blocking(move || run_batch(&folder, number, steps));
+        }
+        let looks_again = [
+            self.times.look,
+            self.deletions.due_at(),
+            self.renames.due_after(self.times.planned),
+            self.hints.due_at(),
+            self.busy.due_at(),
+        ];
+        let is_current = !self.times.is_outdated && looks_again == [None; 5];
+        if is_current && self.queue.left().0 == 0 {
+            self.end_check().await;
+        }
+        let mut state = self.folder.state.lock();
+        (state.progress.files, state.progress.bytes) = self.queue.left();
+        state.progress.is_at_rest = is_current && state.progress.files == 0;
+        Ok(())
+    }
+
+    /// Records that the changes which the last scan of the whole folder has found are examined.
+    async fn end_check(&mut self) {
+        let has_failed = !self.folder.state.lock().failed.is_empty();
+        let Some(checked_ns) = self.scanned_ns.take().filter(|_| !has_failed) else {
+            return;
+        };
+        self.folder.state.lock().change_times.advance(checked_ns);
+        let folder = Arc::clone(&self.folder);
+        let stored = off_runtime(move || {
+            folder.update_marker(|marker| marker.checked_ns = Some(checked_ns))
+        });
+        if let Err(error) = stored.await {
+            tracing::debug!(%error, "some files are read again after the next start");
+        }
+    }
+
+    /// Returns when something is due without news.
+    fn due_at(&self) -> Instant {
+        let times = &self.times;
+        let plan = self.plans_from();
+        let scan = [times.look, self.deletions.due_at(), self.hints.due_at()];
+        let scan = scan.into_iter().flatten().min();
+        let due = [
+            times.is_outdated.then_some(plan),
+            self.waits_until().map(|until| until.max(plan)),
+            scan.map(|scan| self.scans_from().map_or(scan, |from| scan.max(from))),
+        ];
+        let due = due.into_iter().flatten();
+        let due = due.chain([times.upkeep]).min();
+        due.map_or(times.scan, |due| due.min(times.scan))
+    }
+
+    /// Returns the earliest time for a scan of hinted parts while quick steps are left. Each of these
+    /// steps may cause hints, no step begins during a scan, and only the next plan needs the scan.
+    fn scans_from(&self) -> Option<Instant> {
+        (self.queue.quick_steps() > 0).then_some(self.times.plan_early)
+    }
+
+    /// Returns the earliest time for the next plan.
+    fn plans_from(&self) -> Instant {
+        self.scans_from().unwrap_or(self.times.plan)
+    }
+
+    /// Returns when a file that the last plan has left out can be planned for.
+    fn waits_until(&self) -> Option<Instant> {
+        let planned = self.times.planned;
+        let rest = self.queue.rests_until(planned);
+        rest.into_iter()
+            .chain(self.renames.due_after(planned))
+            .chain(self.busy.due_at())
+            .min()
+    }
+
+    /// Looks at the parts of the folder that may have changed.
+    async fn scan(&mut self) -> Result<(), FolderFailure> {
+        let now = Instant::now();
+        if self.hints.take_move() {
+            self.watcher = None;
+            self.times.scan = now;
+        }
+        let is_whole = self.times.scan <= now;
+        if is_whole && self.watcher.is_none() {
+            self.watch().await;
+        }
+        let part = match is_whole {
+            true => ScannedPart::all(),
+            false if self.scans_from().is_some_and(|from| from > now) => return Ok(()),
+            false => self.part_to_scan(now),
+        };
+        if part.is_empty() {
+            return Ok(());
+        }
+        let folder = Arc::clone(&self.folder);
+        let closed = self.hints.take_closed(&part);
+        for path in &closed {
+            self.queue.retry_file(&folder.disk.rules.slot(path));
+        }
+        let scan = off_runtime(move || {
+            let begun_ns = disk_time(&folder.lock)? - folder.disk.tick_ns;
+            let has_new_rules = folder.load_ignore_rules()?;
+            if has_new_rules {
+                // Until the files in the mesh are listed again, none of them counts as deleted.
+                folder.state.lock().is_mesh_complete = false;
+            }
+            let part = if has_new_rules {
+                ScannedPart::all()
+            } else {
+                part
+            };
+            folder.scan(part, closed)?;
+            Ok((has_new_rules, begun_ns))
+        });
+        let (has_new_rules, begun_ns) = scan.await?;
+        if has_new_rules {
+            self.follower.abort();
+            self.follower = follow(&self.folder, &self.requests);
+        }
+        self.deletions.note_scan(now);
+        if is_whole {
+            let mut state = self.folder.state.lock();
+            let every = match state.is_watched {
+                true => SCAN_EVERY,
+                false => SCAN_EVERY_UNWATCHED,
+            };
+            state.scans_every = every.max(SCAN_PAUSES * now.elapsed());
+            self.times.scan = Instant::now() + state.scans_every;
+            self.scanned_ns = Some(begun_ns);
+        }
+        self.times.is_outdated = true;
+        Ok(())
+    }
+
+    /// Returns the parts of the folder that hints, deletions or recent changes name.
+    fn part_to_scan(&mut self, now: Instant) -> ScannedPart {
+        let mut part = self.hints.take(now);
+        let state = self.folder.state.lock();
+        // Programs may change files in ignored folders all the time.
+        let is_synced = |folder: &Option<FolderPath>| {
+            let slot = folder.as_ref().map(|it| self.folder.disk.rules.slot(it));
+            !slot.is_some_and(|slot| state.disk.is_unknown(&slot))
+        };
+        part.flat.retain(is_synced);
+        part.deep.retain(is_synced);
+        part.flat
+            .extend(self.deletions.due(now).map(FolderPath::parent));
+        if self.times.look.take_if(|look| *look <= now).is_some() {
+            let files = state
+                .differing
+                .iter()
+                .filter_map(|slot| state.disk.files.get(slot));
+            let fresh = files.filter(|file| !file.is_settled);
+            part.flat.extend(fresh.map(|file| file.path.parent()));
+        }
+        part
+    }
+
+    /// Lets the system watch the folder.
+    async fn watch(&mut self) {
+        let hints = Arc::clone(&self.hints);
+        match off_runtime(move || Ok(hints.watch())).await {
+            Ok(Ok(watcher)) => self.watcher = Some(watcher),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "a folder is scanned each minute, without hints");
+            }
+            Err(error) => tracing::debug!(%error, "a synced folder is watched later"),
+        }
+        self.folder.state.lock().is_watched =
+            self.watcher.is_some() && !self.folder.folder.is_remote();
+    }
+
+    /// Plans the next steps, if something has changed.
+    async fn plan(&mut self) -> Result<(), FolderFailure> {
+        let now = Instant::now();
+        let has_waited = self.waits_until().is_some_and(|until| until <= now);
+        let (due, times) = (self.plans_from(), &mut self.times);
+        times.is_outdated |= has_waited;
+        if !times.is_outdated || due > now {
+            return Ok(());
+        }
+        times.is_outdated = false;
+        times.planned = now;
+        let planning = Planning {
+            folder: Arc::clone(&self.folder),
+            on_demand_above: match self.options.is_on_demand {
+                true => Some(INLINE_BYTES_MAX as u64),
+                false => None,
+            },
+            writers: self.writers.clone(),
+            deleted_lately: self.deletions.count(now),
+            confirmed: self.deletions.confirmed().clone(),
+        };
+        let (mut plan, omitted, copies) = off_runtime(move || Ok(planning.run())).await?;
+        let took = now.elapsed();
+        if plan.looks_again {
+            let tick = Duration::from_nanos(self.folder.disk.tick_ns.unsigned_abs());
+            self.times.look = Some(Instant::now() + 2 * tick);
+        }
+        self.deletions.hold_back(&mut plan, now);
+        self.renames.hold_back(&mut plan.steps, &copies, now);
+        self.busy.hold_back(&mut plan.steps, now);
+        self.take_in(plan, now);
+        self.queue.postpone(omitted);
+        let steps = u32::try_from(self.queue.quick_steps()).unwrap_or(u32::MAX);
+        let pause = (PLAN_PAUSES * took).saturating_sub(STEP_SHORTENS * steps);
+        self.times.plan = Instant::now() + pause.max(PLAN_PAUSE);
+        self.times.plan_early = Instant::now() + pause.max(PLAN_PAUSE_EARLY);
+        Ok(())
+    }
+
+    /// Takes over the steps of a plan.
+    fn take_in(&mut self, plan: FolderPlan, now: Instant) {
+        let mut state = self.folder.state.lock();
+        if let (Some(new), None) = (&plan.question, &state.question) {
+            let path = self.folder.folder.path().display();
+            tracing::warn!(
+                %path, deleted = new.deleted.len(), of = new.of,
+                "a large part of a folder was deleted: see `meshwork folder status`"
+            );
+        }
+        // Only a plan ends a join or a restore.
+        self.times.is_outdated |= state.is_mesh_complete && state.past.age != FolderAge::Current;
+        state.question = plan.question;
+        state.progress.waiting = plan.waiting;
+        if !state.failed.is_empty() {
+            // If no step is left for a file, its problem is solved.
+            let places = plan.steps.iter().flat_map(Step::places);
+            let planned: BTreeSet<&FolderPath> = places.collect();
+            state.failed.retain(|path, _| planned.contains(path));
+        }
+        drop(state);
+        if plan.steps.is_empty() && plan.waiting == 0 && self.queue.is_idle() {
+            // No file waits for these contents any more.
+            self.folder.pinned.lock().clear();
+        }
+        let rules = &self.folder.disk.rules;
+        self.queue.refill(plan.steps, rules, now);
+    }
+
+    /// Ends a batch of steps.
+    fn end(&mut self, ended: EndedBatch) {
+        let now = Instant::now();
+        self.times.is_outdated = true;
+        let steps = ended.steps.into_iter();
+        let results: Vec<StepResult> = steps.map(|step| self.end_step(step, now)).collect();
+        self.queue.end(ended.number, &results, now);
+    }
+
+    fn end_step(&mut self, ended: EndedStep, now: Instant) -> StepResult {
+        // A renamed file was sent unread, and only a scan finds out whether it has changed, too.
+        if ended.result.is_err() || !ended.others.is_empty() {
+            for path in ended.others.iter().chain([&ended.path]) {
+                self.hints.add_file(path);
+            }
+        }
+        match ended.result {
+            Ok(()) => {
+                self.folder.state.lock().failed.remove(&ended.path);
+                if ended.is_deletion {
+                    self.deletions.note(&ended.path, now);
+                }
+                StepResult::Done
+            }
+            Err(failure) if failure.is_passing() => StepResult::Changed,
+            Err(failure) => {
+                tracing::debug!(path = %ended.path, error = %failure, "a file is not in sync");
+                let mut state = self.folder.state.lock();
+                state.failed.insert(ended.path, failure.to_string());
+                match failure == SyncFailure::InUse {
+                    true => StepResult::InUse,
+                    false => StepResult::Failed,
+                }
+            }
+        }
+    }
+
+    /// Carries out the requests of users.
+    fn take_requests(&mut self) -> Result<(), FolderFailure> {
+        if self.requests.are_open() {
+            // The status must not show a folder in sync between a request and its plan.
+            self.folder.state.lock().progress.is_at_rest = false;
+        }
+        let requests = std::mem::take(&mut *self.requests.open.lock());
+        for request in requests {
+            match request {
+                FolderRequest::Confirm => {
+                    if let Some(question) = self.folder.state.lock().question.take() {
+                        self.deletions.confirm(question);
+                    }
+                }
+                FolderRequest::Undo => {
+                    let question = self.folder.state.lock().question.take();
+                    let deleted = question.map(|question| question.deleted);
+                    // Without their records, the files are new ones of the mesh.
+                    let gone = deleted.into_iter().flatten().map(FolderRecord::Gone);
+                    self.folder.append(gone.collect())?;
+                }
+                FolderRequest::Show(path, form) => {
+                    self.queue.retry();
+                    if !self.wish(path.as_ref(), form)? {
+                        // Steps are using some of the files.
+                        let again = FolderRequest::Show(path, form);
+                        self.requests.open.lock().push(again);
+                    }
+                }
+                FolderRequest::Retry => {
+                    self.busy.hurry();
+                    self.queue.retry();
+                    self.times.scan = Instant::now();
+                }
+            }
+            self.times.is_outdated = true;
+        }
+        Ok(())
+    }
+
+    /// Notes the form in which a user wants a file, or all files in a folder. Returns `false` if
+    /// this was not possible for all of them.
+    fn wish(&self, path: Option<&FolderPath>, form: FileForm) -> Result<bool, FolderFailure> {
+        let rules = &self.folder.disk.rules;
+        let wanted = path.map(|path| (rules.slot(path), rules.slot(&placeholder_of(path))));
+        let mut is_done = true;
+        let mut wishes = Vec::new();
+        {
+            let state = self.folder.state.lock();
+            for (slot, file) in &state.records.agreed {
+                let is_meant = wanted.as_ref().is_none_or(|(whole, placeholder)| {
+                    slot == whole || slot == placeholder || slot.is_below(whole)
+                });
+                if is_meant && self.queue.uses(slot) {
+                    is_done = false;
+                } else if is_meant && file.wish != Some(form) {
+                    let (wish, file) = (Some(form), file.clone());
+                    wishes.push(FolderRecord::Agreed(AgreedFile { wish, ..file }));
+                }
+            }
+        }
+        self.folder.append(wishes)?;
+        Ok(is_done)
+    }
+
+    /// Looks after damaged contents, the quota, the trash and the records from time to time.
+    async fn look_after(&mut self) -> Result<(), FolderFailure> {
+        let now = Instant::now();
+        if self.times.upkeep > now {
+            return Ok(());
+        }
+        self.times.upkeep = now + UPKEEP_EVERY;
+        let status = self.folder.mesh.status().await;
+        let members = status.into_iter().flat_map(|status| status.members);
+        let writers = members.filter_map(|member| {
+            let replica: ReplicaId = member.replica.parse().ok()?;
+            Some((replica.to_bytes(), member.name))
+        });
+        self.writers = writers.collect();
+        let expires = self.times.expiry <= now;
+        if expires {
+            self.times.expiry = now + EXPIRY_EVERY;
+        }
+        let quota_bytes = self.options.quota_bytes.filter(|_| self.queue.is_idle());
+        let folder = Arc::clone(&self.folder);
+        let hints = Arc::clone(&self.hints);
+        let upkeep = off_runtime(move || {
+            folder.check()?;
+            // Writes to mapped memory cause no hints.
+            let open = folder.writers.lock().within(&folder.folder);
+            open.iter()
+                .filter(|path| !is_control(path))
+                .for_each(|path| hints.add_file(path));
+            folder.trash.tidy(&folder.folder);
+            repair::repair_contents(&folder)?;
+            if expires {
+                trash::expire(&folder.folder)?;
+            }
+            folder.records.compact(&folder.folder, &folder.state)?;
+            match quota_bytes {
+                Some(quota_bytes) => Ok(quota::keep_within(&folder, quota_bytes)?),
+                None => Ok(false),
+            }
+        });
+        match upkeep.await {
+            Ok(has_wishes) => self.times.is_outdated |= has_wishes,
+            Err(FolderFailure::NoMarker) => return Err(FolderFailure::NoMarker),
+            // The disk may be full. This changes nothing for the files.
+            Err(error) => tracing::debug!(%error, "a folder is tidied later"),
+        }
+        Ok(())
+    }
+}
+
+/// Begins to follow the files in the mesh.
+fn follow(folder: &Arc<OpenFolder>, requests: &FolderRequests) -> JoinHandle<()> {
+    let follower = MeshFollower::new(Arc::clone(folder), Arc::clone(&requests.news));
+    tokio::spawn(follower.run())
+}
+
+fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {
+    let begun = steps.iter().map(|step| {
+        let mut places = step.places().into_iter().cloned();
+        EndedStep {
+            path: places.next().expect("each step has a place"),
+            others: places.collect(),
+            is_deletion: matches!(step, Step::Delete(file) if file.path.marked_directory().is_none()),
+            result: Ok(()),
+        }
+    });
+    let begun: Vec<EndedStep> = begun.collect();
+    let ended = begun.into_iter().zip(carry_out(steps, folder));
+    let steps = ended
+        .map(|(step, result)| EndedStep { result, ..step })
+        .collect();
+    EndedBatch { number, steps }
+}

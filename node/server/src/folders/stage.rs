@@ -1,0 +1,271 @@
+//! Creates files with versions from the mesh in the hidden folder, from where they move into their
+//! places.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use meshwork_base::platform::{
+    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_permissions, set_private,
+};
+use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderPath, NewFile};
+use meshwork_node::internals::files::time_of;
+use meshwork_node::{FileProgress, FileReader};
+use tokio::time::sleep;
+
+use super::content::{id_of, is_of, is_short};
+use super::control;
+use super::open::OpenFolder;
+use super::placeholder::text_of;
+use super::privacy::PrivateParts;
+use super::problem::SyncFailure;
+
+/// A file that lies ready outside of the places of the folder.
+#[derive(Debug)]
+pub(super) struct StagedFile {
+    temporary: TemporaryFile,
+    pub(super) facts: FileFacts,
+    form: FileForm,
+    /// The time of the last change, with all the precision of the disk.
+    modified_ns: i64,
+    /// Whether another change of the file would get another time.
+    is_settled: bool,
+    pub(super) private: PrivateParts,
+}
+
+/// A file in the hidden folder. It is removed with this value, unless it has got its place.
+#[derive(Debug)]
+struct TemporaryFile {
+    folder: Arc<Beneath>,
+    place: FolderPath,
+    has_moved: bool,
+}
+
+/// The interval at which a fetch checks that its version is still in the mesh.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if !self.has_moved
+            && let Err(error) = self.folder.remove_file(&self.place)
+        {
+            tracing::debug!(place = %self.place, %error, "a temporary file was not removed");
+        }
+    }
+}
+
+impl StagedFile {
+    /// Returns the file as a scan will find it in its place.
+    pub(super) fn found_at(&self, to: &FolderPath) -> DiskFile {
+        if let Some(directory) = to.marked_directory() {
+            return DiskFile::marker(&directory);
+        }
+        DiskFile {
+            path: to.clone(),
+            facts: self.facts,
+            form: self.form,
+            content: None,
+            is_settled: self.is_settled,
+        }
+    }
+
+    /// Lets a function move the file out of its temporary place.
+    pub(super) fn move_by(
+        &mut self,
+        rename: impl FnOnce(&FolderPath) -> io::Result<()>,
+    ) -> io::Result<()> {
+        rename(&self.temporary.place)?;
+        self.temporary.has_moved = true;
+        Ok(())
+    }
+}
+
+impl OpenFolder {
+    /// Durably creates files with versions from the mesh.
+    pub(super) fn stage_all(&self, new: &[&NewFile]) -> Vec<Result<StagedFile, SyncFailure>> {
+        if let Err(failure) = self.go_on() {
+            return new.iter().map(|_| Err(failure.clone())).collect();
+        }
+        let whole = new.iter().filter(|new| new.form == FileForm::Whole);
+        self.trash.make_room(
+            &self.folder,
+            whole.map(|new| new.version.content.bytes).sum(),
+        );
+        let flush = FileFlush::begin(&self.folder, new.len());
+        let staged = self.wait_all(new.iter().map(|new| self.stage_one(new, &flush)));
+        let now_ns = flush.end().and_then(|()| disk_time(&self.lock));
+        let now_ns = now_ns.map_err(SyncFailure::from);
+        let durable = staged.into_iter().map(|staged| {
+            let mut staged = staged?;
+            let past_ns = now_ns.clone()?.abs_diff(staged.modified_ns);
+            staged.is_settled = past_ns > self.disk.tick_ns.unsigned_abs();
+            Ok(staged)
+        });
+        durable.collect()
+    }
+
+    /// Returns a place for a temporary file.
+    pub(super) fn new_place(&self) -> FolderPath {
+        control::staged(self.staged.fetch_add(1, Ordering::Relaxed))
+    }
+
+    async fn stage_one(&self, new: &NewFile, flush: &FileFlush) -> Result<StagedFile, SyncFailure> {
+        new.over
+            .iter()
+            .try_for_each(|over| self.check_unused(over))?;
+        let private = match self.disk.rules.has_modes {
+            true => self.state.lock().private_parts(&new.name),
+            false => PrivateParts::NONE,
+        };
+        // The file is opened after this wait, so that a batch has only one short file open.
+        let content = match new.form == FileForm::Whole && new.to.marked_directory().is_none() {
+            true => Some(self.open_version(new).await?),
+            false => None,
+        };
+        let place = self.new_place();
+        // Usually, the folder exists and the place is free.
+        let mut file = self.folder.create_file(&place).or_else(|_unusual| {
+            self.folder.create_parents(&place)?;
+            self.folder.create_anew(&place)
+        })?;
+        let temporary = TemporaryFile {
+            folder: Arc::clone(&self.folder),
+            place,
+            has_moved: false,
+        };
+        match content {
+            Some(content) => self.fetch(content, &file, new).await?,
+            None => file.write_all(text_of(&new.version.content).as_bytes())?,
+        }
+        self.set_properties(&file, new)?;
+        if private.has_file(&new.to) {
+            set_private(&file)?;
+        }
+        flush.add(&file)?;
+        let entry = DiskEntry::of_file(&file)?;
+        Ok(StagedFile {
+            temporary,
+            facts: self.disk.facts(&entry),
+            form: new.form,
+            modified_ns: entry.modified_ns,
+            is_settled: false,
+            private,
+        })
+    }
+
+    /// Opens the content of a version in the mesh.
+    async fn open_version(&self, new: &NewFile) -> Result<FileReader, SyncFailure> {
+        let content = &new.version.content;
+        if !is_short(content.bytes) && !new.is_fetched {
+            // Opening a missing content would wake the links to its holders.
+            let contents = self.contents()?;
+            if contents.traffic().is_metered() && !contents.store().has_whole(id_of(content)) {
+                return Err(SyncFailure::Metered);
+            }
+        }
+        let entry = self.entry(&new.name)?;
+        let (versions, _) = entry.versions().await?;
+        let mut versions = versions.iter().map(|(_, file)| file);
+        let version = versions.find(|file| is_of(file, content));
+        Ok(entry.open(version.ok_or(SyncFailure::Changed)?).await?)
+    }
+
+    /// Fetches a content, and writes it to a file.
+    async fn fetch(
+        &self,
+        content: FileReader,
+        file: &File,
+        new: &NewFile,
+    ) -> Result<(), SyncFailure> {
+        let report = |progress: FileProgress| {
+            let mut state = self.state.lock();
+            state.fetched.insert(new.to.clone(), progress.here_bytes);
+        };
+        let copy = content.fetch_into(file, report);
+        if is_short(new.version.content.bytes) {
+            return copy.await;
+        }
+        let copy = async {
+            match new.is_fetched {
+                true => copy.await,
+                false => content
+                    .unless_metered(copy)
+                    .await
+                    .ok_or(SyncFailure::Metered)?,
+            }
+        };
+        let copied = tokio::select! {
+            copied = copy => copied,
+            () = self.overtaken(new) => Err(SyncFailure::Changed),
+        };
+        let mut state = self.state.lock();
+        state.fetched.remove(&new.to);
+        if copied.is_ok() {
+            state.overtaken.remove(&new.name);
+        }
+        copied
+    }
+
+    /// Returns when a version is not worth fetching any more, because it was deleted or replaced.
+    ///
+    /// This does not happen twice in a row for the same file. One that changes faster than it can be
+    /// fetched would otherwise never arrive.
+    async fn overtaken(&self, new: &NewFile) {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let mut state = self.state.lock();
+            let versions = state.mesh.get(&new.name).map_or(&[][..], Vec::as_slice);
+            if versions.is_empty() {
+                state.overtaken.remove(&new.name);
+                return;
+            }
+            let is_replaced = versions.iter().all(|it| it.content != new.version.content);
+            if is_replaced && state.overtaken.insert(new.name.clone()) {
+                return;
+            }
+        }
+    }
+
+    /// Gives a new file the time and the permissions of its version.
+    fn set_properties(&self, file: &File, new: &NewFile) -> io::Result<()> {
+        if let Some(over) = &new.over
+            && let Some(old) = self.folder.entry(&over.path)?
+        {
+            set_permissions(file, old.mode)?;
+        }
+        if self.disk.rules.has_modes && new.form == FileForm::Whole {
+            let mode = match new.version.executable {
+                true => FileMode::Program,
+                false => FileMode::Plain,
+            };
+            set_executable(file, mode)?;
+        }
+        // Some disks cannot store every time, for example one before 1980.
+        if let Err(error) = file.set_modified(time_of(new.version.modified_ms)) {
+            tracing::debug!(path = %new.to, %error, "a file has the time of its arrival");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_file_that_gets_no_place_is_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Arc::new(Beneath::open(root.path()).unwrap());
+        let place = control::staged(1);
+        folder.create_parents(&place).unwrap();
+        folder.create_file(&place).unwrap();
+        drop(TemporaryFile {
+            folder: Arc::clone(&folder),
+            place: place.clone(),
+            has_moved: false,
+        });
+        assert_eq!(folder.entry(&place).unwrap(), None);
+    }
+}

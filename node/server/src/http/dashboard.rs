@@ -1,0 +1,144 @@
+//! The dashboard, the placement that it draws, and the JavaScript client that it imports.
+
+use std::collections::BTreeMap;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::response::{IntoResponse, Response};
+use meshwork_dht::Partition;
+
+use super::guard::shown_token;
+use super::tally::RouteClass;
+use super::{Door, DoorFailure, Json, JsonResult};
+use crate::answers::members::NamedMember;
+use crate::answers::node::PlacementAnswer;
+use crate::answers::tokens::DashboardLink;
+
+/// The dashboard as one file, joined from its sources. All scripts share one scope, and `start.js`
+/// runs last.
+const PAGE: &str = concat!(
+    include_str!("dashboard/head.html"),
+    "<style>\n",
+    include_str!("dashboard/base.css"),
+    include_str!("dashboard/page.css"),
+    "</style>\n</head>\n<body>\n",
+    include_str!("dashboard/body.html"),
+    "<script>\n'use strict';\n",
+    include_str!("dashboard/elements.js"),
+    include_str!("dashboard/api.js"),
+    include_str!("dashboard/health.js"),
+    include_str!("dashboard/map.js"),
+    include_str!("dashboard/members.js"),
+    include_str!("dashboard/partitions.js"),
+    include_str!("dashboard/strong.js"),
+    include_str!("dashboard/names.js"),
+    include_str!("dashboard/key.js"),
+    include_str!("dashboard/past.js"),
+    include_str!("dashboard/content.js"),
+    include_str!("dashboard/files.js"),
+    include_str!("dashboard/kinds.js"),
+    include_str!("dashboard/documents.js"),
+    include_str!("dashboard/changes.js"),
+    include_str!("dashboard/queries.js"),
+    include_str!("dashboard/work.js"),
+    include_str!("dashboard/access.js"),
+    include_str!("dashboard/usage.js"),
+    include_str!("dashboard/start.js"),
+    "</script>\n</body>\n</html>\n",
+);
+/// The JavaScript client, which is also the package `meshwork` for npm.
+const CLIENT: &str = include_str!("../../js/meshwork.js");
+/// The page loads nothing from other servers, and no other page may embed it.
+const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+
+pub(super) async fn page() -> Response {
+    let headers: [(HeaderName, HeaderValue); 4] = [
+        (
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("text/html; charset=utf-8"),
+        ),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            HeaderValue::from_static(POLICY),
+        ),
+        (
+            header::REFERRER_POLICY,
+            HeaderValue::from_static("no-referrer"),
+        ),
+        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+    ];
+    (headers, PAGE).into_response()
+}
+
+pub(super) async fn client() -> Response {
+    let headers: [(HeaderName, HeaderValue); 2] = [
+        (
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("text/javascript; charset=utf-8"),
+        ),
+        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+    ];
+    (headers, CLIENT).into_response()
+}
+
+pub(super) async fn link(door: Door, headers: HeaderMap) -> JsonResult<DashboardLink> {
+    let shown = shown_token(RouteClass::Node, &headers).unwrap_or_default();
+    let token = door.tokens.for_dashboard(&shown)?;
+    let url = format!("{}/#token={token}", door.url);
+    Ok(Json(DashboardLink { url, token }))
+}
+
+pub(super) async fn placement(door: Door) -> JsonResult<PlacementAnswer> {
+    let status = door.status().await?;
+    let placed = door.mesh.placed().await.ok_or_else(DoorFailure::stopped)?;
+    let (placement, [filling, leaving]) = placed;
+    let names: BTreeMap<&str, &str> = status
+        .members
+        .iter()
+        .map(|member| (member.id.as_str(), member.name.as_str()))
+        .collect();
+    let holders = placement.nodes().collect::<Vec<_>>();
+    let members = holders.iter().map(|holder| {
+        let id = holder.to_string();
+        let name = names
+            .get(id.as_str())
+            .copied()
+            .unwrap_or_default()
+            .to_owned();
+        NamedMember { id, name }
+    });
+    let index = |node| holders.iter().position(|holder| holder == node);
+    let replicas = Partition::all().map(|partition| {
+        let replicas = placement.replicas(partition).iter();
+        replicas.filter_map(index).collect()
+    });
+    let numbers = |partitions: &[Partition]| partitions.iter().map(|it| it.number()).collect();
+    Ok(Json(PlacementAnswer {
+        members: members.collect(),
+        replicas: replicas.collect(),
+        filling: numbers(&filling),
+        leaving: numbers(&leaving),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The scripts write their own names in camel case, and those of the API in snake case.
+    #[test]
+    fn the_scripts_name_only_fields_that_the_api_has() {
+        let api = concat!(
+            include_str!("../openapi.json"),
+            include_str!("../answers/node.rs"),
+            include_str!("../../../protocol/src/status.rs"),
+        );
+        let names = PAGE.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let of_api = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+        let names = names.filter(|name| name.chars().all(of_api) && !name.starts_with('_'));
+        let mut fields = names.filter(|name| name.contains('_')).peekable();
+        assert!(fields.peek().is_some(), "fields are not found any more");
+        for field in fields {
+            assert!(api.contains(field), "the API has no field {field}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! `/v1/folders`: folders of this machine that are in sync with files in the mesh.
+//!
+//! Only the API for programs on this machine has them, because it gives access to the files of the
+//! node's user.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+use super::{Door, DoorFailure, Json, JsonResult, Parsed, Path};
+use crate::answers::folders::{FolderStatus, SyncedFolderList};
+use crate::folders::{FolderChange, FolderFailure, NewFolder, SyncedFolders};
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FolderToSync"))]
+#[serde(deny_unknown_fields)]
+pub(super) struct FolderBody {
+    /// The full path of the folder. Its last part is created if it does not exist.
+    folder: PathBuf,
+    /// The files in the mesh: a namespace such as `photos`, or a folder in it such as
+    /// `photos/album`.
+    target: String,
+    /// Let new files from the mesh become placeholders.
+    #[serde(default)]
+    on_demand: bool,
+    /// The length of all files with content above which those that were not used for longest become
+    /// placeholders.
+    quota_bytes: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FolderChange"))]
+#[serde(deny_unknown_fields)]
+pub(super) struct ChangeBody {
+    /// The full path of the folder.
+    folder: PathBuf,
+    /// The paths of files or folders in it, for `fetch` and `free`; an empty path stands for all.
+    /// For `resolve`, the versions to keep.
+    #[serde(default)]
+    files: Vec<String>,
+}
+
+/// The last parts of the paths of changes.
+pub(super) const CHANGES: &[&str] = &[
+    "pause", "resume", "stop", "confirm", "undo", "fetch", "free", "resolve", "scan",
+];
+
+pub(super) async fn list(door: Door) -> JsonResult<SyncedFolderList> {
+    let folders = folders_of(&door)?.list(&door.mesh).await?;
+    Ok(Json(SyncedFolderList { folders }))
+}
+
+pub(super) async fn sync(door: Door, Parsed(body): Parsed<FolderBody>) -> JsonResult<FolderStatus> {
+    if body.quota_bytes.is_some() && !body.on_demand {
+        let message = "`quota_bytes` needs `on_demand`, because other folders have all files";
+        return Err(DoorFailure::bad("bad_body", message));
+    }
+    let new = NewFolder {
+        path: body.folder,
+        target: body.target,
+        on_demand: body.on_demand,
+        quota_bytes: body.quota_bytes,
+    };
+    let synced = folders_of(&door)?.sync(&door.mesh, new).await?;
+    Ok(Json(synced))
+}
+
+pub(super) async fn change(
+    door: Door,
+    Path(word): Path<String>,
+    Parsed(body): Parsed<ChangeBody>,
+) -> JsonResult<FolderStatus> {
+    let change = match word.as_str() {
+        "pause" => FolderChange::Pause,
+        "resume" => FolderChange::Resume,
+        "stop" => FolderChange::Stop,
+        "confirm" => FolderChange::Confirm,
+        "undo" => FolderChange::Undo,
+        "fetch" => FolderChange::Fetch,
+        "free" => FolderChange::Free,
+        "resolve" => FolderChange::Resolve,
+        "scan" => FolderChange::Scan,
+        _ => {
+            let message = format!("the path must end in one of: {}", CHANGES.join(", "));
+            return Err(DoorFailure::missing("no_such_route", message));
+        }
+    };
+    let folders = folders_of(&door)?;
+    let changed = folders.change(&door.mesh, &body.folder, change, &body.files);
+    Ok(Json(changed.await?))
+}
+
+fn folders_of(door: &Door) -> Result<Arc<SyncedFolders>, DoorFailure> {
+    match door.gate.has_page() {
+        false => Ok(SyncedFolders::of(&door.mesh)),
+        true => {
+            let message = "only programs on the machine of the node may sync its folders";
+            Err(DoorFailure::forbidden("only_here", message))
+        }
+    }
+}
+
+impl From<FolderFailure> for DoorFailure {
+    fn from(error: FolderFailure) -> Self {
+        match error {
+            FolderFailure::Target(error) => error.into(),
+            FolderFailure::Namespace(error) => error.into(),
+            FolderFailure::Stopped => Self::stopped(),
+            FolderFailure::NotAPath(_) => Self::bad("bad_folder", error),
+            FolderFailure::Missing(_) | FolderFailure::Unknown(_) => {
+                Self::missing("no_such_folder", error)
+            }
+            FolderFailure::NoMarker => Self::conflict("no_marker", error),
+            FolderFailure::InUse => Self::conflict("folder_in_use", error),
+            FolderFailure::OtherTarget { .. } | FolderFailure::OtherMesh => {
+                Self::conflict("other_target", error)
+            }
+            FolderFailure::Nested(_) | FolderFailure::DataFolder(_) => {
+                Self::conflict("nested_folder", error)
+            }
+            FolderFailure::NoQuestion
+            | FolderFailure::NoConflict(_)
+            | FolderFailure::HasAllFiles => Self::conflict("nothing_to_do", error),
+            FolderFailure::Io(_) | FolderFailure::Replaced => Self::internal(error),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! `/v1/watch` from a cursor, with or without values.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use axum::response::sse::Event;
+use meshwork_crdt::CausalContext;
+use meshwork_node::internals::driver::FREE_BYTES;
+use meshwork_node::internals::values::{ShownValue, ValueReader, is_slow, shown_values};
+use meshwork_node::{CursorEvent, CursorWatch, Mesh, Options, RequestError, WatchStart};
+use meshwork_sync::{Cursor, Found, Key, LostPlace, Prefix, ReadError};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::events::{event, event_at, feed, place};
+use super::watch::whole;
+use super::{Door, DoorFailure};
+use crate::answers::bytes::Bytes;
+use crate::answers::keys::ListedKey;
+use crate::answers::watch::{SnapshotBegins, UpToDate};
+use crate::failure::STRONG_NAMESPACE;
+
+/// Whether the events contain only keys, or also their values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tells {
+    Keys,
+    Values,
+}
+
+/// Streams changes from `from`: `now`, `start`, or a cursor.
+pub(super) async fn follow(
+    door: Door,
+    prefix: Prefix,
+    from: Option<&str>,
+    tells: Tells,
+) -> Result<Response, DoorFailure> {
+    let place = place(&door)?;
+    let start = match from {
+        None | Some("now") => Ok(WatchStart::Now),
+        Some("start") => Ok(WatchStart::All),
+        Some(cursor) => cursor.parse().map(WatchStart::After),
+    };
+    // An invalid cursor is answered like one of another node.
+    let mut garbage = start.is_err().then_some(LostPlace::Elsewhere);
+    let watch = door.mesh.watch_from(prefix, start.unwrap_or_default());
+    let mut watch = match watch.await {
+        Err(RequestError::Refused(ReadError::Strong { namespace })) => {
+            let message = format!(
+                "{namespace} is a strong namespace: watch its changes with GET /v1/strong/watch"
+            );
+            return Err(DoorFailure::conflict(STRONG_NAMESPACE, message));
+        }
+        watch => watch?,
+    };
+    let mesh = door.mesh.clone();
+    Ok(feed(&door, place, |events| async move {
+        while let Some(event) = next(&mesh, &mut watch, garbage.take(), tells).await {
+            events.send(event).await;
+        }
+    }))
+}
+
+async fn next(
+    mesh: &Mesh,
+    watch: &mut CursorWatch,
+    garbage: Option<LostPlace>,
+    tells: Tells,
+) -> Option<Event> {
+    Some(match watch.next().await? {
+        CursorEvent::Snapshot { lost } => {
+            let why = lost.or(garbage).map(|lost| lost.to_string());
+            event("snapshot", &SnapshotBegins { why })
+        }
+        CursorEvent::UpToDate { cursor, missing } => {
+            let cursor = cursor.to_string();
+            event_at(cursor.clone(), "up_to_date", &UpToDate { cursor, missing })
+        }
+        CursorEvent::Changed { key, cursor } => {
+            let event = match tells {
+                Tells::Keys => event("changed", &changed_key(&whole(&key), cursor)),
+                Tells::Values => event("changed", &value(mesh, &key, cursor).await?),
+            };
+            match cursor {
+                Some(cursor) => event.id(cursor.to_string()),
+                None => event,
+            }
+        }
+        _ => unreachable!("the layers have the same version"),
+    })
+}
+
+/// Returns a changed key without its value.
+fn changed_key<'a>(name: &'a [u8], cursor: Option<Cursor>) -> ListedKey<'a, ShownValue<'a>> {
+    ListedKey {
+        cursor: cursor.map(|cursor| cursor.to_string()),
+        key: Bytes(name.into()),
+        deleted: false,
+        bytes: None,
+        error: None,
+        values: None,
+        answered: None,
+        expires_at_ms: None,
+        stale: false,
+    }
+}
+
+/// Returns a key and its value as JSON, or `None` when the node has stopped.
+pub(super) async fn value(mesh: &Mesh, key: &Key, cursor: Option<Cursor>) -> Option<Box<RawValue>> {
+    let (since, options) = (CausalContext::default(), Options::default());
+    let name = whole(key);
+    let mut changed = changed_key(&name, cursor);
+    loop {
+        let read = mesh.read_up_to(key, since.clone(), options, FREE_BYTES);
+        match read.await {
+            Ok(found) if found.object.is_empty() || found.object.is_deleted() => {
+                changed.deleted = true;
+            }
+            Ok(found) => return shown(mesh, name, cursor, found).await,
+            Err(RequestError::Refused(ReadError::Busy)) => {
+                tokio::time::sleep(READ_AGAIN).await;
+                continue;
+            }
+            Err(RequestError::Refused(ReadError::TooLong { bytes })) => changed.bytes = Some(bytes),
+            Err(RequestError::Stopped) => return None,
+            Err(error) => changed.error = Some(DoorFailure::from(error).reason()),
+        }
+        return to_raw_value(&changed).ok();
+    }
+}
+
+async fn shown(
+    mesh: &Mesh,
+    name: Vec<u8>,
+    cursor: Option<Cursor>,
+    found: Found,
+) -> Option<Box<RawValue>> {
+    let slow = found.object.kinds().any(is_slow);
+    let limits = &mesh.running.limits;
+    let mesh = mesh.clone();
+    let show = move || {
+        to_raw_value(&ListedKey {
+            values: Some(shown_values(&found.object, ValueReader::of(&mesh))),
+            answered: Some(found.answered),
+            expires_at_ms: found.object.expires_ms(),
+            stale: found.stale,
+            ..changed_key(&name, cursor)
+        })
+    };
+    match slow {
+        true => limits.busy_work(show).await.ok()?.ok(),
+        false => show().ok(),
+    }
+}
+
+const READ_AGAIN: Duration = Duration::from_millis(100);

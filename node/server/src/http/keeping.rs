@@ -1,0 +1,58 @@
+//! `/v1/kept`: the namespaces that this node mirrors.
+
+use meshwork_node::{KeepFiles, RequestError};
+use serde::Deserialize;
+
+use super::request::is_one;
+use super::{Door, DoorFailure, Json, JsonResult, Parameters, Path};
+use crate::answers::Done;
+use crate::answers::namespaces::{MirrorEnded, MirroredNamespace, MirroredNamespaces};
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MirrorQuery {
+    /// `1` also stores the content of all files on this node.
+    #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
+    files: Option<u8>,
+}
+
+pub(super) async fn list(door: Door) -> JsonResult<MirroredNamespaces> {
+    let kept = door.mesh.kept().await.ok_or_else(DoorFailure::stopped)?;
+    let contents = door.mesh.running.contents.as_ref();
+    let files = |name: &str| contents?.kept().is_complete(name);
+    let kept = kept.into_iter().map(|kept| MirroredNamespace {
+        files: files(&kept.name),
+        namespace: kept.name,
+        missing: kept.missing,
+        by_setting: !kept.is_asked,
+    });
+    let kept = kept.collect();
+    Ok(Json(MirroredNamespaces { kept }))
+}
+
+pub(super) async fn keep(
+    door: Door,
+    Path(namespace): Path<String>,
+    Parameters(wanted): Parameters<MirrorQuery>,
+) -> JsonResult<Done> {
+    let kept = match is_one("files", wanted.files)? {
+        true => door.mesh.keep_files(&namespace).await,
+        false => door.mesh.keep(&namespace).await.map_err(KeepFiles::Keys),
+    };
+    match kept {
+        Ok(()) => Ok(Json(Done {})),
+        Err(KeepFiles::Keys(RequestError::Refused(error))) => Err(error.into()),
+        Err(KeepFiles::Keys(RequestError::Stopped | RequestError::Group(_))) => {
+            Err(DoorFailure::stopped())
+        }
+        Err(error @ KeepFiles::Io { .. }) => Err(DoorFailure::internal(error)),
+        Err(error) => Err(DoorFailure::internal(error)),
+    }
+}
+
+pub(super) async fn let_go(door: Door, Path(namespace): Path<String>) -> JsonResult<MirrorEnded> {
+    let was_kept = door.mesh.let_go(&namespace).await;
+    let was_kept = was_kept.ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(MirrorEnded { was_kept }))
+}

@@ -1,0 +1,78 @@
+//! `/v1/keys`: values of every kind.
+
+use axum::response::{IntoResponse, Response};
+use meshwork_crdt::{Kind, Op};
+use meshwork_node::internals::strong::revision_of;
+use meshwork_node::internals::values::{Question, ValueReader, is_slow, shown_key};
+use meshwork_sync::Written;
+
+use super::answer::{found_bytes, json};
+use super::changes::{Asked, answer_list};
+use super::request::KeyRequest;
+use super::watch::whole;
+use super::{DoorFailure, Json, JsonResult, Parsed, Whole};
+use crate::answers::keys::{Acknowledged, ChangeAnswer};
+
+pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
+    let found = asked.read_present().await?;
+    let object = &found.object;
+    if asked.raw {
+        let register = object.as_register().and_then(|register| register.latest());
+        let value = register.ok_or_else(|| {
+            let kind = object.kinds().next().unwrap_or(Kind::Register);
+            let message = format!(
+                "the key holds a {kind}, and raw=1 works only for registers: ask without it"
+            );
+            DoorFailure::conflict("wrong_kind", message)
+        })?;
+        return Ok(found_bytes(&found, value.clone()));
+    }
+    let slow = asked.taken.is_any() || object.kinds().any(is_slow);
+    let (key, mesh) = (whole(&asked.key), asked.mesh.clone());
+    let show = move || serde_json::to_vec(&shown_key(&key, &found, ValueReader::of(&mesh)));
+    let text = match slow {
+        true => asked.busy_work(show).await?,
+        false => show(),
+    };
+    text.map(json).map_err(DoorFailure::internal)
+}
+
+pub(super) async fn put(asked: KeyRequest, Whole(value): Whole) -> JsonResult<Acknowledged> {
+    acknowledge(&asked, Op::Put(value)).await
+}
+
+pub(super) async fn delete(asked: KeyRequest) -> JsonResult<Acknowledged> {
+    acknowledge(&asked, Op::Delete).await
+}
+
+pub(super) async fn change(
+    asked: KeyRequest,
+    Parsed(changes): Parsed<Asked>,
+) -> Result<Response, DoorFailure> {
+    match changes {
+        Asked::One(Question::Do(op)) => {
+            let Json(acknowledged) = acknowledge(&asked, op).await?;
+            Ok(Json(<ChangeAnswer>::One(acknowledged)).into_response())
+        }
+        Asked::One(question) => answer_list(&asked, vec![question]).await,
+        Asked::List(questions) => answer_list(&asked, questions).await,
+    }
+}
+
+pub(super) async fn acknowledge(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
+    let inserts = inserts_element(&op);
+    let Written { dot, acknowledged } = asked.write(op).await?;
+    Ok(Json(Acknowledged {
+        acknowledged,
+        element: inserts.then(|| dot.to_string()),
+        revision: revision_of(dot).map(|revision| revision.0),
+    }))
+}
+
+/// Whether the operation inserts an element into a list, which may be in a field of a map.
+fn inserts_element(mut op: &Op) -> bool {
+    while let Op::Field { op: inner, .. } = op {
+        op = inner;
+    }
+    matches!(op, Op::InsertAfter { .. })
+}

@@ -1,0 +1,57 @@
+//! `POST /v1/keys`: reads several keys in one request.
+
+use axum::Extension;
+use futures::{StreamExt, stream};
+use meshwork_node::Mesh;
+use meshwork_node::internals::access::{Access, with_key};
+use meshwork_sync::{Key, Right};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::ops::Data;
+use super::session::SessionMesh;
+use super::strong_txn::parse;
+use super::{DoorFailure, Json, JsonResult, Parsed, follow};
+use crate::answers::keys::FoundKeys;
+
+/// The largest number of keys in one request.
+pub(super) const KEYS_MAX: usize = 200;
+/// The number of keys that are read concurrently.
+const AT_ONCE: usize = 16;
+
+/// The keys to read.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedKeys {
+    /// The keys, each as `namespace/name`.
+    #[cfg_attr(test, schemars(length(max = KEYS_MAX)))]
+    keys: Vec<Data>,
+}
+
+pub(super) async fn read(
+    SessionMesh(mesh): SessionMesh,
+    Extension(access): Extension<Access>,
+    Parsed(wanted): Parsed<WantedKeys>,
+) -> JsonResult<FoundKeys<Box<RawValue>>> {
+    if wanted.keys.len() > KEYS_MAX {
+        let message = format!("a request can read at most {KEYS_MAX} keys");
+        return Err(DoorFailure::too_large(message));
+    }
+    let mut keys = Vec::with_capacity(wanted.keys.len());
+    for name in &wanted.keys {
+        let key = parse(name)?;
+        access.check(&with_key(Right::Read, &key))?;
+        keys.push(key);
+    }
+    let found = values(&mesh, keys).await?;
+    Ok(Json(FoundKeys { found }))
+}
+
+/// Returns the value of each key, in the same form as the events of a watch.
+pub(super) async fn values(mesh: &Mesh, keys: Vec<Key>) -> Result<Vec<Box<RawValue>>, DoorFailure> {
+    let read = stream::iter(keys).map(|key| async move { follow::value(mesh, &key, None).await });
+    let read: Vec<Option<_>> = read.buffered(AT_ONCE).collect().await;
+    let read: Option<Vec<_>> = read.into_iter().collect();
+    read.ok_or_else(DoorFailure::stopped)
+}

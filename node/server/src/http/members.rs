@@ -1,0 +1,231 @@
+//! The members of the mesh and their addresses.
+
+use std::time::Duration;
+
+use meshwork_membership::{MemberRole, NodeId};
+use meshwork_net::Address;
+use meshwork_node::{Diagnosis, RemoveError, RequestError};
+use meshwork_protocol::{MemberShare, MemberStatus};
+use meshwork_sync::Grant;
+use serde::Deserialize;
+
+use super::tokens::grants;
+use super::{Door, DoorFailure, Json, JsonResult, Parsed};
+use crate::answers::members::{
+    AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
+};
+
+pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
+    let status = door.status().await?;
+    let members = status.members;
+    Ok(Json(MemberList { members }))
+}
+
+pub(super) async fn doctor(door: Door) -> JsonResult<Diagnosis> {
+    let found = door.mesh.diagnose().await;
+    found.map(Json).ok_or_else(DoorFailure::stopped)
+}
+
+/// A member to remove.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MemberRemoval {
+    /// The name of the member, its id, or a unique prefix of the id.
+    member: String,
+    /// Asks a member that is alive to hand its data over and leave, and waits for this. If the
+    /// member refuses, it is removed at once.
+    #[serde(default)]
+    force: bool,
+    /// Also removes a member that is alive. Every node closes its connections to the member within
+    /// seconds.
+    #[serde(default)]
+    at_once: bool,
+    /// How long to wait for the member to leave, with `force`.
+    #[cfg_attr(test, schemars(range(max = PATIENCE_S_MAX)))]
+    #[serde(default = "patience_s")]
+    patience_s: u64,
+}
+
+const fn patience_s() -> u64 {
+    30
+}
+
+pub(super) async fn remove(
+    door: Door,
+    Parsed(wanted): Parsed<MemberRemoval>,
+) -> JsonResult<MemberRemoved> {
+    if wanted.patience_s > PATIENCE_S_MAX {
+        let message = format!("patience_s must be at most {PATIENCE_S_MAX}");
+        return Err(DoorFailure::bad("bad_duration", message));
+    }
+    let status = door.status().await?;
+    let found = status.find(&wanted.member);
+    // The issuer of a new node may be lost before it appears in the list.
+    if let (Err(_), Ok(id)) = (&found, wanted.member.parse())
+        && door.mesh.shut_out_member(id).await.is_ok()
+    {
+        return Ok(Json(MemberRemoved {
+            id: wanted.member,
+            name: "the issuer".into(),
+            lost_partitions: 0,
+            was_sole_server: false,
+        }));
+    }
+    let member = found?;
+    let id = id_of(member)?;
+    let shares = door.mesh.availability().await.unwrap_or_default().members;
+    let mut lost = shares.get(&member.id).copied().unwrap_or_default();
+    if wanted.force {
+        let patience = Duration::from_secs(wanted.patience_s);
+        match door.mesh.dismiss_member(id, patience).await {
+            Err(RequestError::Refused(RemoveError::Stays)) => door.mesh.shut_out_member(id).await?,
+            // A running member has handed its data over.
+            Ok(()) if member.state == "alive" => lost = MemberShare::default(),
+            dismissed => dismissed?,
+        }
+    } else if wanted.at_once {
+        door.mesh.shut_out_member(id).await?;
+    } else {
+        door.mesh.remove_member(id).await?;
+    }
+    Ok(Json(MemberRemoved {
+        id: member.id.clone(),
+        name: member.name.clone(),
+        lost_partitions: lost.last_copies,
+        was_sole_server: lost.was_sole_server,
+    }))
+}
+
+/// The new role of a member.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedRole {
+    /// The name of the member, its id, or a unique prefix of the id.
+    member: String,
+    /// `server` for a machine that stays on, or `member`.
+    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["server", "member"])))]
+    role: MemberRole,
+}
+
+pub(super) async fn role(
+    door: Door,
+    Parsed(wanted): Parsed<WantedRole>,
+) -> JsonResult<NamedMember> {
+    let status = door.status().await?;
+    let member = status.find(&wanted.member)?;
+    door.mesh.set_role(id_of(member)?, wanted.role).await?;
+    Ok(Json(NamedMember {
+        id: member.id.clone(),
+        name: member.name.clone(),
+    }))
+}
+
+/// The new rights of a member.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MemberLimits {
+    /// The name of the member, its id, or a unique prefix of the id.
+    member: String,
+    /// Keys that the member may write and read, by their beginnings, such as `notes/`; `*` stands
+    /// for all keys.
+    #[serde(default)]
+    write: Vec<String>,
+    /// Keys that the member may only read, by their beginnings.
+    #[serde(default)]
+    read: Vec<String>,
+    /// Lifts all limits of the member.
+    #[serde(default)]
+    everything: bool,
+}
+
+pub(super) async fn limit(
+    door: Door,
+    Parsed(wanted): Parsed<MemberLimits>,
+) -> JsonResult<MemberRights> {
+    let status = door.status().await?;
+    let member = status.find(&wanted.member)?;
+    let grants = grants(&wanted.write, &wanted.read)?;
+    if wanted.everything != grants.is_empty() {
+        let message = "name the keys that the member may write or read, or set `everything`";
+        return Err(DoorFailure::bad("bad_grants", message));
+    }
+    let old = status
+        .members
+        .iter()
+        .find(|member| member.release.is_none());
+    if let Some(old) =
+        old.filter(|old| !wanted.everything && !matches!(old.state, "left" | "removed"))
+    {
+        let message = format!(
+            "{} runs release 0.1.0, which does not enforce limits: upgrade it first",
+            old.name
+        );
+        return Err(DoorFailure::conflict("old_release", message));
+    }
+    let limited = MemberRights {
+        id: member.id.clone(),
+        name: member.name.clone(),
+        may: grants.iter().map(Grant::to_string).collect(),
+    };
+    let grants = (!wanted.everything).then_some(grants);
+    door.mesh.limit_member(id_of(member)?, grants).await?;
+    Ok(Json(limited))
+}
+
+fn id_of(member: &MemberStatus) -> Result<NodeId, DoorFailure> {
+    let id = member.id.parse();
+    id.map_err(|_own| {
+        DoorFailure::internal("this node's list of members has an id that is not valid")
+    })
+}
+
+/// An address at which to look for members.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MemberAddress {
+    /// `HOST:PORT`, with a DNS name or an IP address. The default port is 7117.
+    address: String,
+    /// For `connect`: the full id of a member that is accepted although this node knows none of its
+    /// 32 latest issuers.
+    #[serde(default)]
+    trust: Option<String>,
+}
+
+impl MemberAddress {
+    fn parse(&self) -> Result<Address, DoorFailure> {
+        let address = self.address.parse();
+        address.map_err(|error: meshwork_net::ParseAddress| DoorFailure::bad("bad_address", error))
+    }
+}
+
+pub(super) async fn connect(
+    door: Door,
+    Parsed(place): Parsed<MemberAddress>,
+) -> JsonResult<NamedMember> {
+    if let Some(id) = &place.trust {
+        let id = id.parse::<NodeId>();
+        door.mesh
+            .trust(id.map_err(|error| DoorFailure::bad("bad_address", error))?);
+    }
+    let id = door.mesh.connect(&place.parse()?).await?.to_string();
+    let status = door.status().await?;
+    let member = status.members.iter().find(|member| member.id == id);
+    let name = member.map_or_else(String::new, |member| member.name.clone());
+    Ok(Json(NamedMember { id, name }))
+}
+
+pub(super) async fn disconnect(
+    door: Door,
+    Parsed(place): Parsed<MemberAddress>,
+) -> JsonResult<AddressForgotten> {
+    let known = door.mesh.disconnect(&place.parse()?).await;
+    let known = known.ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(AddressForgotten { known }))
+}
+
+/// One day.
+const PATIENCE_S_MAX: u64 = 24 * 3_600;

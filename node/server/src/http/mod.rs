@@ -1,0 +1,95 @@
+//! The HTTP API: JSON over HTTP/1.1 and HTTP/2, server-sent events, and metrics for Prometheus.
+//!
+//! The file `openapi.json`, served at `/v1/openapi.json`, describes the API. A node serves it at
+//! two addresses. The first is for programs on this machine, and the token in the data folder
+//! grants them everything. It refuses pages of other origins, and requests to a host name, which
+//! any DNS server may point to this machine, before any other check. So a foreign page can do
+//! nothing there, even in a browser on this machine. The second address is for web pages of allowed
+//! origins and for other machines, with the tokens of the mesh. It also has WebSockets and
+//! WebDAV.
+//!
+//! Every resource that clients can use up has a limit: connections, open requests, streams, heads,
+//! bodies, and the time for each. Most limits lead to status 413, 429 or 408. Connections beyond
+//! their limit wait in the backlog of the system.
+
+#[cfg(test)]
+mod about;
+mod answer;
+mod batch;
+mod body;
+mod changes;
+mod clients;
+mod conditions;
+mod connection_tasks;
+mod contents;
+mod dashboard;
+mod dispatch;
+mod documents;
+mod events;
+mod feeds;
+mod file_list;
+mod files;
+mod folders;
+mod follow;
+mod gate;
+mod guard;
+mod headers;
+mod keeping;
+mod keys;
+mod lasting;
+mod logs;
+mod many;
+mod marks;
+mod members;
+mod metrics;
+mod names;
+mod namespaces;
+mod needs;
+mod node;
+mod numbers;
+mod once;
+#[cfg(test)]
+mod openapi;
+mod ops;
+mod patch;
+#[cfg(feature = "query")]
+mod query;
+mod queues;
+mod receipts;
+mod request;
+mod rest;
+mod routes;
+mod saga_work;
+mod sagas;
+mod server;
+mod session;
+mod sockets;
+mod spans;
+mod state;
+mod status;
+mod strong_backup;
+mod strong_keys;
+mod strong_locks;
+mod strong_request;
+mod strong_txn;
+mod strong_watch;
+mod tally;
+mod text;
+mod tokens;
+mod topics;
+mod two_phase;
+mod usage;
+mod versions;
+mod watch;
+mod webdav;
+
+use answer::{Json, JsonResult};
+use body::{Parsed, Whole};
+#[doc(hidden)]
+pub use ops::op_to_json;
+use request::{KeyPath, Parameters, Path};
+pub use server::{AppsConfig, Http, HttpConfig, StartHttp};
+use state::Door;
+
+use super::failure::DoorFailure;
+pub use super::sign_in::{InvalidSignIn, SignInConfig};

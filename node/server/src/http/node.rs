@@ -1,0 +1,224 @@
+//! The node itself: its state, invitations, leaving and stopping.
+
+use std::time::Duration;
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use meshwork_membership::NodeId;
+use meshwork_net::{NetStats, RefuseReason};
+use serde::Deserialize;
+
+use super::status::JSON;
+use super::tally::reason_name;
+use super::tokens::grants;
+use super::{Door, DoorFailure, Json, JsonResult, Parsed, metrics};
+use crate::answers::Done;
+use crate::answers::node::{
+    InviteAnswer, Liveness, NetTraffic, NodeLeft, NodeReport, NodeStays, Readiness,
+};
+
+pub(super) async fn health() -> Json<Liveness> {
+    let status = "ok".to_owned();
+    Json(Liveness { status })
+}
+
+/// Reports whether the node accepts writes. Partitions that are still being backfilled do not
+/// matter, because the node answers for them with the data of other replicas.
+pub(super) async fn ready(door: Door) -> Response {
+    let status = door.mesh.status().await;
+    let store = match &status {
+        None => Some("the node has stopped".to_owned()),
+        Some(status) => status.store_failure.clone(),
+    };
+    let ready = Readiness {
+        ready: store.is_none(),
+        filling: status.as_ref().map_or(0, |it| it.partitions_filling),
+        store: store.unwrap_or_else(|| "ok".to_owned()),
+        // The strong group does not affect readiness, because ordinary keys need no majority.
+        strong: status.and_then(|status| status.strong.no_majority),
+    };
+    let code = match ready.ready {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (code, Json(ready)).into_response()
+}
+
+pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
+    let mesh = &door.mesh;
+    let status = door.status().await?;
+    let me = status.members.iter().find(|member| member.me);
+    Ok(Json(NodeReport {
+        id: mesh.id().to_string(),
+        name: me.map(|me| me.name.clone()).unwrap_or_default(),
+        mesh: mesh.mesh_name().to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: std::process::id(),
+        listen: mesh.addresses(),
+        http: door.url.clone(),
+        net: net(mesh.net_stats()),
+        status,
+        availability: mesh.availability().await.unwrap_or_default(),
+        failing_services: door.calls.caller().services().failing(),
+    }))
+}
+
+fn net(stats: NetStats) -> NetTraffic {
+    let by_reason = |counts: Vec<(RefuseReason, u64)>| {
+        let counts = counts.into_iter();
+        counts
+            .map(|(reason, count)| (reason_name(reason).to_owned(), count))
+            .collect()
+    };
+    NetTraffic {
+        links: stats.links,
+        bytes_in: stats.bytes_in,
+        bytes_out: stats.bytes_out,
+        frames_in: stats.frames_in,
+        frames_out: stats.frames_out,
+        dials: stats.dials,
+        dials_failed: stats.dials_failed,
+        relaying: stats.relaying,
+        relayed: stats.relayed,
+        relays_refused: stats.relays_refused,
+        handshakes_dropped: stats.handshakes_dropped,
+        refused: by_reason(stats.refused),
+        refused_by_peers: by_reason(stats.refused_by_peers),
+    }
+}
+
+pub(super) async fn metrics(door: Door) -> Response {
+    let status = door.mesh.status().await;
+    let page = metrics::page(
+        status.as_ref(),
+        &door.mesh.net_stats(),
+        &door.tally,
+        door.calls.caller().services(),
+        door.started_s,
+    );
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response()
+}
+
+pub(super) async fn openapi() -> Response {
+    ([(header::CONTENT_TYPE, JSON)], OPENAPI).into_response()
+}
+
+/// The description of this API.
+pub(super) const OPENAPI: &str = include_str!("../openapi.json");
+
+/// The validity and the rights of a ticket.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Invitation {
+    /// How long the ticket is valid.
+    #[cfg_attr(test, schemars(range(min = 1, max = INVITE_S_MAX)))]
+    valid_for_s: u64,
+    /// Keys that the new machine may write and read, by their beginnings, such as `notes/`. Without
+    /// `write` and `read`, the machine has no limits. Only the node that issued a ticket with
+    /// limits accepts it.
+    write: Vec<String>,
+    /// Keys that the new machine may only read, by their beginnings.
+    read: Vec<String>,
+    /// Admits a short-lived worker: it holds no replicas, delivers its writes when it stops, and then
+    /// disappears from the member list.
+    ephemeral: bool,
+}
+
+impl Default for Invitation {
+    fn default() -> Self {
+        Self {
+            valid_for_s: 3_600,
+            write: Vec::new(),
+            read: Vec::new(),
+            ephemeral: false,
+        }
+    }
+}
+
+pub(super) async fn invite(
+    door: Door,
+    Parsed(wanted): Parsed<Invitation>,
+) -> JsonResult<InviteAnswer> {
+    if !(1..=INVITE_S_MAX).contains(&wanted.valid_for_s) {
+        let message = format!("valid_for_s must be from 1 to {INVITE_S_MAX}");
+        return Err(DoorFailure::bad("bad_duration", message));
+    }
+    let valid_for = Duration::from_secs(wanted.valid_for_s);
+    let grants = grants(&wanted.write, &wanted.read)?;
+    let ticket = match Some(grants).filter(|grants| !grants.is_empty()) {
+        limits if wanted.ephemeral => door.mesh.invite_ephemeral(valid_for, limits).await?,
+        None => door.mesh.invite(valid_for).await?,
+        Some(grants) => door.mesh.invite_limited(valid_for, grants).await?,
+    };
+    Ok(Json(InviteAnswer {
+        ticket: ticket.to_string(),
+        expires_s: ticket.expires_s,
+    }))
+}
+
+/// How to leave the mesh.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct LeaveQuery {
+    /// How long to wait for other replicas to take the data over.
+    #[cfg_attr(test, schemars(range(max = PATIENCE_S_MAX)))]
+    patience_s: u64,
+}
+
+impl Default for LeaveQuery {
+    fn default() -> Self {
+        Self { patience_s: 30 }
+    }
+}
+
+pub(super) async fn leave(door: Door, Parsed(wanted): Parsed<LeaveQuery>) -> JsonResult<NodeLeft> {
+    if wanted.patience_s > PATIENCE_S_MAX {
+        let message = format!("patience_s must be at most {PATIENCE_S_MAX}");
+        return Err(DoorFailure::bad("bad_duration", message));
+    }
+    let patience = Duration::from_secs(wanted.patience_s);
+    let departure = door.leave(patience).await?;
+    Ok(Json(NodeLeft {
+        handed_over: departure.handed_over,
+        files_left: departure.files_left,
+    }))
+}
+
+pub(super) async fn stay(door: Door) -> Json<NodeStays> {
+    let stays = door.mesh.stay().await;
+    Json(NodeStays { stays })
+}
+
+pub(super) async fn stop(door: Door) -> JsonResult<Done> {
+    door.begin_stop()?;
+    Ok(Json(Done {}))
+}
+
+/// The broken connections to simulate.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct Cut {
+    /// The ids of the members at the other end.
+    #[cfg_attr(test, schemars(inner(regex(pattern = "^[0-9a-fA-F]{64}$"))))]
+    nodes: Vec<String>,
+}
+
+pub(super) async fn cut(door: Door, Parsed(cut): Parsed<Cut>) -> JsonResult<Done> {
+    if !door.faults {
+        let message = "this node does not simulate faults: start it with --allow-faults";
+        return Err(DoorFailure::forbidden("faults_off", message));
+    }
+    let nodes: Result<Vec<NodeId>, _> = cut.nodes.iter().map(|node| node.parse()).collect();
+    let nodes = nodes
+        .map_err(|error: meshwork_membership::ParseNodeId| DoorFailure::bad("bad_node", error))?;
+    door.mesh.cut(nodes);
+    Ok(Json(Done {}))
+}
+
+/// 30 days.
+const INVITE_S_MAX: u64 = 30 * 24 * 3_600;
+/// One day.
+const PATIENCE_S_MAX: u64 = 24 * 3_600;

@@ -1,0 +1,203 @@
+//! The routes of the node, its members and its tokens.
+
+#[cfg(test)]
+use meshwork_node::Diagnosis;
+use meshwork_sync::Right::{Admin, Invite, Read};
+#[cfg(test)]
+use serde_json::{Map, Value};
+
+use super::super::needs::RouteRight::{AnyToken, Everywhere};
+use super::super::{dashboard, folders, members, node, tokens, usage};
+#[cfg(test)]
+use super::About;
+use super::routes;
+#[cfg(test)]
+use crate::answers::Done;
+#[cfg(test)]
+use crate::answers::folders::{FolderStatus, SyncedFolderList};
+#[cfg(test)]
+use crate::answers::members::{
+    AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
+};
+#[cfg(test)]
+use crate::answers::node::{
+    InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer, Readiness,
+    UsageAnswer,
+};
+#[cfg(test)]
+use crate::answers::tokens::{DashboardLink, OwnToken, TokenAnswer, TokenList, TokenRevoked};
+
+routes! {
+    /// Check that the API is open
+    GET "/health" => node::health, Health, AnyToken, About::default()
+        .answer::<Liveness>("The API is open.");
+
+    /// Check whether the node accepts writes
+    GET "/ready" => node::ready, Ready, AnyToken, About::default()
+        .answer::<Readiness>("The node accepts writes.")
+        .answer_with::<Readiness>(503, "The node does not accept writes.");
+
+    /// Metrics in the text format of Prometheus
+    GET "/metrics" => node::metrics, Metrics, Everywhere(Read), About::default()
+        .answer_text("The metrics.");
+
+    /// The description of this API
+    GET "/v1/openapi.json" => node::openapi, Node, AnyToken, About::default()
+        .answer::<Map<String, Value>>("The description, in OpenAPI 3.1.");
+
+    /// The state of the node, its members and its data
+    GET "/v1/status" => node::status, Node, Everywhere(Read), About::default()
+        .answer::<NodeReport>("The state.");
+
+    /// Test the connections to other members
+    ///
+    /// Takes up to 6 s. The node tries each member by UDP (QUIC), by TCP and, if the member uses
+    /// port 443, by WebSocket in TLS, whether or not it is connected already.
+    GET "/v1/doctor" => members::doctor, Node, Everywhere(Read), About::default()
+        .answer::<Diagnosis>("The protocols that the network permits, and advice.");
+
+    /// Show the members that hold each of the 4,096 partitions
+    GET "/v1/placement" => dashboard::placement, Node, Everywhere(Read), About::default()
+        .answer::<PlacementAnswer>("The placement, as this node knows it.");
+
+    /// Show memory and disk usage over the last hour
+    ///
+    /// The API server for applications takes the samples. They survive a restart of the node.
+    GET "/v1/history" => usage::history, Node, Everywhere(Read), About::default()
+        .answer::<UsageAnswer>("The samples, the oldest first.");
+
+    /// List the members, including former ones
+    GET "/v1/members" => members::list, Node, Everywhere(Read), About::default()
+        .answer::<MemberList>("This node first, then the others by id.");
+
+    /// Remove a machine that is gone for good
+    ///
+    /// The member no longer counts as a replica, its partitions are copied from the other replicas,
+    /// and no member admits it again. With a new ticket, the machine can join as a new member. 409
+    /// `alive`: the member is alive, and neither `at_once` nor `force` is set. 403
+    /// `member_limited`: this node is a limited member.
+    POST "/v1/members/remove" => members::remove, Node, Everywhere(Admin), About::default()
+        .body::<members::MemberRemoval>()
+        .answer::<MemberRemoved>("The member is removed.").fails(&[404, 504]);
+
+    /// Make a member a server, or an ordinary member again
+    ///
+    /// Replicas are placed on servers first. A member that is offline takes the role on when it
+    /// returns. 409 `bad_role`: the member has left, is ephemeral, or holds no replicas.
+    POST "/v1/members/role" => members::role, Node, Everywhere(Admin), About::default()
+        .body::<members::WantedRole>()
+        .answer::<NamedMember>("The role is assigned.").fails(&[404, 507]);
+
+    /// Limit the rights of a member
+    ///
+    /// The other members enforce the limits, whatever program the machine runs: they refuse changes
+    /// that the member may not write, and send it no keys that it may not read. A limited member
+    /// holds no replicas for others and admits no machines. It uses strong keys, locks and
+    /// sequences under the same grants. 409 `old_release`: a member runs release 0.1.0.
+    POST "/v1/members/limit" => members::limit, Node, Everywhere(Admin), About::default()
+        .body::<members::MemberLimits>()
+        .answer::<MemberRights>("The new rights of the member.").fails(&[404, 504]);
+
+    /// Issue a ticket with which one node can join
+    POST "/v1/invites" => node::invite, Node, Everywhere(Invite), About::default()
+        .body::<node::Invitation>().optional()
+        .answer::<InviteAnswer>("The ticket. Keep it as secret as a password.");
+
+    /// Hand the data over, leave the mesh for good, and stop
+    ///
+    /// Continues if the client disconnects.
+    POST "/v1/leave" => node::leave, Node, Everywhere(Admin), About::default()
+        .body::<node::LeaveQuery>().optional()
+        .answer::<NodeLeft>("The node has left.");
+
+    /// Cancel leaving
+    ///
+    /// Possible until the node says goodbye to the other members. The node takes back the
+    /// partitions that other nodes had taken over, and the request to leave is answered with 409.
+    DELETE "/v1/leave" => node::stay, Node, Everywhere(Admin), About::default()
+        .answer::<NodeStays>("Whether the node stays.");
+
+    /// Add an address at which to look for members
+    ///
+    /// For a mesh in which all machines have new addresses. The node remembers the address, and
+    /// tries it again while the member there is not connected. It accepts the connection only if
+    /// the other end proves that it is a member of this mesh.
+    POST "/v1/connect" => members::connect, Node, Everywhere(Admin), About::default()
+        .body::<members::MemberAddress>()
+        .answer::<NamedMember>("The member at this address, which is now connected.").fails(&[504]);
+
+    /// Delete an address at which the node looks for members
+    ///
+    /// An open connection stays.
+    POST "/v1/disconnect" => members::disconnect, Node, Everywhere(Admin), About::default()
+        .body::<members::MemberAddress>()
+        .answer::<AddressForgotten>("The node does not use the address any more.");
+
+    /// Create an address that opens the dashboard, signed in
+    ///
+    /// This needs the token in `door.token`, or that of an earlier address, which then ends. The new
+    /// token begins with `mwd_`. It grants everything on this API server, for a day or until the node
+    /// stops.
+    POST "/v1/dashboard" => dashboard::link, Node, Everywhere(Admin), About::default()
+        .answer::<DashboardLink>("The address.");
+
+    /// Stop the node
+    POST "/v1/stop" => node::stop, Node, Everywhere(Admin), About::default()
+        .answer::<Done>("The node is about to stop.");
+
+    /// Simulate broken connections to these members, and to no others
+    ///
+    /// Only on a node that runs with `--allow-faults`. An empty list repairs all connections.
+    POST "/v1/faults/cut" => node::cut, Node, Everywhere(Admin), About::default()
+        .body::<node::Cut>()
+        .answer::<Done>("The connections are cut.");
+
+    /// Show the name and rights of the token in the request
+    ///
+    /// Every valid token may do this.
+    GET "/v1/token" => tokens::own, Node, AnyToken, About::default()
+        .answer::<OwnToken>("The name and rights of the token.");
+
+    /// List the tokens of applications
+    GET "/v1/tokens" => tokens::list, Node, Everywhere(Admin), About::default()
+        .answer::<TokenList>("The tokens that are not revoked.");
+
+    /// Create a token for an application
+    ///
+    /// Every node accepts the token, for these rights only. The right to write keys includes the
+    /// right to read them.
+    POST "/v1/tokens" => tokens::create, Node, Everywhere(Admin), About::default()
+        .body::<tokens::WantedToken>().optional()
+        .answer::<TokenAnswer>("The token.").fails(&[507]);
+
+    /// Revoke a token
+    ///
+    /// This node refuses the token at once, and the other nodes do as soon as they learn of it.
+    DELETE "/v1/tokens/{id}" => tokens::revoke, Node, Everywhere(Admin), About::default()
+        .answer::<TokenRevoked>("The token is revoked, if it existed.");
+
+    /// List the folders of this machine that are in sync with files in the mesh
+    ///
+    /// Only the API for programs on the machine of the node has the routes of folders.
+    GET "/v1/folders" => folders::list, Node, Everywhere(Read), About::default()
+        .answer::<SyncedFolderList>("The folders with their states.");
+
+    /// Keep a folder in sync
+    ///
+    /// If the folder is in sync already, this changes its options.
+    POST "/v1/folders" => folders::sync, Node, Everywhere(Admin), About::default()
+        .body::<folders::FolderBody>()
+        .answer::<FolderStatus>("The node compares the folder with the files in the mesh.")
+        .fails(&[404, 504, 507]);
+
+    /// Change the sync of a folder, or the files in it
+    POST "/v1/folders/{word}" => folders::change, Node, Everywhere(Admin), About::default()
+        .word(folders::CHANGES, "`stop` ends the sync, and the files stay. If a large part of the \
+            folder was deleted, `confirm` deletes these files in the mesh, and `undo` brings them \
+            back. `fetch` gets the content of placeholders, and `free` lets files become \
+            placeholders. `resolve` keeps one version of a file, and deletes the others. `scan` \
+            looks for changes now.")
+        .body::<folders::ChangeBody>()
+        .answer::<FolderStatus>("The state before the change, which the node carries out next.")
+        .fails(&[404, 504, 507]);
+}

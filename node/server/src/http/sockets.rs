@@ -1,0 +1,77 @@
+//! WebSocket connections.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
+use hyper_util::rt::TokioIo;
+use meshwork_node::internals::access::Access;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::Role;
+
+use super::{Door, DoorFailure};
+use crate::automerge::{self, NAMESPACE};
+
+/// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents of another namespace.
+pub(super) async fn automerge(door: Door, mut request: Request) -> Result<Response, DoorFailure> {
+    let accept = accept(request.version(), request.headers())?;
+    let path = request.uri().path();
+    let namespace = path
+        .strip_prefix("/automerge/")
+        .filter(|name| !name.is_empty());
+    let namespace = namespace.unwrap_or(NAMESPACE).to_owned();
+    let access = request.extensions_mut().remove::<Access>();
+    let access = access.unwrap_or_else(|| Access::Nobody("the request has no token".into()));
+    let place = Arc::clone(&door.limits().sockets).try_acquire_owned();
+    let place = place.map_err(|_full| DoorFailure::busy("too many sockets are open"))?;
+    let upgraded = hyper::upgrade::on(&mut request);
+    let documents = Arc::clone(&door.documents);
+    let open = door.clients.open(&access);
+    let begun = door.tasks.begin(async move {
+        match upgraded.await {
+            Ok(stream) => {
+                let bounds = Some(automerge::bounds());
+                let stream = TokioIo::new(stream);
+                let socket = WebSocketStream::from_raw_socket(stream, Role::Server, bounds).await;
+                let serving = automerge::serve(documents, socket, access, namespace);
+                Box::pin(serving).await;
+            }
+            Err(error) => tracing::debug!(%error, "a socket was not opened"),
+        }
+        drop((place, open));
+    });
+    if !begun.await {
+        return Err(DoorFailure::stopping());
+    }
+    let headers = [
+        (header::CONNECTION, HeaderValue::from_static("upgrade")),
+        (header::UPGRADE, HeaderValue::from_static("websocket")),
+        (header::SEC_WEBSOCKET_ACCEPT, accept),
+    ];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+/// Returns the answer to the key in a WebSocket handshake (RFC 6455, section 4.2.2).
+fn accept(version: Version, headers: &HeaderMap) -> Result<HeaderValue, DoorFailure> {
+    let says = |name, wanted: &str| {
+        let value: Option<&HeaderValue> = headers.get(name);
+        let value = value.and_then(|value| value.to_str().ok());
+        value.is_some_and(|value| {
+            let mut words = value.split(',');
+            words.any(|word| word.trim().eq_ignore_ascii_case(wanted))
+        })
+    };
+    let key = headers.get(header::SEC_WEBSOCKET_KEY);
+    let is_asked = version == Version::HTTP_11
+        && says(header::CONNECTION, "upgrade")
+        && says(header::UPGRADE, "websocket")
+        && says(header::SEC_WEBSOCKET_VERSION, "13");
+    key.filter(|_| is_asked)
+        .and_then(|key| HeaderValue::from_str(&derive_accept_key(key.as_bytes())).ok())
+        .ok_or_else(|| {
+            let message = "this path is for clients of automerge-repo: open it as a WebSocket";
+            DoorFailure::bad("no_websocket", message)
+        })
+}

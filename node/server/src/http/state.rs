@@ -1,0 +1,185 @@
+//! The state that all requests share.
+
+use std::convert::Infallible;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use meshwork_base::admission::{NoEntropy, random};
+use meshwork_base::wall_clock;
+use meshwork_node::Mesh;
+use meshwork_node::internals::driver::Limits;
+use meshwork_node::internals::mesh::Departure;
+use meshwork_node::internals::sagas::CallRunner;
+use meshwork_node::strong::Ids;
+use meshwork_protocol::Status;
+use tokio::sync::{Mutex, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::clients::ClientActivity;
+use super::feeds::Feeds;
+use super::gate::Gate;
+use super::once::GivenAnswers;
+use super::queues::JobsAtWork;
+use super::saga_work::StepsAtWork;
+use super::spans::OwnTraces;
+use super::tally::RequestTally;
+use super::usage::UsageHistory;
+use super::webdav::DavState;
+use crate::automerge::OpenDocuments;
+use crate::failure::DoorFailure;
+use crate::shown_tokens::ShownTokens;
+use crate::sign_in::SignInConfig;
+use crate::tasks::DoorTasks;
+use crate::token::Token;
+
+/// A handle on the state of an API server, which every request receives.
+#[derive(Clone, Debug)]
+pub(super) struct Door(Arc<DoorState>);
+
+/// The state of an API server.
+#[derive(Debug)]
+pub(super) struct DoorState {
+    pub(super) mesh: Mesh,
+    pub(super) tokens: ShownTokens,
+    /// The URL of the server.
+    pub(super) url: String,
+    /// Whether clients may simulate broken connections.
+    pub(super) faults: bool,
+    /// When the server started, in seconds since 1970.
+    pub(super) started_s: u64,
+    pub(super) feeds: Feeds,
+    pub(super) tally: RequestTally,
+    pub(super) clients: Arc<ClientActivity>,
+    pub(super) traces: OwnTraces,
+    /// The source of ids, opened by the first request for an id.
+    pub(super) ids: Mutex<Option<Ids>>,
+    pub(super) stop: CancellationToken,
+    pub(super) tasks: DoorTasks,
+    pub(super) gate: Gate,
+    /// The documents that clients with their own automerge have open.
+    pub(super) documents: Arc<OpenDocuments>,
+    pub(super) history: Arc<UsageHistory>,
+    pub(super) answers: Arc<GivenAnswers>,
+    /// The locks of WebDAV clients, and the files that stay out of the mesh.
+    pub(super) webdav: DavState,
+    pub(super) jobs: JobsAtWork,
+    pub(super) steps: StepsAtWork,
+    /// Continues the sagas that nodes carry out by themselves.
+    pub(super) calls: CallRunner,
+    leaving: AtomicBool,
+}
+
+/// The parts with which an API server is opened.
+#[derive(Debug)]
+pub(super) struct DoorPlan {
+    pub(super) token: Token,
+    /// The URL of the server.
+    pub(super) url: String,
+    pub(super) faults: bool,
+    pub(super) gate: Gate,
+    pub(super) sign_in: Option<SignInConfig>,
+    pub(super) tasks: DoorTasks,
+    pub(super) stop: CancellationToken,
+}
+
+impl Deref for Door {
+    type Target = DoorState;
+
+    fn deref(&self) -> &DoorState {
+        &self.0
+    }
+}
+
+impl FromRequestParts<Self> for Door {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, door: &Self) -> Result<Self, Infallible> {
+        Ok(door.clone())
+    }
+}
+
+impl Door {
+    pub(super) fn new(mesh: &Mesh, plan: DoorPlan) -> Result<Self, NoEntropy> {
+        let mesh = mesh.without_session();
+        let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
+        Ok(Self(Arc::new(DoorState {
+            tokens: ShownTokens::new(plan.token, plan.sign_in, mesh.running.folder.as_deref()),
+            url: plan.url,
+            faults: plan.faults,
+            started_s: wall_clock::now_s(),
+            feeds: Feeds::new(u64::from_ne_bytes(*random::<8>()?)),
+            tally: RequestTally::default(),
+            clients: Arc::default(),
+            traces: OwnTraces::default(),
+            ids: Mutex::new(None),
+            stop: plan.stop,
+            tasks: plan.tasks,
+            gate: plan.gate,
+            documents: Arc::new(documents),
+            history: mesh.running.extensions.get(""),
+            answers: GivenAnswers::of(&mesh),
+            webdav: DavState::default(),
+            jobs: JobsAtWork::default(),
+            steps: StepsAtWork::default(),
+            calls: CallRunner::new(&mesh),
+            leaving: AtomicBool::new(false),
+            mesh,
+        })))
+    }
+}
+
+impl DoorState {
+    /// Returns the status of the node.
+    pub(super) async fn status(&self) -> Result<Status, DoorFailure> {
+        self.mesh.status().await.ok_or_else(DoorFailure::stopped)
+    }
+
+    /// Stops the node after the answer was sent.
+    pub(super) fn begin_stop(&self) -> Result<(), DoorFailure> {
+        let mesh = self.mesh.clone();
+        match self.tasks.try_begin(async move { mesh.stop().await }) {
+            true => Ok(()),
+            false => Err(DoorFailure::stopping()),
+        }
+    }
+
+    /// Leaves the mesh, at most once. This continues if the client disconnects.
+    pub(super) async fn leave(&self, patience: Duration) -> Result<Departure, DoorFailure> {
+        if self.leaving.swap(true, Ordering::AcqRel) {
+            let message = "the node is already leaving the mesh";
+            return Err(DoorFailure::conflict("leaving", message));
+        }
+        let (answer, answered) = oneshot::channel();
+        let mesh = self.mesh.clone();
+        let begun = self.tasks.try_begin(async move {
+            let departure = mesh.depart(patience).await;
+            if answer.send(departure).is_err() {
+                tracing::debug!("the client disconnected before this node had left the mesh");
+            }
+        });
+        if !begun {
+            self.leaving.store(false, Ordering::Release);
+            return Err(DoorFailure::stopping());
+        }
+        if let Some(departure) = answered.await.ok().flatten() {
+            return Ok(departure);
+        }
+        self.leaving.store(false, Ordering::Release);
+        match self.mesh.status().await {
+            Some(_) => {
+                let message = "leaving was cancelled: the node stays in the mesh";
+                Err(DoorFailure::conflict("called_off", message))
+            }
+            None => Err(DoorFailure::stopped()),
+        }
+    }
+
+    /// Returns the limits that all API servers of the node share.
+    pub(super) fn limits(&self) -> &Limits {
+        &self.mesh.running.limits
+    }
+}

@@ -1,0 +1,25 @@
+//! The APIs through which other programs use a node.
+//!
+//! An API server is thin: it parses a request, checks the rights of the client, calls the
+//! [`Mesh`](meshwork_node::Mesh) handle that embedding applications also use, and answers. This module
+//! contains the parts that API servers share: failures, sign-in and listening. The module `limits`
+//! bounds the resources that all API servers together may take.
+//!
+//! The recipe "Add an API for another protocol" in `docs/recipes.md` lists the parts that a new API
+//! uses, and the places where it starts.
+
+// Public for the program `meshwork`, which is a crate of its own.
+#[doc(hidden)]
+pub mod answers;
+mod automerge;
+mod failure;
+pub mod folders;
+#[cfg(test)]
+mod forms;
+pub mod http;
+mod listener;
+mod patience;
+mod shown_tokens;
+mod sign_in;
+mod tasks;
+mod token;

@@ -1,0 +1,237 @@
+//! The members that hold the content of files.
+
+use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
+
+use meshwork_crdt::Merges;
+use meshwork_node::setup::{self, SetupOptions};
+use meshwork_node::{ByteSize, NetworkCost, Settings};
+use meshwork_sync::{Grant, Prefix, Right};
+use serde_json::{Value, json};
+
+use crate::{Home, until};
+
+const BYTES: usize = 1_000_000;
+const FILE: &str = "/v1/files/films/a";
+
+fn film() -> Vec<u8> {
+    (0..BYTES).map(|at| (at >> 5).to_le_bytes()[0]).collect()
+}
+
+fn offer(settings: &mut Settings) {
+    settings.room = Some(ByteSize(1 << 30));
+}
+
+/// Starts a node with these settings, in the mesh of another node or in a new one.
+async fn node(other: Option<&Home>, change: impl FnOnce(&mut Settings)) -> Home {
+    let (folder, mut settings) = match other {
+        Some(other) => other.admit().await,
+        None => {
+            let folder = tempfile::tempdir().unwrap();
+            let member = setup::found(folder.path(), "home", &SetupOptions::default());
+            (folder, member.unwrap().settings)
+        }
+    };
+    change(&mut settings);
+    let node = Home::start(folder, settings, Merges::default(), |_| {}).await;
+    if other.is_some() {
+        assert!(node.mesh.connected().await);
+    }
+    node
+}
+
+impl Home {
+    /// Returns the bytes of the film on this node, and the number of other members that have it.
+    async fn places(&self) -> [u64; 2] {
+        let page = self.read("/v1/files?prefix=films/&places=1").await;
+        let places = &page["files"][0]["places"];
+        ["here_bytes", "members"].map(|name| places[name].as_u64().unwrap_or_default())
+    }
+
+    /// Returns the number of files in the folder of contents.
+    fn contents(&self) -> usize {
+        let folders = std::fs::read_dir(self.folder.path().join("content"));
+        let folders = folders.into_iter().flatten().flatten();
+        let files = folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok());
+        files.map(Iterator::count).sum()
+    }
+}
+
+#[tokio::test]
+async fn two_plain_nodes_protect_a_file() {
+    let one = node(None, offer).await;
+    let two = node(Some(&one), offer).await;
+    one.put(FILE, film()).await;
+    let is_copied = async || two.places().await == [BYTES as u64, 1];
+    until("the second node does not get the content", is_copied).await;
+    let files = async || one.read("/v1/status").await["status"]["files"].clone();
+    let is_safe = async || files().await["short"] == 0;
+    until("the content still counts as short", is_safe).await;
+    one.close().await;
+    assert!(two.get(FILE).await.body == film());
+    two.close().await;
+}
+
+#[tokio::test]
+async fn a_node_on_a_metered_network_transfers_only_what_its_user_reads() {
+    let server = node(None, offer).await;
+    let phone = node(Some(&server), |settings| {
+        offer(settings);
+        settings.metered = true;
+    });
+    let phone = phone.await;
+    let files = async |node: &Home| node.read("/v1/status").await["status"]["files"].clone();
+    let other: Vec<u8> = film().into_iter().rev().collect();
+    phone.put(FILE, film()).await;
+    server.put("/v1/files/films/b", &other).await;
+    for node in [&server, &phone] {
+        let is_short = async || files(node).await["short"] == 1;
+        until("the node does not try to copy its content", is_short).await;
+    }
+    let is_known = async || server.get(FILE).await.status == 503;
+    until("the key of the file does not arrive", is_known).await;
+    assert_eq!(server.places().await, [0, 0]);
+    assert_eq!(phone.contents(), 1);
+    assert!(phone.get("/v1/files/films/b").await.body == other);
+
+    phone.mesh.set_network_cost(NetworkCost::Unmetered);
+    let is_copied = async || server.places().await == [BYTES as u64, 1];
+    until("the content stays on the phone", is_copied).await;
+    for node in [server, phone] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_fetches_no_faster_than_its_limit() {
+    let one = node(None, |_| {}).await;
+    let limited = |settings: &mut Settings| {
+        settings.files_fetch_kib_per_second = NonZeroU32::new(400);
+    };
+    let two = node(Some(&one), limited).await;
+    one.put(FILE, film()).await;
+    let is_known = async || two.places().await == [0, 1];
+    until("the key of the file does not arrive", is_known).await;
+    let begun = Instant::now();
+    assert!(two.get(FILE).await.body == film());
+    // The last request, of at most 100 KiB, is sent after the time for all others.
+    assert!(begun.elapsed() > Duration::from_secs(2));
+    for node in [one, two] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_leaves_hands_its_contents_over() {
+    let one = node(None, offer).await;
+    let two = node(Some(&one), offer).await;
+    let three = node(Some(&one), offer).await;
+    one.put(FILE, film()).await;
+    let left = one.change("/v1/leave", r#"{"patience_s":60}"#).await;
+    assert_eq!(left, json!({"handed_over": true, "files_left": 0}));
+    one.http.stop().await;
+    let both = async || [two.places().await, three.places().await] == [[BYTES as u64, 1]; 2];
+    until("the other nodes do not both have the content", both).await;
+    for node in [two, three] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_frees_space_once_others_keep_its_contents() {
+    let one = node(None, offer).await;
+    let two = node(Some(&one), offer).await;
+    let no_cache = |settings: &mut Settings| settings.files_cache = Some(ByteSize(0));
+    let writer = node(Some(&one), no_cache).await;
+    writer.put(FILE, film()).await;
+    let is_freed = async || writer.places().await == [0, 2];
+    until("the writer does not free its space", is_freed).await;
+    assert!(writer.get(FILE).await.body == film());
+    for node in [one, two, writer] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn content_without_a_file_is_deleted() {
+    let one = node(None, offer).await;
+    one.put("/v1/namespaces/films", r#"{"history_ms":0}"#).await;
+    one.put(FILE, film()).await;
+    one.put("/v1/files/films/b", film()).await;
+    one.delete(FILE).await;
+    assert_eq!(one.contents(), 1);
+    // Each node looks after all its contents when members join.
+    let two = node(Some(&one), offer).await;
+    let is_copied = async || two.places().await == [BYTES as u64, 1];
+    until("the second node does not get the content", is_copied).await;
+    one.delete("/v1/files/films/b").await;
+    let three = node(Some(&one), offer).await;
+    let is_gone = async || one.contents() + two.contents() == 0;
+    until("the content stays", is_gone).await;
+    for node in [one, two, three] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_can_store_all_files_of_a_namespace() {
+    let one = node(None, |_| {}).await;
+    let two = node(Some(&one), |_| {}).await;
+    one.put(FILE, film()).await;
+    two.put("/v1/kept/films?files=1", "").await;
+    let kept = |files: bool| json!([{"namespace": "films", "missing": 0, "files": files}]);
+    let has_all = async || two.read("/v1/kept").await["kept"] == kept(true);
+    until("the files do not arrive", has_all).await;
+    assert_eq!(two.places().await, [BYTES as u64, 1]);
+    let more: Vec<u8> = film().into_iter().rev().collect();
+    one.put("/v1/files/films/b", &more).await;
+    until("a new file does not arrive", async || two.contents() == 2).await;
+    assert_eq!(
+        two.delete("/v1/kept/films").await,
+        json!({"was_kept": true})
+    );
+    assert_eq!(two.read("/v1/kept").await, json!({"kept": []}));
+    for node in [one, two] {
+        node.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_limited_member_stores_long_files() {
+    let host = node(None, offer).await;
+    let grant = Grant {
+        right: Right::Write,
+        within: Some(Prefix::parse("films/").unwrap()),
+    };
+    let minute = Duration::from_secs(60);
+    let ticket = host.mesh.invite_limited(minute, vec![grant]).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let joined = setup::join(folder.path(), &ticket, &SetupOptions::default(), minute).await;
+    let settings = joined.unwrap().settings;
+    let limited = Home::start(folder, settings, Merges::default(), |_| {}).await;
+    assert!(limited.mesh.connected().await);
+    let put = async || limited.send("PUT", FILE, film()).await.status == 200;
+    until("the limited member cannot store the file", put).await;
+    let is_copied = async || host.places().await[0] == BYTES as u64;
+    until("the host does not get the content", is_copied).await;
+    limited.close().await;
+    assert!(host.get(FILE).await.body == film());
+    host.close().await;
+}
+
+#[tokio::test]
+async fn a_namespace_has_its_own_number_of_copies() {
+    let home = node(None, |_| {}).await;
+    let path = "/v1/namespaces/films";
+    let set = home.put(path, r#"{"file_copies":3}"#).await;
+    assert_eq!(set["file_copies"], 3);
+    let usual = home.put(path, r#"{"file_copies":null}"#).await;
+    assert_eq!(usual["file_copies"], Value::Null);
+    let put = format!("PUT {path}");
+    home.refuses(&[
+        (&*put, r#"{"file_copies":0}"#, "400 bad_copies"),
+        (&*put, r#"{"file_copies":9}"#, "400 bad_copies"),
+    ])
+    .await;
+    home.close().await;
+}

@@ -1,0 +1,612 @@
+//! Files of any size under faults. At the end, each file has its content on enough machines, and no
+//! other content is left.
+//!
+//! The plan of the holders, the references and the store of contents are those of real nodes. The
+//! simulation replaces the service around them, and copies contents without a network protocol.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_dht::Seat;
+use meshwork_membership::NodeId;
+use meshwork_node::internals::files::{FileEntry, FileRule, FoundFile};
+use meshwork_node::internals::holders::{
+    COPIES, CareResult, ContentNeed, HeldPart, HolderAim, HolderMap, HolderOutput, HolderPlan,
+    HolderSeat, may_need, read_references, retire,
+};
+use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
+use meshwork_node::{Mesh, Options};
+use meshwork_store::content::{
+    ContentId, ContentStore, ListedContent, PinnedContent, StoredContent,
+};
+use meshwork_store::file_value::{FileBody, FileValue};
+use meshwork_sync::{Key, Level, NamespaceSetting};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use super::fault::Fault;
+use super::schedule::Planned;
+use crate::content_disk::SimContentDisk;
+use crate::judge::CONVERGE_MAX;
+use crate::machine::Machine;
+use crate::queue::secs;
+use crate::violation::Violation;
+use crate::world::{World, random_stream};
+
+/// The contents on all machines.
+#[derive(Debug)]
+pub(super) struct FileBook {
+    hosts: RefCell<BTreeMap<usize, FileHost>>,
+    rng: RefCell<ChaCha8Rng>,
+    /// The contents of files that never change, once enough machines have them.
+    safe: RefCell<BTreeSet<ContentId>>,
+    lasting: RefCell<BTreeSet<ContentId>>,
+}
+
+/// The contents on one machine.
+#[derive(Debug)]
+struct FileHost {
+    disk: SimContentDisk,
+    store: Arc<ContentStore>,
+    plan: HolderPlan,
+    /// The run of the process that uses them.
+    run: u64,
+}
+
+/// A process on a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct HostRun {
+    machine: usize,
+    run: u64,
+}
+
+const ALBUM: &str = "album";
+/// The number of names, and of contents that they share.
+const NAMES: u8 = 6;
+const CONTENTS: u8 = 4;
+/// The number of files that are written once.
+const LASTING: u8 = 2;
+/// The time in which all contents must be in their places after the faults.
+const PLACED_MAX: Duration = secs(900);
+
+/// Whether files keep their promises under a fault. Others lose the disk of a machine with its
+/// contents, or make clocks wrong, so that retired references stay for long.
+const fn suits(planned: &Planned) -> bool {
+    matches!(
+        planned.fault,
+        Fault::Kill { .. }
+            | Fault::Crash { .. }
+            | Fault::Stop { .. }
+            | Fault::Pause { .. }
+            | Fault::Storm { .. }
+            | Fault::Rolling { .. }
+            | Fault::Split { .. }
+            | Fault::OneWay { .. }
+            | Fault::Flap { .. }
+            | Fault::Homes { .. }
+            | Fault::Weather { .. }
+            | Fault::Far { .. }
+            | Fault::Move { .. }
+            | Fault::SlowDisk { .. }
+    )
+}
+
+/// The bytes of a content.
+fn bytes_of(number: u8) -> Vec<u8> {
+    let length = 70_000 + 20_000 * usize::from(number);
+    let bytes = (0..length).map(|at| (at >> 7).to_le_bytes()[0] ^ number);
+    bytes.collect()
+}
+
+fn key_of(number: u8) -> Key {
+    Key::new(ALBUM, &[b'a' + number]).expect("a letter is a name")
+}
+
+fn options(level: Level) -> Options {
+    Options {
+        timeout: secs(2),
+        ..Options::level(level)
+    }
+}
+
+impl FileBook {
+    fn below(&self, end: u64) -> u64 {
+        self.rng.borrow_mut().random_range(0..end)
+    }
+
+    fn pause(&self, longest: Duration) -> Duration {
+        let mut rng = self.rng.borrow_mut();
+        rng.random_range(Duration::ZERO..longest)
+    }
+
+    /// Uses the contents on a machine, unless its process has ended.
+    fn at<T>(&self, at: HostRun, work: impl FnOnce(&mut FileHost) -> T) -> Option<T> {
+        let mut hosts = self.hosts.borrow_mut();
+        let host = hosts.get_mut(&at.machine)?;
+        (host.run == at.run).then(|| work(host))
+    }
+}
+
+impl FileHost {
+    /// Opens the contents on a disk.
+    fn open(disk: SimContentDisk, id: NodeId, run: u64) -> Self {
+        let store = ContentStore::on(Arc::new(disk.clone()), Path::new("/"), |_| Ok(u64::MAX));
+        store.clean_uploads();
+        store.clean_parts();
+        let mut plan = HolderPlan::new(id);
+        plan.set_room(u64::MAX);
+        Self {
+            disk,
+            store: Arc::new(store),
+            plan,
+            run,
+        }
+    }
+
+    fn list(&self) -> Vec<ListedContent> {
+        (0..=u8::MAX)
+            .flat_map(|first| self.store.list(first))
+            .collect()
+    }
+
+    /// Returns the content if the disk has all of it.
+    fn whole(&self, id: ContentId) -> Option<Arc<StoredContent>> {
+        let found = self.store.find(id).ok().flatten();
+        found.filter(|found| found.has_all())
+    }
+
+    /// Returns a content of which the disk lacks parts that it names.
+    fn damaged(&self) -> Option<ContentId> {
+        let found = self.list().into_iter();
+        let mut found = found.filter_map(|content| self.store.find(content.id).ok()?);
+        let is_damaged = |found: &Arc<StoredContent>| {
+            let present: Vec<_> = found.present().iter().collect();
+            present
+                .into_iter()
+                .any(|groups| found.read(groups).is_err())
+        };
+        found.find(is_damaged).map(|content| content.id())
+    }
+
+    /// Returns the part of a content that this machine can promise to keep.
+    fn held(&self, id: ContentId) -> HeldPart {
+        match !self.disk.is_busy() && self.store.has_whole(id) {
+            true => HeldPart::Whole,
+            false => HeldPart::Less,
+        }
+    }
+}
+
+impl World {
+    /// Starts clients that write, read and delete files on all machines, and the holders of their
+    /// contents. Returns `None` if the faults do not suit them.
+    pub(super) async fn use_files(
+        &self,
+        seed: u64,
+        lasts: Duration,
+        faults: &[Planned],
+    ) -> Option<Rc<FileBook>> {
+        if !faults.iter().all(suits) {
+            return None;
+        }
+        let book = Rc::new(FileBook {
+            hosts: RefCell::default(),
+            rng: RefCell::new(random_stream(seed, 120)),
+            safe: RefCell::default(),
+            lasting: RefCell::default(),
+        });
+        let until = self.now() + lasts;
+        // Without a history, contents are deleted soon after their last file.
+        let settings = [NamespaceSetting::History(Some(Duration::ZERO))];
+        self.mesh(0)?.set_namespace(ALBUM, &settings).await.ok()?;
+        self.note(format_args!("clients use the files of {ALBUM}"));
+        for number in 0..LASTING {
+            let machine = usize::from(number) % self.machines();
+            let written = self.write_file(&book, machine, [NAMES + number, CONTENTS + number]);
+            let written = written.await;
+            book.lasting.borrow_mut().extend(written);
+        }
+        for machine in 0..self.machines() {
+            let (world, known) = (self.clone(), Rc::clone(&book));
+            self.spawn(async move {
+                while world.now() < until {
+                    world.sleep(known.pause(secs(2))).await;
+                    world.use_file(&known, machine).await;
+                }
+            });
+            let (world, known) = (self.clone(), Rc::clone(&book));
+            self.spawn(async move {
+                while world.now() < until {
+                    world.sleep(known.pause(secs(1))).await;
+                    world.look_after_one(&known, machine);
+                }
+            });
+        }
+        Some(book)
+    }
+
+    /// Returns the process on a machine. If it is new, its disk is as a crash has left it.
+    fn host(&self, book: &FileBook, machine: usize) -> Option<HostRun> {
+        let (run, id, ids) = {
+            let inner = self.inner.borrow();
+            let machines = inner.machines.iter();
+            let ids: Vec<NodeId> = machines.map(|machine| machine.id).collect();
+            let target = inner.machines.find(machine)?;
+            if target.is_frozen() {
+                return None;
+            }
+            (target.running()?, target.id, ids)
+        };
+        let at = HostRun { machine, run };
+        if book.at(at, |_| ()).is_some() {
+            return Some(at);
+        }
+        let mut hosts = book.hosts.borrow_mut();
+        let disk = match hosts.get(&machine) {
+            Some(before) => before.disk.after_crash(&mut book.rng.borrow_mut()),
+            None => SimContentDisk::default(),
+        };
+        let mut host = FileHost::open(disk, id, run);
+        if let Some(content) = host.damaged() {
+            self.wrong_content(content, format!("is damaged on n{machine} after a crash"));
+        }
+        host.plan
+            .set_map(HolderMap::new(ids.into_iter().map(|id| HolderSeat {
+                id,
+                seat: Seat::new("", 1),
+                is_away: false,
+                is_full: false,
+            })));
+        hosts.insert(machine, host);
+        Some(at)
+    }
+
+    fn wrong_content(&self, content: ContentId, what: String) {
+        let content = content.to_string();
+        let wrong = Violation::WrongContent { content, what };
+        self.inner.borrow_mut().violate(wrong);
+    }
+
+    fn runs(&self, at: HostRun) -> bool {
+        let inner = self.inner.borrow();
+        let target = inner.machines.find(at.machine);
+        target.and_then(Machine::running) == Some(at.run)
+    }
+
+    /// Carries out a call of the store. A crash of the machine can interrupt it.
+    async fn on_disk<T>(
+        &self,
+        book: &FileBook,
+        at: HostRun,
+        call: impl FnOnce(&Arc<ContentStore>) -> T,
+    ) -> Option<T> {
+        while !book.at(at, |host| host.disk.begin())? {
+            self.sleep(Duration::from_millis(1)).await;
+            self.runs(at).then_some(())?;
+        }
+        let result = book.at(at, |host| call(&host.store))?;
+        self.sleep(book.pause(Duration::from_millis(20))).await;
+        // A process that was killed meanwhile never learns the result.
+        self.runs(at).then_some(())?;
+        book.at(at, |host| host.disk.end())?;
+        Some(result)
+    }
+
+    /// Writes, reads or deletes a file.
+    async fn use_file(&self, book: &Rc<FileBook>, machine: usize) {
+        let draw = |end: u8| u8::try_from(book.below(end.into())).unwrap_or_default();
+        match book.below(10) {
+            0..5 => {
+                let file = [NAMES, CONTENTS].map(draw);
+                self.write_file(book, machine, file).await;
+            }
+            5..9 => {
+                let file = key_of(draw(NAMES + LASTING));
+                self.read_file(book, machine, file).await;
+            }
+            _ => self.delete_file(machine, key_of(draw(NAMES))).await,
+        }
+    }
+
+    async fn delete_file(&self, machine: usize, key: Key) {
+        if let Some(mesh) = self.mesh(machine) {
+            let entry = FileEntry::new(mesh, key, options(Level::Any));
+            drop(entry.carry_out(None, None, FileRule::None).await);
+        }
+    }
+
+    /// Writes a file. Sometimes the machine crashes meanwhile.
+    async fn write_file(
+        &self,
+        book: &Rc<FileBook>,
+        machine: usize,
+        [name, content]: [u8; 2],
+    ) -> Option<ContentId> {
+        let at = self.host(book, machine)?;
+        let upload = move |store: &Arc<ContentStore>| {
+            let mut new = store.receive(Some(&[name])).ok()?;
+            new.write(&bytes_of(content)).ok()?;
+            new.finish().ok()
+        };
+        let pinned: PinnedContent = self.on_disk(book, at, upload).await??;
+        let (id, mesh) = (pinned.id(), self.mesh(machine)?);
+        let file = FileValue {
+            root: id.root,
+            bytes: id.bytes,
+            modified_ms: 0,
+            executable: false,
+            content_type: String::new(),
+            body: FileBody::Stored(mesh.new_reference()),
+            properties: Vec::new(),
+        };
+        // Holders may not keep a lasting file before a quorum has its reference.
+        let level = match name < NAMES {
+            true => Level::Any,
+            false => Level::Quorum,
+        };
+        let entry = FileEntry::new(mesh, key_of(name), options(level));
+        let write = entry.carry_out(Some(file), Some(pinned), FileRule::None);
+        if name < NAMES && book.below(6) == 0 {
+            self.spawn(async move { drop(write.await) });
+            self.sleep(book.pause(Duration::from_millis(10))).await;
+            self.crash(book, machine);
+            return None;
+        }
+        write.await.ok()?;
+        let is_whole = true;
+        self.look_after(book, at, ListedContent { id, is_whole }, HolderAim::Spread);
+        Some(id)
+    }
+
+    /// Kills a machine for a while, unless all faults are over.
+    fn crash(&self, book: &FileBook, machine: usize) {
+        let lasts = book.pause(secs(5));
+        let mut inner = self.inner.borrow_mut();
+        if !inner.calm {
+            inner.begin(Fault::Kill { machine, lasts });
+        }
+    }
+
+    /// Fetches the content of a file to a machine.
+    async fn read_file(&self, book: &Rc<FileBook>, machine: usize, key: Key) -> Option<()> {
+        let at = self.host(book, machine)?;
+        let entry = FileEntry::new(self.mesh(machine)?, key, options(Level::Any));
+        let found = entry.read().await.ok()??;
+        self.copy(book, at, found.latest().content_id()).await
+    }
+
+    /// Copies a content from a machine that has it, in two parts. Sometimes the target crashes
+    /// meanwhile.
+    async fn copy(&self, book: &Rc<FileBook>, to: HostRun, id: ContentId) -> Option<()> {
+        if book.at(to, |host| host.whole(id))?.is_some() {
+            return Some(());
+        }
+        let from = (0..self.machines()).find_map(|machine| {
+            let from = self.host(book, machine)?;
+            let is_open = self.is_open(to.machine, machine);
+            let found = book.at(from, |host| host.whole(id))?;
+            found.filter(|_| is_open)
+        })?;
+        let half = id.shape().groups() / 2;
+        for groups in [0..half, half..id.shape().groups()] {
+            let (from, number) = (Arc::clone(&from), groups.clone());
+            let fetch = move |store: &Arc<ContentStore>| {
+                let copy = store.find_or_create(id).ok()?;
+                let top = id.shape().top();
+                copy.add_page(top, &from.read_page(top)?).ok()?;
+                let bytes = from.read(number.clone()).ok()?;
+                copy.add_groups(number.start, &bytes).ok()?;
+                copy.flush().ok()
+            };
+            if book.below(12) == 0 {
+                let (world, known) = (self.clone(), Rc::clone(book));
+                self.spawn(async move {
+                    world.sleep(known.pause(Duration::from_millis(20))).await;
+                    world.crash(&known, to.machine);
+                });
+            }
+            self.on_disk(book, to, fetch).await??;
+        }
+        Some(())
+    }
+
+    fn is_open(&self, a: usize, b: usize) -> bool {
+        a == b || self.inner.borrow().network.is_open(a, b)
+    }
+
+    /// Looks after a random content of a machine, for a random reason.
+    fn look_after_one(&self, book: &Rc<FileBook>, machine: usize) {
+        let Some(at) = self.host(book, machine) else {
+            return;
+        };
+        let contents = book.at(at, |host| host.list()).unwrap_or_default();
+        let place = book.below(contents.len().max(1) as u64);
+        let place = usize::try_from(place).unwrap_or_default();
+        let aim = match book.below(3) {
+            0 => HolderAim::Maintain,
+            1 => HolderAim::Spread,
+            _ => HolderAim::Free,
+        };
+        if let Some(content) = contents.get(place) {
+            self.look_after(book, at, *content, aim);
+        }
+    }
+
+    fn look_after(&self, book: &Rc<FileBook>, at: HostRun, content: ListedContent, aim: HolderAim) {
+        self.tell(book, at, |plan| {
+            plan.look_after(content, aim);
+        });
+    }
+
+    /// Passes an event to the plan of a machine, and begins to carry out its outputs.
+    fn tell(&self, book: &Rc<FileBook>, at: HostRun, event: impl FnOnce(&mut HolderPlan)) {
+        book.at(at, |host| event(&mut host.plan));
+        while let Some(output) = book.at(at, |host| host.plan.poll_output()).flatten() {
+            let (world, book) = (self.clone(), Rc::clone(book));
+            self.spawn(async move { world.carry_out_holding(&book, at, output).await });
+        }
+    }
+
+    async fn carry_out_holding(&self, book: &Rc<FileBook>, at: HostRun, output: HolderOutput) {
+        match output {
+            HolderOutput::ReadReferences { id } => {
+                book.at(at, |host| host.store.expect_removal(id));
+                let need = self.need_of(at, id).await.unwrap_or(ContentNeed::Unknown);
+                self.tell(book, at, |plan| plan.handle_need(id, need));
+            }
+            HolderOutput::Ask {
+                member,
+                inquiry,
+                id,
+                wish,
+            } => {
+                let answer = self.ask_holder(book, at, member, (id, wish)).await;
+                self.tell(book, at, |plan| {
+                    plan.handle_answer(id, (member, inquiry), answer);
+                });
+            }
+            HolderOutput::Take { id, .. } => {
+                let need = self.need_of(at, id).await;
+                if let Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) = need {
+                    self.copy(book, at, id).await;
+                }
+                self.tell(book, at, |plan| plan.handle_taken(id, 0));
+            }
+            HolderOutput::Delete { id, .. } => {
+                let removed = self.on_disk(book, at, |store| store.remove(id)).await;
+                let result = match removed {
+                    Some(Ok(true)) => CareResult::Deleted,
+                    Some(Ok(false) | Err(_)) | None => CareResult::InUse,
+                };
+                self.judge_copies(book);
+                self.tell(book, at, |plan| plan.handle_deleted(id, result));
+            }
+            HolderOutput::Done { id, .. } => {
+                book.at(at, |host| host.store.expect_no_removal(id));
+                self.judge_copies(book);
+            }
+        }
+    }
+
+    /// Reads the references of a content, and asks other writers about those without a file.
+    async fn need_of(&self, at: HostRun, id: ContentId) -> Option<ContentNeed> {
+        let mesh: Mesh = self.mesh(at.machine)?;
+        let found = read_references(&mesh, &id.root, &BTreeSet::new()).await;
+        for (writer, written) in found.doubtful {
+            let other = self.inner.borrow().number(writer);
+            if let Some(other) = other.filter(|other| self.is_open(at.machine, *other))
+                && let Some(writer) = self.mesh(other)
+                && !may_need(&writer, &written).await
+            {
+                retire(&mesh, vec![written]).await;
+            }
+        }
+        Some(found.need)
+    }
+
+    /// Asks a member about a content. Returns `None` if it does not answer.
+    async fn ask_holder(
+        &self,
+        book: &Rc<FileBook>,
+        from: HostRun,
+        member: NodeId,
+        (id, wish): (ContentId, KeepWish),
+    ) -> Option<KeepAnswer> {
+        self.sleep(book.pause(Duration::from_millis(100))).await;
+        let other = self.inner.borrow().number(member)?;
+        let to = self.host(book, other)?;
+        if !self.is_open(from.machine, other) {
+            return None;
+        }
+        let me = self.inner.borrow().machines[from.machine].id;
+        let held = book.at(to, |host| host.held(id))?;
+        let mut answer = None;
+        self.tell(book, to, |plan| {
+            answer = Some(plan.answer(me, (id, held), wish));
+        });
+        self.sleep(book.pause(Duration::from_millis(100))).await;
+        answer.filter(|_| self.is_open(from.machine, other))
+    }
+
+    /// Checks that enough machines have the contents of files that never change.
+    fn judge_copies(&self, book: &FileBook) {
+        let mut wrong = None;
+        for id in book.lasting.borrow().iter().copied() {
+            let hosts = book.hosts.borrow();
+            let copies = hosts.values().filter(|host| host.store.has_whole(id));
+            // A crash can still take a copy that is being written.
+            let sure = copies.clone().filter(|host| !host.disk.is_busy());
+            if sure.count() >= COPIES {
+                book.safe.borrow_mut().insert(id);
+            } else if copies.clone().count() < COPIES && book.safe.borrow().contains(&id) {
+                wrong = Some((id, format!("has only {} copies left", copies.count())));
+            }
+        }
+        if let Some((id, what)) = wrong {
+            self.wrong_content(id, what);
+        }
+    }
+
+    /// Waits until each file has its content on enough machines, and no other content is left.
+    pub(super) async fn reckon_files(&self, book: &Rc<FileBook>) -> Result<(), Violation> {
+        let until = self.now() + PLACED_MAX;
+        loop {
+            for machine in 0..self.machines() {
+                let Some(at) = self.host(book, machine) else {
+                    continue;
+                };
+                for content in book.at(at, |host| host.list()).unwrap_or_default() {
+                    self.look_after(book, at, content, HolderAim::Spread);
+                }
+            }
+            self.sleep(secs(5)).await;
+            self.found()?;
+            match self.misplaced(book).await {
+                None => break,
+                Some(_) if self.now() < until => {}
+                Some(wrong) => return Err(wrong),
+            }
+        }
+        self.settled(CONVERGE_MAX).await?;
+        self.found()
+    }
+
+    /// Describes a file with too few copies of its content, or a content that no file needs.
+    async fn misplaced(&self, book: &FileBook) -> Option<Violation> {
+        let wrong = |content: String, what: &str| {
+            let what = what.to_owned();
+            Some(Violation::WrongContent { content, what })
+        };
+        let Some(mesh) = (0..self.machines()).find_map(|machine| self.mesh(machine)) else {
+            return wrong("of all files".into(), "is on machines that do not run");
+        };
+        let mut needed = BTreeSet::new();
+        for name in 0..NAMES + LASTING {
+            let entry = FileEntry::new(mesh.clone(), key_of(name), options(Level::Quorum));
+            let Ok(found) = entry.read().await else {
+                return wrong(entry.key().to_string(), "is of a file that cannot be read");
+            };
+            let versions = found.iter().flat_map(FoundFile::versions);
+            needed.extend(versions.map(FileValue::content_id));
+        }
+        let hosts = book.hosts.borrow();
+        let wanted = COPIES.min(hosts.len());
+        let copies = |id| {
+            hosts
+                .values()
+                .filter(|host| host.whole(id).is_some())
+                .count()
+        };
+        if let Some(id) = needed.iter().copied().find(|id| copies(*id) < wanted) {
+            let what = format!("has {} copies, and a file", copies(id));
+            return wrong(id.to_string(), &what);
+        }
+        let mut all = hosts.values().flat_map(FileHost::list);
+        let unneeded = all.find(|content| !needed.contains(&content.id))?;
+        wrong(unneeded.id.to_string(), "stays without any file")
+    }
+}

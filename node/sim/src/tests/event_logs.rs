@@ -1,0 +1,232 @@
+//! Tests of event logs in simulated meshes.
+//!
+//! The test records each acknowledged append. A projection that collects the values in their order
+//! must end with the same list as this record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meshwork_crdt::Op;
+use meshwork_node::planted::{NodeBug, with};
+use meshwork_node::{EventLog, LogCursor, LogEntry, Options, Projection, RequestError};
+use meshwork_sync::{EntryId, Expires, Key, Lifetime, LostPlace, WriteError};
+
+use crate::{Setup, Simulation, World};
+
+type Values = Projection<Vec<u64>, fn(&mut Vec<u64>, &LogEntry)>;
+
+/// A mesh of three machines, and the entries that its stream must have.
+struct Writers {
+    world: World,
+    oracle: BTreeMap<EntryId, u64>,
+    expires: Expires,
+}
+
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+fn key(id: EntryId) -> Key {
+    Key::parse(&format!("orders/7/@{id}")).unwrap()
+}
+
+impl Writers {
+    fn log(&self, machine: usize) -> EventLog {
+        let log = self.world.mesh(machine).unwrap().log("orders/7").unwrap();
+        log.expiring(self.expires)
+    }
+
+    fn pick(&self, below: usize) -> usize {
+        usize::try_from(self.world.random() % below as u64).unwrap()
+    }
+
+    /// Appends entries on random machines.
+    async fn append(&mut self, entries: usize) {
+        for _ in 0..entries {
+            let value = self.world.random();
+            let appended = self.log(self.pick(3)).append(value).await.unwrap();
+            assert_eq!(self.oracle.insert(appended.id, value), None);
+            self.world.sleep(Duration::from_millis(value % 40)).await;
+        }
+    }
+
+    /// Appends entries while the first machine is apart, so that each side gets late ones.
+    async fn append_apart(&mut self, entries: usize) {
+        self.world.split(&[&[0], &[1, 2]]);
+        self.world.sleep(secs(20)).await;
+        self.append(entries).await;
+    }
+
+    async fn heal(&self) {
+        self.world.heal();
+        self.world.sleep(secs(40)).await;
+    }
+
+    async fn restart(&self, machine: usize) {
+        self.world.kill(machine);
+        self.world.start(machine);
+        self.world.sleep(secs(40)).await;
+    }
+
+    async fn project(&self, machine: usize) -> Values {
+        let push: fn(&mut Vec<u64>, &LogEntry) = |all, entry| all.push(entry.value().unwrap());
+        let log = self.log(machine);
+        log.project("values", Vec::new(), push).await.unwrap()
+    }
+
+    async fn is_right(&self, projection: &mut Values) -> bool {
+        let values = projection.catch_up().await.unwrap();
+        values.iter().eq(self.oracle.values())
+    }
+}
+
+fn simulate<T, F>(seed: u64, bug: Option<NodeBug>, test: impl FnOnce(Writers) -> F + 'static) -> T
+where
+    T: 'static,
+    F: Future<Output = T> + 'static,
+{
+    with(bug, || {
+        let result = Simulation::new(Setup::lan(seed, 3)).run(|world| async move {
+            (0..world.machines()).for_each(|machine| world.start(machine));
+            world.sleep(secs(20)).await;
+            let (oracle, expires) = (BTreeMap::new(), Expires::default());
+            test(Writers {
+                world,
+                oracle,
+                expires,
+            })
+            .await
+        });
+        result.unwrap()
+    })
+}
+
+/// Whether a projection is right after each round of late entries, deletions and crashes.
+fn counts_each_entry_once(seed: u64, bug: Option<NodeBug>) -> bool {
+    simulate(seed, bug, |mut writers| async move {
+        let mut projection = writers.project(0).await;
+        for round in 0..4 {
+            writers.append_apart(20).await;
+            projection.catch_up().await.unwrap();
+            if round % 2 == 1 {
+                // The snapshots may be older than the state, and lack entries of the other side.
+                writers.restart(0).await;
+            }
+            writers.heal().await;
+            if round % 2 == 1 {
+                projection = writers.project(0).await;
+            }
+            if !writers.is_right(&mut projection).await {
+                return false;
+            }
+            let gone = writers.oracle.keys().nth(writers.pick(20)).copied();
+            let (gone, mesh) = (gone.unwrap(), writers.world.mesh(0).unwrap());
+            let (key, options) = (key(gone), Options::default());
+            mesh.write(&key, Op::Delete, options).await.unwrap();
+            writers.oracle.remove(&gone);
+        }
+        writers.heal().await;
+        writers.is_right(&mut projection).await
+            && writers.is_right(&mut writers.project(2).await).await
+    })
+}
+
+#[test]
+fn a_projection_with_late_entries_and_crashes_equals_one_that_saw_all_in_order() {
+    for seed in 1..=4 {
+        assert!(counts_each_entry_once(seed, None), "seed {seed}");
+    }
+    for bug in [NodeBug::LateEntriesIgnored, NodeBug::SnapshotsUnchecked] {
+        assert!(!counts_each_entry_once(1, Some(bug)), "{bug:?}");
+    }
+}
+
+/// Whether projections keep the entries of several lifetimes: one that runs, one that has paused,
+/// and a new one.
+fn keeps_expired_entries(bug: Option<NodeBug>) -> bool {
+    simulate(5, bug, |mut writers| async move {
+        writers.expires = Expires::After(Lifetime::new(secs(600)).unwrap());
+        let (mut running, mut paused) = (writers.project(0).await, writers.project(1).await);
+        paused.catch_up().await.unwrap();
+        for _ in 0..12 {
+            writers.append_apart(5).await;
+            running.catch_up().await.unwrap();
+            writers.heal().await;
+            running.catch_up().await.unwrap();
+            writers.world.sleep(secs(60)).await;
+        }
+        let stored = writers.log(0).read(LogCursor::default()).await.unwrap();
+        assert!(stored.entries.len() < 30, "the log is bounded");
+        writers.is_right(&mut running).await
+            && writers.is_right(&mut paused).await
+            && writers.is_right(&mut writers.project(2).await).await
+    })
+}
+
+#[test]
+fn entries_that_expire_stay_in_a_projection() {
+    assert!(keeps_expired_entries(None));
+    assert!(!keeps_expired_entries(Some(NodeBug::ExpiredEntriesLost)));
+}
+
+/// Reads in pages of three entries until there are no more.
+async fn read_on(log: &EventLog, cursor: &mut LogCursor, read: &mut Vec<LogEntry>) {
+    loop {
+        let page = log.read_page(*cursor, 3).await.unwrap();
+        assert!(page.entries.len() <= 3 && page.late_unknown.is_none());
+        *cursor = page.cursor.to_string().parse().unwrap();
+        read.extend(page.entries);
+        if !page.more {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_reader_gets_each_late_entry_once_or_learns_that_it_may_lack_some() {
+    simulate(6, None, |mut writers| async move {
+        let (mut cursor, mut read) = (LogCursor::default(), Vec::new());
+        for _ in 0..3 {
+            writers.append_apart(20).await;
+            read_on(&writers.log(0), &mut cursor, &mut read).await;
+            writers.heal().await;
+            read_on(&writers.log(0), &mut cursor, &mut read).await;
+        }
+        let ids: BTreeSet<EntryId> = read.iter().map(|entry| entry.id).collect();
+        assert!(ids.iter().eq(writers.oracle.keys()));
+        assert_eq!(read.len(), ids.len());
+        assert!(read.iter().any(|entry| entry.late));
+        assert!(
+            read.iter()
+                .filter(|it| !it.late)
+                .is_sorted_by_key(|it| it.id)
+        );
+        let elsewhere = writers.log(1).read(cursor).await.unwrap();
+        assert_eq!(elsewhere.late_unknown, Some(LostPlace::Elsewhere));
+        writers.restart(0).await;
+        let after_crash = writers.log(0).read(cursor).await.unwrap();
+        assert_eq!(after_crash.late_unknown, Some(LostPlace::Ended));
+    });
+}
+
+#[test]
+fn an_entry_is_never_changed() {
+    simulate(7, None, |mut writers| async move {
+        writers.append_apart(0).await;
+        let id = writers.log(1).append(1).await.unwrap().id;
+        let write = async |machine, op| {
+            let mesh = writers.world.mesh(machine).unwrap();
+            mesh.write(&key(id), op, Options::default()).await.map(drop)
+        };
+        let refused = Err(RequestError::Refused(WriteError::WrittenOnce));
+        assert_eq!(write(1, Op::Put("2".into())).await, refused);
+        assert_eq!(write(1, Op::Put("1".into())).await, Ok(()));
+        // The first machine lacks the entry, and cannot refuse.
+        writers.world.sleep(secs(1)).await;
+        assert_eq!(write(0, Op::Put("3".into())).await, Ok(()));
+        writers.heal().await;
+        let page = writers.log(0).read(LogCursor::default()).await.unwrap();
+        let values: Vec<&str> = page.entries.iter().map(LogEntry::json).collect();
+        assert_eq!(values, ["1"]);
+    });
+}

@@ -1,0 +1,5 @@
+//! Tests of parts of the node that need both their internals and a simulated mesh.
+
+mod event_logs;
+mod queues;
+mod views;

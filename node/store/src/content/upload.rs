@@ -1,0 +1,291 @@
+//! Uploads: contents whose hash is known only after their last byte.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use data_encoding::HEXLOWER;
+use meshwork_base::admission::{NoEntropy, random};
+
+use super::disk::{ContentDisk, ContentFile};
+use super::id::{CONTENT_BYTES_MAX, ContentId};
+use super::store::{ContentStore, PinnedContent, StoreContent};
+use super::tree::{GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, TreeBuilder, group_hash};
+
+/// A content that is being uploaded. All methods block.
+///
+/// The hashes of the groups are stored beside the bytes, and after them: each hash on the disk
+/// belongs to bytes that were flushed before. An upload with a name therefore continues after a
+/// crash where its last flush ended. The files of an upload without a name are removed with it.
+#[derive(Debug)]
+pub struct NewContent {
+    store: Arc<ContentStore>,
+    data: Box<dyn ContentFile>,
+    hashes: Box<dyn ContentFile>,
+    tree: TreeBuilder,
+    bytes: u64,
+    /// The bytes of the last group, which is not complete.
+    rest: Vec<u8>,
+    /// Hashes that are not in their file yet.
+    fresh: Vec<u8>,
+    // The files are closed before they are removed.
+    files: UploadFiles,
+}
+
+/// The paths of an upload.
+#[derive(Debug)]
+pub(super) struct UploadFiles {
+    disk: Arc<dyn ContentDisk>,
+    data: PathBuf,
+    hashes: PathBuf,
+}
+
+/// The number of groups after which an upload is flushed: 64 MiB. With more, a crash costs more of
+/// the upload.
+const FLUSH_GROUPS: u64 = 4_096;
+
+impl UploadFiles {
+    /// Returns the paths of an upload that its client can continue.
+    pub(super) fn named(disk: Arc<dyn ContentDisk>, folder: &Path, name: &[u8]) -> Self {
+        let hash = blake3::hash(name);
+        Self::of(disk, folder, &format!("{NAMED}{}", hash.to_hex()))
+    }
+
+    /// Returns the paths of an upload that ends with its request.
+    pub(super) fn unnamed(disk: Arc<dyn ContentDisk>, folder: &Path) -> Result<Self, NoEntropy> {
+        let name = random::<16>()?;
+        Ok(Self::of(disk, folder, &HEXLOWER.encode(name.as_slice())))
+    }
+
+    /// Whether a file belongs to an upload that its client can continue.
+    pub(super) fn is_named(path: &Path) -> bool {
+        let name = path.file_name().and_then(|name| name.to_str());
+        name.is_some_and(|name| name.starts_with(NAMED))
+    }
+
+    pub(super) fn exist(&self) -> bool {
+        self.disk.changed(&self.data).is_some()
+    }
+
+    fn of(disk: Arc<dyn ContentDisk>, folder: &Path, name: &str) -> Self {
+        Self {
+            disk,
+            data: folder.join(name),
+            hashes: folder.join(format!("{name}.hashes")),
+        }
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        self.disk.remove(&self.hashes)?;
+        self.disk.remove(&self.data)
+    }
+}
+
+impl Drop for UploadFiles {
+    fn drop(&mut self) {
+        if !Self::is_named(&self.data)
+            && let Err(error) = self.remove()
+        {
+            tracing::debug!(%error, "an unfinished upload stays until the next start");
+        }
+    }
+}
+
+impl NewContent {
+    /// Opens the files of an upload, which have groups if it was begun before.
+    pub(super) fn open(store: Arc<ContentStore>, files: UploadFiles) -> Result<Self, StoreContent> {
+        let data = files.disk.create(&files.data)?;
+        if !data.lock()? {
+            return Err(StoreContent::Busy);
+        }
+        let mut new = Self {
+            store,
+            hashes: files.disk.create(&files.hashes)?,
+            data,
+            tree: TreeBuilder::default(),
+            bytes: 0,
+            rest: Vec::new(),
+            fresh: Vec::new(),
+            files,
+        };
+        new.resume()?;
+        Ok(new)
+    }
+
+    /// Returns the number of received bytes.
+    pub const fn received(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Adds the next bytes.
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreContent> {
+        if self.bytes + bytes.len() as u64 > CONTENT_BYTES_MAX {
+            return Err(StoreContent::TooLarge);
+        }
+        self.data.write_at(bytes, self.bytes)?;
+        self.add(bytes)
+    }
+
+    /// Adds the next bytes of a file, at most 8 MiB, and returns their number. The copy takes no
+    /// space if both files are on the same disk, and its file system can share it.
+    pub fn copy_from(&mut self, file: &File) -> Result<u64, StoreContent> {
+        let copied = self.data.copy_from(file, self.bytes, SHARED_BYTES)?;
+        if self.bytes + copied > CONTENT_BYTES_MAX {
+            return Err(StoreContent::TooLarge);
+        }
+        // The copy is read, and not the file, which a program may change at any time.
+        let (end, mut bytes) = (self.bytes + copied, Vec::new());
+        while self.bytes < end {
+            let length = (end - self.bytes).min(HASHED_GROUPS * GROUP_BYTES);
+            bytes.resize(usize::try_from(length).map_err(io::Error::other)?, 0);
+            self.data.read_at(&mut bytes, self.bytes)?;
+            self.add(&bytes)?;
+        }
+        Ok(copied)
+    }
+
+    /// Adds bytes to the hash tree that are in the file already.
+    fn add(&mut self, bytes: &[u8]) -> Result<(), StoreContent> {
+        let group_bytes = usize::try_from(GROUP_BYTES).unwrap_or(usize::MAX);
+        let missing = (group_bytes - self.rest.len()) % group_bytes;
+        let (first, others) = bytes.split_at(missing.min(bytes.len()));
+        self.rest.extend_from_slice(first);
+        if self.rest.len() == group_bytes {
+            let group = std::mem::take(&mut self.rest);
+            self.add_group(&group);
+        }
+        for group in others.chunks(group_bytes) {
+            match group.len() == group_bytes {
+                true => self.add_group(group),
+                false => self.rest = group.to_vec(),
+            }
+        }
+        self.bytes += bytes.len() as u64;
+        if self.fresh.len() as u64 >= FLUSH_GROUPS * HASH_BYTES {
+            self.flush()?;
+            self.store.check_room(FLUSH_GROUPS * GROUP_BYTES)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the complete groups durable, so that a later request can continue the upload.
+    pub fn pause(mut self) -> io::Result<()> {
+        self.flush()
+    }
+
+    /// Ends the upload, and returns its content. It must have more than one group.
+    ///
+    /// The content is pinned, because no file refers to it yet.
+    pub fn finish(mut self) -> Result<PinnedContent, StoreContent> {
+        if !self.rest.is_empty() {
+            let group = std::mem::take(&mut self.rest);
+            self.add_group(&group);
+        }
+        let hashes_bytes = self.groups() * HASH_BYTES;
+        let tree = std::mem::take(&mut self.tree).end();
+        let tree = tree.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
+        let id = ContentId {
+            root: tree.root,
+            bytes: self.bytes,
+        };
+        let content = self.store.pin(id);
+        let known = self.store.find(id)?;
+        // A user may upload a file again because the disk has damaged its content.
+        if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
+            // The last hashes need no file of their own, so that one flush serves a short upload.
+            let stored = hashes_bytes - self.fresh.len() as u64;
+            self.append_hashes(stored)?;
+            self.data.write_at(&self.fresh, self.bytes + stored)?;
+            let above = self.bytes + hashes_bytes;
+            self.data.write_at(&tree.above, above)?;
+            self.data.sync()?;
+            self.store.take_in(id, &self.files.data)?;
+        }
+        self.files.remove()?;
+        Ok(content)
+    }
+
+    /// Copies the hashes of the groups behind the bytes.
+    fn append_hashes(&self, length: u64) -> io::Result<()> {
+        let mut position = 0;
+        while position < length {
+            let count = (length - position).min(COPIED_BYTES);
+            let mut hashes = vec![0; usize::try_from(count).map_err(io::Error::other)?];
+            self.hashes.read_at(&mut hashes, position)?;
+            self.data.write_at(&hashes, self.bytes + position)?;
+            position += count;
+        }
+        Ok(())
+    }
+
+    fn add_group(&mut self, bytes: &[u8]) {
+        let hash = group_hash(self.groups(), bytes);
+        self.tree.add(hash);
+        self.fresh.extend_from_slice(&hash);
+    }
+
+    /// Returns the number of groups that were added to the tree.
+    const fn groups(&self) -> u64 {
+        self.tree.groups()
+    }
+
+    /// Makes the bytes durable, and then the hashes of their groups.
+    fn flush(&mut self) -> io::Result<()> {
+        if self.fresh.is_empty() {
+            return Ok(());
+        }
+        self.data.sync()?;
+        if self.bytes > CACHED_BYTES {
+            self.data.uncache(self.bytes);
+        }
+        let stored = self.groups() * HASH_BYTES - self.fresh.len() as u64;
+        self.hashes.write_at(&self.fresh, stored)?;
+        self.hashes.sync()?;
+        self.fresh.clear();
+        Ok(())
+    }
+
+    /// Takes over the groups of an earlier request. The last ones are verified, because a crash may
+    /// have left the end of the second file with a length and without its bytes.
+    fn resume(&mut self) -> io::Result<()> {
+        let length = self.hashes.length()? / HASH_BYTES;
+        let groups = length.min(self.data.length()? / GROUP_BYTES);
+        let mut group = vec![0; usize::try_from(GROUP_BYTES).map_err(io::Error::other)?];
+        let mut page: Vec<u8> = Vec::new();
+        for number in 0..groups {
+            let (place, left) = (number % FLUSH_GROUPS, groups - number);
+            if place == 0 {
+                let count = left.min(FLUSH_GROUPS) * HASH_BYTES;
+                page = vec![0; usize::try_from(count).map_err(io::Error::other)?];
+                self.hashes.read_at(&mut page, number * HASH_BYTES)?;
+            }
+            let hashes = page.as_chunks::<32>().0;
+            let hash = usize::try_from(place).ok().and_then(|at| hashes.get(at));
+            let Some(hash) = hash.copied() else {
+                break;
+            };
+            if left <= FLUSH_GROUPS {
+                self.data.read_at(&mut group, number * GROUP_BYTES)?;
+                if group_hash(number, &group) != hash {
+                    break;
+                }
+            }
+            self.tree.add(hash);
+        }
+        let groups = self.tree.groups();
+        self.bytes = groups * GROUP_BYTES;
+        self.data.set_length(self.bytes)?;
+        self.hashes.set_length(groups * HASH_BYTES)
+    }
+}
+
+/// The length from which an upload does not stay in the cache of the system, where it would displace
+/// all other files.
+const CACHED_BYTES: u64 = 1 << 30;
+/// The number of bytes that are copied in one step.
+const COPIED_BYTES: u64 = 1 << 20;
+/// The same for a file of the user. File systems share only blocks of a few KiB and more.
+const SHARED_BYTES: u64 = 8 << 20;
+/// The beginning of the names of uploads that can be continued.
+const NAMED: &str = "named-";
