@@ -90,8 +90,8 @@ pub struct Credential(Vec<Certificate>);
 /// The members of a certificate chain, each with its issuer.
 pub type ChainLinks = Vec<(NodeId, NodeId)>;
 
-/// The same as [`ChainLinks`], with a fixed length.
-pub type Lineage = [Option<(NodeId, NodeId)>; Credential::CERTIFICATES_MAX];
+/// The first four of the [`ChainLinks`].
+pub type Lineage = [Option<(NodeId, NodeId)>; Credential::SHORT_CERTIFICATES_MAX];
 
 /// A certificate could not be issued, which is an error of the caller.
 ///
@@ -418,7 +418,7 @@ impl Credential {
         self.0.iter().map(issued).collect()
     }
 
-    /// The same as [`links`](Self::links), with a fixed length.
+    /// Returns the first four of the [`links`](Self::links).
     #[must_use]
     pub fn lineage(&self) -> Lineage {
         let mut links = self.links().into_iter();
