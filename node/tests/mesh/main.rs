@@ -20,7 +20,6 @@ mod life;
 mod lineage;
 mod members;
 mod receipts;
-mod released_names;
 mod rights;
 mod sagas;
 mod sessions;
