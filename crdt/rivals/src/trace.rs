@@ -39,20 +39,12 @@ pub struct Patch {
 impl Trace {
     /// Loads a trace. Reports a missing file, and returns `None`.
     ///
-    /// The files are in `editing-traces/` below `MESHWORK_DATA`, or below `../shared/data` beside
-    /// the repository.
+    /// The files are in `editing-traces/` below `MESHWORK_DATA`.
     pub fn load(name: &str) -> Option<Self> {
-        let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/data");
-        let roots = [
-            std::env::var_os("MESHWORK_DATA").map(PathBuf::from),
-            Some(PathBuf::from(beside)),
-        ];
-        let paths = roots
-            .into_iter()
-            .flatten()
-            .map(|root| root.join("editing-traces").join(format!("{name}.json.gz")));
-        let Some(packed) = paths.filter_map(|path| std::fs::read(path).ok()).next() else {
-            println!("SKIPPED: no {name} in MESHWORK_DATA or ../shared/data (editing-traces/)");
+        let root = std::env::var_os("MESHWORK_DATA").map(PathBuf::from);
+        let path = root.map(|root| root.join(format!("editing-traces/{name}.json.gz")));
+        let Some(packed) = path.and_then(|path| std::fs::read(path).ok()) else {
+            println!("SKIPPED: no {name} in MESHWORK_DATA (editing-traces/)");
             return None;
         };
         let mut json = String::new();

@@ -172,15 +172,8 @@ fn replay(trace: &Trace, ids: [u8; 2]) -> [Author; 2] {
 }
 
 fn load(name: &str) -> Option<Trace> {
-    let roots = [
-        std::env::var_os("MESHWORK_DATA").map(PathBuf::from),
-        Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data")),
-    ];
-    let paths = roots
-        .into_iter()
-        .flatten()
-        .map(|root| root.join("editing-traces").join(name));
-    let packed = paths.filter_map(|path| std::fs::read(path).ok()).next()?;
+    let root = PathBuf::from(std::env::var_os("MESHWORK_DATA")?);
+    let packed = std::fs::read(root.join("editing-traces").join(name)).ok()?;
     let mut json = String::new();
     flate2::read::GzDecoder::new(&packed[..])
         .read_to_string(&mut json)
@@ -191,7 +184,7 @@ fn load(name: &str) -> Option<Trace> {
 #[test]
 fn two_authors_end_with_the_recorded_text() {
     let Some(trace) = load("friendsforever.json.gz") else {
-        println!("SKIPPED: no editing-traces in MESHWORK_DATA or ../shared/data");
+        println!("SKIPPED: no editing-traces in MESHWORK_DATA");
         return;
     };
     let authors = replay(&trace, [1, 2]);

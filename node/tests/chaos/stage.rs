@@ -60,13 +60,11 @@ pub(crate) fn await_rest(sites: &[&Site]) {
 
 /// A history that one author typed, if the collection of histories is available.
 pub(crate) fn history() -> Option<Rc<Trace>> {
-    let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data");
-    let given = std::env::var_os("MESHWORK_DATA").map(PathBuf::from);
-    let roots = [given, Some(beside.into())].into_iter().flatten();
-    let mut paths = roots.map(|root| root.join("editing-traces/sveltecomponent.json.gz"));
-    let trace = paths.find_map(|path| Trace::open(&path).ok());
+    let root = std::env::var_os("MESHWORK_DATA").map(PathBuf::from);
+    let path = root.map(|root| root.join("editing-traces/sveltecomponent.json.gz"));
+    let trace = path.and_then(|path| Trace::open(&path).ok());
     if trace.is_none() {
-        println!("SKIPPED: no editing history in MESHWORK_DATA or ../shared/data");
+        println!("SKIPPED: no editing history in MESHWORK_DATA");
     }
     trace.map(Rc::new)
 }
