@@ -1,16 +1,12 @@
 //! Sets of groups.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
+use rangemap::RangeSet;
 
 /// A set of groups, stored as ranges. Its size depends on the gaps, and not on the content.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupRanges(
-    /// The end of each range by its start. Ranges neither overlap nor touch.
-    BTreeMap<u64, u64>,
-);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupRanges(RangeSet<u64>);
 
 impl GroupRanges {
     /// Returns the set of the groups in one range.
@@ -41,37 +37,18 @@ impl GroupRanges {
 
     /// Returns the ranges in their order.
     pub fn iter(&self) -> impl Iterator<Item = Range<u64>> + '_ {
-        self.0.iter().map(|(from, to)| *from..*to)
+        self.0.iter().cloned()
     }
 
     pub fn insert(&mut self, range: Range<u64>) {
-        if range.is_empty() {
-            return;
+        if !range.is_empty() {
+            self.0.insert(range);
         }
-        let (mut start, mut end) = (range.start, range.end);
-        while let Some((from, to)) = self.last_from(end.saturating_add(1))
-            && to >= start
-        {
-            self.0.remove(&from);
-            (start, end) = (start.min(from), end.max(to));
-        }
-        self.0.insert(start, end);
     }
 
     pub fn remove(&mut self, range: Range<u64>) {
-        if range.is_empty() {
-            return;
-        }
-        while let Some((from, to)) = self.last_from(range.end)
-            && to > range.start
-        {
-            self.0.remove(&from);
-            if to > range.end {
-                self.0.insert(range.end, to);
-            }
-            if from < range.start {
-                self.0.insert(from, range.start);
-            }
+        if !range.is_empty() {
+            self.0.remove(range);
         }
     }
 
@@ -82,31 +59,13 @@ impl GroupRanges {
 
     /// Returns the first groups of a range that are in the set.
     pub fn first_in(&self, range: Range<u64>) -> Option<Range<u64>> {
-        if range.is_empty() {
-            return None;
-        }
-        let around = self.last_from(range.start.saturating_add(1));
-        let around = around.filter(|(_, to)| *to > range.start);
-        let behind = || self.0.range(range.clone()).next();
-        let (from, to) = around.or_else(|| behind().map(|(from, to)| (*from, *to)))?;
-        Some(from.max(range.start)..to.min(range.end))
+        let found = self.0.overlapping(&range).next()?;
+        Some(found.start.max(range.start)..found.end.min(range.end))
     }
 
     /// Returns the first groups of a range that are not in the set.
     pub(crate) fn first_gap(&self, range: Range<u64>) -> Option<Range<u64>> {
-        let before = self.last_from(range.start.saturating_add(1));
-        let start = before.map_or(range.start, |(_, to)| to.max(range.start));
-        if start >= range.end {
-            return None;
-        }
-        let next = self.0.range(start..range.end).next();
-        Some(start..next.map_or(range.end, |(from, _)| *from))
-    }
-
-    /// Returns the last range that starts before a group.
-    fn last_from(&self, end: u64) -> Option<(u64, u64)> {
-        let before = self.0.range(..end).next_back();
-        before.map(|(from, to)| (*from, *to))
+        self.0.gaps(&range).next()
     }
 }
 

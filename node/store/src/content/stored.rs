@@ -400,19 +400,18 @@ pub(super) fn forget_damage(damaged: &DamagedContents, id: ContentId) {
 
 /// Encodes the map of a partial file: a version, and the ranges of its groups.
 fn encode_map(present: &GroupRanges) -> Vec<u8> {
-    let bytes = postcard::to_extend(present, vec![MAP_VERSION]);
+    let ranges = Vec::from_iter(present.iter().map(|range| (range.start, range.end)));
+    let bytes = postcard::to_extend(&ranges, vec![MAP_VERSION]);
     bytes.expect("a vector takes any number of bytes")
 }
 
 /// Decodes the map of a partial file. Without a valid map, the file counts as empty.
 pub(super) fn decode_map(bytes: &[u8], shape: TreeShape) -> GroupRanges {
     let ranges = match bytes {
-        [MAP_VERSION, ranges @ ..] => postcard::from_bytes::<GroupRanges>(ranges).ok(),
+        [MAP_VERSION, ranges @ ..] => postcard::from_bytes::<Vec<(u64, u64)>>(ranges).ok(),
         _ => None,
     };
-    let ranges = ranges.unwrap_or_default();
-    let ranges = ranges.iter().map(|range| (range.start, range.end));
-    GroupRanges::of_untrusted(ranges, shape.groups())
+    GroupRanges::of_untrusted(ranges.unwrap_or_default(), shape.groups())
 }
 
 const MAP_VERSION: u8 = 1;
