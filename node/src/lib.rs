@@ -55,14 +55,14 @@
 //! | `sim` | with `program` | the simulator: whole meshes in one thread, on virtual time |
 //! | `jemalloc` | no | jemalloc instead of mimalloc as the allocator of the program, on Linux with x86-64 |
 //!
-//! An async program that embeds a node needs none of these features: set
-//! `default-features = false`.
+//! An async program that embeds a node needs none of these features. It can also do without the API
+//! server, by using the crate `meshwork-node` in place of this one.
 //!
 //! # Stability
 //!
 //! A program written for one release compiles and works with later ones, also if it uses paths that
-//! this documentation no longer shows. The exceptions are the layers below [`Mesh`], in the modules
-//! `protocol`, `store` and `net`: they are for the program `meshwork` and may change in any release.
+//! this documentation no longer shows. Messages and events of the hidden layers can gain fields.
+//! [`Settings`] has gained fields since 0.1.0, so end its literals with `..Settings::default()`.
 //! Every release opens the data of earlier ones, and nodes of consecutive releases work in one mesh.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

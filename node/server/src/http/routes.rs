@@ -2,7 +2,7 @@
 //!
 //! An entry has everything about a route: method, path, handler, class in the metrics, the right
 //! that it requires, and its description in `openapi.json`. `MESHWORK_WRITE_DOCUMENTS=1 cargo test
-//! -p meshwork --lib openapi` writes this file anew.
+//! --lib openapi` writes this file anew.
 //!
 //! The recipe "Add a route" in `docs/recipes.md` shows how to add a route.
 
