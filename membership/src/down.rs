@@ -117,9 +117,7 @@ impl Membership {
             .filter_map(|id| self.table.get(*id))
             .filter(|record| record.member.since > since);
         let claims: Vec<Claim> = missed.map(|record| self.full_claim(record)).collect();
-        if !claims.is_empty() {
-            self.send_claims(to, Purpose::ExchangePart, claims);
-        }
+        self.send_claims(to, Purpose::ExchangePart, claims);
     }
 
     /// Returns this node's view of a member, with a hash in place of the metadata.

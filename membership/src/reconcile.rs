@@ -176,13 +176,14 @@ impl Membership {
         if wanted.contains(&compared_by(&self.me)) {
             claims.push(self.full_claim_about_me());
         }
-        if !claims.is_empty() {
-            self.send_claims(from, Purpose::ExchangePart, claims);
-        }
+        self.send_claims(from, Purpose::ExchangePart, claims);
     }
 
     /// Sends claims in as many messages as necessary. The last one has the purpose `last`.
     pub(crate) fn send_claims(&mut self, to: NodeId, last: Purpose, claims: Vec<Claim>) {
+        if claims.is_empty() && matches!(last, Purpose::ExchangePart) {
+            return;
+        }
         let of_frame = if let Purpose::Want { hashes } = &last {
             FRAME_BYTES + HASH_BYTES_MAX * hashes.len()
         } else {

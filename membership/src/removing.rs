@@ -263,9 +263,7 @@ impl Membership {
     pub(crate) fn tell_removals(&mut self, to: NodeId) {
         let removed = self.table.removed().filter(|record| record.member.id != to);
         let claims: Vec<Claim> = removed.map(|record| self.full_claim(record)).collect();
-        if !claims.is_empty() {
-            self.send_claims(to, Purpose::ExchangePart, claims);
-        }
+        self.send_claims(to, Purpose::ExchangePart, claims);
     }
 
     /// Handles the request of an issuer that this node should leave.

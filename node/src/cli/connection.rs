@@ -2,8 +2,10 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use meshwork_base::locked::Locked;
 
 use ureq::config::Config;
 use ureq::unversioned::resolver::DefaultResolver;
@@ -16,7 +18,7 @@ use ureq::{Agent, Error};
 /// last one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dialler {
-    last: Arc<Mutex<Option<TcpStream>>>,
+    last: Arc<Locked<Option<TcpStream>>>,
 }
 
 impl Dialler {
@@ -27,10 +29,7 @@ impl Dialler {
 
     /// Returns the connection that was opened last, unless it was already taken.
     pub(super) fn take(&self) -> Option<TcpStream> {
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.last.lock().take()
     }
 }
 
@@ -46,7 +45,7 @@ impl Connector for Dialler {
         let stream = TcpStream::connect_timeout(address, CONNECT_MAX)?;
         stream.set_nodelay(true)?;
         let last = stream.try_clone()?;
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
+        *self.last.lock() = Some(last);
         let config = details.config;
         let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
         Ok(Some(Line {

@@ -1,12 +1,12 @@
 //! Copies of many files, which are made by several threads.
 
 use std::fs::Metadata;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
 use meshwork::internals::doors::answers::files::ListedFile;
 use meshwork::internals::ms_of;
+use meshwork_base::locked::Locked;
 
 use super::exit::{Exit, Failure};
 use super::output;
@@ -57,26 +57,26 @@ pub(super) fn copy_all<F: Send, T: Send>(
     problems: &mut Vec<String>,
     copy: impl Fn(&F) -> CopiedFile<T> + Sync,
 ) -> Result<Vec<T>, Failure> {
-    let (left, found) = (Mutex::new(files.into_iter()), Mutex::new(problems));
-    let (copied, ended) = (Mutex::new(Vec::new()), Mutex::new(None));
+    let (left, found) = (Locked::new(files.into_iter()), Locked::new(problems));
+    let (copied, ended) = (Locked::new(Vec::new()), Locked::new(None));
     let next = || {
-        let goes_on = lock(&ended).is_none();
-        goes_on.then(|| lock(&left).next()).flatten()
+        let goes_on = ended.lock().is_none();
+        goes_on.then(|| left.lock().next()).flatten()
     };
     let work = || {
         while let Some(file) = next() {
             match copy(&file) {
-                Ok(Ok(result)) => lock(&copied).push(result),
-                Ok(Err(problem)) => lock(&found).push(problem),
-                Err(failure) => drop(lock(&ended).replace(failure)),
+                Ok(Ok(result)) => copied.lock().push(result),
+                Ok(Err(problem)) => found.lock().push(problem),
+                Err(failure) => drop(ended.lock().replace(failure)),
             }
         }
     };
     thread::scope(|scope| (0..WORKERS).for_each(|_| drop(scope.spawn(work))));
-    let failure = lock(&ended).take();
+    let failure = ended.lock().take();
     match failure {
         Some(failure) => Err(failure),
-        None => Ok(std::mem::take(&mut *lock(&copied))),
+        None => Ok(std::mem::take(&mut *copied.lock())),
     }
 }
 
@@ -91,10 +91,6 @@ pub(super) fn report(problems: &[String], hint: &str) -> Result<(), Failure> {
     let count = output::counted(problems.len(), "file");
     let message = format!("{count} could not be copied");
     Err(Failure::new(Exit::Incomplete, message).hint(hint))
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The results of commands that restore many keys.
 
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use meshwork_base::locked::Locked;
 use meshwork_sync::Key;
 use serde::Serialize;
 
@@ -44,12 +44,12 @@ impl RestoredKeys {
         key: fn(&T) -> &Key,
         restore: impl Fn(&T) -> Result<bool, Failure> + Sync,
     ) -> Result<(), Failure> {
-        let (left, all) = (Mutex::new(items.iter()), Mutex::new(&mut *self));
-        let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let (left, all) = (Locked::new(items.iter()), Locked::new(&mut *self));
+        let next = || left.lock().next();
         let work = || {
             while let Some(item) = next() {
                 let restored = restore(item);
-                let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = all.lock();
                 all.note(key(item), restored);
                 if all.ended.is_some() {
                     return;

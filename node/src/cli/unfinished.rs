@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::exit;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
+
+use meshwork_base::locked::Locked;
 
 use super::exit::INTERRUPTED;
 use super::signals::Signals;
 
-static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static PATHS: Locked<BTreeSet<PathBuf>> = Locked::new(BTreeSet::new());
 static LISTENS: Once = Once::new();
 
 /// The name of a file that has no content of value yet. If a signal ends the program while this
@@ -37,12 +39,12 @@ impl Drop for UnfinishedFile {
 }
 
 fn change(change: impl FnOnce(&mut BTreeSet<PathBuf>) -> bool) {
-    let mut paths = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut paths = PATHS.lock();
     change(&mut paths);
 }
 
 fn end() -> bool {
-    let paths = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    let paths = PATHS.lock();
     for path in &*paths {
         if let Err(error) = fs::remove_file(path) {
             tracing::debug!(path = %path.display(), %error, "an unfinished file was not removed");

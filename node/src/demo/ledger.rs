@@ -4,12 +4,13 @@
 //! it, but need not.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use meshwork_base::locked::Locked;
 
 /// The writes of all clients except the authors.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    books: Mutex<Books>,
+    books: Locked<Books>,
 }
 
 /// The writes that the data must contain, and those that it may contain.
@@ -61,7 +62,7 @@ pub(super) enum NodeAnswer {
 impl Ledger {
     /// Records a write and its answer.
     pub(super) fn note(&self, entry: Entry, answer: NodeAnswer) {
-        let mut books = self.lock();
+        let mut books = self.books.lock();
         let known = answer == NodeAnswer::Acknowledged;
         match known {
             true => books.acknowledged += 1,
@@ -97,16 +98,12 @@ impl Ledger {
 
     /// A copy of all records at this moment.
     pub(super) fn books(&self) -> Books {
-        self.lock().clone()
+        self.books.lock().clone()
     }
 
     /// The number of acknowledged writes.
     pub(super) fn acknowledged(&self) -> u64 {
-        self.lock().acknowledged
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Books> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+        self.books.lock().acknowledged
     }
 }
 

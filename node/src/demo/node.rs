@@ -4,12 +4,13 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::node::{InviteAnswer, NodeLeft, NodeReport};
+use meshwork_base::locked::Locked;
 use serde_json::{Value as Json, json};
 
 use super::stage::Stage;
@@ -26,9 +27,9 @@ pub(crate) struct Node {
     folder: PathBuf,
     log: PathBuf,
     id: OnceLock<String>,
-    child: Mutex<Option<Child>>,
+    child: Locked<Option<Child>>,
     open: AtomicBool,
-    earlier: Mutex<Traffic>,
+    earlier: Locked<Traffic>,
 }
 
 /// The options with which the nodes of a mesh on this machine are set up and run.
@@ -61,9 +62,9 @@ impl Node {
             folder: folder.join(format!("n{number}")),
             log: folder.join(format!("n{number}.log")),
             id: OnceLock::new(),
-            child: Mutex::new(None),
+            child: Locked::new(None),
             open: AtomicBool::new(false),
-            earlier: Mutex::new(Traffic::default()),
+            earlier: Locked::new(Traffic::default()),
         }
     }
 
@@ -119,7 +120,7 @@ impl Node {
             .stderr(also)
             .spawn()
             .map_err(self.failed("cannot be started"))?;
-        *self.child() = Some(child);
+        *self.child.lock() = Some(child);
         let (name, log) = (self.name(), self.log.display());
         let what = format!("{name} starts; its log has the reason: {log}");
         stage.until(&what, PATIENCE, || self.status().ok())?;
@@ -141,7 +142,7 @@ impl Node {
     /// Kills the process, as a power failure would.
     pub(crate) fn kill(&self) -> Result<(), Failure> {
         self.remember_traffic();
-        if let Some(mut child) = self.child().take() {
+        if let Some(mut child) = self.child.lock().take() {
             child.kill().map_err(self.failed("cannot be killed"))?;
             child.wait().map_err(self.failed("cannot be waited for"))?;
         }
@@ -162,12 +163,12 @@ impl Node {
     }
 
     fn exit_status(&self) -> Option<ExitStatus> {
-        self.child().as_mut()?.try_wait().ok().flatten()
+        self.child.lock().as_mut()?.try_wait().ok().flatten()
     }
 
     /// The id of the process, while it runs.
     pub(crate) fn process(&self) -> Option<u32> {
-        self.child().as_ref().map(Child::id)
+        self.child.lock().as_ref().map(Child::id)
     }
 
     /// The folder of the node.
@@ -212,7 +213,7 @@ impl Node {
     /// The traffic of the node across restarts, as far as the node could be asked.
     pub(crate) fn traffic(&self) -> Traffic {
         let now = self.status().unwrap_or_default().net;
-        let earlier = *self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = *self.earlier.lock();
         Traffic {
             bytes_in: earlier.bytes_in + now.bytes_in,
             bytes_out: earlier.bytes_out + now.bytes_out,
@@ -223,11 +224,7 @@ impl Node {
     /// counts end with it.
     pub(crate) fn remember_traffic(&self) {
         let sum = self.traffic();
-        *self.earlier.lock().unwrap_or_else(PoisonError::into_inner) = sum;
-    }
-
-    fn child(&self) -> MutexGuard<'_, Option<Child>> {
-        self.child.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.earlier.lock() = sum;
     }
 
     fn failed(&self, what: &str) -> impl FnOnce(io::Error) -> Failure {
@@ -237,7 +234,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if let Some(mut child) = self.child().take() {
+        if let Some(mut child) = self.child.lock().take() {
             // The process may have ended by itself. Then there is nothing to kill.
             drop(child.kill());
             drop(child.wait());

@@ -8,6 +8,7 @@ use meshwork_sync::{Record, Space};
 
 use super::engine::{CommitGroup, Engine, ReadEngine};
 use super::group::Group;
+use meshwork_base::splitmix;
 
 /// An engine without a disk that can simulate a faulty one.
 ///
@@ -294,11 +295,8 @@ impl MemoryState {
 
     /// Returns a number below `bound`, by one step of SplitMix64 (Steele, Lea, Flood 2014).
     fn draw(&mut self, bound: usize) -> usize {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^= mixed >> 31;
+        self.random = self.random.wrapping_add(splitmix::STEP);
+        let mixed = splitmix::mix(self.random);
         let bound = u64::try_from(bound).unwrap_or(u64::MAX).max(1);
         usize::try_from(mixed % bound).unwrap_or(0)
     }

@@ -5,11 +5,13 @@
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use meshwork_base::locked::Locked;
 
 /// One value for each type and name.
 #[derive(Default)]
-pub struct Extensions(Mutex<BTreeMap<(TypeId, String), Extension>>);
+pub struct Extensions(Locked<BTreeMap<(TypeId, String), Extension>>);
 
 type Extension = Arc<dyn Any + Send + Sync>;
 
@@ -20,7 +22,7 @@ impl Extensions {
     /// Returns the value with a name. All callers share it while one of them holds it, and usually
     /// for longer.
     pub fn get<T: Default + Send + Sync + 'static>(&self, name: &str) -> Arc<T> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.len() >= KEPT {
             known.retain(|_, value| Arc::strong_count(value) > 1);
         }
@@ -44,16 +46,13 @@ mod tests {
     #[test]
     fn what_somebody_holds_stays() {
         let extensions = Extensions::default();
-        let held = extensions.get::<Mutex<u8>>("mail");
-        *held.lock().unwrap() = 7;
+        let held = extensions.get::<Locked<u8>>("mail");
+        *held.lock() = 7;
         for other in 0..2 * KEPT {
-            *extensions
-                .get::<Mutex<u8>>(&other.to_string())
-                .lock()
-                .unwrap() = 1;
+            *extensions.get::<Locked<u8>>(&other.to_string()).lock() = 1;
         }
-        assert_eq!(*extensions.get::<Mutex<u8>>("mail").lock().unwrap(), 7);
-        assert_eq!(*extensions.get::<Mutex<u8>>("0").lock().unwrap(), 0);
-        assert_eq!(*extensions.get::<Mutex<u16>>("mail").lock().unwrap(), 0);
+        assert_eq!(*extensions.get::<Locked<u8>>("mail").lock(), 7);
+        assert_eq!(*extensions.get::<Locked<u8>>("0").lock(), 0);
+        assert_eq!(*extensions.get::<Locked<u16>>("mail").lock(), 0);
     }
 }

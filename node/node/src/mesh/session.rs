@@ -6,9 +6,9 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use data_encoding::BASE64URL_NOPAD;
+use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_sync::Key;
@@ -24,7 +24,7 @@ pub struct RefuseSession;
 
 /// The versions that one handle and its clones have read and written.
 #[derive(Debug, Default)]
-pub(crate) struct ClientSession(Mutex<SeenKeys>);
+pub(crate) struct ClientSession(Locked<SeenKeys>);
 
 /// The keys that were touched last, in two generations. When the younger one is full, it replaces
 /// the older one.
@@ -204,13 +204,9 @@ impl SeenRecord {
 }
 
 impl ClientSession {
-    fn seen(&self) -> MutexGuard<'_, SeenKeys> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the version that a read of this key must contain.
     pub(crate) fn version_of(&self, key: &Key) -> CausalContext {
-        let seen = self.seen();
+        let seen = self.0.lock();
         let seen = seen.get(key.position().short());
         let seen = seen.filter(|seen| seen.at_min + KEPT_MIN >= now_min());
         seen.map_or_else(CausalContext::new, |seen| seen.version.clone())
@@ -219,7 +215,7 @@ impl ClientSession {
     /// Returns the version that this node must have before the key is changed, because a removal
     /// deletes everything that its client has seen.
     pub(crate) fn brought_of(&self, key: &Key) -> CausalContext {
-        let seen = self.seen();
+        let seen = self.0.lock();
         let is_brought = |seen: &SeenKey| seen.from == SeenAt::Elsewhere;
         let is_brought =
             seen.has_brought && seen.get(key.position().short()).is_some_and(is_brought);
@@ -234,7 +230,7 @@ impl ClientSession {
     pub(crate) fn note(&self, key: &Key, version: &CausalContext) {
         if !version.is_empty() {
             let at = (now_min(), SeenAt::Here);
-            self.seen().note(place(key), version, at);
+            self.0.lock().note(place(key), version, at);
         }
     }
 
@@ -258,7 +254,7 @@ impl ClientSession {
         is_wanted: impl Fn(&SeenKey) -> bool,
     ) -> Vec<SeenVersion> {
         let (tag, now_min) = (tag(namespace), now_min());
-        let seen = self.seen();
+        let seen = self.0.lock();
         let mut latest: Vec<(&ShortKey, &SeenKey)> = seen
             .old
             .iter()
@@ -277,7 +273,7 @@ impl ClientSession {
 
     /// Returns the token with which the client can continue on another node of the mesh.
     pub(crate) fn token(&self, mesh_key: &[u8; 32]) -> String {
-        let record = self.seen().record(now_min());
+        let record = self.0.lock().record(now_min());
         let record = postcard::to_allocvec(&record).unwrap_or_default();
         let token = [&[FORMAT][..], &sum(mesh_key, &record), &record].concat();
         BASE64URL_NOPAD.encode(&token)
@@ -286,7 +282,7 @@ impl ClientSession {
     /// Continues the session of a token.
     pub(crate) fn of_token(token: &str, mesh_key: &[u8; 32]) -> Result<Self, RefuseSession> {
         let seen = read(token.trim(), mesh_key).ok_or(RefuseSession)?;
-        Ok(Self(Mutex::new(seen)))
+        Ok(Self(Locked::new(seen)))
     }
 }
 
@@ -413,7 +409,7 @@ mod tests {
         let token = session.token(&MESH);
         assert!(token.len() <= 2_000);
         let there = ClientSession::of_token(&token, &MESH).unwrap();
-        let carried = there.seen().young.len();
+        let carried = there.0.lock().young.len();
         assert!(carried > 60, "{carried}");
         for n in [1, last] {
             assert_eq!(there.version_of(&key(n)), session.version_of(&key(n)));
@@ -441,7 +437,7 @@ mod tests {
         let long_ago = (now_min() - KEPT_MIN - 2, SeenAt::Here);
         seen.note(place(&key(1)), &version(1, 1), long_ago);
         assert!(seen.record(now_min()).keys.is_empty());
-        let session = ClientSession(Mutex::new(seen));
+        let session = ClientSession(Locked::new(seen));
         assert!(session.version_of(&key(1)).is_empty());
     }
 

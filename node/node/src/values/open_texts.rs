@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{CausalContext, Document, EditText, Kind, Object, Op, OrMap, Text, Value};
 use meshwork_sync::Key;
@@ -24,7 +25,7 @@ pub(crate) type TextPlace = (Key, Vec<Vec<u8>>);
 
 /// The open documents of a node.
 #[derive(Debug, Default)]
-struct OpenTexts(Mutex<KeptTexts>);
+struct OpenTexts(Locked<KeptTexts>);
 
 #[derive(Debug, Default)]
 struct KeptTexts {
@@ -285,7 +286,7 @@ fn document_at<'a>(object: &'a Object, path: &[Vec<u8>]) -> Result<Option<&'a Do
 
 impl OpenTexts {
     fn lock(&self) -> MutexGuard<'_, KeptTexts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the document of a place. All that use it at the same time get the same one.

@@ -76,22 +76,8 @@ pub(super) fn is_for_patterns(step: &Step) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use meshwork_folder::{DiskFile, FileFacts, FileForm};
-
     use super::*;
-
-    fn read(name: &str, bytes: u64) -> Step {
-        Step::Read(DiskFile {
-            path: FolderPath::new(name.as_bytes()).unwrap(),
-            facts: FileFacts {
-                bytes,
-                ..FileFacts::default()
-            },
-            form: FileForm::Whole,
-            content: None,
-            is_settled: true,
-        })
-    }
+    use crate::folders::queue::tests::read;
 
     #[test]
     fn a_full_plan_has_room_for_patterns_failed_files_and_other_sizes() {

@@ -249,12 +249,12 @@ const fn suits_batch(step: &Step) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use meshwork_folder::{DiskFile, FileFacts, FileForm, Removal};
 
     use super::*;
 
-    fn read(name: &str, bytes: u64) -> Step {
+    pub(crate) fn read(name: &str, bytes: u64) -> Step {
         Step::Read(DiskFile {
             path: FolderPath::new(name.as_bytes()).unwrap(),
             facts: FileFacts {

@@ -141,11 +141,14 @@ pub(super) async fn revoke(door: Door, Path(id): Path<String>) -> JsonResult<Tok
 impl From<CreateToken> for DoorFailure {
     fn from(error: CreateToken) -> Self {
         match error {
-            CreateToken::Refused(AddToken::TooLong) => Self::bad("bad_token", error),
-            CreateToken::Refused(AddToken::Exists { .. }) => Self::conflict("exists", error),
-            CreateToken::Refused(AddToken::NotAllowed { .. }) => Self::not_allowed(error),
-            CreateToken::Refused(AddToken::Store(error)) => error.into(),
-            CreateToken::Refused(_) => Self::full("too_many", error),
+            CreateToken::Refused(refused) => match refused {
+                AddToken::TooLong => Self::bad("bad_token", refused),
+                AddToken::Exists { .. } => Self::conflict("exists", refused),
+                AddToken::NotAllowed { .. } => Self::not_allowed(refused),
+                AddToken::Store(error) => error.into(),
+                AddToken::Full => Self::full("too_many", refused),
+                _ => Self::internal(refused),
+            },
             CreateToken::Entropy(_) => Self::internal(error),
             _ => Self::internal(error),
         }

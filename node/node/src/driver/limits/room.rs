@@ -1,8 +1,10 @@
 //! Memory limit for large request bodies and responses.
 #![doc(hidden)]
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use meshwork_base::locked::Locked;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -14,7 +16,7 @@ pub struct Room(Arc<Semaphore>);
 #[derive(Clone, Debug)]
 pub struct Taken {
     room: Room,
-    permits: Arc<Mutex<Vec<OwnedSemaphorePermit>>>,
+    permits: Arc<Locked<Vec<OwnedSemaphorePermit>>>,
 }
 
 /// The memory limit was reached. Nothing has changed, so the request can be repeated.
@@ -49,7 +51,7 @@ impl Taken {
         let room = Arc::clone(&self.room.0).acquire_many_owned(units);
         match tokio::time::timeout(patience, room).await {
             Ok(Ok(permit)) => {
-                let mut permits = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut permits = self.permits.lock();
                 permits.push(permit);
                 Ok(())
             }
@@ -59,7 +61,7 @@ impl Taken {
 
     /// Whether the request has reserved any memory.
     pub fn is_any(&self) -> bool {
-        let permits = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
+        let permits = self.permits.lock();
         !permits.is_empty()
     }
 }
