@@ -330,6 +330,7 @@ impl Net {
     }
 
     /// Sets the certificate chain that this node presents on new connections.
+    #[deprecated(since = "0.2.0", note = "pass the credential in `NetConfig`")]
     pub fn set_credential(&self, credential: Credential) {
         *self.shared.credential.lock() = credential;
     }

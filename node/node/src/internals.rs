@@ -97,7 +97,6 @@ pub mod spans {
 pub mod strong {
     pub use crate::strong::plain::revision_of;
     pub use crate::strong::records;
-    pub use crate::strong::records::{decode, encode};
 }
 
 pub mod transfer {
@@ -109,7 +108,6 @@ pub mod transfer {
 
 pub mod values {
     pub use crate::values::json::answers::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
-    pub use crate::values::json::contents::{DEPTH_MAX, object, shown, shown_member};
     pub use crate::values::json::values::{
         ShownValue, ValueReader, is_slow, shown_key, shown_values,
     };

@@ -2,7 +2,6 @@
 //!
 //! Without the feature `planted`, nothing is planted, and the compiler removes the checks.
 
-#[cfg(feature = "planted")]
 use std::cell::Cell;
 
 /// A mistake that a change could introduce.
@@ -26,31 +25,17 @@ pub enum NodeBug {
     ExpiredEntriesLost,
 }
 
-#[cfg(feature = "planted")]
 thread_local! {
     static PLANTED: Cell<Option<NodeBug>> = const { Cell::new(None) };
     static POINTS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Whether a mistake is planted on this thread.
-#[cfg(not(feature = "planted"))]
-pub(crate) const fn planted(_: NodeBug) -> bool {
-    false
-}
-
-/// Marks a place at which a test can crash the writer of a view.
-#[cfg(all(not(feature = "planted"), feature = "query"))]
-pub(crate) const fn crash_point() -> rusqlite::Result<()> {
-    Ok(())
-}
-
-#[cfg(feature = "planted")]
 pub(crate) fn planted(bug: NodeBug) -> bool {
-    PLANTED.get() == Some(bug)
+    cfg!(feature = "planted") && PLANTED.get() == Some(bug)
 }
 
 /// Runs a function on this thread with a planted mistake.
-#[cfg(feature = "planted")]
 pub fn with<T>(bug: Option<NodeBug>, run: impl FnOnce() -> T) -> T {
     PLANTED.set(bug);
     let result = run();
@@ -60,14 +45,14 @@ pub fn with<T>(bug: Option<NodeBug>, run: impl FnOnce() -> T) -> T {
 
 /// Crashes the writer on this thread after it has passed this many crash points. `None` cancels
 /// this.
-#[cfg(feature = "planted")]
 pub fn crash_after(points: Option<u32>) {
     POINTS_LEFT.set(points);
 }
 
-#[cfg(feature = "planted")]
+/// Marks a place at which a test can crash the writer of a view.
+#[cfg(feature = "query")]
 pub(crate) fn crash_point() -> rusqlite::Result<()> {
-    match POINTS_LEFT.get() {
+    match POINTS_LEFT.get().filter(|_| cfg!(feature = "planted")) {
         Some(0) => Err(rusqlite::Error::UnwindingPanic),
         Some(left) => {
             POINTS_LEFT.set(Some(left - 1));

@@ -1,9 +1,8 @@
 //! The APIs through which other programs use a node.
 //!
 //! An API server is thin: it parses a request, checks the rights of the client, calls the
-//! [`Mesh`](meshwork_node::Mesh) handle that embedding applications also use, and answers. This module
-//! contains the parts that API servers share: failures, sign-in and listening. The module `limits`
-//! bounds the resources that all API servers together may take.
+//! [`Mesh`](meshwork_node::Mesh) handle that embedding applications also use, and answers. All APIs
+//! share failures, sign-in and listening. The server also runs the synced folders of its node.
 //!
 //! The recipe "Add an API for another protocol" in `docs/recipes.md` lists the parts that a new API
 //! uses, and the places where it starts.
@@ -13,6 +12,7 @@
 pub mod answers;
 mod automerge;
 mod failure;
+#[doc(hidden)]
 pub mod folders;
 #[cfg(test)]
 mod forms;

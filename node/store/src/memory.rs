@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
+use meshwork_base::splitmix;
 use meshwork_sync::{Record, Space};
 
 use super::engine::{CommitGroup, Engine, ReadEngine};
 use super::group::Group;
-use meshwork_base::splitmix;
 
 /// An engine without a disk that can simulate a faulty one.
 ///

@@ -6,28 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork::protocol::{Clock, Node, NodeConfig, NodeSetup, Output, Standing, roles};
+use meshwork::store::{Memory, Records};
 use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{Meta, NodeId, Time};
-use meshwork_sync::{Origin, ReadStore, Record, Space, Store, Terms};
-
-/// A store that loses everything, because no node is restarted here.
-struct Nothing;
-
-impl Store for Nothing {
-    fn get(&self, _: Space, _: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-        Ok(None)
-    }
-
-    fn scan(
-        &self,
-        _: Space,
-        _: &[u8],
-        _: Option<&[u8]>,
-        _: usize,
-    ) -> Result<Vec<Record>, ReadStore> {
-        Ok(Vec::new())
-    }
-}
+use meshwork_sync::{Origin, Terms};
 
 const MESH: NodeId = NodeId::from_bytes([0xee; 32]);
 /// The limited member. It need not run.
@@ -89,7 +71,9 @@ impl Cores {
             seeds: self.nodes.keys().map(|n| (id(*n), Vec::new())).collect(),
             random_seed: 7,
         };
-        let node = Node::open(setup, Arc::new(Nothing), self.now).unwrap();
+        // The store stays empty, because no node is restarted here.
+        let store = Records::new(Arc::new(Memory::new(0)));
+        let node = Node::open(setup, Arc::new(store), self.now).unwrap();
         self.nodes.insert(n, node);
         self.drain(n);
     }

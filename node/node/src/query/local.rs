@@ -421,7 +421,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     match Handle::try_current() {
-        Ok(runtime) => runtime.spawn_blocking(work).await.ok(),
+        Ok(_) => meshwork_base::platform::blocking(work).await.ok(),
         Err(_) => {
             let done = work();
             // Other tasks of the simulated mesh run before the caller continues, as they do on a

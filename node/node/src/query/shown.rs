@@ -7,7 +7,7 @@ use meshwork_sync::Key;
 use serde_json::{Value as Json, json};
 
 use crate::Mesh;
-use crate::values::json::{ValueReader, shown_values};
+use crate::values::json::values::{ValueReader, shown_values};
 
 /// Returns the values of a key in JSON, as the answers of the API show them. A file appears with its
 /// facts instead of its content.

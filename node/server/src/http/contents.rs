@@ -139,7 +139,7 @@ fn number(new: &Number) -> Option<ScalarValue> {
 mod tests {
     use meshwork_crdt::automerge::AutoCommit;
     use meshwork_crdt::{ActorSeed, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-    use meshwork_node::internals::values::{object, shown};
+    use meshwork_node::internals::values::contents::{object, shown};
     use serde_json::json;
 
     use super::*;

@@ -10,7 +10,7 @@ use meshwork_crdt::automerge::transaction::Transactable;
 use meshwork_crdt::automerge::{
     AutomergeError, ObjId, ObjType, Prop, ROOT, ReadDoc, ScalarValue, Value,
 };
-use meshwork_node::internals::values::{DEPTH_MAX, object, shown_member};
+use meshwork_node::internals::values::contents::{DEPTH_MAX, object, shown_member};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 

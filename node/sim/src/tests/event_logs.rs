@@ -11,6 +11,7 @@ use meshwork_node::planted::{NodeBug, with};
 use meshwork_node::{EventLog, LogCursor, LogEntry, Options, Projection, RequestError};
 use meshwork_sync::{EntryId, Expires, Key, Lifetime, LostPlace, WriteError};
 
+use crate::queue::secs;
 use crate::{Setup, Simulation, World};
 
 type Values = Projection<Vec<u64>, fn(&mut Vec<u64>, &LogEntry)>;
@@ -20,10 +21,6 @@ struct Writers {
     world: World,
     oracle: BTreeMap<EntryId, u64>,
     expires: Expires,
-}
-
-const fn secs(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
 }
 
 fn key(id: EntryId) -> Key {

@@ -1,21 +1,16 @@
 //! Tests of queues in a simulated mesh. The tests choose the time of day.
 
-use std::time::Duration;
-
 use meshwork_node::Mesh;
 use meshwork_node::internals::queues::Turn;
 use meshwork_node::queues::{Job, JobWorker, Schedule};
 
+use crate::queue::secs;
 use crate::{Setup, Simulation, World};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// Midnight of 1 October 2026, UTC.
 const MIDNIGHT_MS: u64 = 1_790_812_800_000;
-
-const fn secs(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
 
 /// Starts some machines with a strong group.
 async fn meshes(world: &World) -> Vec<Mesh> {

@@ -24,14 +24,11 @@ use meshwork_sync::{Cursor, Expires, Key, Lifetime, Prefix};
 use rusqlite::Connection;
 use tokio_util::sync::CancellationToken;
 
+use crate::queue::secs;
 use crate::{Setup, Simulation, World};
 
 /// The present values, as the writers of the keys know them.
 type Oracle = Rc<RefCell<BTreeMap<String, String>>>;
-
-const fn secs(seconds: u64) -> Duration {
-    Duration::from_secs(seconds)
-}
 
 fn query(sql: &str) -> Arc<ViewQuery> {
     Arc::new(ViewQuery {

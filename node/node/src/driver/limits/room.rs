@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
-
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The shared memory limit of all API servers of a node.

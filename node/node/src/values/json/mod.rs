@@ -4,5 +4,3 @@ pub(crate) mod answers;
 pub mod bytes;
 pub mod contents;
 pub(crate) mod values;
-
-pub(crate) use values::{ValueReader, shown_values};

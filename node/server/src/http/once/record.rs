@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_base::wall_clock;
 use meshwork_crdt::{CausalContext, Op};
-use meshwork_node::internals::strong::{decode, encode};
+use meshwork_node::internals::strong::records::{decode, encode};
 use meshwork_node::{Mesh, Options, RequestError};
 use meshwork_sync::{Expires, Key, Level, Lifetime, ReadError};
 use serde::{Deserialize, Serialize};
