@@ -116,5 +116,5 @@ pub mod sync {
 
 /// Compiles the Rust code in the README as a test.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
 struct Readme;

@@ -130,7 +130,6 @@ mod tests {
         let api = concat!(
             include_str!("../openapi.json"),
             include_str!("../answers/node.rs"),
-            include_str!("../../../protocol/src/status.rs"),
         );
         let names = PAGE.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let of_api = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
