@@ -71,9 +71,7 @@ mod wire;
 
 pub use config::{NetConfig, NetLimits};
 pub use contacts::FailContact;
-#[cfg(feature = "query")]
-pub use content_stream::ContentReceiver;
-pub use content_stream::{ContentSender, ContentStream};
+pub use content_stream::{ContentReceiver, ContentSender, ContentStream};
 pub use event::{Class, DialFailure, DownReason, JoinAnswer, NetEvent, NetEvents};
 pub use handle::{CONTACTS_MAX, Net, SendFrame, StartNet};
 pub use join::{JoinMesh, Joined, join_mesh};

@@ -47,11 +47,11 @@ pub mod holders {
 
 pub mod mesh {
     pub use crate::mesh::Departure;
-    pub use crate::mesh::session::SeenVersion;
 }
 
 #[cfg(feature = "query")]
 pub mod query {
+    pub use crate::mesh::session::SeenVersion;
     pub use crate::query::answer::{RowSet, ShownRow};
     pub use crate::query::ask::{LiveRows, run};
     pub use crate::query::cell::{Cell, CellContent};

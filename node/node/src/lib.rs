@@ -7,6 +7,10 @@
 //! No feature is on by default. `queues` and `sagas` add these modules; `blocking`, `query`,
 //! `schedules` and `sled` are the same as in `meshwork`.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![cfg_attr(
+    not(all(feature = "queues", feature = "sagas")),
+    allow(dead_code, reason = "some methods serve only these modules")
+)]
 
 mod access;
 mod admin;

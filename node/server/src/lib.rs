@@ -7,13 +7,12 @@
 //! The recipe "Add an API for another protocol" in `docs/recipes.md` lists the parts that a new API
 //! uses, and the places where it starts.
 
-// Public for the program `meshwork`, which is a crate of its own.
+// Public for the program `meshwork`.
 #[doc(hidden)]
 pub mod answers;
 mod automerge;
 mod failure;
-#[doc(hidden)]
-pub mod folders;
+mod folders;
 #[cfg(test)]
 mod forms;
 pub mod http;
@@ -23,3 +22,6 @@ mod shown_tokens;
 mod sign_in;
 mod tasks;
 mod token;
+
+#[doc(hidden)]
+pub use folders::{FolderTrash, TrashedFile};

@@ -10,7 +10,7 @@ use super::definition::ViewDefinition;
 use super::file::RowChange;
 use super::row::ViewRow;
 use super::shown::shown_in_view;
-use crate::driver::limits::Taken;
+use crate::driver::limits::room::Taken;
 use crate::mesh::{Mesh, Options, RequestError};
 
 /// The copies of some keys. A key without a copy was deleted, and has an empty object.

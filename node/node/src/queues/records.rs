@@ -17,7 +17,7 @@
 use meshwork_sync::{InvalidKey, Key};
 use serde::{Deserialize, Serialize};
 
-pub(super) use crate::strong::QUEUES as NAMESPACE;
+pub(super) use crate::strong::ordinary::QUEUES as NAMESPACE;
 use crate::strong::records::decode;
 
 /// Maximum size of a payload, in bytes.

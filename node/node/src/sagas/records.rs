@@ -21,7 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::definition::{InvalidSaga, SagaDefinition, StepAction, check_name};
 use super::plan::{SagaProgress, StepWay};
-pub(super) use crate::strong::SAGAS as NAMESPACE;
+pub(super) use crate::strong::ordinary::SAGAS as NAMESPACE;
 
 /// The identifier of one run of a saga, such as `order/7`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

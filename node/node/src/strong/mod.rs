@@ -15,7 +15,7 @@ mod lease;
 mod lock_handle;
 mod mint;
 pub(crate) mod once;
-mod ordinary;
+pub(crate) mod ordinary;
 pub(crate) mod plain;
 pub mod records;
 mod recovery;
@@ -42,7 +42,7 @@ pub use meshwork_strong::{
     Outcome, Owner, RecoverStrong, Refusal, ResetStrong, ResumeStrong, Revision, SessionId, Stale,
     StrongError, StrongStatus, Token, TooLarge, Transaction, VALUE_BYTES_MAX,
 };
-pub(crate) use ordinary::{ONCE, QUEUES, SAGAS};
+pub(crate) use ordinary::ONCE;
 pub(crate) use plain::{PlainWatch, StrongOp};
 pub use recovery::RecoveredStrong;
 pub use sequence::StrongSequence;

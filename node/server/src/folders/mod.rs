@@ -15,7 +15,7 @@
 //!   the [trash]. Without the marker, nothing in the folder is changed, and nothing counts as
 //!   deleted.
 //! * Many steps with short files run in [batches](queue), which share a flush of the disk.
-//! * All access to the folder goes through [system]: no link is followed, and no path leads out.
+//! * All access to the folder goes through `Beneath`: no link is followed, and no path leads out.
 //! * The loop runs in the node, so that it continues after a restart, and with the rights of the
 //!   node's user.
 

@@ -1,7 +1,7 @@
 //! The content of long files: stored once, found by its address, and verified with each read.
 //!
 //! A [`ContentStore`] has the contents on the disk of this node, each completely or in part. The
-//! [tree](tree) of a content proves that bytes belong to its address, so a node may take them from
+//! tree of a content proves that bytes belong to its address, so a node may take them from
 //! any member. [`FetchPlan`] decides which member to ask for which part.
 //!
 //! Bytes on the disk are not trusted either. A damaged group counts as missing, and is fetched

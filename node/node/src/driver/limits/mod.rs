@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use capacity::Capacity;
 pub(crate) use capacity::object_cache_bytes;
-pub(crate) use room::{FREE_BYTES, Room, Taken};
+pub(crate) use room::{FREE_BYTES, Room};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// An operation on a value panicked. This is a bug, and the log of the node has the details.
