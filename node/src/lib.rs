@@ -69,10 +69,10 @@
 #[doc(hidden)]
 pub mod internals;
 
-#[doc(inline)]
+#[doc(no_inline)]
 pub use meshwork_node::*;
 #[cfg(feature = "sim")]
-#[doc(inline)]
+#[doc(no_inline)]
 pub use meshwork_sim as sim;
 #[doc(hidden)]
 pub use {

@@ -2,9 +2,9 @@
 //! and clocks.
 //!
 //! [`Simulation`] runs an application in such a mesh. The application has the same
-//! [`Mesh`](meshwork_node::Mesh) handles as on real nodes, and a [`World`] in which it can sleep, split the
-//! network and kill processes. The simulated nodes are the same [`Node`](meshwork_protocol::Node) that
-//! the real driver runs.
+//! [`Mesh`](meshwork_node::Mesh) handles as on real nodes, and a [`World`] in which it can sleep,
+//! split the network and kill processes. The simulated nodes run the same cores as real ones.
+//! The crate `meshwork` exports this crate as `meshwork::sim`.
 
 mod proof;
 mod simulation;

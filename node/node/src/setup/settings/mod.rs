@@ -173,7 +173,7 @@ pub enum StoreEngine {
     /// The default engine.
     #[default]
     Fjall,
-    /// An alternative engine with a known risk, which [`meshwork_store`] describes.
+    /// An alternative engine, which can lose data in a power failure.
     #[cfg(feature = "sled")]
     Sled,
     /// A store in memory: all data is lost when the node stops.
