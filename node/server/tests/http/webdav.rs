@@ -641,6 +641,23 @@ async fn no_way_of_saving_replaces_a_version_that_arrived_after_the_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_cannot_be_recorded_is_refused_and_does_not_count() {
+    let home = Home::open().await;
+    let names = ["webdav-reads.jsonl.new", "webdav-reads-incomplete.new"];
+    let obstacles = names.map(|name| home.folder.path().join(name));
+    home.send("PUT", "/v1/files/docs/f", "unseen").await.good();
+    let dav = Dav::open(&home);
+    obstacles.iter().try_for_each(std::fs::create_dir).unwrap();
+    dav.expects(&[("GET docs/f", &[][..], 507); 2]).await;
+    obstacles.iter().try_for_each(std::fs::remove_dir).unwrap();
+    dav.expects(&[("PUT docs/f", &[], 204), ("DELETE docs/f", &[], 204)])
+        .await;
+    assert_eq!(dav.ask("GET docs/f", &[], "").await.body, b"unseen");
+    dav.close().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unread_version_outlasts_a_restart_other_readers_and_a_renamed_folder() {
     let home = Home::open().await;
     let (editor, other) = (&["User-Agent: editor"][..], &["User-Agent: other"][..]);

@@ -144,7 +144,16 @@ pub(super) async fn answer(door: Door, request: Request) -> Response {
     if let Some(folder) = folder {
         state.lock_file.save(folder, &state.locks).await;
     }
-    state.seen.save(folder).await;
+    // After a restart, the client could otherwise replace a later version that it has not read.
+    if let Err(error) = state.seen.save(folder).await
+        && [Method::GET, Method::PUT].contains(&parts.method)
+        && answered.is_ok()
+    {
+        let message = format!(
+            "the node cannot record which version this client has: {error}; make its data folder writable, and try again"
+        );
+        return DoorFailure::full("store_full", message).into_response();
+    }
     answered.unwrap_or_else(|refusal| *refusal.0)
 }
 

@@ -150,6 +150,16 @@ impl SeenTable {
         }
     }
 
+    /// Makes the first unsaved records match no version, since their reads are refused.
+    fn retract(&mut self, count: usize) {
+        for at in BTreeSet::from_iter(self.unsaved.drain(..count).map(|(at, _)| at)) {
+            if let Some((_, file)) = self.files.get_mut(&at) {
+                file.seen = SeenFile::UNKNOWN;
+                self.unsaved.push((at, Some(file.clone())));
+            }
+        }
+    }
+
     fn in_order_of_use(&self) -> Vec<(UsedPlace, Option<UsedFile>)> {
         let mut all: Vec<_> = self.files.iter().collect();
         all.sort_unstable_by_key(|(_, (used, _))| *used);
@@ -193,17 +203,22 @@ impl SeenFiles {
     }
 
     /// Stores the changed records. On a full disk they stay in memory, and a later change stores them.
-    pub(super) async fn save(&self, folder: Option<&Path>) {
+    ///
+    /// An error means that the disk has neither the records nor the marker of their loss.
+    pub(super) async fn save(&self, folder: Option<&Path>) -> io::Result<()> {
         let Some(folder) = folder else {
-            return self.table.lock().unsaved.clear();
+            self.table.lock().unsaved.clear();
+            return Ok(());
         };
         let mut lines = self.restore(folder).await.lock().await;
+        // The changes stay in the list until they are stored, because the request can be cancelled.
+        let changes = self.table.lock().unsaved.clone();
+        let count = changes.len();
+        if count == 0 {
+            return Ok(());
+        }
         let (kept, changes) = {
-            let mut table = self.table.lock();
-            let changes = std::mem::take(&mut table.unsaved);
-            if changes.is_empty() {
-                return;
-            }
+            let table = self.table.lock();
             match lines
                 .take()
                 .filter(|lines| *lines < 2 * table.files.len() + 1_024)
@@ -232,19 +247,17 @@ impl SeenFiles {
         let is_incomplete = self.table.lock().is_incomplete;
         let written = blocking(move || {
             let written = write();
-            if written.is_err() || is_incomplete && kept.is_none() {
+            if (written.is_err() || is_incomplete) && !marker.exists() {
                 write_atomically(&marker, &[])?;
-            } else if kept.is_none() && marker.exists() {
+            } else if written.is_ok() && !is_incomplete && kept.is_none() && marker.exists() {
                 fs::remove_file(marker)?;
             }
-            written
+            Ok(written.ok())
         });
-        match written.await {
-            Ok(Ok(count)) => *lines = Some(count),
-            Ok(Err(error)) | Err(error) => {
-                tracing::debug!(%error, "the reads of WebDAV clients were not stored");
-            }
-        }
+        let written = written.await.flatten();
+        *lines = written.inspect_err(|_| self.table.lock().retract(count))?;
+        self.table.lock().unsaved.drain(..count);
+        Ok(())
     }
 }
 
