@@ -26,18 +26,23 @@ pub enum NodeBug {
 }
 
 thread_local! {
-    static PLANTED: Cell<Option<NodeBug>> = const { Cell::new(None) };
+    static PLANTED: Cell<Option<Option<NodeBug>>> = const { Cell::new(None) };
     static POINTS_LEFT: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Whether a mistake is planted on this thread.
 pub(crate) fn planted(bug: NodeBug) -> bool {
-    cfg!(feature = "planted") && PLANTED.get() == Some(bug)
+    cfg!(feature = "planted") && PLANTED.get() == Some(Some(bug))
+}
+
+/// Whether this thread is within [`with`].
+pub(crate) fn is_simulated() -> bool {
+    cfg!(feature = "planted") && PLANTED.get().is_some()
 }
 
 /// Runs a function on this thread with a planted mistake.
 pub fn with<T>(bug: Option<NodeBug>, run: impl FnOnce() -> T) -> T {
-    PLANTED.set(bug);
+    PLANTED.set(Some(bug));
     let result = run();
     PLANTED.set(None);
     result

@@ -52,16 +52,8 @@ pub fn create_private_folder(folder: &Path) -> io::Result<()> {
 
 /// Returns the change time of a file.
 pub fn changed(metadata: &Metadata) -> (i64, i64) {
-    #[cfg(unix)]
-    {
-        (metadata.ctime(), metadata.ctime_nsec())
-    }
-    #[cfg(not(unix))]
-    {
-        let modified = metadata.modified().ok();
-        let age = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let seconds = age.and_then(|age| i64::try_from(age.as_secs()).ok());
-        let nanos = age.map(|age| i64::from(age.subsec_nanos()));
-        (seconds.unwrap_or(0), nanos.unwrap_or(0))
+    cfg_select! {
+        unix => (metadata.ctime(), metadata.ctime_nsec()),
+        _ => (0, 0),
     }
 }

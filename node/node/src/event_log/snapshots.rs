@@ -53,8 +53,8 @@ pub(super) struct SnapshotRange {
     pub(super) tally: EntryTally,
 }
 
-/// The number of entries after which a snapshot is taken. Tests take them sooner.
-const SNAPSHOT_EVERY: u64 = if cfg!(feature = "planted") { 4 } else { 256 };
+/// The number of entries after which a snapshot is taken. Simulations take them sooner.
+const SNAPSHOT_EVERY: u64 = 256;
 /// The number of snapshots beside the base. Each is a copy of the state.
 const SNAPSHOTS_MAX: usize = 8;
 
@@ -97,7 +97,9 @@ impl<S: Clone> Snapshots<S> {
 
     /// Applies a function for an entry, whose id must be greater than all in the state.
     pub(super) fn apply(&mut self, entry: &LogEntry, function: impl FnOnce(&mut S, &LogEntry)) {
-        let is_full = |last: &StateSnapshot<S>| last.tally.entries >= SNAPSHOT_EVERY;
+        let is_test = cfg!(test) || crate::planted::is_simulated();
+        let every = if is_test { 4 } else { SNAPSHOT_EVERY };
+        let is_full = |last: &StateSnapshot<S>| last.tally.entries >= every;
         let last = self.later.last();
         if last.is_none_or(|last| is_full(last) || !last.admits(entry.id)) {
             self.thin_out();

@@ -70,7 +70,8 @@ pub(super) fn register_for_reader(
             .find(is_valid)
             .unwrap_or(plain);
         let forms = [each_operand_or_folded(&query), or_folded(&query)];
-        Ok(forms.into_iter().find(is_valid).unwrap_or(query))
+        let form = forms.into_iter().find(|it| *it == query || is_valid(it));
+        Ok(form.unwrap_or(query))
     })
 }
 
