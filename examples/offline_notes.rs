@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use meshwork::Level;
 use meshwork::setup::{self, SetupOptions};
 use meshwork::{Mesh, Options};
-use meshwork_sync::Level;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

@@ -10,9 +10,9 @@
 
 use std::time::Duration;
 
+use meshwork::Level;
 use meshwork::sim::{Setup, Simulation, World};
 use meshwork::{Mesh, Options};
-use meshwork_sync::Level;
 
 /// The number of seats in the hall.
 const SEATS: u64 = 20;

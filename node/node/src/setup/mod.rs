@@ -18,9 +18,10 @@ use std::time::Duration;
 
 use meshwork_base::address::Address;
 use meshwork_base::admission::{
-    CONTINUES_MESH, CertificateRequest, Credential, IssueCredential, KeyFile, KeyPurpose, Keypair,
-    MAY_ADMIT, MeshId, NoEntropy, RejectCredential, Ticket,
+    CONTINUES_MESH, CertificateRequest, IssueCredential, KeyFile, KeyPurpose, MAY_ADMIT, NoEntropy,
+    RejectCredential, Ticket,
 };
+pub use meshwork_base::admission::{Credential, Keypair, MeshId};
 use meshwork_base::wall_clock;
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::JoinMesh;
