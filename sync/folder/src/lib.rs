@@ -54,7 +54,9 @@ mod trees;
 
 pub use carry_out::{FileMode, FolderHost, carry_out};
 pub use ignore::{EntryKind, IGNORE_BYTES_MAX, IGNORE_FILE, IgnoreRules};
-pub use names::{DiskRules, NAME_BYTES_MAX, PLACEHOLDER, placeholder_of, without_placeholder};
+pub use names::{
+    DiskRules, NAME_BYTES_MAX, PLACEHOLDER, is_name_on_windows, placeholder_of, without_placeholder,
+};
 pub use path::{FolderPath, InvalidPath};
 pub use plan::{ChangedPaths, DeletionQuestion, FolderAge, FolderPast, FolderPlan, FolderView};
 pub use records::{FolderRecord, FolderRecords, RestoredRecords, SentFile};

@@ -33,7 +33,7 @@ const WRITER_CHARS_MAX: usize = 40;
 const ENDING_BYTES_MAX: usize = 32;
 
 const RESERVED_CHARACTERS: &str = "\"*:<>?\\|";
-const RESERVED_NAMES: [&str; 4] = ["con", "prn", "aux", "nul"];
+const RESERVED_NAMES: [&str; 6] = ["con", "prn", "aux", "nul", "conin$", "conout$"];
 const RESERVED_PORTS: [&str; 2] = ["com", "lpt"];
 
 impl DiskRules {
@@ -77,9 +77,14 @@ impl DiskRules {
         path.unwrap_or_else(|| name.clone())
     }
 
+    /// Whether different names in the mesh can need the same place on this disk.
+    pub(crate) const fn confuses_names(&self) -> bool {
+        self.ignores_case || self.ignores_form || self.is_restricted
+    }
+
     fn accepts(&self, part: &[u8]) -> bool {
         part.len() <= NAME_BYTES_MAX
-            && (!self.is_restricted || !is_reserved(part))
+            && (!self.is_restricted || is_name_on_windows(part))
             && (!self.ignores_form || core::str::from_utf8(part).is_ok())
     }
 
@@ -100,6 +105,12 @@ impl DiskRules {
     }
 }
 
+/// Whether Windows reads a name as that of an ordinary file in the same directory.
+#[must_use]
+pub fn is_name_on_windows(part: &[u8]) -> bool {
+    !is_reserved(part) && core::str::from_utf8(part).is_ok()
+}
+
 /// Whether Windows reserves a name.
 fn is_reserved(part: &[u8]) -> bool {
     let is_refused = |byte: &u8| *byte < b' ' || RESERVED_CHARACTERS.as_bytes().contains(byte);
@@ -111,9 +122,11 @@ fn is_device(part: &[u8]) -> bool {
     let stem = part.split(|byte| *byte == b'.').next().unwrap_or_default();
     let stem = stem.trim_ascii_end().to_ascii_lowercase();
     let is = |name: &&str| name.as_bytes() == stem;
-    let is_port = match stem.split_last() {
-        Some((number, port)) => {
-            number.is_ascii_digit() && RESERVED_PORTS.iter().any(|name| name.as_bytes() == port)
+    let is_port = match stem.split_at_checked(3) {
+        Some((port, number)) => {
+            // The superscripts ¹, ² and ³ count as digits.
+            matches!(number, [b'0'..=b'9'] | [0xc2, 0xb9 | 0xb2 | 0xb3])
+                && RESERVED_PORTS.iter().any(|name| name.as_bytes() == port)
         }
         None => false,
     };
@@ -264,6 +277,8 @@ mod tests {
             ("a: b?.txt", "a_ b_.txt"),
             ("aux/Con.txt", "_aux/_Con.txt"),
             ("LPT1", "_LPT1"),
+            ("com²/CONIN$", "_com²/_CONIN$"),
+            (r"..\x/C:\x", ".._x/C__x"),
             ("console.txt", "console.txt"),
             ("end.", "end._"),
             ("a\nb", "a_b"),

@@ -100,7 +100,7 @@ impl FolderView<'_> {
         has_room: &dyn Fn(&Step) -> bool,
     ) -> (FolderPlan, FolderAge) {
         // Where a disk confuses names, a change can concern any other spelling.
-        let folds = self.rules.disk.ignores_case || self.rules.disk.ignores_form;
+        let folds = self.rules.disk.confuses_names();
         let is_whole = folds || changed.0.len() > WHOLE_FROM.max(self.records.agreed.len() / 8);
         if !is_whole {
             *changed = Planner::new(self, Some(changed)).differing(changed);
@@ -142,8 +142,8 @@ struct Planner<'a> {
     /// The slots of files that are not in the place of their name, by name.
     elsewhere: BTreeMap<&'a FolderPath, Vec<&'a FolderPath>>,
     has_placeholders: bool,
-    /// The slots of all names in the mesh, if the disk confuses some names.
-    folded: Option<BTreeMap<FolderPath, ()>>,
+    /// The names in the mesh by their slots, if the disk confuses some names.
+    folded: Option<BTreeMap<FolderPath, &'a FolderPath>>,
     /// Slots that steps of this plan will fill.
     claimed: BTreeSet<FolderPath>,
     /// Slots from which steps of this plan take a file, or whose records they change.
@@ -156,7 +156,10 @@ type ShownFile<'a> = (&'a FolderPath, &'a AgreedFile);
 impl<'a> Planner<'a> {
     fn new(view: &'a FolderView<'a>, scope: Option<&'a ChangedPaths>) -> Self {
         let disk = &view.rules.disk;
-        let folds = disk.ignores_case || disk.ignores_form;
+        let slots = view
+            .mesh
+            .keys()
+            .map(|name| (disk.slot(&disk.fit(name)), name));
         let mut planner = Self {
             view,
             plan: FolderPlan::default(),
@@ -169,7 +172,7 @@ impl<'a> Planner<'a> {
             unread: BTreeSet::new(),
             elsewhere: BTreeMap::new(),
             has_placeholders: scope.is_some(),
-            folded: folds.then(|| view.mesh.keys().map(|name| (disk.slot(name), ())).collect()),
+            folded: disk.confuses_names().then(|| slots.collect()),
             claimed: BTreeSet::new(),
             used: BTreeSet::new(),
         };
@@ -253,6 +256,16 @@ impl<'a> Planner<'a> {
     /// Returns the name in the mesh for a new file. Its folders may have other names there than on
     /// this disk, which the files in them tell.
     fn name_for(&self, path: &FolderPath) -> FolderPath {
+        // The file may stand for a name that this disk refuses.
+        let slots = self
+            .folded
+            .as_ref()
+            .filter(|_| !self.view.mesh.contains_key(path));
+        if let Some(&name) = slots.and_then(|slots| slots.get(&self.slot(path)))
+            && self.view.rules.disk.fit(name) == *path
+        {
+            return name.clone();
+        }
         let mut folder = path.parent();
         while let Some(above) = folder {
             let inside = first_below(&self.view.records.agreed, &self.slot(&above));

@@ -46,9 +46,12 @@ const SECOND_NS: i64 = 1_000_000_000;
 impl<'a> Planner<'a> {
     /// Takes the changes out of the plan that come from an old copy.
     pub(super) fn judge(&mut self, past: &dyn FolderPast) -> FolderAge {
-        let was_synced = |it: &UserChange<'_>| {
-            past.has_had(&it.name, &it.content) && !self.has_content(&it.name, &it.content)
+        // On a disk that confuses names, the file may have had another name than its place has now.
+        let has_had = |it: &UserChange<'_>| {
+            past.has_had(&it.name, &it.content) || past.has_had(&it.file.path, &it.content)
         };
+        let was_synced =
+            |it: &UserChange<'_>| has_had(it) && !self.has_content(&it.name, &it.content);
         let changes = self.changes.iter();
         let returned: BTreeSet<&FolderPath> = changes
             .filter(|it| was_synced(it))
@@ -81,8 +84,7 @@ impl<'a> Planner<'a> {
                 match self.view.records.agreed.get(&self.slot(&file.path)) {
                     Some(known)
                         if age == FolderAge::Restored
-                            && (past.has_had(&change.name, &change.content)
-                                || is_backdated(known, file)) =>
+                            && (has_had(&change) || is_backdated(known, file)) =>
                     {
                         self.plan.steps.push(Step::Forget(known.path.clone()));
                     }

@@ -432,7 +432,9 @@ impl<'a> Planner<'a> {
     /// Whether the mesh has files below a name.
     fn is_folder_in_mesh(&self, name: &FolderPath) -> bool {
         match &self.folded {
-            Some(folded) => first_below(folded, &self.slot(name)).is_some(),
+            Some(folded) => {
+                first_below(folded, &self.slot(&self.view.rules.disk.fit(name))).is_some()
+            }
             None => first_below(self.view.mesh, name).is_some(),
         }
     }

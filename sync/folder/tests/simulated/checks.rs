@@ -75,7 +75,8 @@ impl Machine {
         shown.sort_unstable();
         assert_eq!(shown, wanted, "folder {number}");
         for (name, versions) in mesh.iter().filter(|(name, _)| !self.has_rival(name, mesh)) {
-            let mut named = [name.clone(), placeholder_of(name)]
+            let name = &self.disk.rules.fit(name);
+            let mut named = [placeholder_of(name), name.clone()]
                 .into_iter()
                 .filter_map(|path| self.disk.get(&path));
             let found = named.find_map(|file| {
@@ -93,6 +94,7 @@ impl Machine {
     /// Whether another name needs the same place on this disk.
     fn has_rival(&self, name: &FolderPath, mesh: &MeshTree) -> bool {
         let places = |name: &FolderPath| {
+            let name = &self.disk.rules.fit(name);
             [name.clone(), placeholder_of(name)].map(|path| self.disk.rules.slot(&path))
         };
         let own = places(name);

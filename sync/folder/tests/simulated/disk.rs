@@ -1,4 +1,7 @@
 //! A simulated disk. It may ignore case, and its clock may be coarse.
+//!
+//! A disk with restricted names has the other rules of Windows, too: a virus scanner holds its files,
+//! and two files cannot be exchanged atomically.
 
 use std::collections::BTreeMap;
 
@@ -69,11 +72,12 @@ impl SimDisk {
         self.files.get(&self.rules.slot(path))
     }
 
-    /// Whether a file is in the place of a folder above the path, or other files are below it.
+    /// Whether the name is refused, a file is in the place of a folder above it, or files are below it.
     pub(crate) fn is_blocked(&self, path: &FolderPath) -> bool {
         let slot = self.rules.slot(path);
         let mut files = self.files.keys();
-        files.any(|other| other.is_below(&slot) || slot.is_below(other))
+        self.rules.fit(path) != *path
+            || files.any(|other| other.is_below(&slot) || slot.is_below(other))
     }
 
     pub(crate) fn is_free(&self, path: &FolderPath) -> bool {

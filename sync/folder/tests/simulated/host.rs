@@ -68,8 +68,36 @@ impl SimHost<'_> {
         self.world.borrow().planted == Some(planted)
     }
 
+    /// Fails if a virus scanner holds the file of an action for longer than the node waits.
+    fn unless_held(&self) -> Done<()> {
+        let mut world = self.world.borrow_mut();
+        let has_scanner = world.machines[self.number].disk.rules.is_restricted;
+        match has_scanner && !world.is_quiet && world.random.chance(200) {
+            true => Err(SimError::Refused("held")),
+            false => Ok(()),
+        }
+    }
+
+    /// The moment between the renames of an exchange, in which the old file is in the trash.
+    fn cross_gap(&self, old: &SimFile) -> Done<()> {
+        let is_possible = || {
+            let is_allowed = self.tick().and_then(|()| self.unless_held()).is_ok();
+            is_allowed && self.with(|machine| machine.disk.is_free(&old.path))
+        };
+        if !self.with(|machine| machine.disk.rules.is_restricted) || is_possible() {
+            return Ok(());
+        }
+        if is_possible() {
+            self.with(|machine| machine.disk.put(old.clone()));
+            return Err(SimError::Refused("held"));
+        }
+        self.with(|machine| machine.disk.trash.push(old.clone()));
+        Err(SimError::Unflushed)
+    }
+
     /// Takes a file from its place, if it has not changed.
     fn take(&self, file: &DiskFile) -> Done<SimFile> {
+        self.unless_held()?;
         self.with(|machine| {
             let slot = machine.disk.rules.slot(&file.path);
             let found = machine.disk.files.get(&slot);
@@ -115,6 +143,7 @@ impl SimHost<'_> {
 
     fn place_one(&self, staged: SimFile, to: &FolderPath) -> Done<()> {
         self.tick()?;
+        self.unless_held()?;
         self.with(|machine| {
             if !machine.disk.is_free(to) {
                 return Err(SimError::Refused("taken"));
@@ -203,6 +232,7 @@ impl FolderHost for SimHost<'_> {
     }
 
     fn read(&self, file: &DiskFile) -> Done<Content> {
+        self.unless_held()?;
         let is_same = |found: Option<DiskFile>| found.is_some_and(|it| it.facts == file.facts);
         // A user may change the file while it is read.
         if !is_same(self.look(&file.path)?) || !is_same(self.look(&file.path)?) {
@@ -249,6 +279,7 @@ impl FolderHost for SimHost<'_> {
     fn replace(&self, staged: SimFile, over: &DiskFile) -> Done<SimFile> {
         self.tick()?;
         let old = self.take(over)?;
+        self.cross_gap(&old)?;
         self.with(|machine| {
             let path = over.path.clone();
             machine.tally.shown.insert(staged.content);
@@ -263,6 +294,7 @@ impl FolderHost for SimHost<'_> {
 
     fn take_back(&self, trashed: SimFile, to: &FolderPath) -> Done<()> {
         self.tick()?;
+        self.unless_held()?;
         self.with(|machine| {
             if !machine.disk.is_free(to) {
                 return Err(SimError::Refused("taken"));

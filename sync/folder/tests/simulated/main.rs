@@ -30,7 +30,7 @@ use meshwork_folder::{
 };
 
 use crate::host::{SimHost, writer};
-use crate::world::{Machine, Planted, World};
+use crate::world::{Machine, Planted, WITH_WINDOWS, World};
 
 /// The number of events in which everything can fail.
 const EVENTS: usize = 60;
@@ -258,6 +258,7 @@ fn succeeds(seed: u64, planted: Option<Planted>) -> bool {
 fn folders_agree_at_rest_and_lose_nothing() {
     if let Some(seed) = (0..4_000)
         .chain([5_161])
+        .chain((WITH_WINDOWS..).take(3_000))
         .find(|seed| !succeeds(*seed, None))
     {
         println!("seed {seed} fails after these events:");

@@ -5,7 +5,7 @@ use meshwork_folder::{Content, FileForm, FolderPath, placeholder_of};
 use crate::disk::{SimFile, content, path};
 use crate::world::{World, count};
 
-const NAMES: [&str; 9] = [
+pub(crate) const NAMES: [&str; 12] = [
     "a.txt",
     "b.txt",
     "A.txt",
@@ -15,6 +15,9 @@ const NAMES: [&str; 9] = [
     "e/f/c.txt",
     "D/x.txt",
     "q",
+    "a:b",
+    "a_b",
+    r"CON/..\x.",
 ];
 
 impl World {
@@ -53,7 +56,7 @@ impl World {
     }
 
     fn create(&mut self, on: usize) {
-        let to = path(self.random.pick(&NAMES));
+        let to = path(self.random.pick(self.names));
         let new = self.new_content(None);
         self.write(on, &to, new);
     }
@@ -137,7 +140,7 @@ impl World {
     fn rename(&mut self, on: usize, files: &[SimFile]) {
         let file = self.random.pick(files);
         let other = self.random.pick(files).path;
-        let names = [&NAMES.map(path)[..], &[other]].concat();
+        let names = Vec::from_iter(self.names.iter().copied().map(path).chain([other]));
         let mut to = self.random.pick(&names);
         if file.form == FileForm::Placeholder && self.random.chance(700) {
             to = placeholder_of(&to);
@@ -191,7 +194,7 @@ impl World {
         let file = self.random.pick(&files);
         let to = match self.random.chance(700) {
             true => file.path,
-            false => path(self.random.pick(&NAMES)),
+            false => path(self.random.pick(self.names)),
         };
         let present = self.machines[on].disk.get(&to);
         if present.is_none_or(|present| present.content != file.content) {

@@ -10,6 +10,7 @@ use meshwork_folder::{
 use crate::backups::{Backup, SimPast};
 use crate::disk::{SimDisk, SimFile, number_of};
 use crate::random::Random;
+use crate::users::NAMES;
 
 /// A mistake of the host. Each breaks a rule of the steps, and the checks have to notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +106,11 @@ pub(crate) fn count(tally: &mut BTreeMap<Content, usize>, content: Content) {
     *tally.entry(content).or_default() += 1;
 }
 
+/// The first seed with disks of Windows, and with names that they refuse.
+pub(crate) const WITH_WINDOWS: u64 = 1 << 32;
+
 pub(crate) struct World {
+    pub(crate) names: &'static [&'static str],
     pub(crate) random: Random,
     pub(crate) now: i64,
     pub(crate) machines: Vec<Machine>,
@@ -125,13 +130,14 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, planted: Option<Planted>) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random(seed % WITH_WINDOWS);
         let count = random.pick(&[2, 2, 3]);
         let machines = (0..count)
-            .map(|number| machine(&mut random, number))
+            .map(|number| machine(&mut random, number, seed))
             .collect();
         Self {
             random,
+            names: &NAMES[..if seed < WITH_WINDOWS { 9 } else { NAMES.len() }],
             now: 10,
             machines,
             planted,
@@ -190,10 +196,11 @@ impl World {
     }
 }
 
-fn machine(random: &mut Random, number: usize) -> Machine {
+fn machine(random: &mut Random, number: usize, seed: u64) -> Machine {
     let rules = DiskRules {
         ignores_case: random.chance(300),
         has_modes: random.chance(700),
+        is_restricted: seed >= WITH_WINDOWS && random.chance(300),
         ..DiskRules::default()
     };
     let disk = SimDisk {
