@@ -16,6 +16,7 @@ use super::admit::{TaskReport, tell};
 use super::dialing::{Backoff, Dial, links};
 use super::driver::{NetDriver, Timer};
 use super::event::DownReason;
+use meshwork_base::platform::awake_time;
 
 /// Detects that the machine was asleep, because one of two clocks stops during a sleep.
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub(super) struct SleepWatch {
 struct BothClocks {
     /// The clock that continues during a sleep.
     always: Time,
-    awake: Instant,
+    awake: Duration,
 }
 
 impl SleepWatch {
@@ -50,12 +51,12 @@ impl BothClocks {
     fn read(clock: &NodeClock) -> Self {
         Self {
             always: clock.now(),
-            awake: Instant::now(),
+            awake: awake_time(),
         }
     }
 
     fn asleep_since(self, before: Self) -> Duration {
-        let awake = self.awake.saturating_duration_since(before.awake);
+        let awake = self.awake.saturating_sub(before.awake);
         self.always.since(before.always).saturating_sub(awake)
     }
 }
@@ -128,7 +129,7 @@ mod tests {
     fn a_machine_sleeps_while_one_of_its_clocks_stands_still() {
         let began = BothClocks {
             always: Time::ZERO,
-            awake: Instant::now(),
+            awake: awake_time(),
         };
         let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
         let after = |always, awake| BothClocks {

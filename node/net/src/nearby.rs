@@ -24,6 +24,7 @@ use super::admit::{TaskReport, tell};
 use super::driver::NetDriver;
 use super::shared::NetShared;
 use super::transport::DIAL_TIMEOUT;
+use meshwork_base::platform::share_port;
 
 /// Sends and receives announcements on one network interface.
 struct Ear {
@@ -104,7 +105,8 @@ impl Ear {
 
     async fn hear_and_tell(&self) -> io::Result<()> {
         let (socket, group) = open(self.address.ip())?;
-        let mut heard = [0; 2 * Call::BYTES];
+        // On Windows, a datagram that is longer than the buffer is an error.
+        let mut heard = vec![0; 1 << 16];
         let mut next = Instant::now();
         let fresh_until = next + FRESH;
         loop {
@@ -145,9 +147,7 @@ fn open(interface: IpAddr) -> io::Result<(UdpSocket, SocketAddr)> {
         IpAddr::V6(_) => (Domain::IPV6, Ipv6Addr::UNSPECIFIED.into(), GROUP_V6.into()),
     };
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_reuse_address(true)?;
-    #[cfg(unix)]
-    socket.set_reuse_port(true)?;
+    share_port(&socket)?;
     match interface {
         IpAddr::V4(interface) => {
             socket.set_multicast_if_v4(&interface)?;

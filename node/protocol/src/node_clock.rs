@@ -10,9 +10,6 @@ use crate::Clock;
 
 /// A clock that counts from the start of the node and continues while the machine sleeps. If a
 /// laptop was closed overnight, a lock holder on it must find the lock lost.
-///
-/// On Linux this is `CLOCK_BOOTTIME`. Elsewhere it is the monotonic clock, which may stop during
-/// sleep.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeClock {
     started: Duration,

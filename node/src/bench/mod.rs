@@ -66,7 +66,7 @@ pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
 fn caching(args: &MeshArgs) -> Result<Caching, Failure> {
     match args.cold {
         false => Ok(Caching::Warm),
-        true if cfg!(target_os = "linux") => Ok(Caching::Cold),
+        true if meshwork::internals::platform::CAN_UNCACHE => Ok(Caching::Cold),
         true => Err(Failure::new(
             Exit::Usage,
             "--cold needs Linux, which can evict files from its page cache",

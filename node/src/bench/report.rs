@@ -10,7 +10,13 @@ use serde::Serialize;
 use super::compare::Rounds;
 use super::load::{Load, Round, Way, What, median, middle};
 use crate::cli::output;
-use meshwork::internals::platform::resident_mb;
+use meshwork::internals::platform::resident_bytes;
+
+/// The resident memory of a process, in MB.
+pub(super) fn resident_mb(process: u32) -> Option<f64> {
+    let kb = u32::try_from(resident_bytes(process)? >> 10).ok()?;
+    Some(f64::from(kb) / 1024.0)
+}
 
 /// The measured figures.
 #[derive(Debug, Default, Serialize)]

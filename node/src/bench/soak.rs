@@ -15,11 +15,12 @@ use serde::Serialize;
 
 use super::load::middle;
 use super::measured_folder;
+use super::report::resident_mb;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
 use crate::demo::commits::percentile;
 use crate::demo::stage::{Stage, interrupted};
-use meshwork::internals::platform::{cpu_seconds, resident_mb};
+use meshwork::internals::platform::cpu_seconds;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -3,23 +3,18 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, ExitCode, ExitStatus, Stdio};
+use std::process::{Child, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::io::{Errno, FdFlags, fcntl_setfd};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
+use meshwork::internals::platform::keeper;
 
 use super::exit::{Exit, Failure};
-use super::keeper::{END, adopt_orphans, end_orphans, keeper};
 
 /// A running command with all processes that it started. A keeper process supervises them. It ends
 /// when this program ends, and ends the command before that.
 pub(crate) struct Running {
     keeper: Child,
-    /// The process group that the keeper leads. Its number is the process id of the keeper.
-    group: Pid,
 }
 
 /// The environment, input and output of a command.
@@ -74,14 +69,13 @@ impl Running {
         let failed = |error: io::Error| {
             Failure::new(Exit::Failed, format!("the command does not start: {error}"))
         };
-        if let Some(line) = line {
-            fcntl_setfd(line, FdFlags::empty()).map_err(|error| failed(error.into()))?;
-        }
-        let mut keeper = keeper(getpid(), command);
+        let mut keeper = keeper::command(line).map_err(failed)?;
         keeper
+            .args(["--dir", ".", "keeper", "--parent"])
+            .args([&std::process::id().to_string(), "--"])
+            .args(command)
             .env("FENCING_TOKEN", token.to_string())
-            .envs(variables)
-            .process_group(0);
+            .envs(variables);
         if input.is_some() {
             keeper.stdin(Stdio::piped());
         } else if io::stdin().is_terminal() {
@@ -90,18 +84,17 @@ impl Running {
         if output == CommandOutput::Taken {
             keeper.stdout(Stdio::piped());
         }
-        adopt_orphans().map_err(failed)?;
         let mut keeper = keeper.spawn().map_err(failed)?;
         if let Some((input, mut stdin)) = input.zip(keeper.stdin.take()) {
             // The command may end without reading its input, so an error is normal here.
             thread::spawn(move || drop(stdin.write_all(&input)));
         }
-        let group = Pid::from_child(&keeper);
+        let id = keeper.id();
         let output = keeper.stdout.take();
-        let started = Self { keeper, group };
+        let started = Self { keeper };
         spawn("command", move || {
             let printed = output.map(read_begin).unwrap_or_default();
-            wait(group);
+            keeper::wait(id);
             then(printed);
         })?;
         Ok(started)
@@ -109,33 +102,33 @@ impl Running {
 
     /// Asks the command, and all processes that it started, to end.
     pub(crate) fn terminate(&self) {
-        self.tell(Signal::TERM);
+        keeper::terminate(self.keeper());
     }
 
     pub(crate) fn kill(&self) {
-        self.tell(END);
+        keeper::kill(self.keeper());
     }
 
     /// The process id of the keeper.
-    pub(crate) const fn keeper(&self) -> Pid {
-        self.group
+    pub(crate) fn keeper(&self) -> u32 {
+        self.keeper.id()
     }
 
     /// Waits for the keeper, and returns the command's exit code in the form that shells use.
     /// `beside` lists the keepers of other commands of this program, which continue.
-    pub(crate) fn finish(mut self, beside: &[Pid]) -> Result<ExitCode, Failure> {
+    pub(crate) fn finish(mut self, beside: &[u32]) -> Result<ExitCode, Failure> {
         let status = self.keeper.wait();
         // If the keeper was killed, this program has adopted its descendants.
-        end_orphans(self.group, beside);
-        Ok(code(status?))
+        keeper::end_orphans(self.keeper(), beside);
+        Ok(keeper::exit_code(status?))
     }
 
     /// Ends the command and all processes that it started. Those that still run after `grace` are
     /// killed.
-    pub(crate) fn end(self, grace: Duration, beside: &[Pid]) -> Result<ExitCode, Failure> {
+    pub(crate) fn end(self, grace: Duration, beside: &[u32]) -> Result<ExitCode, Failure> {
         self.terminate();
         let killed_at = Instant::now() + grace;
-        while !has_ended(self.group) {
+        while !keeper::has_ended(self.keeper()) {
             if Instant::now() >= killed_at {
                 self.kill();
                 break;
@@ -144,26 +137,6 @@ impl Running {
         }
         self.finish(beside)
     }
-
-    /// Sends a signal to the keeper. An error means that the keeper has ended, and needs no signal.
-    fn tell(&self, signal: Signal) {
-        if let Err(error) = kill_process(self.group, signal) {
-            tracing::debug!(%error, "no signal was sent to a command");
-        }
-    }
-}
-
-fn wait(pid: Pid) {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    while matches!(waitid(WaitId::Pid(pid), options), Err(Errno::INTR)) {}
-}
-
-fn has_ended(pid: Pid) -> bool {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-    !matches!(
-        waitid(WaitId::Pid(pid), options),
-        Ok(None) | Err(Errno::INTR)
-    )
 }
 
 /// Reads all output of a command, and returns its first part.
@@ -183,15 +156,6 @@ pub(super) fn spawn(
     thread::Builder::new().name(name.into()).spawn(work)
 }
 
-/// The exit code in the form that shells use.
-pub(super) fn code(status: ExitStatus) -> ExitCode {
-    let killed = status.signal().map(|signal| SIGNALLED + signal);
-    let code = status.code().or(killed).unwrap_or(1);
-    ExitCode::from(u8::try_from(code).unwrap_or(1))
-}
-
-/// The number that shells add to a signal to form the exit code of a killed command.
-const SIGNALLED: i32 = 128;
 /// More than a node stores of the output.
 const PRINTED_MAX: u64 = 16 << 10;
 /// The interval at which a stopping command is checked.

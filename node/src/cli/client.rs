@@ -369,7 +369,7 @@ fn read(folder: &Path, name: &str) -> Result<Option<String>, Failure> {
 ///
 /// The lock itself is not tried, because a node that starts at this moment would find it taken.
 fn holder_is_alive(folder: &Path) -> bool {
-    let text = fs::read_to_string(folder.join("lock")).unwrap_or_default();
+    let text = fs::read_to_string(folder.join(platform::PID_FILE)).unwrap_or_default();
     text.trim().parse().is_ok_and(platform::is_running)
 }
 
@@ -416,7 +416,11 @@ mod tests {
         fs::write(folder.path().join("member"), "").unwrap();
         assert!(open().hint.unwrap().contains("meshwork up"));
         fs::write(folder.path().join("door.addr"), "http://127.0.0.1:1\n").unwrap();
-        fs::write(folder.path().join("lock"), format!("{}\n", i32::MAX)).unwrap();
+        fs::write(
+            folder.path().join(platform::PID_FILE),
+            format!("{}\n", i32::MAX),
+        )
+        .unwrap();
         assert!(open().message.contains("without cleaning up"));
     }
 

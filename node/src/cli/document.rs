@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -22,6 +21,7 @@ use super::key::{self, Reach};
 use super::output;
 use super::until::StaysUntil;
 use super::values::{WriteOutput, is_not_here};
+use meshwork::internals::platform::{DEFAULT_EDITOR, editor_command};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -283,21 +283,18 @@ fn whole(first: usize, old: &[char], new: &[char]) -> Splice {
 
 /// Opens a text in the user's editor, and returns the result.
 fn in_editor(key: &Key, text: &str) -> Result<String, Failure> {
-    let file = text_file(text)?;
+    // Editors on Windows cannot save a file that this program has open.
+    let file = text_file(text)?.into_temp_path();
     let named = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let editor = named("VISUAL").or_else(|| named("EDITOR"));
-    let editor = editor.unwrap_or_else(|| "vi".into());
-    // Like git, this uses the shell, because the variable may contain arguments.
-    let status = Command::new("sh")
-        .args(["-c", &format!("{editor} \"$@\""), &editor])
-        .arg(file.path())
-        .status()?;
+    let editor = editor.unwrap_or_else(|| DEFAULT_EDITOR.into());
+    let status = editor_command(&editor, &file).status()?;
     if !status.success() {
         let message = format!("the editor `{editor}` failed; {key} is unchanged");
         return Err(Failure::new(Exit::Failed, message)
             .hint("use another editor: `EDITOR=nano meshwork doc edit …`"));
     }
-    changed(text, std::fs::read(file.path())?)
+    changed(text, std::fs::read(&file)?)
 }
 
 /// Creates a temporary file with a text.

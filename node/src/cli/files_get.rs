@@ -1,9 +1,7 @@
 //! `meshwork files get`.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -21,6 +19,8 @@ use super::key::{self, Reach, prefix_bytes};
 use super::missing::with_nearest;
 use super::output_file::{OutputFile, Overwrite, unwritable};
 use super::{output, show};
+use meshwork::internals::platform;
+use meshwork_folder::FolderPath;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -146,7 +146,10 @@ impl FilesGetArgs {
 
     /// Whether the output is the new name of a single file.
     fn names_one_file(&self) -> bool {
-        let has_slash = self.output.as_os_str().as_bytes().ends_with(b"/");
+        let has_slash = self
+            .output
+            .to_string_lossy()
+            .ends_with(std::path::is_separator);
         self.from.len() == 1 && !has_slash && !self.output.is_dir()
     }
 }
@@ -253,12 +256,7 @@ fn cut_off(error: &io::Error) -> Failure {
 fn local_path(name: &[u8]) -> Option<PathBuf> {
     let name = name.strip_suffix(b"/").unwrap_or(name);
     let name = name.strip_suffix(b"/").unwrap_or(name);
-    let parts = name.split(|byte| *byte == b'/');
-    let parts = parts.map(|part| {
-        let is_good = !matches!(part, b"" | b"." | b"..") && !part.contains(&0);
-        is_good.then(|| OsStr::from_bytes(part))
-    });
-    parts.collect()
+    platform::local_path(&FolderPath::new(name).ok()?)
 }
 
 fn make_folder(folder: &Path) -> Result<(), Failure> {
@@ -278,8 +276,6 @@ fn refuse_link(path: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
-
     use super::*;
 
     #[test]
@@ -300,12 +296,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn a_link_cannot_lead_a_copy_out_of_the_output() {
         let folder = tempfile::tempdir().unwrap();
         let (output, outside) = (folder.path().join("out"), folder.path().join("outside"));
         fs::create_dir_all(output.join("album")).unwrap();
         fs::create_dir(&outside).unwrap();
-        symlink(&outside, output.join("album/link")).unwrap();
+        std::os::unix::fs::symlink(&outside, output.join("album/link")).unwrap();
         let file = |below: &str| RemoteFile {
             file: ListedFile::default(),
             key: Key::new("photos", below.as_bytes()).unwrap(),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -21,6 +20,7 @@ use super::file_copies::{CopiedFile, FileFacts, copy_all, report};
 use super::files::{COPY_PROGRESS, FileSearch, is_folder, place_of};
 use super::key::{self, Reach, prefix_bytes};
 use super::output;
+use meshwork::internals::platform::expand_wildcards;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -66,8 +66,9 @@ const LONG_BYTES: u64 = 64 << 20;
 pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let mut gathered = GatheredFiles::default();
-    for path in &args.from {
-        gathered.add(path, &args.to, args.from.len(), folder)?;
+    let from = Vec::from_iter(args.from.iter().flat_map(|path| expand_wildcards(path)));
+    for path in &from {
+        gathered.add(path, &args.to, from.len(), folder)?;
     }
     let GatheredFiles {
         mut files,
@@ -135,7 +136,7 @@ impl GatheredFiles {
         }
         // `.` and `..` have no name, so their files go directly into the folder.
         let own = path.file_name().filter(|_| is_folder(to));
-        let own = own.map(OsStrExt::as_bytes).unwrap_or_default();
+        let own = own.map(|it| it.as_encoded_bytes()).unwrap_or_default();
         let mut open = vec![(path.to_path_buf(), [&*to.name, own].concat(), found)];
         while let Some((path, name, found)) = open.pop() {
             if !found.is_dir() {
@@ -159,9 +160,11 @@ impl GatheredFiles {
                 false => [&*name, b"/"].concat(),
             };
             for entry in entries.flatten() {
-                let own = entry.file_name().into_vec();
+                let own = entry.file_name().into_encoded_bytes();
                 // The metadata of an entry are those of a link, and not of its target.
                 match entry.metadata() {
+                    // This folder has the trash of a synced folder.
+                    Ok(found) if found.is_dir() && own == b".meshwork" => {}
                     Ok(found) if !is_of_desktop(&own) => {
                         open.push((entry.path(), [&*name, &own].concat(), found));
                     }
@@ -299,6 +302,7 @@ fn unreadable(path: &Path, error: io::Error) -> Failure {
     Failure::new(Exit::Failed, message)
 }
 
+#[cfg(unix)]
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -323,6 +327,8 @@ mod tests {
         for name in ["a/1.png", "2 b.png", ".DS_Store", "data/format"] {
             fs::write(album.join(name), "x").unwrap();
         }
+        fs::create_dir(album.join(".meshwork")).unwrap();
+        fs::write(album.join(".meshwork/records"), "").unwrap();
         std::os::unix::fs::symlink("/etc", album.join("etc")).unwrap();
         let (keys, problems) = gathered(&album, "photos/", &data);
         assert_eq!(keys, ["photos/album/2 b.png", "photos/album/a/1.png"]);

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use etcetera::{BaseStrategy, choose_base_strategy};
+use meshwork::internals::platform::local_data_folder;
 
 use super::exit::{Exit, Failure};
 
@@ -12,9 +12,9 @@ pub(crate) fn choose(asked: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(folder) = asked {
         return Ok(folder.to_path_buf());
     }
-    let base = choose_base_strategy().map_err(|error| {
+    let base = local_data_folder().map_err(|error| {
         Failure::from_error(Exit::Failed, &error)
             .hint("name the data folder with --dir or MESHWORK_DIR")
     })?;
-    Ok(base.data_dir().join("meshwork"))
+    Ok(base.join("meshwork"))
 }

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meshwork::internals::doors::answers::strong::LockGranted;
 use meshwork_sync::Key;
@@ -17,6 +17,7 @@ use super::events::{Frame, forward};
 use super::exit::{Exit, Failure};
 use super::output;
 use super::signals::Signals;
+use meshwork::internals::platform::uptime;
 
 /// The request for a lock.
 #[derive(Debug)]
@@ -42,7 +43,8 @@ pub(crate) struct Held {
     pub(crate) token: u64,
     /// After this time without an event from the node, the lock counts as lost.
     silence_max: Duration,
-    heard: Instant,
+    /// The time of that event, on the clock that counts sleep.
+    heard: Duration,
     /// The stream's connection.
     line: Option<TcpStream>,
     tell: SyncSender<News>,
@@ -80,7 +82,7 @@ impl Held {
             // The node renews the lock after each third of the TTL. Its last renewal may therefore
             // be that much older than its last event here.
             silence_max: wanted.ttl * 2 / 3,
-            heard: Instant::now(),
+            heard: uptime(),
             line,
             tell,
             news,
@@ -129,10 +131,18 @@ impl Held {
     }
 
     fn next(&mut self) -> News {
-        let left = self.silence_max.saturating_sub(self.heard.elapsed());
-        let news = self.news.recv_timeout(left);
+        let news = loop {
+            let left = self
+                .heard
+                .saturating_add(self.silence_max)
+                .saturating_sub(uptime());
+            match self.news.recv_timeout(left.min(WAKE_CHECK)) {
+                Err(RecvTimeoutError::Timeout) if left > WAKE_CHECK => {}
+                news => break news,
+            }
+        };
         if matches!(news, Ok(News::Alive)) {
-            self.heard = Instant::now();
+            self.heard = uptime();
         }
         news.unwrap_or(News::Lost("the node does not answer"))
     }
@@ -204,6 +214,8 @@ fn lost(why: &str) -> Failure {
         .hint("see which voters answer: `meshwork strong status`")
 }
 
+/// The longest timer. Timers stop while the machine sleeps.
+const WAKE_CHECK: Duration = Duration::from_millis(500);
 /// The maximum number of unread events.
 const NEWS_MAX: usize = 16;
 /// After this wait, a message tells the user that the lock is still taken.
@@ -269,7 +281,7 @@ mod tests {
         let mut held = Held {
             token: 7,
             silence_max: Duration::from_millis(20),
-            heard: Instant::now(),
+            heard: uptime(),
             line: None,
             tell,
             news,

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::client::NodeClient;
 use super::exit::Failure;
 use super::output;
+use meshwork::internals::platform::URL_OPENER;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -26,13 +27,6 @@ pub(crate) struct OpenArgs {
     print: bool,
 }
 
-/// The program that passes an address to the user's browser.
-const OPENER: &str = if cfg!(target_os = "macos") {
-    "open"
-} else {
-    "xdg-open"
-};
-
 pub(crate) fn run(folder: &Path, args: &OpenArgs) -> Result<(), Failure> {
     let link: DashboardLink = NodeClient::open(folder)?.post("dashboard", &json!({}))?;
     output::line(&link.url)?;
@@ -40,10 +34,11 @@ pub(crate) fn run(folder: &Path, args: &OpenArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let chosen = std::env::var_os("BROWSER").unwrap_or_default();
-    let mut browsers = std::env::split_paths(&chosen).chain([OPENER.into()]);
-    let has_started = browsers.any(|browser| {
+    let chosen = std::env::split_paths(&chosen).map(|browser| (browser, &[][..]));
+    let mut browsers = chosen.chain([(URL_OPENER.0.into(), URL_OPENER.1)]);
+    let has_started = browsers.any(|(browser, first)| {
         let mut command = Command::new(browser);
-        command.arg(&link.url).stdin(Stdio::null());
+        command.args(first).arg(&link.url).stdin(Stdio::null());
         command
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -1,8 +1,7 @@
 //! The output files of commands.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -12,6 +11,7 @@ use tempfile::{Builder, NamedTempFile};
 
 use super::exit::{Exit, Failure};
 use super::unfinished::UnfinishedFile;
+use meshwork::internals::platform;
 
 /// The destination of a command's output.
 ///
@@ -162,8 +162,9 @@ impl OutputTarget {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
             _ => Path::new("."),
         };
-        let permissions = Permissions::from_mode(mode);
-        let beside = Builder::new().permissions(permissions).tempfile_in(folder);
+        // On Windows, `tempfile` takes long paths only in the canonical form.
+        let folder = fs::canonicalize(folder).unwrap_or_else(|_| folder.to_path_buf());
+        let beside = Builder::new().make_in(folder, |path| platform::create_with_mode(path, mode));
         let beside = beside.map_err(failed)?;
         Ok(Self::Regular {
             _unfinished: UnfinishedFile::new(beside.path()),
@@ -176,12 +177,25 @@ impl OutputTarget {
 
 /// Syncs a temporary file to the disk, and gives it its final name.
 fn place(beside: NamedTempFile, path: &Path, overwrite: Overwrite) -> io::Result<()> {
-    beside.as_file().sync_all()?;
-    let named = match overwrite.force {
-        true => beside.persist(path),
-        false => beside.persist_noclobber(path),
-    };
-    named.map(drop).map_err(|error| error.error)
+    platform::flush_file(beside.as_file())?;
+    let name = path
+        .file_name()
+        .filter(|_| !path.to_string_lossy().ends_with('/'));
+    let path = beside
+        .path()
+        .with_file_name(name.ok_or(io::ErrorKind::NotADirectory)?);
+    let mut unnamed = Some(beside.into_temp_path());
+    platform::retry_held(|| {
+        let beside = unnamed.take().ok_or(io::ErrorKind::NotFound)?;
+        let named = match overwrite.force {
+            true => beside.persist(&path),
+            false => beside.persist_noclobber(&path),
+        };
+        named.map_err(|failed| {
+            unnamed = Some(failed.path);
+            failed.error
+        })
+    })
 }
 
 /// Follows symbolic links. The target may not exist yet. Other paths are returned unchanged.
@@ -200,15 +214,16 @@ fn linked(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn is_standard(path: &Path) -> bool {
-    let names = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
-    names.iter().any(|name| path == Path::new(name))
+    let mut names = platform::STDOUT_PATHS.iter().chain(&["-"]);
+    names.any(|name| path == Path::new(name))
 }
 
 /// Whether a path is an open file descriptor of this process. Even a regular file is then written
 /// to directly, because its owner continues to use it.
 fn is_descriptor(path: &Path) -> bool {
-    let folders = ["/dev/fd", "/proc/self/fd"];
-    path == Path::new("/dev/stderr") || folders.iter().any(|folder| path.starts_with(folder))
+    platform::DESCRIPTOR_PATHS
+        .iter()
+        .any(|folder| path.starts_with(folder))
 }
 
 pub(crate) fn unwritable(name: &str, error: &io::Error) -> Failure {
@@ -224,7 +239,8 @@ const OWNER_ONLY: u32 = 0o600;
 /// The same limit as on Linux.
 const LINKS_MAX: usize = 40;
 
-#[cfg(all(test, unix))]
+#[cfg(unix)]
+#[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
 

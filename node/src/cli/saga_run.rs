@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::sagas::StepEvent;
 use meshwork::sagas::{SagaId, SagaStatus, StepState};
-use rustix::process::Pid;
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
@@ -286,7 +285,7 @@ impl SagaRunner<'_> {
     }
 
     /// The process ids of all keepers.
-    fn keepers(&self) -> Vec<Pid> {
+    fn keepers(&self) -> Vec<u32> {
         let commands = self.commands.values();
         commands.map(|command| command.running.keeper()).collect()
     }

@@ -1,54 +1,40 @@
 //! The signals that ask a program to stop.
 
-use std::future::pending;
 use std::io;
 use std::thread;
 
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
 
 use super::exit::Failure;
-use meshwork::internals::platform;
+use meshwork::internals::platform::StopSignals;
 
 /// Receives these signals from its creation on. Before that, they end the program.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    /// SIGHUP, which a closed terminal sends.
-    hangup: Option<Signal>,
-}
+pub(crate) struct Signals(StopSignals);
+
+/// A request to stop from within this program.
+static RAISED: Notify = Notify::const_new();
 
 impl Signals {
-    /// Listens to SIGINT and SIGTERM. Has to be called within a tokio runtime.
+    /// Listens to Ctrl-C and to the service manager. Has to be called within a tokio runtime.
     pub(crate) fn listen() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: None,
-        })
+        StopSignals::listen().map(Self)
     }
 
-    /// Also listens to the end of the terminal, unless the program was started to outlive it
-    /// (`nohup`).
+    /// Also listens to the end of the terminal.
     pub(crate) fn listen_to_hangups() -> io::Result<Self> {
-        let mut signals = Self::listen()?;
-        if !platform::ignores_hangups() {
-            signals.hangup = Some(signal(SignalKind::hangup())?);
-        }
-        Ok(signals)
+        StopSignals::listen_to_hangups().map(Self)
+    }
+
+    /// Acts like a signal to this program.
+    pub(crate) fn raise() {
+        RAISED.notify_one();
     }
 
     pub(crate) async fn next(&mut self) {
-        let hangup = async {
-            match &mut self.hangup {
-                Some(hangup) => hangup.recv().await,
-                None => pending().await,
-            }
-        };
         tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = hangup => {}
+            () = self.0.next() => {}
+            () = RAISED.notified() => {}
         }
     }
 

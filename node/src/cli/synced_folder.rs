@@ -1,7 +1,6 @@
 //! `meshwork folder`: folders that stay in sync with files in the mesh.
 
 use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -18,6 +17,7 @@ use super::exit::{Exit, Failure};
 use super::folder_trash::{self, RestoreFilesArgs, TrashArgs};
 use super::output::{self, counted, one_line};
 use super::span;
+use meshwork::internals::platform;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -206,7 +206,8 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
             let message = format!("there is no file {}", file.display());
             return Err(Failure::new(Exit::NotFound, message));
         }
-        let body = json!({"folder": folder, "files": [text(rest)?]});
+        let name = text(rest)?.replace(std::path::MAIN_SEPARATOR, "/");
+        let body = json!({"folder": folder, "files": [name]});
         door.post::<Value>(format!("folders/{change}"), &body)?;
         if !changed.contains(&folder) {
             changed.push(folder);
@@ -224,12 +225,12 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
 /// unreadable file counts as present.
 fn is_shown(file: &Path) -> bool {
     let exists = |path: &Path| path.try_exists().unwrap_or(true);
-    let name = file.file_name().map(OsStrExt::as_bytes);
+    let name = file.file_name().map(OsStr::as_encoded_bytes);
     let name = name.and_then(|name| FolderPath::new(name).ok());
     exists(file)
         || name.is_some_and(|name| {
             let placeholder = placeholder_of(&name);
-            exists(&file.with_file_name(OsStr::from_bytes(placeholder.as_bytes())))
+            platform::local_path(&placeholder).is_some_and(|it| exists(&file.with_file_name(it)))
         })
 }
 
@@ -406,7 +407,9 @@ pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
 /// Returns a path without links. Its last parts may not exist.
 fn resolved(path: &Path) -> PathBuf {
     for above in path.ancestors() {
-        if let (Ok(above_resolved), Ok(rest)) = (above.canonicalize(), path.strip_prefix(above)) {
+        if let (Ok(above_resolved), Ok(rest)) =
+            (platform::real_path(above), path.strip_prefix(above))
+        {
             return match rest.as_os_str().is_empty() {
                 true => above_resolved,
                 false => above_resolved.join(rest),
@@ -464,6 +467,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn links_above_a_missing_file_are_resolved() {
         let root = tempfile::tempdir().unwrap();
         let real = root.path().canonicalize().unwrap().join("real");

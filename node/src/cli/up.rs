@@ -111,6 +111,9 @@ pub(crate) struct UpArgs {
     /// Stop when standard input ends, so that the node does not outlive the program that started it
     #[arg(long, hide = true)]
     stop_at_eof: bool,
+    /// Exit with 0 instead of 7, for a supervisor that restarts after every other code
+    #[arg(long, hide = true)]
+    as_service: bool,
 }
 
 /// The memory that all SQL views and queries may take together.
@@ -137,7 +140,13 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     let ended = runtime.block_on(start(folder, args));
     // The node has stopped. Only the lookup of a name may still be running, and could take long.
     runtime.shutdown_background();
-    ended
+    match ended {
+        Err(failure) if args.as_service && failure.exit == Exit::Out => {
+            output::failure(&failure);
+            Ok(())
+        }
+        ended => ended,
+    }
 }
 
 async fn start(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
@@ -339,12 +348,12 @@ fn wanted_apps(
     Ok(Some(config))
 }
 
-/// Sends SIGTERM to this process when standard input ends.
+/// Stops the node when standard input ends.
 fn stop_at_eof() -> Result<(), Failure> {
     let wait = || {
         // The data is ignored, and an error counts as the end.
         drop(io::copy(&mut io::stdin().lock(), &mut io::sink()));
-        platform::terminate_self();
+        Signals::raise();
     };
     spawn("stop-at-eof", wait)?;
     Ok(())

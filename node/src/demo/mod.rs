@@ -308,7 +308,10 @@ impl Folder {
         };
         let open = || {
             fs::create_dir_all(path)?;
-            Ok((path.canonicalize()?, fs::read_dir(path)?.next().is_none()))
+            Ok((
+                meshwork::internals::platform::real_path(path)?,
+                fs::read_dir(path)?.next().is_none(),
+            ))
         };
         let shown = path.display();
         let (path, is_empty) = open().map_err(|error: io::Error| {

@@ -1,15 +1,11 @@
 //! Adds the data folder to the commands in hints, so that they work when they are pasted.
 
+use meshwork::internals::platform::shell_quoted;
 use std::path::Path;
 
 /// Adds `--dir` to the commands of a hint, except to those for another machine.
 pub(crate) fn with_folder(hint: &str, folder: &Path) -> String {
-    let folder = folder.display().to_string();
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "/._-+".contains(char);
-    let folder = match folder.chars().all(is_plain) {
-        true => folder,
-        false => format!("'{}'", folder.replace('\'', r"'\''")),
-    };
+    let folder = shell_quoted(&folder.display().to_string());
     let mut parts: Vec<String> = hint.split('`').map(str::to_owned).collect();
     for at in (1..parts.len()).step_by(2) {
         let after = parts.get(at + 1).cloned().unwrap_or_default();
@@ -43,7 +39,7 @@ mod tests {
             "see `meshwork --dir a status`, or add `--level local`"
         );
         assert_eq!(
-            with("start it: `meshwork up`", "my node"),
+            with("start it: `meshwork up`", "my node").replace('"', "'"),
             "start it: `meshwork --dir 'my node' up`"
         );
         for same in [

@@ -2,10 +2,10 @@
 //! it was copied or restored.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use meshwork_base::platform::{create_private_folder, explained, write_atomically};
+use meshwork_base::platform::{PID_FILE, create_private_folder, explained, write_atomically};
 use meshwork_sync::{Batch, ReadStore, Space, Store};
 
 use super::existing::if_exists;
@@ -284,7 +284,7 @@ fn failed(folder: &Path, path: &Path) -> impl Fn(io::Error) -> OpenDataDir + use
 fn take_lock(folder: &Path) -> Result<FolderLock, OpenDataDir> {
     let path = folder.join("lock");
     let failed = failed(folder, &path);
-    let mut file = OpenOptions::new()
+    let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
@@ -296,29 +296,29 @@ fn take_lock(folder: &Path) -> Result<FolderLock, OpenDataDir> {
         Err(TryLockError::WouldBlock) => {
             return Err(OpenDataDir::InUse {
                 folder: folder.to_path_buf(),
-                holder: read_pid(&mut file),
+                holder: read_pid(folder),
             });
         }
         Err(TryLockError::Error(source)) => return Err(failed(source)),
     }
-    if let Err(error) = write_pid(&mut file) {
+    if let Err(error) = write_pid(folder) {
         // This happens on a full disk, for example.
         tracing::debug!(%error, "the process id could not be written to the lock file");
     }
     Ok(FolderLock(file))
 }
 
-fn read_pid(file: &mut File) -> Option<u32> {
+fn read_pid(folder: &Path) -> Option<u32> {
     let mut text = String::new();
+    let file = File::open(folder.join(PID_FILE)).ok()?;
     file.take(PID_BYTES_MAX).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()
 }
 
 /// Writes the process id for users and for the error message of a second start. Nothing depends on
 /// it.
-fn write_pid(file: &mut File) -> io::Result<()> {
-    file.set_len(0)?;
-    file.seek(SeekFrom::Start(0))?;
+fn write_pid(folder: &Path) -> io::Result<()> {
+    let mut file = File::create(folder.join(PID_FILE))?;
     writeln!(file, "{}", std::process::id())
 }
 
@@ -354,7 +354,7 @@ fn is_fresh(folder: &Path) -> bool {
 }
 
 /// The files that a first start creates before it has written the format.
-const OWN_BEGINNING: &[&str] = &["lock", "format.new"];
+const OWN_BEGINNING: &[&str] = &["lock", PID_FILE, "format.new"];
 
 /// Files that file systems and desktops create by themselves.
 const OF_VOLUMES: &[&str] = &[

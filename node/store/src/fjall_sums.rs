@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use meshwork_base::platform::{sync_folder, write_atomically};
+use meshwork_base::platform::{retry_held, sync_folder, write_atomically};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::existing::if_exists;
@@ -35,7 +35,7 @@ pub(super) fn take(folder: &Path) -> io::Result<Option<Vec<PathBuf>>> {
         return Ok(None);
     };
     let found = sums(folder)?;
-    fs::remove_file(path)?;
+    retry_held(|| fs::remove_file(&path))?;
     // Without this sync, a power failure could restore the record although the journals have
     // changed.
     sync_folder(folder)?;

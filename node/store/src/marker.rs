@@ -37,13 +37,14 @@
 //! start of a machine and the latter with every `chown`.
 
 use std::fmt;
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use meshwork_base::platform::{
-    beside, changed, create_private, file_number, rename_durably, write_atomically,
+    beside, birth_time, changed, create_private, file_number, machine_id, rename_durably,
+    write_atomically,
 };
 use serde::{Deserialize, Serialize};
 
@@ -124,13 +125,14 @@ impl Marker {
         let mut file = create_private(&beside)?;
         let marker = Self {
             generation,
-            file: FileIdentity::of(&file.metadata()?),
+            file: FileIdentity::of(&beside)?,
             witness_changed: changed(&fs::metadata(&witness)?),
             machine: machine(),
             store: FileIdentity::at(&folder.join(STORE))?,
         };
         file.write_all(&postcard::to_allocvec(&marker).map_err(io::Error::other)?)?;
         file.sync_all()?;
+        drop(file);
         rename_durably(&beside, &path)?;
         Ok(marker)
     }
@@ -174,22 +176,19 @@ pub(super) fn witnessed(folder: &Path) -> io::Result<Option<u64>> {
 impl FileIdentity {
     /// Returns the identity of a file or folder, or `None` if it does not exist.
     fn at(path: &Path) -> io::Result<Option<Self>> {
-        let metadata = if_exists(fs::metadata(path))?;
-        Ok(metadata.as_ref().map(Self::of))
+        if_exists(Self::of(path))
     }
 
-    fn of(metadata: &Metadata) -> Self {
-        let born = metadata
-            .created()
-            .ok()
+    fn of(path: &Path) -> io::Result<Self> {
+        let born = birth_time(&fs::metadata(path)?)
             .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
             .and_then(|age| u64::try_from(age.as_nanos()).ok());
-        let (device, inode) = file_number(metadata);
-        Self {
+        let (device, inode) = file_number(path)?;
+        Ok(Self {
             inode,
             born,
             device: born.is_none().then_some(device),
-        }
+        })
     }
 
     /// Whether both identities belong to the same file. Creation times are compared only if both
@@ -200,22 +199,9 @@ impl FileIdentity {
     }
 }
 
-/// Returns a hash of the machine id, if the system has one. The host name is not used because it
-/// can change. Containers have no machine id here, because theirs belongs to the image or changes
-/// with every start.
+/// Returns a hash of the machine id.
 fn machine() -> Option<u64> {
-    let contained = ["/.dockerenv", "/run/.containerenv"]
-        .iter()
-        .any(|path| Path::new(path).exists())
-        || ["container", "KUBERNETES_SERVICE_HOST"]
-            .iter()
-            .any(|name| std::env::var_os(name).is_some());
-    if contained {
-        return None;
-    }
-    let id = fs::read_to_string("/etc/machine-id").ok()?;
-    let id = id.trim();
-    (!id.is_empty()).then(|| xxhash_rust::xxh3::xxh3_64(id.as_bytes()))
+    machine_id().map(|id| xxhash_rust::xxh3::xxh3_64(id.as_bytes()))
 }
 
 pub(super) const MARKER: &str = "marker";

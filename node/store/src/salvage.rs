@@ -13,6 +13,7 @@ use super::fjall_engine::FjallEngine;
 use super::fjall_journal::record_loss;
 use super::group::{Group, batch_bytes};
 use super::{StoreConfig, fjall_remains};
+use meshwork_base::platform::rename;
 
 /// The readable contents of a damaged store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -117,7 +118,7 @@ pub fn salvage_store(folder: &Path) -> Result<Remains, SalvageStore> {
     filling.close()?;
     record_loss(&fresh, &damaged, 0).map_err(failed(&fresh))?;
     let set_aside = free_name(folder);
-    fs::rename(&damaged, &set_aside).map_err(failed(&damaged))?;
+    rename(&damaged, &set_aside).map_err(failed(&damaged))?;
     take_place(folder).map_err(failed(&fresh))?;
     Ok(Remains {
         set_aside: Some(set_aside),
@@ -132,7 +133,7 @@ pub(super) fn take_place(folder: &Path) -> io::Result<()> {
     if place.exists() || !fresh.join(super::fjall_journal::LOST).exists() {
         return Ok(());
     }
-    fs::rename(fresh, place)?;
+    rename(fresh, place)?;
     sync_folder(folder)
 }
 

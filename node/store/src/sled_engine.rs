@@ -22,6 +22,7 @@ use super::existing::if_exists;
 use super::fjall_engine::is_full_disk;
 use super::group::Group;
 use super::seal::space_byte;
+use meshwork_base::platform::open_to_flush;
 
 /// `sled` in a folder of its own.
 ///
@@ -59,7 +60,7 @@ impl SledEngine {
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
-                File::open(entry.path())?.sync_all()?;
+                open_to_flush(entry.path())?.sync_all()?;
             }
         }
         self.sync_value_files()?;
@@ -81,7 +82,7 @@ impl SledEngine {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_value_files()?;
-        File::open(self.folder.join("db"))?.sync_data()
+        open_to_flush(self.folder.join("db"))?.sync_data()
     }
 
     fn sync_value_files(&self) -> io::Result<()> {
@@ -96,7 +97,7 @@ impl SledEngine {
             };
             // `sled` may have removed the file meanwhile.
             if number > *last
-                && let Some(file) = if_exists(File::open(entry.path()))?
+                && let Some(file) = if_exists(open_to_flush(entry.path()))?
             {
                 file.sync_all()?;
                 last_now = last_now.max(number);

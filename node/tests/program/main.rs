@@ -1,6 +1,6 @@
 //! Tests the program as users run it: as real processes on loopback, each with a data folder of its
 //! own.
-#![cfg(feature = "program")]
+#![cfg(all(feature = "program", target_os = "linux"))]
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,

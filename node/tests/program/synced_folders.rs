@@ -228,6 +228,31 @@ fn a_file_that_is_replaced_during_its_transfer_is_given_up() {
 }
 
 #[test]
+fn an_edit_with_the_old_date_outlasts_a_running_transfer() {
+    let mut desks = Desk::two();
+    desks[0].write("film", "first");
+    until_equal("the first version arrives", &desks, &["film"]);
+    desks[1].restart_with("files_fetch_kib_per_second = 256");
+    // No watcher reports a write through a link outside of the folder.
+    let link = desks[1].site.root.path().join("link");
+    fs::hard_link(Path::new(desks[1].path()).join("film"), &link).unwrap();
+    desks[1]
+        .site
+        .ok(&["folder", "status", desks[1].path(), "--wait", "60s"]);
+    desks[0].write("film", vec![7; 3_000_000]);
+    eventually("the transfer begins", || {
+        let left = desks[1].status()["left_bytes"].as_u64()?;
+        (1..3_000_000).contains(&left).then_some(())
+    });
+    let date = fs::metadata(&link).unwrap().modified().unwrap();
+    fs::write(&link, "other").unwrap();
+    fs::File::open(&link).unwrap().set_modified(date).unwrap();
+    eventually("both versions stay", || {
+        (desks[0].tree().len() == 2).then_some(())
+    });
+}
+
+#[test]
 fn a_node_that_has_just_started_knows_its_folders() {
     let mut desk = Desk::new(Site::founded("ann"), &[]);
     desk.site.stop();

@@ -17,7 +17,11 @@ fn a_name_stands_for_one_type_in_a_crate() {
     for (folder, _) in LAYERS {
         for (path, text) in sources(&root().join(folder).join("src")) {
             for name in text.lines().filter_map(defined_type) {
-                let found = found.entry((folder.to_owned(), name.to_owned()));
+                // A build contains only one system.
+                let system = ["macos", "windows"]
+                    .into_iter()
+                    .find(|it| path.parent().unwrap().ends_with(it));
+                let found = found.entry((system.unwrap_or(folder).to_owned(), name.to_owned()));
                 found.or_default().insert(path.clone());
             }
         }
@@ -42,13 +46,24 @@ fn modules_of_the_node_lead_in_one_direction() {
 
 #[test]
 fn platform_calls_have_one_home() {
-    // These files treat names as bytes, or supervise commands, in ways that only Unix has.
-    let of_unix = "hints trash files_get files_put output_file synced_folder child keeper saga_run";
-    let calls = ["rustix", "std::os::", "fs4::", "\"/proc", "\"/sys"];
+    let calls = [
+        "rustix",
+        "std::os::",
+        "::unix::",
+        "fs4::",
+        "\"/proc",
+        "\"/sys",
+        "\"/dev/",
+        "\"/etc/",
+        "(unix",
+        "(windows",
+        "target_os",
+    ];
     for (folder, _) in LAYERS {
         for (path, code) in sources(&root().join(folder).join("src")) {
-            let name = path.file_stem().unwrap();
-            let may = module_of(&path) == "platform" || of_unix.split(' ').any(|it| it == name);
+            let code = code.trim_end().trim_end_matches("#[cfg(unix)]");
+            // The program chooses its allocator.
+            let may = module_of(&path) == "platform" || path.ends_with("node/src/main.rs");
             let call = calls.iter().find(|call| !may && code.contains(**call));
             assert_eq!(call, None, "{path:?}: move it to node/base/src/platform");
         }

@@ -59,7 +59,7 @@ pub enum KeyFile {
     },
     /// All users of the machine can read the file. The key was not loaded; run `chmod 600` on the
     /// file.
-    #[error("{path}: other users can read this key (mode {mode:o}). Run `chmod 600 {path}`")]
+    #[error("{path}: other users can read this key (mode {mode:o}). Run `{}`", crate::platform::how_to_protect(.path))]
     Exposed {
         /// The file.
         path: PathBuf,
@@ -211,15 +211,13 @@ pub fn random<const N: usize>() -> Result<Zeroizing<[u8; N]>, NoEntropy> {
 }
 
 fn refuse_exposed(file: &File, path: &Path) -> Result<(), KeyFile> {
-    let metadata = file.metadata().map_err(|source| KeyFile::Io {
+    let exposed = crate::platform::exposed_mode(file).map_err(|source| KeyFile::Io {
         path: path.into(),
         source,
     })?;
-    match crate::platform::mode_of(&metadata) {
-        // Permissions of the group are the owner's decision. Kubernetes sets them on volumes for
-        // the group that it assigns to the process.
-        mode if mode & 0o007 == 0 => Ok(()),
-        mode => Err(KeyFile::Exposed {
+    match exposed {
+        None => Ok(()),
+        Some(mode) => Err(KeyFile::Exposed {
             path: path.into(),
             mode,
         }),

@@ -5,19 +5,19 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use meshwork_folder::{FileMode, FolderPath};
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, Timespec, Timestamps, UTIME_NOW};
-use rustix::io::Errno;
+use meshwork_folder::FolderPath;
+
+use super::system::{self, OpenDirectory, is_absent};
 
 /// A folder, through which the files below it are reached.
 #[derive(Debug)]
 pub struct Beneath {
-    root: OwnedFd,
+    root: OpenDirectory,
     path: PathBuf,
-    device: Stat,
+    /// The device and the inode of the folder.
+    number: (u64, u64),
 }
 
 /// An entry of a folder.
@@ -31,7 +31,9 @@ pub struct DiskEntry {
     /// When the file was last renamed, or got other properties.
     pub changed_ns: i64,
     pub inode: u64,
-    pub mode: Mode,
+    /// Whether only the owner has access.
+    pub is_private: bool,
+    pub is_executable: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,55 +45,27 @@ pub enum EntryType {
     Special,
 }
 
-/// The permissions of all users except the owner.
-const SHARED: Mode = Mode::RWXG.union(Mode::RWXO);
-/// The bits that make a file a program.
-const EXECUTABLE: Mode = Mode::XUSR.union(Mode::XGRP).union(Mode::XOTH);
-const READABLE: Mode = Mode::RUSR.union(Mode::RGRP).union(Mode::ROTH);
+/// The purpose for which a file is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileUse {
+    Read,
+    Write,
+    Create,
+}
 
-impl DiskEntry {
-    /// Returns the entry of an open file.
-    pub fn of_file(file: &File) -> io::Result<Self> {
-        Ok(Self::of(&rustix::fs::fstat(file)?))
-    }
-
-    fn of(found: &Stat) -> Self {
-        Self {
-            kind: match FileType::from_raw_mode(found.st_mode) {
-                FileType::RegularFile => EntryType::File,
-                FileType::Directory => EntryType::Directory,
-                FileType::Symlink => EntryType::Symlink,
-                FileType::Fifo
-                | FileType::Socket
-                | FileType::CharacterDevice
-                | FileType::BlockDevice
-                | FileType::Unknown => EntryType::Special,
-            },
-            bytes: u64::try_from(found.st_size).unwrap_or_default(),
-            modified_ns: nanoseconds(found.st_mtime, found.st_mtime_nsec),
-            accessed_ns: nanoseconds(found.st_atime, found.st_atime_nsec),
-            changed_ns: nanoseconds(found.st_ctime, found.st_ctime_nsec),
-            inode: found.st_ino,
-            mode: Mode::from_raw_mode(found.st_mode),
-        }
-    }
-
-    /// Whether only the owner has access.
-    pub fn is_private(&self) -> bool {
-        !self.mode.intersects(SHARED)
-    }
-
-    pub fn is_executable(&self) -> bool {
-        self.mode.intersects(EXECUTABLE)
+impl OpenDirectory {
+    /// Returns the names in the directory.
+    pub fn names(&self) -> io::Result<Vec<Vec<u8>>> {
+        self.each_name()?.collect()
     }
 }
 
 impl Beneath {
     /// Opens a folder, which must not be a link itself.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let root = rustix::fs::open(path, FOLDER, Mode::empty())?;
+        let root = OpenDirectory::open(path)?;
         Ok(Self {
-            device: rustix::fs::fstat(&root)?,
+            number: root.number()?,
             root,
             path: path.to_path_buf(),
         })
@@ -105,85 +79,47 @@ impl Beneath {
     /// Whether the path of the folder still leads to the same folder. It does not if its disk was
     /// unmounted.
     pub fn is_in_place(&self) -> bool {
-        let found = rustix::fs::lstat(&self.path);
-        found.is_ok_and(|found| {
-            (found.st_dev, found.st_ino) == (self.device.st_dev, self.device.st_ino)
-        })
+        Self::open(&self.path).is_ok_and(|found| found.number == self.number)
     }
 
     /// Opens a folder, or the whole one. It must be on the same disk.
-    pub fn folder(&self, path: Option<&FolderPath>) -> io::Result<OwnedFd> {
+    pub fn folder(&self, path: Option<&FolderPath>) -> io::Result<OpenDirectory> {
         let mut parts = path.into_iter().flat_map(FolderPath::parts);
-        let first = parts.next().unwrap_or(b".");
-        let mut folder = rustix::fs::openat(&self.root, first, FOLDER, Mode::empty())?;
-        for part in parts {
-            folder = rustix::fs::openat(&folder, part, FOLDER, Mode::empty())?;
-        }
-        match rustix::fs::fstat(&folder)?.st_dev == self.device.st_dev {
+        let first = parts
+            .next()
+            .map_or_else(|| self.root.reopen(), |it| self.root.enter(it))?;
+        let folder = parts.try_fold(first, |folder, part| folder.enter(part))?;
+        match folder.number()?.0 == self.number.0 {
             true => Ok(folder),
-            false => Err(Errno::XDEV.into()),
+            false => Err(io::ErrorKind::CrossesDevices.into()),
         }
     }
 
     /// Whether the files on this disk keep their numbers. On disks without numbers, the system
     /// invents new ones at any time.
     pub fn has_lasting_numbers(&self) -> bool {
-        #[cfg(target_os = "linux")]
-        if let Ok(found) = rustix::fs::fstatfs(&self.root) {
-            return !u32::try_from(found.f_type).is_ok_and(|kind| INVENTS_NUMBERS.contains(&kind));
-        }
-        true
+        system::has_lasting_numbers(&self.root)
     }
 
     /// Whether other machines or programs can change files without a report by this system.
     pub fn is_remote(&self) -> bool {
-        #[cfg(target_os = "linux")]
-        if let Ok(found) = rustix::fs::fstatfs(&self.root) {
-            return u32::try_from(found.f_type).is_ok_and(|kind| REMOTE.contains(&kind));
-        }
-        false
+        system::is_remote(&self.root)
     }
 
     /// Returns the free bytes of the disk, and its size.
     pub fn space(&self) -> io::Result<(u64, u64)> {
-        let found = rustix::fs::fstatvfs(&self.root)?;
-        Ok((
-            found.f_bavail.saturating_mul(found.f_frsize),
-            found.f_blocks.saturating_mul(found.f_frsize),
-        ))
+        let found = fs4::statvfs(&self.path)?;
+        Ok((found.available_space(), found.total_space()))
     }
 
-    fn parent(&self, path: &FolderPath) -> io::Result<OwnedFd> {
+    fn parent(&self, path: &FolderPath) -> io::Result<OpenDirectory> {
         self.folder(path.parent().as_ref())
-    }
-
-    /// Returns the names in a folder.
-    pub fn names(&self, folder: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
-        self.names_in(folder)?.collect()
-    }
-
-    /// The same, one by one.
-    pub fn names_in(
-        &self,
-        folder: impl AsFd,
-    ) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
-        let names = Dir::read_from(folder)?.map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
-        Ok(names.filter(|name: &io::Result<Vec<u8>>| !matches!(name.as_deref(), Ok(b"." | b".."))))
-    }
-
-    /// Returns an entry of an open folder, or `None` if it does not exist.
-    pub fn entry_in(&self, folder: impl AsFd, name: &[u8]) -> io::Result<Option<DiskEntry>> {
-        match rustix::fs::statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(found) => Ok(Some(DiskEntry::of(&found))),
-            Err(Errno::NOENT) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
     }
 
     /// Returns the entry at a path, or `None` if it does not exist.
     pub fn entry(&self, path: &FolderPath) -> io::Result<Option<DiskEntry>> {
         match self.parent(path) {
-            Ok(parent) => self.entry_in(parent, path.file_name()),
+            Ok(parent) => parent.entry(path.file_name()),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(error),
         }
@@ -191,29 +127,20 @@ impl Beneath {
 
     /// Opens a file for reading.
     pub fn open_file(&self, path: &FolderPath) -> io::Result<File> {
-        // Without `NONBLOCK`, this would wait for the other end of a pipe.
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let parent = self.parent(path)?;
-        let file = rustix::fs::openat(parent, path.file_name(), flags, Mode::empty())?;
-        Ok(File::from(file))
+        self.parent(path)?
+            .open_file(path.file_name(), FileUse::Read)
     }
 
     /// Opens a file for reading and writing.
     pub fn open_to_write(&self, path: &FolderPath) -> io::Result<File> {
-        let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let parent = self.parent(path)?;
-        let file = rustix::fs::openat(parent, path.file_name(), flags, Mode::empty())?;
-        Ok(File::from(file))
+        self.parent(path)?
+            .open_file(path.file_name(), FileUse::Write)
     }
 
     /// Creates a new file with the usual permissions of the user.
     pub fn create_file(&self, path: &FolderPath) -> io::Result<File> {
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
-        let mode = Mode::from_raw_mode(0o666);
-        let parent = self.parent(path)?;
-        let flags = flags | OFlags::CLOEXEC;
-        let file = rustix::fs::openat(parent, path.file_name(), flags, mode)?;
-        Ok(File::from(file))
+        self.parent(path)?
+            .open_file(path.file_name(), FileUse::Create)
     }
 
     /// Creates a file in the place of one that an earlier run has left.
@@ -229,7 +156,7 @@ impl Beneath {
     pub fn sync_name(&self, path: &FolderPath) -> io::Result<()> {
         match (self.parent(path), path.parent()) {
             (Err(error), Some(folder)) if is_absent(&error) => self.sync_name(&folder),
-            (opened, _) => Ok(rustix::fs::fsync(opened?)?),
+            (opened, _) => opened?.flush(),
         }
     }
 
@@ -240,11 +167,10 @@ impl Beneath {
         };
         let mut folder = self.folder(None)?;
         for part in parent.parts() {
-            match rustix::fs::mkdirat(&folder, part, Mode::from_raw_mode(0o777)) {
-                Ok(()) | Err(Errno::EXIST) => {}
-                Err(error) => return Err(error.into()),
+            match folder.create_directory(part) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                Ok(()) | Err(_) => folder = folder.enter(part)?,
             }
-            folder = rustix::fs::openat(&folder, part, FOLDER, Mode::empty())?;
         }
         Ok(())
     }
@@ -252,28 +178,14 @@ impl Beneath {
     /// Moves a file to a free place.
     pub fn rename_new(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
         let (old, new) = (self.parent(from)?, self.parent(to)?);
-        let (from, to) = (from.file_name(), to.file_name());
-        let renamed = rename_with(&old, from, (&new, to), Renaming::New);
-        if !renamed.is_err_and(lacks_support) {
-            return Ok(renamed?);
-        }
-        match rustix::fs::linkat(&old, from, &new, to, AtFlags::empty()) {
-            Ok(()) => Ok(rustix::fs::unlinkat(&old, from, AtFlags::empty())?),
-            Err(Errno::EXIST) => Err(Errno::EXIST.into()),
-            // The file system has no links either, so another program could create the file at this
-            // moment.
-            Err(_) if self.entry_in(&new, to)?.is_none() => {
-                Ok(rustix::fs::renameat(&old, from, &new, to)?)
-            }
-            Err(_) => Err(Errno::EXIST.into()),
-        }
+        old.rename_new(from.file_name(), &new, to.file_name())
     }
 
     /// Moves a synced file to its final path, durably, and replaces the one there.
     pub fn replace_file(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
         let (old, new) = (self.parent(from)?, self.parent(to)?);
-        rustix::fs::renameat(&old, from.file_name(), &new, to.file_name())?;
-        Ok(rustix::fs::fsync(new)?)
+        old.replace(from.file_name(), &new, to.file_name())?;
+        new.flush()
     }
 
     /// Exchanges two files in one moment. Where the file system cannot do this, the other file is
@@ -285,10 +197,8 @@ impl Beneath {
         spare: impl FnOnce() -> io::Result<FolderPath>,
     ) -> io::Result<()> {
         let (first, second) = (self.parent(one)?, self.parent(other)?);
-        let place = (&second, other.file_name());
-        let renamed = rename_with(&first, one.file_name(), place, Renaming::Exchange);
-        if !renamed.is_err_and(lacks_support) {
-            return Ok(renamed?);
+        if first.exchange(one.file_name(), &second, other.file_name())? {
+            return Ok(());
         }
         let spare = spare()?;
         self.rename_new(other, &spare)?;
@@ -300,30 +210,33 @@ impl Beneath {
     }
 
     pub fn remove_file(&self, path: &FolderPath) -> io::Result<()> {
-        let parent = self.parent(path)?;
-        Ok(rustix::fs::unlinkat(
-            parent,
-            path.file_name(),
-            AtFlags::empty(),
-        )?)
+        self.parent(path)?.remove_file(path.file_name())
     }
 
-    /// Lets only the user of the node look into a folder, if the disk has permissions.
-    pub fn make_private(&self, folder: &FolderPath) -> io::Result<()> {
-        let opened = self.folder(Some(folder))?;
-        match rustix::fs::fchmod(opened, Mode::RWXU) {
-            Err(error) if error != Errno::PERM && !lacks_support(error) => Err(error.into()),
-            Ok(()) | Err(_) => Ok(()),
+    /// Gives a new file the permissions of the file that it will replace, if that still exists.
+    pub fn copy_permissions(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
+        if self.entry(from)?.is_none() {
+            return Ok(());
         }
+        let (old, new) = (self.parent(from)?, self.parent(to)?);
+        old.copy_permissions(from.file_name(), &new, to.file_name())
+    }
+
+    /// Keeps other users away from the files that move into a folder.
+    pub fn make_private(&self, folder: &FolderPath) -> io::Result<()> {
+        self.folder(Some(folder))?.conceal()
     }
 
     /// Removes an empty folder. Returns `false` if it is not empty, or not a folder.
     pub fn remove_folder(&self, path: &FolderPath) -> io::Result<bool> {
-        let parent = self.parent(path)?;
-        match rustix::fs::unlinkat(parent, path.file_name(), AtFlags::REMOVEDIR) {
-            Ok(()) => Ok(true),
-            Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOTDIR) => Ok(false),
-            Err(error) => Err(error.into()),
+        use io::ErrorKind::{AlreadyExists, DirectoryNotEmpty, NotADirectory};
+        match self.parent(path)?.remove_directory(path.file_name()) {
+            Err(error)
+                if [DirectoryNotEmpty, AlreadyExists, NotADirectory].contains(&error.kind()) =>
+            {
+                Ok(false)
+            }
+            removed => removed.map(|()| true),
         }
     }
 
@@ -339,128 +252,9 @@ impl Beneath {
     }
 }
 
-/// The file systems whose files have no lasting numbers: FAT, exFAT, and most of those that run in
-/// a program.
-#[cfg(target_os = "linux")]
-const INVENTS_NUMBERS: [u32; 3] = [0x4d44, 0x2011_bab0, 0x6573_5546];
-
-/// NFS, SMB (three numbers), 9p, FUSE, Ceph, AFS and the shared folders of VirtualBox.
-#[cfg(target_os = "linux")]
-const REMOTE: [u32; 9] = [
-    0x6969,
-    0x517b,
-    0xff53_4d42,
-    0xfe53_4d42,
-    0x0102_1997,
-    0x6573_5546,
-    0x00c3_6400,
-    0x6b41_4653,
-    0x786f_4256,
-];
-
-/// The flags with which folders are opened.
-const FOLDER: OFlags = OFlags::RDONLY
-    .union(OFlags::DIRECTORY)
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::CLOEXEC);
-
-/// Gives an open file the permissions of another one, without the right to run it as its owner.
-pub fn set_permissions(file: &File, mode: Mode) -> io::Result<()> {
-    let mode = mode & (Mode::RWXU | Mode::RWXG | Mode::RWXO);
-    Ok(rustix::fs::fchmod(file, mode)?)
-}
-
-/// Takes all permissions for an open file or folder from users other than its owner.
-pub fn set_private(file: &File) -> io::Result<()> {
-    let found = DiskEntry::of_file(file)?;
-    match found.is_private() {
-        true => Ok(()),
-        false => Ok(rustix::fs::fchmod(file, found.mode - SHARED)?),
-    }
-}
-
-/// Makes an open file a program for all users that may read it, or an ordinary file.
-pub fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {
-    let found = Mode::from_raw_mode(rustix::fs::fstat(file)?.st_mode);
-    let mode = match mode {
-        FileMode::Program => {
-            let readers = (found & READABLE).as_raw_mode() >> 2;
-            found | Mode::from_raw_mode(readers)
-        }
-        FileMode::Plain => found - EXECUTABLE,
-    };
-    if mode == found {
-        return Ok(());
-    }
-    Ok(rustix::fs::fchmod(file, mode)?)
-}
-
-/// Changes the time of an open file, and returns the time of its disk in nanoseconds since 1970. A
-/// disk in another machine has a clock of its own.
-pub fn disk_time(file: &File) -> io::Result<i64> {
-    let now = Timespec {
-        tv_sec: 0,
-        tv_nsec: UTIME_NOW,
-    };
-    let times = Timestamps {
-        last_access: now,
-        last_modification: now,
-    };
-    rustix::fs::futimens(file, &times)?;
-    Ok(DiskEntry::of_file(file)?.modified_ns)
-}
-
-/// Whether an error says that a file, or a folder above it, does not exist.
-pub fn is_absent(error: &io::Error) -> bool {
-    let absent = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP];
-    let number = error.raw_os_error();
-    absent
-        .iter()
-        .any(|absent| Some(absent.raw_os_error()) == number)
-}
-
-fn lacks_support(error: Errno) -> bool {
-    [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP].contains(&error)
-}
-
-/// The way in which a file gets another name.
-#[derive(Clone, Copy, Debug)]
-enum Renaming {
-    /// Nothing has the name yet.
-    New,
-    /// The file exchanges its name with another one.
-    Exchange,
-}
-
-#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
-fn rename_with(
-    old: &OwnedFd,
-    from: &[u8],
-    (new, to): (&OwnedFd, &[u8]),
-    renaming: Renaming,
-) -> Result<(), Errno> {
-    use rustix::fs::RenameFlags;
-    let flags = match renaming {
-        Renaming::New => RenameFlags::NOREPLACE,
-        Renaming::Exchange => RenameFlags::EXCHANGE,
-    };
-    rustix::fs::renameat_with(old, from, new, to, flags)
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-fn rename_with(_: &OwnedFd, _: &[u8], _: (&OwnedFd, &[u8]), _: Renaming) -> Result<(), Errno> {
-    Err(Errno::NOSYS)
-}
-
-fn nanoseconds(seconds: impl Into<i128>, rest: impl Into<i128>) -> i64 {
-    let all = seconds.into() * 1_000_000_000 + rest.into();
-    i64::try_from(all).unwrap_or(i64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -469,7 +263,9 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn no_link_leads_out_of_the_folder() {
+        use std::os::unix::fs::symlink;
         let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(outside.path().join("secret"), "1").unwrap();
         symlink(outside.path(), inside.path().join("link")).unwrap();
@@ -514,7 +310,7 @@ mod tests {
         folder.remove_empty_parents(&path("a/b/one"), |_| false);
         assert!(!root.path().join("a").exists());
         assert!(folder.create_file(&path("two")).is_err());
-        let names = folder.names(folder.folder(None).unwrap()).unwrap();
+        let names = folder.folder(None).unwrap().names().unwrap();
         assert_eq!(names.len(), 2);
     }
 
@@ -523,18 +319,5 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = Beneath::open(root.path()).unwrap();
         folder.sync_name(&path("removed/folders/file")).unwrap();
-    }
-
-    #[test]
-    fn a_program_can_be_run_by_its_readers() {
-        let root = tempfile::tempdir().unwrap();
-        let folder = Beneath::open(root.path()).unwrap();
-        let file = folder.create_file(&path("run.sh")).unwrap();
-        rustix::fs::fchmod(&file, Mode::from_raw_mode(0o640)).unwrap();
-        let mode = || folder.entry(&path("run.sh")).unwrap().unwrap().mode;
-        set_executable(&file, FileMode::Program).unwrap();
-        assert_eq!(mode(), Mode::from_raw_mode(0o750));
-        set_executable(&file, FileMode::Plain).unwrap();
-        assert_eq!(mode(), Mode::from_raw_mode(0o640));
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Adds an explanation to an error about the file or folder `path` if permission was denied: its
 /// owner, and a command that solves the problem.
@@ -15,7 +15,7 @@ pub fn explained(path: &Path, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::PermissionDenied || error.raw_os_error().is_none() {
         return error;
     }
-    io::Error::new(error.kind(), explain(path))
+    io::Error::new(error.kind(), super::system::explain_denial(path))
 }
 
 /// Finds the first file or folder under `folder` that this process may not use, and returns the
@@ -47,72 +47,6 @@ pub fn within(folder: &Path) -> Option<io::Error> {
 fn denied(path: &Path, error: io::Error) -> Option<io::Error> {
     let denied = error.kind() == io::ErrorKind::PermissionDenied;
     denied.then(|| explained(path, error))
-}
-
-#[cfg(unix)]
-fn explain(path: &Path) -> String {
-    use std::os::unix::fs::MetadataExt;
-
-    let me = rustix::process::geteuid().as_raw();
-    // If the path does not exist or its metadata cannot be read, a folder above it denies the
-    // access.
-    let seen = path
-        .ancestors()
-        .filter(|path| !path.as_os_str().is_empty())
-        .find_map(|path| Some((path, fs::metadata(path).ok()?)));
-    let Some((barrier, metadata)) = seen else {
-        return format!("permission denied: {}", path.display());
-    };
-    let (shown, owner) = (barrier.display(), metadata.uid());
-    let mode = metadata.mode() & 0o7777;
-    if me == 0 {
-        return format!(
-            "permission denied: {shown}, although this program runs as root: a security module or the network file system refuses it"
-        );
-    }
-    if owner == me {
-        return format!(
-            "permission denied: {shown} is your own, with mode {mode:04o}: `chmod -R u+rwX {}` lets you use it",
-            home_of(barrier).display()
-        );
-    }
-    format!(
-        "permission denied: {shown} belongs to {}, and this program runs as {}: \
-         `sudo chown -R {me} {}` gives it to you, or run this as its owner",
-        name(owner),
-        name(me),
-        home_of(barrier).display()
-    )
-}
-
-#[cfg(not(unix))]
-fn explain(path: &Path) -> String {
-    format!("permission denied: {}", path.display())
-}
-
-/// Returns the data folder that contains the file, because usually the owner of the whole folder
-/// has changed. A file outside of a data folder is returned itself.
-#[cfg(unix)]
-fn home_of(path: &Path) -> PathBuf {
-    let home = path
-        .ancestors()
-        .find(|folder| folder.join("format").exists() && folder.join("store").exists());
-    home.unwrap_or(path).to_path_buf()
-}
-
-#[cfg(unix)]
-fn name(user: u32) -> String {
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let found = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        let id = fields.nth(1)?.parse::<u32>().ok()?;
-        (id == user).then_some(name)
-    });
-    found.map_or_else(
-        || format!("user {user}"),
-        |name| format!("{name} (user {user})"),
-    )
 }
 
 /// Maximum number of files that are checked.

@@ -1,30 +1,73 @@
 //! The calls that differ between operating systems: files, processes, clocks and sockets.
 //!
-//! The recipe "Add a platform call" in `docs/recipes.md` has the rules.
+//! The folders `linux`, `macos` and `windows` each provide the items that this file takes from
+//! `system`. `docs/platforms.md` lists the differences that remain for users.
 
 #[cfg(feature = "folders")]
 mod beneath;
 mod blocking;
 mod denied;
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+mod desktop;
 #[cfg(feature = "folders")]
 mod flush;
-mod machine;
-mod metadata;
-mod network;
-mod positioned;
-mod process;
-mod write_file;
 #[cfg(feature = "folders")]
-mod writers;
+mod names;
+#[cfg(feature = "program")]
+mod service;
+mod sockets;
+#[cfg(unix)]
+mod unix;
+mod write_file;
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+#[path = "linux/mod.rs"]
+mod system;
+#[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
+#[path = "macos/mod.rs"]
+mod system;
+#[cfg(windows)]
+#[path = "windows/mod.rs"]
+mod system;
 
 pub use blocking::*;
 pub use denied::*;
 pub use fs4::available_space;
-pub use machine::*;
-pub use metadata::*;
-pub use network::*;
-pub use positioned::*;
-pub use process::*;
+pub use sockets::*;
 pub use write_file::*;
+
+// The machine, its processes and its network.
+pub use system::{
+    awake_time, cpu_seconds, default_gateway, descriptor_limit, host_name, interface_of,
+    is_running, machine_id, memory_bytes, raise_descriptor_limit, resident_bytes, share_port,
+    uptime,
+};
+
+// Files.
+pub use system::{
+    CAN_UNCACHE, PID_FILE, allocated, birth_time, changed, create_private, create_with_mode,
+    distinct_name, exposed_mode, file_number, flush_file, how_to_protect, is_executable,
+    make_executable, open_to_flush, read_at, real_path, rename, retry_held, uncache, write_at,
+};
+
+// Synced folders.
 #[cfg(feature = "folders")]
-pub use {beneath::*, flush::*, writers::*};
+pub use {
+    beneath::*,
+    flush::*,
+    names::*,
+    system::{
+        HAS_CHANGE_TIMES, OpenDirectory, OpenWriters, disk_time, is_absent, set_executable,
+        set_private,
+    },
+};
+
+// The program.
+#[cfg(feature = "program")]
+pub use {
+    service::*,
+    system::{
+        DEFAULT_EDITOR, DESCRIPTOR_PATHS, STDOUT_PATHS, StopSignals, URL_OPENER, editor_command,
+        expand_wildcards, keeper, local_data_folder, shell_quoted, with_large_stack,
+    },
+};

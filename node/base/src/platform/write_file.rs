@@ -1,24 +1,23 @@
 //! Atomic writes of small files.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+
+use super::{allocated, create_private, flush_file, rename, system};
 
 /// Replaces the contents of the file at `path` by `bytes`, atomically and durably.
 ///
 /// After a crash, the file has either the old or the new contents.
 ///
 /// The function writes a temporary file beside `path`, syncs it, renames it, and syncs the folder.
-/// On Unix, only the owner may read the file. Do not call this for the same file from two processes
+/// Only the owner may read the file. Do not call this for the same file from two processes
 /// or threads at once.
 ///
 /// # Errors
 /// The file has its old contents. If the last sync failed, it may also have the new ones.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let beside = beside(path);
-    let mut file = create_private(&beside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    let beside = write_beside(path, bytes)?;
     rename_durably(&beside, path)
 }
 
@@ -29,27 +28,33 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// [`io::ErrorKind::AlreadyExists`] if the file exists, which leaves it unchanged. After any other
 /// error of the system, the file does not exist.
 pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let beside = beside(path);
-    let mut file = create_private(&beside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    let beside = write_beside(path, bytes)?;
     // A rename would replace a file that another process has created meanwhile, so a hard link is
     // used. Some file systems do not support links.
     let placed = match fs::hard_link(&beside, path) {
-        Ok(()) => fs::remove_file(&beside),
+        Ok(()) => system::retry_held(|| fs::remove_file(&beside)),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists || path.exists() => {
             fs::remove_file(&beside)?;
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        Err(_) => fs::rename(&beside, path),
+        Err(_) => rename(&beside, path),
     };
     placed?;
     path.parent().map_or(Ok(()), sync_folder)
 }
 
+/// Writes and closes the temporary file for `path`.
+fn write_beside(path: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
+    let beside = beside(path);
+    let mut file = create_private(&beside)?;
+    file.write_all(bytes)?;
+    flush_file(&file)?;
+    Ok(beside)
+}
+
 /// Moves a synced file to its final path, durably.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
+    rename(from, to)?;
     to.parent().map_or(Ok(()), sync_folder)
 }
 
@@ -60,17 +65,7 @@ pub fn beside(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Creates or truncates a file that only its owner may read.
-pub fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)
-}
-
-/// Makes the entries of a folder durable. Windows has no such call, so the function does nothing
-/// there.
+/// Makes the entries of a folder durable.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     // The parent of a relative file name is the empty path.
     let folder = if folder.as_os_str().is_empty() {
@@ -78,11 +73,16 @@ pub fn sync_folder(folder: &Path) -> io::Result<()> {
     } else {
         folder
     };
-    if cfg!(unix) {
-        File::open(folder)?.sync_all()
-    } else {
-        Ok(())
+    system::flush_folder(folder)
+}
+
+/// Creates a folder that only its owner may open, durably.
+pub fn create_private_folder(folder: &Path) -> io::Result<()> {
+    if folder.is_dir() {
+        return Ok(());
     }
+    system::create_private_folders(folder)?;
+    folder.parent().map_or(Ok(()), sync_folder)
 }
 
 /// Returns the disk space that the files of a folder and its subfolders use, in bytes.
@@ -96,18 +96,6 @@ pub fn folder_bytes(folder: &Path) -> u64 {
     bytes.sum()
 }
 
-/// Returns the disk space that a file uses, in bytes. It is less than the length of a sparse file.
-pub fn allocated(file: &fs::Metadata) -> u64 {
-    #[cfg(unix)]
-    {
-        std::os::unix::fs::MetadataExt::blocks(file) * 512
-    }
-    #[cfg(not(unix))]
-    {
-        file.len()
-    }
-}
-
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
@@ -117,7 +105,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let within = folder.path().join("within");
         fs::create_dir(&within).unwrap();
-        let file = File::create(within.join("journal")).unwrap();
+        let file = fs::File::create(within.join("journal")).unwrap();
         file.set_len(1 << 30).unwrap();
         fs::write(folder.path().join("table"), vec![7; 100_000]).unwrap();
         let bytes = folder_bytes(folder.path());

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use meshwork_base::platform::{
-    beside, blocking, explained, is_executable, make_executable, rename_durably,
+    beside, blocking, explained, flush_file, is_executable, make_executable, rename_durably,
 };
 
 use super::entry::FileRule;
@@ -93,7 +93,7 @@ fn finish(file: &File, part: &Path, path: &Path, info: &FileInfo) -> io::Result<
         make_executable(file)?;
     }
     file.set_times(FileTimes::new().set_modified(info.modified))?;
-    file.sync_all()?;
+    flush_file(file)?;
     rename_durably(part, path)
 }
 

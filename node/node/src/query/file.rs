@@ -553,8 +553,7 @@ fn commits_of_others(connection: &Connection) -> rusqlite::Result<i64> {
 }
 
 fn number_of(path: &Path) -> Option<(u64, u64)> {
-    let file = fs::metadata(path).ok()?;
-    Some(meshwork_base::platform::file_number(&file))
+    meshwork_base::platform::file_number(path).ok()
 }
 
 fn check_room(path: &Path) -> Result<(), FailView> {

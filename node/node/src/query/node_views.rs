@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
+use meshwork_base::platform::distinct_name;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -190,7 +191,7 @@ impl ViewKeeper {
     }
 
     fn begin(&self, namespace: &str, definition: ViewDefinition) -> RunningView {
-        let path = self.folder.join(format!("{namespace}{ENDING}"));
+        let path = self.folder.join(distinct_name(namespace) + ENDING);
         let view = Arc::new(LocalView::new(namespace.to_owned(), definition, path));
         let mut views = self.views.views.lock();
         views.insert(namespace.to_owned(), Arc::clone(&view));
@@ -280,7 +281,11 @@ fn views_in(folder: &Path) -> Vec<(String, PathBuf)> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let views = files.filter_map(|file| {
         let path = file.path();
-        let namespace = path.file_name()?.to_str()?.strip_suffix(ENDING)?.to_owned();
+        let namespace = path
+            .file_name()?
+            .to_str()?
+            .strip_suffix(ENDING)?
+            .replace('+', "");
         is_view(&path, &namespace).then_some((namespace, path))
     });
     views.collect()

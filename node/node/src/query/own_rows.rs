@@ -72,7 +72,9 @@ impl<'a> OwnRows<'a> {
                 let name = row.get_ref(0)?.as_bytes()?;
                 if name.starts_with(prefix) {
                     let facts @ [id, ..]: [i64; 3] = [row.get(1)?, row.get(2)?, row.get(3)?];
-                    digest.update(&name.len().to_le_bytes()).update(name);
+                    digest
+                        .update(&(name.len() as u64).to_le_bytes())
+                        .update(name);
                     digest.update(facts.map(i64::to_le_bytes).as_flattened());
                     ids.insert(id);
                 }

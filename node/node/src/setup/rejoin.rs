@@ -48,7 +48,7 @@ impl Former {
     /// Replaces the old key by the next one, which has a certificate.
     pub(super) fn take_next_key(folder: &Path) -> Result<(), SetUp> {
         let (next, path) = (folder.join(NEXT_KEY), folder.join(file::NODE_KEY));
-        match std::fs::rename(&next, &path) {
+        match meshwork_base::platform::rename(&next, &path) {
             Err(source) if next.exists() => Err(SetUp::Write { path, source }),
             // An earlier attempt has already replaced the key.
             Ok(()) | Err(_) => Ok(()),

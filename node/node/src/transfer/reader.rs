@@ -177,7 +177,7 @@ impl ContentReader {
                 content.copy_to(&target, groups)?;
                 if next % FLUSHED_GROUPS == 0 {
                     // The disk writes while the next parts arrive, and not only after the last one.
-                    target.sync_data()?;
+                    meshwork_base::platform::flush_file(&target)?;
                     // Two copies of a long file would displace all other files from the cache.
                     uncache(&target, next * GROUP_BYTES);
                     content.uncache(next * GROUP_BYTES);

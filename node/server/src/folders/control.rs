@@ -13,6 +13,7 @@ use meshwork_folder::{FolderAge, FolderPath};
 use serde::{Deserialize, Serialize};
 
 use super::problem::FolderFailure;
+use meshwork_base::platform::flush_file;
 
 /// The name of the hidden folder. It is never synced.
 const CONTROL: &str = ".meshwork";
@@ -78,7 +79,7 @@ impl SyncMarker {
         folder.make_private(&fixed(CONTROL))?;
         let mut file = folder.create_anew(&new)?;
         file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.sync_all()?;
+        flush_file(&file)?;
         folder.replace_file(&new, &fixed(MARKER))
     }
 
@@ -107,7 +108,7 @@ pub(super) fn lock(folder: &Beneath) -> Result<File, FolderFailure> {
     let path = fixed(LOCK);
     folder.create_parents(&path)?;
     let file = match folder.create_file(&path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => folder.open_file(&path),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => folder.open_to_write(&path),
         created => created,
     }?;
     match file.try_lock() {

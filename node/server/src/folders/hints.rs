@@ -1,7 +1,6 @@
 //! Hints of the system about changed files. They only say where to look: the scan decides.
 
 use std::collections::BTreeSet;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use tokio::time::Instant;
 
 use super::control::is_control;
 use super::state::ScannedPart;
+use meshwork_base::platform::{HAS_CHANGE_TIMES, mesh_path};
 
 /// The parts of a folder that have probably changed.
 #[derive(Debug)]
@@ -148,7 +148,7 @@ impl ChangeHints {
         let Ok(path) = path.strip_prefix(&self.path) else {
             return;
         };
-        let Ok(path) = FolderPath::new(path.as_os_str().as_bytes()) else {
+        let Some(path) = mesh_path(path) else {
             // This is the folder itself.
             hints.flat.insert(None);
             let is_move = matches!(
@@ -163,9 +163,10 @@ impl ChangeHints {
         }
         hints.flat.insert(path.parent());
         let is_content = matches!(kind, EventKind::Modify(ModifyKind::Data(_)));
-        if kind.is_access() {
+        // Windows reports no closing, and each write in this form.
+        if kind.is_access() || kind == EventKind::Modify(ModifyKind::Any) {
             let closed = &mut self.hinted.lock().closed;
-            if closed.len() < HINTS_MAX {
+            if closed.len() < HINTS_MAX || !HAS_CHANGE_TIMES {
                 closed.insert(path);
             }
         } else if !is_content {

@@ -7,7 +7,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::sync::Arc;
 
-use meshwork_base::platform::{DiskEntry, EntryType, is_absent, set_executable, set_private};
+use meshwork_base::platform::{
+    DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable, set_private,
+};
 use meshwork_crdt::CausalContext;
 use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath,
@@ -34,9 +36,7 @@ impl FolderHost for OpenFolder {
         if let Some(directory) = path.marked_directory() {
             return match self.folder.folder(Some(&directory)) {
                 Err(error) if is_absent(&error) => Ok(None),
-                opened => Ok(self
-                    .files()
-                    .marker(&directory, &self.folder.names(opened?)?)),
+                opened => Ok(self.files().marker(&directory, &opened?.names()?)),
             };
         }
         let found = self.folder.entry(path)?;
@@ -107,6 +107,7 @@ impl FolderHost for OpenFolder {
 
     fn replace(&self, mut staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
         self.check_unused(over)?;
+        self.check_content(over)?;
         staged
             .private
             .protect_directories(&self.folder, &over.path)?;
@@ -131,7 +132,13 @@ impl FolderHost for OpenFolder {
             if self.has_facts(&trashed, &staged.facts) {
                 self.discard(&trashed);
             }
-            return Err(error);
+            // An exchange of several renames can fail halfway. The gap is no deletion by the user.
+            let has_stayed =
+                error == SyncFailure::Changed || self.has_facts(&over.path, &over.facts);
+            return Err(match has_stayed {
+                true => error,
+                false => SyncFailure::Unflushed(error.to_string()),
+            });
         }
         self.flush_name(&trashed)?;
         self.flush_name(&over.path)?;
@@ -172,6 +179,9 @@ impl FolderHost for OpenFolder {
             if file.content != Some(content) {
                 return Err(SyncFailure::Changed);
             }
+        }
+        if removal == Removal::Trash {
+            self.check_content(file)?;
         }
         let _trash_turn = self.trash.enter(&self.folder);
         let turn = self.directories_turn.read();
@@ -295,7 +305,7 @@ impl OpenFolder {
         else {
             return Ok(());
         };
-        if self.writers.lock().has(&file.path, &entry) {
+        if self.writers.lock().has(&self.folder, &file.path, &entry) {
             return Err(SyncFailure::InUse);
         }
         match self
@@ -307,6 +317,20 @@ impl OpenFolder {
             true => Err(SyncFailure::Changed),
             false => Ok(()),
         }
+    }
+
+    /// Reads a file before it goes to the trash, if an edit can leave no trace on this system.
+    fn check_content(&self, file: &DiskFile) -> Result<(), SyncFailure> {
+        if HAS_CHANGE_TIMES || file.form != FileForm::Whole {
+            return Ok(());
+        }
+        let found = self.hash(&self.folder.open_file(&file.path)?, file)?;
+        let agreed = self.agreed(&file.path).map(|it| it.content);
+        if file.content.or(agreed) == Some(found) {
+            return Ok(());
+        }
+        self.state.lock().change_times.doubt(&file.path);
+        Err(SyncFailure::Changed)
     }
 
     /// Applies the private modes of a new version, and notes the change time of a file that a step has placed.
@@ -326,7 +350,12 @@ impl OpenFolder {
                     true => state.private_parts(&file.name),
                     false => PrivateParts::NONE,
                 },
-                state.records.placing.contains_key(&slot),
+                // After a refused replacement, the record is that of the old, unexamined file.
+                state
+                    .records
+                    .placing
+                    .get(&slot)
+                    .is_some_and(|placed| placed.content == file.content),
             )
         };
         let protected = private
@@ -359,10 +388,7 @@ impl OpenFolder {
 
     /// Empties a directory that has only ignored caches of file managers. Returns `None` otherwise.
     fn remove_desktop_caches(&self, directory: &FolderPath) -> Option<()> {
-        let names = self
-            .folder
-            .names_in(self.folder.folder(Some(directory)).ok()?)
-            .ok()?;
+        let names = self.folder.folder(Some(directory)).ok()?.each_name().ok()?;
         let caches = names.map(|name| {
             let path = trash::below(directory, &name.ok().filter(|it| is_of_desktop(it))?);
             self.ignore_rules().ignores(&path).then_some(path)

@@ -10,6 +10,7 @@ use meshwork_folder::{DiskRules, FolderRecord, FolderRecords};
 use super::control;
 use super::state::FolderState;
 use crate::folders::probe::ProbedDisk;
+use meshwork_base::platform::flush_file;
 
 /// The file with the records of a folder. Several threads append records, and wait together until
 /// they are durable.
@@ -98,7 +99,7 @@ impl RecordFile {
             let file = self.file.lock();
             (file.file.try_clone()?, file.appended)
         };
-        file.sync_data()?;
+        flush_file(&file)?;
         *durable = appended;
         Ok(())
     }
@@ -152,7 +153,7 @@ impl AppendedFile {
         }
         buffer.flush()?;
         drop(buffer);
-        file.sync_all()?;
+        flush_file(&file)?;
         folder.replace_file(&new, &path)?;
         Ok(Self {
             file,

@@ -62,6 +62,7 @@ use list::{FolderList, ListedFolder};
 use managed::ManagedFolder;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
+use meshwork_base::platform::real_path;
 use meshwork_folder::{FileForm, FolderPath};
 use meshwork_node::{Mesh, RequestError};
 use meshwork_sync::Prefix;
@@ -413,12 +414,12 @@ fn absolute(path: &Path) -> Result<PathBuf, FolderFailure> {
     if !path.is_absolute() || path.to_str().is_none() {
         return Err(not_a_path());
     }
-    if let Ok(path) = path.canonicalize() {
+    if let Ok(path) = real_path(path) {
         return Ok(path);
     }
     let parent = path.parent().ok_or_else(not_a_path)?;
     let name = path.file_name().ok_or_else(not_a_path)?;
-    match parent.canonicalize() {
+    match real_path(parent) {
         Ok(parent) => Ok(parent.join(name)),
         // The disk may not be mounted.
         Err(_) => Ok(path.to_path_buf()),
@@ -427,7 +428,7 @@ fn absolute(path: &Path) -> Result<PathBuf, FolderFailure> {
 
 fn data_folder(mesh: &Mesh) -> Result<PathBuf, FolderFailure> {
     let folder = mesh.running.folder.as_ref().ok_or(FolderFailure::Stopped)?;
-    Ok(folder.canonicalize()?)
+    Ok(real_path(folder)?)
 }
 
 async fn read_list(mesh: &Mesh) -> Result<FolderList, FolderFailure> {

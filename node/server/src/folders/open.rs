@@ -472,7 +472,7 @@ pub(super) fn id_of_dot(dot: Dot) -> VersionId {
 fn clean(folder: &Beneath) {
     let names = folder
         .folder(Some(&control::staging()))
-        .and_then(|staging| folder.names(staging));
+        .and_then(|staging| staging.names());
     for name in names.unwrap_or_default() {
         let name = String::from_utf8_lossy(&name);
         if let Err(error) = folder.remove_file(&control::probe(&name)) {

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use meshwork_base::platform::write_atomically;
@@ -73,10 +73,17 @@ impl PastVersions {
             return Ok(());
         }
         self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let mut file = File::options().append(true).create(true).open(&self.path)?;
+        // Windows does not shorten a file that is open for appending.
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&self.path)?;
         // A crash or a full disk may have left a part of a fingerprint.
         file.set_len(file.metadata()?.len() / 8 * 8)?;
+        file.seek(SeekFrom::End(0))?;
         file.write_all(self.unsaved.as_flattened())?;
+        drop(file);
         self.unsaved = Vec::new();
         if self.known.len() > FINGERPRINTS_MAX {
             let bytes = fs::read(&self.path)?;

@@ -24,9 +24,8 @@ impl PrivateParts {
     const FILE: Self = Self(1);
 
     pub(super) fn on_disk(folder: &Beneath, path: &FolderPath) -> Self {
-        let private = parts(path).filter(
-            |(_, part)| matches!(folder.entry(part), Ok(Some(found)) if found.is_private()),
-        );
+        let private = parts(path)
+            .filter(|(_, part)| matches!(folder.entry(part), Ok(Some(found)) if found.is_private));
         Self(private.map(|(bit, _)| bit).sum())
     }
 

@@ -52,7 +52,7 @@ impl ProbedDisk {
                 false => COARSE_TICK_NS,
             },
             has_numbers: folder.has_lasting_numbers(),
-            is_all_private: DiskEntry::of_file(&file)?.is_private(),
+            is_all_private: DiskEntry::of_file(&file)?.is_private,
         };
         if !probed.rules.is_restricted {
             folder.remove_file(&reserved)?;
@@ -67,7 +67,7 @@ impl ProbedDisk {
             bytes: file.bytes,
             modified_ns: file.modified_ns,
             inode: if self.has_numbers { file.inode } else { 0 },
-            executable: self.rules.has_modes && file.is_executable(),
+            executable: self.rules.has_modes && file.is_executable,
         }
     }
 }
@@ -75,7 +75,7 @@ impl ProbedDisk {
 fn has_modes(folder: &Beneath, path: &FolderPath, file: &File) -> bool {
     let stores = |mode| {
         let found = set_executable(file, mode).and_then(|()| folder.entry(path));
-        matches!(found, Ok(Some(found)) if found.is_executable() == (mode == FileMode::Program))
+        matches!(found, Ok(Some(found)) if found.is_executable == (mode == FileMode::Program))
     };
     stores(FileMode::Program) && stores(FileMode::Plain)
 }
@@ -99,7 +99,8 @@ mod tests {
         let probed = ProbedDisk::probe(&folder).unwrap();
         assert_eq!(ProbedDisk::probe(&folder).unwrap(), probed);
         let new = folder.folder(Some(&control::staging())).unwrap();
-        assert!(folder.names(new).unwrap().is_empty());
+        assert!(new.names().unwrap().is_empty());
+        assert_eq!(probed.rules.is_restricted, cfg!(windows));
         if cfg!(target_os = "linux") {
             assert!(probed.rules.has_modes && !probed.rules.ignores_case);
             assert_eq!(probed.tick_ns, TICK_NS);

@@ -137,6 +137,9 @@ impl From<io::Error> for SyncFailure {
             AlreadyExists, IsADirectory, NotADirectory, QuotaExceeded, StorageFull,
         };
         let kind = error.kind();
+        if kind == io::ErrorKind::ResourceBusy {
+            return Self::InUse;
+        }
         Self::Io(if [StorageFull, QuotaExceeded].contains(&kind) {
             "the disk of the folder is full".to_owned()
         } else if [AlreadyExists, IsADirectory, NotADirectory].contains(&kind) {

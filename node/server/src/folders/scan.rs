@@ -152,7 +152,7 @@ impl FolderScan<'_> {
             return Err(io::ErrorKind::Interrupted.into());
         }
         let opened = self.files.folder.folder(folder);
-        let read = opened.and_then(|opened| Ok((self.files.folder.names(&opened)?, opened)));
+        let read = opened.and_then(|opened| Ok((opened.names()?, opened)));
         let (names, opened) = match (read, folder) {
             (Ok(read), _) => read,
             // It was removed or replaced meanwhile.
@@ -183,7 +183,7 @@ impl FolderScan<'_> {
             .extend(folder.and_then(|folder| self.files.marker(folder, &names)));
         let mut below = Vec::new();
         for path in paths {
-            match self.files.folder.entry_in(&opened, path.file_name()) {
+            match opened.entry(path.file_name()) {
                 Ok(Some(entry)) => self.look_at(path, &entry, found, &mut below),
                 Ok(None) => {}
                 Err(_) => found.left_out.push((path, UNREADABLE)),
@@ -215,7 +215,7 @@ impl FolderScan<'_> {
             .is_unchecked(&path, entry);
         if is_doubted {
             found.doubted.insert(path.clone());
-            if entry.is_private() && disk.rules.has_modes && !disk.is_all_private {
+            if entry.is_private && disk.rules.has_modes && !disk.is_all_private {
                 found.made_private.push(path.clone());
             }
         }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meshwork_base::platform::{
-    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_permissions, set_private,
+    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_private,
 };
 use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderPath, NewFile};
 use meshwork_node::internals::files::time_of;
@@ -139,6 +139,9 @@ impl OpenFolder {
             Some(content) => self.fetch(content, &file, new).await?,
             None => file.write_all(text_of(&new.version.content).as_bytes())?,
         }
+        if let Some(over) = &new.over {
+            self.folder.copy_permissions(&over.path, &temporary.place)?;
+        }
         self.set_properties(&file, new)?;
         if private.has_file(&new.to) {
             set_private(&file)?;
@@ -230,11 +233,6 @@ impl OpenFolder {
 
     /// Gives a new file the time and the permissions of its version.
     fn set_properties(&self, file: &File, new: &NewFile) -> io::Result<()> {
-        if let Some(over) = &new.over
-            && let Some(old) = self.folder.entry(&over.path)?
-        {
-            set_permissions(file, old.mode)?;
-        }
         if self.disk.rules.has_modes && new.form == FileForm::Whole {
             let mode = match new.version.executable {
                 true => FileMode::Program,

@@ -4,9 +4,7 @@
 //! `2026-12-23`, `2026-12-23~1` and so on.
 
 use std::cmp::Reverse;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
@@ -17,6 +15,8 @@ use meshwork_base::wall_clock::{Date, now_s};
 use meshwork_folder::FolderPath;
 
 use super::control::{self, SyncMarker};
+use meshwork_base::platform::real_path;
+use meshwork_base::platform::{local_path, mesh_path};
 
 /// The time for which files stay in the trash.
 pub(super) const KEPT_FOR: Duration = Duration::from_hours(24 * 30);
@@ -60,7 +60,7 @@ impl FolderTrash {
     /// The system does not allow to read the folder.
     pub fn of(path: &Path) -> io::Result<Option<(Self, PathBuf)>> {
         for above in path.ancestors() {
-            let Ok(root) = above.canonicalize() else {
+            let Ok(root) = real_path(above) else {
                 continue;
             };
             let folder = match Beneath::open(&root) {
@@ -90,7 +90,7 @@ impl FolderTrash {
     /// # Errors
     /// [`AlreadyExists`](io::ErrorKind::AlreadyExists) if there is another file now.
     pub fn restore(&self, file: &TrashedFile) -> io::Result<()> {
-        let path = FolderPath::new(file.path.as_os_str().as_bytes()).map_err(io::Error::other)?;
+        let path = mesh_path(&file.path).ok_or(io::ErrorKind::InvalidFilename)?;
         self.0.create_parents(&path)?;
         self.0.rename_new(&file.place, &path)?;
         self.0.sync_name(&path)
@@ -263,7 +263,9 @@ fn list(folder: &Beneath) -> io::Result<Vec<TrashedFile>> {
                 }
                 let path = place.as_bytes().get(begin.as_bytes().len() + 1..);
                 found.push(TrashedFile {
-                    path: PathBuf::from(OsStr::from_bytes(path.unwrap_or_default())),
+                    path: path
+                        .and_then(|it| local_path(&FolderPath::new(it).ok()?))
+                        .unwrap_or_default(),
                     day: day.0.clone(),
                     bytes: entry.bytes,
                     number: day.1,
@@ -293,7 +295,7 @@ fn day_of(seconds: u64) -> String {
 /// Returns the folders of the trash with their days and numbers.
 fn days(folder: &Beneath) -> io::Result<Vec<(String, (String, usize))>> {
     let names = match folder.folder(Some(&control::trash())) {
-        Ok(trash) => folder.names(trash)?,
+        Ok(trash) => trash.names()?,
         Err(error) if is_absent(&error) => Vec::new(),
         Err(error) => return Err(error),
     };
@@ -334,7 +336,7 @@ fn remove_all(folder: &Beneath, place: &FolderPath) -> io::Result<()> {
 }
 
 fn entries(folder: &Beneath, place: &FolderPath) -> io::Result<Vec<FolderPath>> {
-    let names = folder.names(folder.folder(Some(place))?)?;
+    let names = folder.folder(Some(place))?.names()?;
     Ok(names.iter().map(|name| below(place, name)).collect())
 }
 

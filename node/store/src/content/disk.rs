@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use meshwork_base::platform::{
-    explained, read_at, rename_durably, uncache, write_at, write_atomically,
+    explained, read_at, rename_durably, retry_held, uncache, write_at, write_atomically,
 };
 
 /// The operations on files that contents need.
@@ -119,7 +119,7 @@ impl ContentDisk for MachineDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        match fs::remove_file(path) {
+        match retry_held(|| fs::remove_file(path)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }

@@ -77,8 +77,8 @@ impl UploadFiles {
     }
 
     fn remove(&self) -> io::Result<()> {
-        self.disk.remove(&self.hashes)?;
-        self.disk.remove(&self.data)
+        self.disk.remove(&self.data)?;
+        self.disk.remove(&self.hashes)
     }
 }
 
@@ -95,14 +95,15 @@ impl Drop for UploadFiles {
 impl NewContent {
     /// Opens the files of an upload, which have groups if it was begun before.
     pub(super) fn open(store: Arc<ContentStore>, files: UploadFiles) -> Result<Self, StoreContent> {
-        let data = files.disk.create(&files.data)?;
-        if !data.lock()? {
+        // On Windows, a lock on the data would refuse the first readers of the finished content.
+        let hashes = files.disk.create(&files.hashes)?;
+        if !hashes.lock()? {
             return Err(StoreContent::Busy);
         }
         let mut new = Self {
             store,
-            hashes: files.disk.create(&files.hashes)?,
-            data,
+            hashes,
+            data: files.disk.create(&files.data)?,
             tree: TreeBuilder::default(),
             bytes: 0,
             rest: Vec::new(),

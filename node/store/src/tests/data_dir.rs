@@ -213,6 +213,7 @@ fn a_crash_between_batch_and_marker_is_no_copy() {
 /// Creates the files and the record of release 0.1.0, which increments the generation by one and
 /// compares the change time of the witness.
 #[test]
+#[cfg(unix)]
 fn a_folder_of_the_first_release_is_here_also_after_chown() {
     use std::os::unix::fs::MetadataExt;
     let folder = tempfile::tempdir().unwrap();
@@ -300,7 +301,7 @@ fn a_journal_that_lost_acknowledged_batches_makes_a_copy() {
     assert_eq!(start(&config), Origin::Here);
     let journal = folder.path().join("store/fjall/0.jnl");
     let file = fs::File::options().write(true).open(&journal).unwrap();
-    std::os::unix::fs::FileExt::write_all_at(&file, &[0xee; 64], 8_000).unwrap();
+    meshwork_base::platform::write_at(&file, &[0xee; 64], 8_000).unwrap();
     let lost = Origin::Copied(CopySign::LostRecords);
     assert_eq!(start(&config), lost);
     assert_eq!(start(&config), Origin::Here);

@@ -1,5 +1,4 @@
 use std::fs::OpenOptions;
-use std::os::unix::fs::FileExt;
 
 use tempfile::TempDir;
 
@@ -149,7 +148,7 @@ fn a_deleted_or_damaged_file_is_created_again() {
     drop(file);
     test.open().close();
     let damaged = OpenOptions::new().write(true).open(test.path()).unwrap();
-    damaged.write_all_at(&[0xaa; 200], 0).unwrap();
+    meshwork_base::platform::write_at(&damaged, &[0xaa; 200], 0).unwrap();
     let file = test.open();
     assert_eq!(file.cursor(), None);
     assert!(test.names(ALL).is_empty());

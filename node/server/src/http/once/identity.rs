@@ -83,7 +83,7 @@ fn outcome_parameters(query: &str) -> String {
 fn hash(parts: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
-        hasher.update(&part.len().to_le_bytes());
+        hasher.update(&(part.len() as u64).to_le_bytes());
         hasher.update(part);
     }
     *hasher.finalize().as_bytes()

@@ -1,45 +1,36 @@
-//! The name, the clock and the resources of this machine.
+//! The identity and the memory of this machine.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
-use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit, setrlimit};
-
-/// Returns the name of this machine.
-pub fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into()
+/// Returns the id of this machine, if the system has one. The host name is not used because it
+/// can change. Containers have no machine id here, because theirs belongs to the image or changes
+/// with every start.
+pub fn machine_id() -> Option<String> {
+    let contained = ["/.dockerenv", "/run/.containerenv"]
+        .iter()
+        .any(|path| Path::new(path).exists())
+        || ["container", "KUBERNETES_SERVICE_HOST"]
+            .iter()
+            .any(|name| std::env::var_os(name).is_some());
+    if contained {
+        return None;
+    }
+    let id = fs::read_to_string("/etc/machine-id").ok()?;
+    let id = id.trim();
+    (!id.is_empty()).then(|| id.to_owned())
 }
 
-/// Reads a monotonic clock. On Linux, it also advances while the machine sleeps.
-#[cfg(target_os = "linux")]
-pub fn uptime() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
-}
+/// Whether [`uncache`] has an effect.
+pub const CAN_UNCACHE: bool = true;
 
-/// Reads a monotonic clock.
-#[cfg(not(target_os = "linux"))]
-pub fn uptime() -> Duration {
-    use std::sync::OnceLock;
-    use std::time::Instant;
-    static BEGAN: OnceLock<Instant> = OnceLock::new();
-    BEGAN.get_or_init(Instant::now).elapsed()
-}
-
-/// Returns the number of files and connections that this process may open.
-pub fn descriptor_limit() -> Option<u64> {
-    getrlimit(Resource::Nofile).current
-}
-
-/// Raises the limit of open files and connections to the maximum that the system allows. The
-/// initial limit is low, for programs that use `select`.
-pub fn raise_descriptor_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "the limit of open files could not be raised");
+/// Lets the system free the memory in which it caches the first bytes of a file. Bytes that are not
+/// flushed yet stay there.
+pub fn uncache(file: &File, bytes: u64) {
+    if let Some(bytes) = std::num::NonZeroU64::new(bytes)
+        && let Err(error) = rustix::fs::fadvise(file, 0, Some(bytes), rustix::fs::Advice::DontNeed)
+    {
+        tracing::trace!(%error, "a file stays in the cache of the system");
     }
 }
 

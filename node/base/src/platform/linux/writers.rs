@@ -1,7 +1,6 @@
 //! The files that local programs have open for writing.
 //!
-//! Linux lists them in `/proc`, for the programs that the user of the node may inspect. On other
-//! systems the list is empty.
+//! Linux lists them in `/proc`, for the programs that the user of the node may inspect.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -11,7 +10,7 @@ use std::time::Instant;
 
 use meshwork_folder::FolderPath;
 
-use super::beneath::{Beneath, DiskEntry};
+use crate::platform::{Beneath, DiskEntry};
 
 /// A recent list of the descriptors that are open for writing.
 #[derive(Debug, Default)]
@@ -26,7 +25,7 @@ const REUSED_FOR: u32 = 10;
 
 impl OpenWriters {
     /// Whether a program has a file open for writing.
-    pub fn has(&mut self, path: &FolderPath, entry: &DiskEntry) -> bool {
+    pub fn has(&mut self, _: &Beneath, path: &FolderPath, entry: &DiskEntry) -> bool {
         // A program in a container knows the file under another path, but with the same name.
         self.list().iter().any(|(descriptor, target)| {
             target.file_name().map(OsStrExt::as_bytes) == Some(path.file_name())

@@ -1,14 +1,9 @@
-//! The interfaces and routes of this machine, and options of sockets.
+//! The interfaces and routes of this machine.
 
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::time::Duration;
-
-use tokio::net::TcpStream;
 
 /// Returns the number of the interface with this address, or 0, which lets the system choose one.
 pub fn interface_of(address: Ipv6Addr) -> u32 {
-    // This file exists only on Linux.
     let interfaces = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     interface_in(&interfaces, address).unwrap_or(0)
 }
@@ -26,7 +21,6 @@ fn interface_in(interfaces: &str, address: Ipv6Addr) -> Option<u32> {
 
 /// Returns the default gateway of this machine.
 pub fn default_gateway() -> Option<Ipv4Addr> {
-    // This file exists only on Linux. On other systems, no router is asked.
     let routes = std::fs::read_to_string("/proc/net/route").ok()?;
     gateway_in(&routes)
 }
@@ -44,27 +38,6 @@ fn gateway_in(routes: &str) -> Option<Ipv4Addr> {
         (gateway != 0).then(|| (metric, Ipv4Addr::from(gateway.to_ne_bytes())))
     });
     defaults.min().map(|(_, gateway)| gateway)
-}
-
-/// Makes the system close a connection whose peer has been silent for this long. QUIC does this
-/// itself.
-pub fn notice_silence(stream: &TcpStream, idle: Duration) {
-    if let Err(error) = set_patience(stream, idle) {
-        tracing::debug!(%error, "the timeout of a connection could not be set: the loss of the peer is noticed late");
-    }
-}
-
-fn set_patience(socket: &TcpStream, idle: Duration) -> io::Result<()> {
-    use rustix::net::sockopt;
-    sockopt::set_socket_keepalive(socket, true)?;
-    sockopt::set_tcp_keepidle(socket, idle * 2 / 3)?;
-    sockopt::set_tcp_keepintvl(socket, idle / 9)?;
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    {
-        let millis = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(socket, millis)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,0 +1,159 @@
+//! Private files, by access control lists.
+
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io;
+use std::os::windows::fs::OpenOptionsExt;
+use std::path::Path;
+
+use windows_permissions::constants::SeObjectType::SE_FILE_OBJECT;
+use windows_permissions::constants::{AceType, SecurityInformation};
+use windows_permissions::{LocalBox, SecurityDescriptor, utilities, wrappers};
+use winsafe::co::FILE_SHARE;
+
+use super::files::{UNSUPPORTED, is_one_of, retry_held};
+
+/// The groups Everyone, Authenticated Users, Interactive and Users.
+const ALL_USERS: [&str; 4] = ["S-1-1-0", "S-1-5-11", "S-1-5-4", "S-1-5-32-545"];
+/// `FILE_READ_DATA`, `GENERIC_ALL` and `GENERIC_READ`.
+const READING: u32 = 0x9000_0001;
+
+/// Creates or truncates a file that only its owner may read. Close it before it is renamed.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    open_private(OpenOptions::new().create(true).truncate(true), path)
+}
+
+/// Creates a new file, which is private if the Unix mode says so.
+pub fn create_with_mode(path: &Path, mode: u32) -> io::Result<File> {
+    match mode & 0o077 {
+        0 => open_private(OpenOptions::new().create_new(true), path),
+        _ => File::create_new(path),
+    }
+}
+
+fn open_private(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    // No reader can open the file before it has its list.
+    let file = retry_held(|| {
+        options
+            .write(true)
+            .share_mode(FILE_SHARE::DELETE.raw())
+            .open(path)
+    })?;
+    protect(path, "")?;
+    Ok(file)
+}
+
+pub(crate) fn create_private_folders(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    protect(folder, "OICI")
+}
+
+/// Limits a file to this user, the system and administrators. `inheritance` has flags of SDDL.
+fn protect(path: &Path, inheritance: &str) -> io::Result<()> {
+    let user = utilities::current_process_sid()?.to_string();
+    let entries = [&user, "SY", "BA"].map(|it| format!("(A;{inheritance};FA;;;{it})"));
+    let list: LocalBox<SecurityDescriptor> = format!("D:P{}", entries.concat()).parse()?;
+    set_list(&fs::canonicalize(path)?, &list)
+}
+
+/// Sets the list of a file. Unless the list is protected, the system replaces its inherited entries
+/// by those of the present directory.
+fn set_list(path: &Path, list: &SecurityDescriptor) -> io::Result<()> {
+    let Some(text) = text_of(list)? else {
+        return Ok(());
+    };
+    let parts = SecurityInformation::Dacl
+        | match text.starts_with("D:P") {
+            true => SecurityInformation::ProtectedDacl,
+            false => SecurityInformation::UnprotectedDacl,
+        };
+    match wrappers::SetNamedSecurityInfo(path, SE_FILE_OBJECT, parts, None, None, list.dacl(), None)
+    {
+        Err(error) if is_one_of(&error, UNSUPPORTED) => Ok(()),
+        set => set,
+    }
+}
+
+/// Returns a list in SDDL, or `None` if the file has no list, as on FAT. `dacl` would panic then.
+fn text_of(list: &SecurityDescriptor) -> io::Result<Option<String>> {
+    let text = wrappers::ConvertSecurityDescriptorToStringSecurityDescriptor(
+        list,
+        SecurityInformation::Dacl,
+    )?;
+    Ok(text
+        .into_string()
+        .ok()
+        .filter(|it| it.starts_with("D:") && !it.contains("NO_ACCESS_CONTROL")))
+}
+
+/// Gives a file the list of another file, or its own list anew after a move.
+#[cfg(feature = "folders")]
+pub(super) fn copy_list(from: &Path, to: &Path) -> io::Result<()> {
+    match wrappers::GetNamedSecurityInfo(from, SE_FILE_OBJECT, SecurityInformation::Dacl) {
+        Err(error) if is_one_of(&error, UNSUPPORTED) => Ok(()),
+        list => set_list(to, &*list?),
+    }
+}
+
+/// Returns the equivalent Unix mode if all users may read a file.
+pub fn exposed_mode(file: &File) -> io::Result<Option<u32>> {
+    let found = match wrappers::GetSecurityInfo(file, SE_FILE_OBJECT, SecurityInformation::Dacl) {
+        Err(error) if is_one_of(&error, UNSUPPORTED) => return Ok(None),
+        found => found?,
+    };
+    let is_exposed = text_of(&found)?.is_none()
+        || found.dacl().is_none_or(|list| {
+            (0..list.len())
+                .filter_map(|at| list.get_ace(at))
+                .any(|entry| {
+                    entry.ace_type() == AceType::ACCESS_ALLOWED_ACE_TYPE
+                        && entry.mask().bits() & READING != 0
+                        && entry
+                            .sid()
+                            .is_some_and(|it| ALL_USERS.contains(&&*it.to_string()))
+                })
+        });
+    Ok(is_exposed.then_some(0o644))
+}
+
+/// Returns the command that makes a file private.
+pub fn how_to_protect(path: &Path) -> String {
+    let (path, groups) = (path.display(), ALL_USERS.join(" *"));
+    let user = winsafe::GetUserName().unwrap_or_default();
+    format!("icacls \"{path}\" /inheritance:r /grant:r \"{user}:F\" /remove:g *{groups}")
+}
+
+pub(crate) fn explain_denial(path: &Path) -> String {
+    let path = path.display();
+    format!(
+        "permission denied: {path} is read-only, in use, or not yours: `icacls \"{path}\"` lists its permissions"
+    )
+}
+
+/// Returns `false`, because files have no executable bit.
+pub const fn is_executable(_: &Metadata) -> bool {
+    false
+}
+
+/// Does nothing, because files have no executable bit.
+pub const fn make_executable(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_file_does_not_inherit_the_readers_of_its_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let list: LocalBox<SecurityDescriptor> = "D:P(A;OICI;FA;;;WD)".parse().unwrap();
+        set_list(folder.path(), &list).unwrap();
+        let exposed = |name: &str, mode| {
+            let path = folder.path().join(name);
+            create_with_mode(&path, mode).unwrap();
+            exposed_mode(&File::open(path).unwrap()).unwrap()
+        };
+        assert_eq!(exposed("plain", 0o666), Some(0o644));
+        assert_eq!(exposed("key", 0o600), None);
+    }
+}
