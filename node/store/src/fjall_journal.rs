@@ -150,10 +150,9 @@ pub(super) fn begin_next(folder: &Path) -> io::Result<()> {
 pub(super) const LOST: &str = "lost";
 const LOST_BYTES_MAX: usize = 16 * 1024;
 
-#[cfg(unix)]
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt;
+    use meshwork_base::platform::{read_at, write_at};
 
     use super::*;
     use crate::fjall_batches::tests::batch;
@@ -183,9 +182,8 @@ mod tests {
     fn flip(path: &Path, bit: u64) {
         let file = File::options().read(true).write(true).open(path).unwrap();
         let mut byte = [0];
-        file.read_exact_at(&mut byte, bit / 8).unwrap();
-        file.write_all_at(&[byte[0] ^ (1 << (bit % 8))], bit / 8)
-            .unwrap();
+        read_at(&file, &mut byte, bit / 8).unwrap();
+        write_at(&file, &[byte[0] ^ (1 << (bit % 8))], bit / 8).unwrap();
     }
 
     /// Returns the number of items that `fjall` would replay from a repaired journal.
