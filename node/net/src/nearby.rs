@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::admission::{self, MeshId};
-use meshwork_base::platform::interface_of;
+use meshwork_base::platform::{blocking, interface_of};
 use meshwork_membership::NodeId;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
@@ -104,7 +104,8 @@ impl Ear {
     }
 
     async fn hear_and_tell(&self) -> io::Result<()> {
-        let (socket, group) = open(self.address.ip())?;
+        let interface = self.address.ip();
+        let (socket, group) = blocking(move || open(interface)).await??;
         // On Windows, a datagram that is longer than the buffer is an error.
         let mut heard = vec![0; 1 << 16];
         let mut next = Instant::now();

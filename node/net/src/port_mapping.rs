@@ -15,7 +15,7 @@ use crab_nat::{
 };
 use meshwork_base::address::is_local;
 use meshwork_base::admission::Keypair;
-use meshwork_base::platform::default_gateway;
+use meshwork_base::platform::{blocking, default_gateway};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -157,7 +157,8 @@ impl RouterKeeper {
     async fn run(mut self, mut asked: watch::Receiver<OwnPorts>) {
         let stop = self.shared.stop.clone();
         loop {
-            let place = Place::find(&asked.borrow_and_update());
+            let own = asked.borrow_and_update().clone();
+            let place = blocking(move || Place::find(&own)).await.ok().flatten();
             // A port mapping of another network is useless in this one.
             let known = self.held.as_ref();
             let known = known.filter(|ports| Some(ports.place) == place);

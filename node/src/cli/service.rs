@@ -92,7 +92,12 @@ fn install(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
         drop(service.stop());
         drop(service.remove());
     }
-    output::line(format_args!("{name} is running, and starts {}", starts?))
+    // Only systemd waits until the node is ready.
+    let (starts, is_ready) = (starts?, runs(folder));
+    output::line(match is_ready {
+        true => format!("{name} is running, and starts {starts}"),
+        false => format!("{name} starts now, and {starts}. Check it with `meshwork status`"),
+    })
 }
 
 fn remove(service: &UserService) -> Result<(), Failure> {

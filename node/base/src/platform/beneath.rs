@@ -17,7 +17,7 @@ pub struct Beneath {
     root: OpenDirectory,
     path: PathBuf,
     /// The device and the inode of the folder.
-    number: (u64, u64),
+    pub(super) number: (u64, u64),
 }
 
 /// An entry of a folder.

@@ -71,3 +71,8 @@ pub use {
         expand_wildcards, keeper, local_data_folder, shell_quoted, with_large_stack,
     },
 };
+
+/// Returns the namespace for which [`distinct_name`] gave this name, on any system.
+pub fn namespace_of_name(name: &str) -> String {
+    name.replace('+', "")
+}

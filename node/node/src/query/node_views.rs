@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::distinct_name;
+use meshwork_base::platform::{distinct_name, namespace_of_name};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -281,11 +281,7 @@ fn views_in(folder: &Path) -> Vec<(String, PathBuf)> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let views = files.filter_map(|file| {
         let path = file.path();
-        let namespace = path
-            .file_name()?
-            .to_str()?
-            .strip_suffix(ENDING)?
-            .replace('+', "");
+        let namespace = namespace_of_name(path.file_name()?.to_str()?.strip_suffix(ENDING)?);
         is_view(&path, &namespace).then_some((namespace, path))
     });
     views.collect()

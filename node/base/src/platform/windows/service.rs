@@ -4,6 +4,7 @@
 //! locks a file while it runs, and stops when another file appears. This works across sessions.
 
 use std::fs::{self, File, TryLockError};
+use std::io::Write;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -94,7 +95,7 @@ impl UserService {
                 Some(None) => {}
                 Some(Some(status)) if status.code() == Some(LEFT_MESH) => break,
                 // The program may be missing for a moment, during an upgrade.
-                Some(Some(_)) | None => node = self.start_node().ok(),
+                Some(Some(_)) | None => node = self.start_node(),
             }
             thread::sleep(POLL);
         }
@@ -133,21 +134,29 @@ impl UserService {
         started.map(drop).map_err(os_error)
     }
 
-    fn start_node(&self) -> io::Result<Child> {
+    fn start_node(&self) -> Option<Child> {
         let log = self.folder.join(LOG);
         if fs::metadata(&log).is_ok_and(|it| it.len() > LOG_BYTES_MAX) {
             // The node must start even if a viewer holds the log.
             drop(fs::rename(&log, log.with_extension("old")));
         }
-        let log = File::options().create(true).append(true).open(log);
-        Command::new(&self.program)
+        let log = || File::options().create(true).append(true).open(&log);
+        let started = Command::new(&self.program)
             .arg("--dir")
             .arg(&self.folder)
             .args(["up", "--stop-at-eof"])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(log.map_or(Stdio::null(), Stdio::from))
-            .spawn()
+            .stderr(log().map_or(Stdio::null(), Stdio::from))
+            .spawn();
+        if let (Err(error), Ok(mut log)) = (&started, log()) {
+            drop(writeln!(
+                log,
+                "{} cannot start: {error}",
+                self.program.display()
+            ));
+        }
+        started.ok()
     }
 
     /// Takes the lock of the supervisor, unless a supervisor is running.
