@@ -150,6 +150,20 @@ fn the_patterns_of_the_mesh_apply_before_the_first_upload() {
 }
 
 #[test]
+fn a_folder_resumes_while_requests_use_it() {
+    let desk = Desk::new(Site::founded("ann"), &[]);
+    desk.sh("for n in $(seq 100); do echo $n >$n; done");
+    std::thread::scope(|threads| {
+        let resumes = threads.spawn(|| (0..40).for_each(|_| desk.folder("resume")));
+        while !resumes.is_finished() {
+            let status = desk.status();
+            assert!(!status.to_string().contains("another node"), "{status}");
+        }
+    });
+    desk.wait();
+}
+
+#[test]
 fn in_sync_means_that_the_machine_can_be_switched_off() {
     let [mut one, mut two] = Desk::two();
     two.site.stop();

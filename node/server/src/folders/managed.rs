@@ -111,6 +111,7 @@ impl ManagedFolder {
                 ends.cancelled().await;
             } else {
                 let failure = self.sync(mesh.clone(), &listed, ends.child_token()).await;
+                stop.run_until_cancelled(self.close()).await;
                 let mut state = self.state.lock();
                 state.open = None;
                 // Otherwise, the run has ended because the entry has changed.
@@ -130,6 +131,15 @@ impl ManagedFolder {
                     () = sleep(RETRY_AFTER) => {}
                 }
             }
+        }
+    }
+
+    /// Waits for the requests and threads that still use the folder, because they keep it locked.
+    async fn close(&self) {
+        let mut open = self.state.lock().open.take();
+        while let Some(Err(used)) = open.map(Arc::try_unwrap) {
+            open = Some(used);
+            sleep(Duration::from_millis(10)).await;
         }
     }
 
