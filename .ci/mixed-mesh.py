@@ -184,6 +184,20 @@ def synced_folders(nodes: list[Node]) -> None:
         assert copied == {"case", *(it.name for it in nodes)} and not Path("x").exists(), copied
 
 
+def leaves(nodes: list[Node]) -> None:
+    """Runs the example device twice on each platform for which it was built."""
+    ticket = nodes[0].run("invite", "--leaf", "--uses", "9", "--write", "fleet/{id}/")
+    for node in nodes:
+        program = Path(node.command[-1])
+        device = program.parent / "examples" / f"door_sensor{program.suffix}"
+        if not device.exists():
+            print(f"SKIPPED: {device} is not built")
+            continue
+        command = [*node.command[:-1], str(device), f"{node.name}-leaf", ticket]
+        printed = [subprocess.check_output(command, input=b"\n\n", timeout=PATIENCE_S) for _ in range(2)]
+        all_count(nodes[:1], f"fleet/{printed[0].split()[1].decode()}/door-openings", 4)
+
+
 def kill_and_restart(nodes: list[Node]) -> None:
     contents = nodes[0].contents()
     for number, node in enumerate(nodes):
@@ -254,7 +268,7 @@ def main() -> None:
     work = tempfile.mkdtemp()
     os.chdir(work)
     print(f"after a failure, the logs stay in {work}", flush=True)
-    in_the_mesh = [join, concurrent_writes_and_retries, locks_and_workers, synced_folders, kill_and_restart]
+    in_the_mesh = [join, concurrent_writes_and_retries, locks_and_workers, synced_folders, leaves, kill_and_restart]
     try:
         for step in in_the_mesh + [one_data_folder_on_each, service_on_windows, one_trace_for_a_seed]:
             begun = time.monotonic()

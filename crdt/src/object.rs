@@ -303,6 +303,38 @@ impl Object {
         self.0.delta_since(seen).map(Self)
     }
 
+    /// Returns the writes of one replica that `other` has lost, as one delta for each run of dots.
+    ///
+    /// A state does not tell which write has replaced a value. If `other` also lacks writes of
+    /// further replicas, the deltas therefore replace only values of `replica`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn writes_lost_by(&self, other: &Self, replica: ReplicaId) -> Vec<Self> {
+        let mut lost = self.version().clone();
+        Receipts::take(&mut lost);
+        lost.subtract(other.version());
+        let (mut live, mut dead) = (CausalContext::new(), self.version().clone());
+        self.0.store().visit(&mut |dot| live.insert(dot));
+        dead.subtract(&live);
+        let deltas = lost.runs_of(replica).map(|run| {
+            let (mut context, mut removed) = (CausalContext::new(), CausalContext::new());
+            other.0.store().visit(&mut |dot| {
+                let may_replace = if dot.replica == replica {
+                    dot.counter < *run.start()
+                } else {
+                    lost.replicas().len() == 1
+                };
+                if may_replace && dead.contains(dot) {
+                    removed.insert(dot);
+                }
+            });
+            context.insert_run(replica, run);
+            let store = self.0.store().kept(&mut |dot| context.contains(dot));
+            Self(Causal::new(store, context, removed))
+        });
+        deltas.collect()
+    }
+
     /// Drops the dead dots of a replica that writes no more.
     ///
     /// See [`Causal::fold`] for the conditions.

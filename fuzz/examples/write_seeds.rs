@@ -40,6 +40,9 @@ fn main() -> std::io::Result<()> {
     let [messages, files] = meshwork_fuzz::transfer::seeds();
     seeds.insert("content_message", messages);
     seeds.insert("file_value", files);
+    let [sent, received] = meshwork_fuzz::leaves::seeds();
+    seeds.insert("leaf_sends", sent);
+    seeds.insert("leaf_receives", received);
     for (target, _) in TARGETS {
         let seeds = seeds.remove(target).unwrap_or_else(|| histories(target));
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -9,6 +9,7 @@
 //! checked against the laws of merging and a plain model.
 
 pub mod doors;
+pub mod leaves;
 pub mod identifiers;
 pub mod members;
 pub mod merges;
@@ -42,6 +43,8 @@ pub const TARGETS: &[(&str, fn(&[u8]))] = &[
     ("door_frames", doors::door_frames),
     ("file_value", transfer::file_value),
     ("invite_decode", doors::invite_decode),
+    ("leaf_receives", leaves::leaf_receives),
+    ("leaf_sends", leaves::leaf_sends),
     ("keys_and_partitions", identifiers::keys_and_partitions),
     ("membership_message", |bytes| {
         typed(bytes, members::membership_message)

@@ -85,6 +85,7 @@ pub use policy::members::LimitMember;
 pub use policy::namespaces::is_kept_by_nodes;
 pub use policy::retention::MemberRetention;
 pub use policy::settings::{NamespaceSetting, SetNamespace};
+pub use policy::tickets::StoredTicket;
 pub use policy::tokens::{Grant, Right, TokenRecord};
 pub use policy::{Administration, Policies};
 pub use replication::Replication;

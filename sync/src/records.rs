@@ -156,6 +156,8 @@ pub(crate) mod meta {
     /// Prefix for the name of a namespace that this node mirrors. The record contains the state of
     /// the replicas' partitions when the mirror was last complete.
     pub(crate) const KEEP: &[u8] = b"keep/";
+    /// The mirrored prefixes, and whether each was complete.
+    pub(crate) const KEPT_PREFIXES: &[u8] = b"kept-prefixes";
     /// Prefix for a namespace of which this node mirrors some partitions, because of the
     /// namespace's settings. The record also contains these partitions.
     pub(crate) const CHOSEN: &[u8] = b"chosen/";

@@ -16,8 +16,8 @@ const FAILED: c_int = 3;
 /// The reason why a call failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    code: c_int,
-    why: String,
+    pub(crate) code: c_int,
+    pub(crate) why: String,
 }
 
 thread_local! {
@@ -75,6 +75,15 @@ pub(crate) unsafe fn text_or_none<'a>(
     let text = unsafe { CStr::from_ptr(text) }.to_str();
     text.map(Some)
         .map_err(|_| Failure::invalid(format_args!("{what} is not UTF-8")))
+}
+
+pub(crate) unsafe fn set<T>(to: *mut T, value: T) -> Result<(), Failure> {
+    if to.is_null() {
+        return Err(Failure::invalid("there is no place for the answer"));
+    }
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    unsafe { to.write(value) };
+    Ok(())
 }
 
 /// Copies the caller's bytes.

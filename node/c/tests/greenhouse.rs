@@ -1,33 +1,89 @@
-//! Builds a C program with the system's compiler, and runs it.
+//! Builds C programs with the system's compiler, and runs them.
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-#[test]
-fn a_program_in_c_runs_two_nodes() {
+use meshwork_node::{Grant, Mesh, Right, TicketTerms, setup};
+
+/// Builds a program in a folder, and returns the command that runs it.
+fn compile(name: &str, folder: &Path) -> Option<Command> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let test = std::env::current_exe().unwrap();
     let built = test.parent().unwrap();
-    let scratch = tempfile::tempdir().unwrap();
-    let program = scratch.path().join("greenhouse");
     let mut cc = Command::new("cc");
     cc.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-pedantic", "-I"])
-        .args([here.join("include"), here.join("tests/greenhouse.c")])
+        .args([here.join("include"), here.join(format!("tests/{name}.c"))])
         .arg("-L")
         .arg(built)
         .args(["-lmeshwork_c", "-o"])
-        .arg(&program);
-    match cc.status() {
-        Ok(status) => assert!(status.success()),
-        Err(_) => return eprintln!("SKIPPED: programs in C need `cc`"),
-    }
-    let folders = ["a", "b"].map(|name| scratch.path().join(name));
-    let ran = Command::new(program)
-        .args(folders)
+        .arg(folder.join(name));
+    let status = cc
+        .status()
+        .inspect_err(|_| eprintln!("SKIPPED: programs in C need `cc`"));
+    assert!(status.ok()?.success());
+    let mut program = Command::new(folder.join(name));
+    program
         .env("LD_LIBRARY_PATH", built)
-        .env("DYLD_LIBRARY_PATH", built)
-        .output()
-        .unwrap();
+        .env("DYLD_LIBRARY_PATH", built);
+    Some(program)
+}
+
+fn output(program: &mut Command) -> String {
+    let ran = program.output().unwrap();
     assert!(ran.status.success(), "{ran:?}");
-    assert_eq!(ran.stdout, b"well\n");
+    String::from_utf8(ran.stdout).unwrap()
+}
+
+#[test]
+fn a_program_in_c_runs_two_nodes() {
+    let scratch = tempfile::tempdir().unwrap();
+    if let Some(mut program) = compile("greenhouse", scratch.path()) {
+        let folders = ["a", "b"].map(|name| scratch.path().join(name));
+        assert_eq!(output(program.args(folders)), "well\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_in_c_runs_a_leaf() {
+    let scratch = tempfile::tempdir().unwrap();
+    let Some(mut program) = compile("door_sensor", scratch.path()) else {
+        return;
+    };
+    let [member, leaf] = ["a", "b"].map(|name| scratch.path().join(name));
+    setup::found(&member, "home", &Default::default()).unwrap();
+    let mesh = Mesh::builder(&member)
+        .listen("127.0.0.1:0".parse().unwrap())
+        .start()
+        .await
+        .unwrap();
+    mesh.namespace("config")
+        .unwrap()
+        .put("volume", 3)
+        .await
+        .unwrap();
+    let grants = |right| {
+        ["fleet/{id}/", "config/"]
+            .map(|it| Grant {
+                right,
+                within: it.parse().ok(),
+            })
+            .to_vec()
+    };
+    let mut terms = TicketTerms::new(1, Duration::from_secs(600));
+    terms.grants = grants(Right::Write);
+    program
+        .arg(leaf)
+        .arg(mesh.invite_leaves(terms).await.unwrap());
+    assert_eq!(output(&mut program), "config/volume: 3\n1 openings\n");
+    let ticket = &mesh.tickets().await.unwrap()[0].id;
+    mesh.limit_leaves(ticket, Some(grants(Right::Read)), None, None)
+        .await
+        .unwrap();
+    assert_eq!(
+        output(&mut program),
+        "refused 1: this leaf may no longer write the key\nconfig/volume: 3\n1 openings\n"
+    );
+    mesh.stop().await;
 }

@@ -129,7 +129,8 @@ impl NetDriver {
         credential
             .verify_own(mesh, me, now_s())
             .map_err(StartNet::Credential)?;
-        let door = WebDoor::new(limits.certificate.clone()).map_err(StartNet::Certificate)?;
+        let mut door = WebDoor::new(limits.certificate.clone()).map_err(StartNet::Certificate)?;
+        door.leaves = Arc::clone(&shared.leaves);
         let is_member: IsMember = {
             let shared = Arc::clone(&shared);
             Arc::new(move |peer| node_id(peer).is_some_and(|peer| shared.is_member(peer)))

@@ -26,7 +26,7 @@ use super::path::LinkPath;
 use super::shared::{Desired, NetShared};
 use super::stats::NetStats;
 use super::trial::{Transport, Trial};
-use super::web::ReadCertificate;
+use super::web::{LeafSocket, ReadCertificate};
 
 /// A running network.
 ///
@@ -380,6 +380,18 @@ impl Net {
         let stream = WantedStream { peer, kind, answer };
         self.shared.change(|desired| desired.streams.push(stream));
         answered
+    }
+
+    /// Returns the connections that leaves open from now on.
+    pub fn accept_leaves(&self) -> mpsc::Receiver<LeafSocket> {
+        let (sender, sockets) = mpsc::channel(self.shared.limits.handshakes_max.max(1));
+        *self.shared.leaves.lock() = Some(sender);
+        sockets
+    }
+
+    /// Returns the certificate chain of this node.
+    pub fn credential(&self) -> Credential {
+        self.shared.credential.lock().clone()
     }
 
     /// Returns the streams for content that members open, once.

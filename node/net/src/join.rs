@@ -195,7 +195,8 @@ async fn ask(
         let is_inviter = member == ticket.inviter;
         let message = JoinMessage {
             ticket: ticket.id,
-            secret: match is_inviter {
+            // Limited members also know the hash of a shared ticket, so a proof would not do.
+            secret: match is_inviter || ticket.id.is_shared() {
                 true => ticket.secret.clone(),
                 false => ticket.secret.proof(subject, member),
             },

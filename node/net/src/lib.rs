@@ -82,7 +82,7 @@ pub use refusal::RefuseReason;
 pub use stats::NetStats;
 pub use trial::Transport;
 pub(crate) use web::WebProxies;
-pub use web::{ReadCertificate, WEB_PORT, WebCertificate, WebDoor, WebStream, WebWire};
+pub use web::{LeafSocket, ReadCertificate, WEB_PORT, WebCertificate, WebDoor, WebStream, WebWire};
 pub use wire::{
     DecodeFrame, Header, Hello, JoinGrant, JoinMessage, Kind, Reply, Welcome, Whereabouts,
     decode_join_answer, encode_join_answer,

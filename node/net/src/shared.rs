@@ -32,6 +32,8 @@ pub(super) struct NetShared {
     pub(super) limits: NetLimits,
     pub(super) counters: Counters,
     pub(super) events: EventSender,
+    /// The queue for the connections of leaves, once the node serves them.
+    pub(super) leaves: Arc<Locked<Option<mpsc::Sender<crate::web::LeafSocket>>>>,
     content_requests: RequestQueue,
     #[cfg(feature = "query")]
     query_requests: RequestQueue,
@@ -159,6 +161,7 @@ pub(super) struct LaneEnd {
 impl NetShared {
     pub(super) fn new(limits: NetLimits, credential: Credential, events: EventSender) -> Self {
         Self {
+            leaves: Arc::default(),
             content_requests: RequestQueue::default(),
             #[cfg(feature = "query")]
             query_requests: RequestQueue::default(),

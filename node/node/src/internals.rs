@@ -8,7 +8,7 @@ pub mod access {
 }
 
 pub mod driver {
-    pub use crate::driver::admit::WantedInvite;
+    pub use crate::driver::admit::{AdmitCommand, Visitor, WantedInvite};
     pub use crate::driver::background::BackgroundWork;
     pub use crate::driver::changes::Changes;
     pub use crate::driver::command::{Command, DriverCommand, NodeCall, NodeRequest};
@@ -35,6 +35,11 @@ pub mod files {
     pub use crate::files::paths::{content_type_of, is_of_desktop};
     pub use crate::files::references::HeldReferences;
     pub use crate::files::upload::{FileUpload, ReceivedFile};
+}
+
+pub mod fleet {
+    pub use crate::fleet::feeds::{LeafCounts, LeafHub};
+    pub use crate::fleet::session::LeafSession;
 }
 
 pub mod holders {

@@ -19,6 +19,7 @@ mod driver;
 pub mod errors;
 mod event_log;
 mod files;
+mod fleet;
 mod holders;
 #[doc(hidden)]
 pub mod internals;
@@ -51,6 +52,8 @@ pub use event_log::{
     Projection,
 };
 pub use files::{FileError, FileInfo, FileProgress, FileReader, Files, NewFile};
+pub use fleet::records::LeafInfo;
+pub use fleet::tickets::{TicketInfo, TicketTerms};
 pub use keys::Watch;
 pub use keys::names::Names;
 pub use keys::receipts::SyncError;
@@ -70,6 +73,8 @@ pub use meshwork_base::text::{DecodeText, decode_text};
 pub use meshwork_crdt::{
     ApplyOp, CausalContext, Draft, EditText, Kind, Merges, Object, Op, ReplicaId, Text,
 };
+#[doc(inline)]
+pub use meshwork_leaf_core::LeafId;
 #[doc(inline)]
 pub use meshwork_membership::{MemberRole, NodeId};
 #[doc(inline)]

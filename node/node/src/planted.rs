@@ -1,4 +1,4 @@
-//! Mistakes and crashes that the tests of views and event logs plant, to prove that they would notice them.
+//! Mistakes and crashes that the tests of views, event logs and leaves plant, to prove that they would notice them.
 //!
 //! Without the feature `planted`, nothing is planted, and the compiler removes the checks.
 
@@ -23,6 +23,12 @@ pub enum NodeBug {
     SnapshotsUnchecked,
     /// A projection is computed again without the entries that have expired.
     ExpiredEntriesLost,
+    /// A member accepts dots that another copy of a leaf's store has claimed.
+    LeafDotReused,
+    /// A leaf keeps the keys that were deleted during its absence.
+    LeafKeepsDeleted,
+    /// A member takes the retry of a leaf for the change of another copy.
+    LeafRetryDoubled,
 }
 
 thread_local! {

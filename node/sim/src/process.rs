@@ -485,7 +485,7 @@ impl Inner {
                 // Simulated nodes cannot be found by their address alone.
                 Some(DriverCommand::Connect { answer, .. }) => reply(answer, oneshot::channel().1),
                 Some(DriverCommand::Disconnect { answer, .. }) => reply(answer, false),
-                None => {}
+                Some(DriverCommand::Admit(_)) | None => {}
             }
         });
     }

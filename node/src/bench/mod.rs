@@ -6,6 +6,7 @@
 
 mod args;
 mod compare;
+mod fleet;
 mod http2;
 mod load;
 mod ours;
@@ -43,6 +44,8 @@ pub(crate) enum BenchCommand {
     Strong(StrongArgs),
     /// The store: whether memory, journals and latency stay level under minutes of writes
     Store(SoakArgs),
+    /// Leaves: the cost of each, the time until a change reaches all, and the loss of a member
+    Fleet(fleet::FleetArgs),
 }
 
 /// The maximum number of clients.
@@ -59,6 +62,7 @@ pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
             let (against, failovers) = (against.as_slice(), args.failovers);
             compare(KeyKind::Strong, against, &args.load, failovers)
         }
+        BenchCommand::Fleet(args) => fleet::run(args),
         BenchCommand::Store(args) => soak::run(args),
     }
 }

@@ -30,12 +30,13 @@ files is on this node as well, and is never deleted to free space.
 Examples:
   meshwork keep notes/                mirror `notes` on this node from now on
   meshwork keep notes/ --wait 1m      the same, and wait until all of it is here
+  meshwork keep fleet/door-17/        mirror only the keys that begin with this
   meshwork keep photos/ --files       mirror `photos` with the content of its files
   meshwork keep                       list what is mirrored here
   meshwork keep notes/ --off          stop mirroring it")]
 pub(crate) struct KeepArgs {
-    /// The namespace; without it, list the mirrored namespaces
-    #[arg(value_parser = namespace, value_name = "NAMESPACE")]
+    /// The namespace, or the beginning of some keys in it; without it, list the mirrors
+    #[arg(value_parser = namespace_or_prefix, value_name = "NAMESPACE")]
     namespace: Option<String>,
     /// Also store the content of all its files here
     #[arg(long, requires = "namespace")]
@@ -54,14 +55,20 @@ pub(crate) struct KeepArgs {
 pub(crate) fn run(folder: &Path, args: &KeepArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     if let Some(namespace) = &args.namespace {
-        let path = format!("kept/{namespace}");
+        let path = match namespace.contains('/') {
+            true if args.files => {
+                return Err(Failure::new(Exit::Usage, "--files needs a whole namespace"));
+            }
+            true => ApiPath::from("kept").with("prefix", namespace),
+            false => format!("kept/{namespace}").into(),
+        };
         if args.off {
             let MirrorEnded { was_kept } = door.send(Method::DELETE, path, b"")?;
             if !was_kept {
                 return Err(not_mirrored(&door, namespace)?);
             }
         } else {
-            let path = ApiPath::from(path).with_some("files", args.files.then_some("1"));
+            let path = path.with_some("files", args.files.then_some("1"));
             door.send::<Done>(Method::PUT, path, b"")?;
         }
         if let Some(wait) = args.wait {
@@ -91,6 +98,16 @@ pub(crate) fn run(folder: &Path, args: &KeepArgs) -> Result<(), Failure> {
         };
         output::line(shown)?;
     }
+    for (prefix, is_complete) in &answer.prefixes {
+        output::line(
+            output::one_line(prefix)
+                + if *is_complete {
+                    ""
+                } else {
+                    " (some keys are not here yet)"
+                },
+        )?;
+    }
     Ok(())
 }
 
@@ -107,7 +124,16 @@ fn not_mirrored(door: &NodeClient, namespace: &str) -> Result<Failure, Failure> 
 
 /// Returns the node's report about a namespace, if the node mirrors it.
 fn kept(door: &NodeClient, namespace: &str) -> Result<Option<MirroredNamespace>, Failure> {
-    let MirroredNamespaces { kept } = door.get("kept")?;
+    let MirroredNamespaces { kept, prefixes } = door.get("kept")?;
+    if let Some(is_complete) = prefixes.get(namespace) {
+        let missing = if *is_complete { 0 } else { 4_096 };
+        return Ok(Some(MirroredNamespace {
+            namespace: namespace.into(),
+            missing,
+            by_setting: false,
+            files: None,
+        }));
+    }
     Ok(kept.into_iter().find(|kept| kept.namespace == namespace))
 }
 
@@ -130,6 +156,10 @@ fn wait_for(door: &NodeClient, namespace: &str, wait: Duration) -> Result<(), Fa
         }
         sleep(LOOK_EVERY);
     }
+}
+
+fn namespace_or_prefix(text: &str) -> Result<String, InvalidKey> {
+    namespace(text).or_else(|_| super::ls::prefix(text))
 }
 
 /// Parses a namespace, with or without its slash.

@@ -88,7 +88,9 @@ pub(crate) fn run(folder: &Path, args: &LsArgs) -> Result<(), Failure> {
         !args.json && !args.count && args.after.is_none() && args.limit != Some(0);
     if let (0, 0, true, Some(prefix)) = (listed, missing, is_read_by_person, &args.prefix) {
         let namespace = prefix.split('/').next().unwrap_or_default();
-        check_namespace(&door, namespace)?;
+        // A limited member may not look at the rest of the namespace.
+        check_namespace(&door, namespace)
+            .or_else(|it| (it.exit == Exit::Refused).then_some(()).ok_or(it))?;
     }
     if missing > 0 {
         output::note(format_args!(

@@ -1,19 +1,21 @@
-//! `meshwork invite`: prints a ticket that admits a new node.
+//! `meshwork invite`: prints, lists and revokes tickets.
 
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::Settings;
 use meshwork::internals::admission::Ticket;
+use meshwork::internals::doors::answers::Done;
+use meshwork::internals::doors::answers::fleet::TicketList;
 use meshwork::internals::doors::answers::node::InviteAnswer;
+use meshwork::{ByteSize, Settings};
 use serde_json::json;
 
 use super::client::{NodeClient, WithJson};
 use super::exit::Failure;
 use super::token::keys;
-use super::{output, span};
+use super::{output, span, tickets};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -23,12 +25,18 @@ joins. This node, or another member that it is connected to, must be running at 
 With --write or --read the new machine gets only these rights, whatever program it runs: see \
 `meshwork members limit --help`. In that case this node itself must be running.
 
+With --uses or --leaf, other administrators accept the ticket, too, and {id} in a right stands for \
+the id of each machine. During a split, each side can use up the remaining uses.
+
 Examples:
   meshwork invite
   meshwork invite --expires 10m | ssh cellar meshwork join -
-  meshwork invite --write notes/ --read stats/")]
+  meshwork invite --write notes/ --read stats/
+  meshwork invite --leaf --uses 10000 --expires 365d --write 'fleet/{id}/' --read config/
+  meshwork invite --list
+  meshwork invite --revoke 3fa85f64")]
 pub(crate) struct InviteArgs {
-    /// How long the ticket is valid: 1s to 30d
+    /// How long the ticket is valid: 1s to 30y; machines that have joined stay
     #[arg(long, default_value = "1h", value_parser = parse_validity, value_name = "TIME", allow_hyphen_values = true)]
     expires: Duration,
     /// Limit the new machine to writing and reading keys that begin with this, such as notes/; can be repeated
@@ -41,31 +49,89 @@ pub(crate) struct InviteArgs {
     /// then disappears from the members
     #[arg(long)]
     ephemeral: bool,
+    /// The number of machines that can join with the ticket
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "NUMBER")]
+    uses: Option<u32>,
+    /// For small devices that are no members: see `meshwork leaves --help`
+    #[arg(long, conflicts_with = "ephemeral")]
+    leaf: bool,
+    /// The changes a second that each leaf may send; 100 by default
+    #[arg(long, requires = "leaf", value_name = "NUMBER")]
+    rate: Option<u32>,
+    /// The data that each leaf may send in a day; 64MiB by default
+    #[arg(long, requires = "leaf", value_name = "SIZE")]
+    quota: Option<ByteSize>,
+    /// List the tickets instead
+    #[arg(long, conflicts_with_all = TERMS, conflicts_with = "revoke")]
+    list: bool,
+    /// Revoke this ticket, or the one with an id that begins with this; its machines stay
+    #[arg(long, conflicts_with_all = TERMS, value_name = "TICKET")]
+    revoke: Option<String>,
     /// Print the ticket and its expiry time as JSON
     #[arg(long)]
     json: bool,
 }
 
+const TERMS: [&str; 6] = ["expires", "write", "read", "ephemeral", "uses", "leaf"];
+
 fn parse_validity(text: &str) -> Result<Duration, String> {
     let time = span::parse(text)?;
-    let fits = (Duration::from_secs(1)..=Duration::from_hours(30 * 24)).contains(&time);
+    let fits = (Duration::from_secs(1)..=Duration::from_hours(30 * 366 * 24)).contains(&time);
     fits.then_some(time)
-        .ok_or_else(|| "a ticket can be valid for 1s to 30d".into())
+        .ok_or_else(|| "a ticket can be valid for 1s to 30y".into())
 }
 
 pub(crate) fn invite(folder: &Path, args: &InviteArgs) -> Result<(), Failure> {
-    let valid_for_s = args.expires.as_secs();
-    let mut body = json!({"valid_for_s": valid_for_s, "write": args.write, "read": args.read});
-    // A running node of an earlier release refuses the field.
-    if let Some(fields) = body.as_object_mut().filter(|_| args.ephemeral) {
-        fields.insert("ephemeral".into(), true.into());
+    let node = NodeClient::open(folder)?;
+    if let Some(ticket) = &args.revoke {
+        return node
+            .post(
+                "invites/revoke",
+                &json!({"ticket": tickets::find_ticket(&node, ticket)?}),
+            )
+            .map(|Done {}| ());
     }
-    let answer: WithJson<InviteAnswer> = NodeClient::open(folder)?.post("invites", &body)?;
+    if args.list {
+        let list: TicketList = node.get("invites")?;
+        return if args.json {
+            output::json(&list.tickets)
+        } else {
+            tickets::show(list)
+        };
+    }
+    let valid_for_s = args.expires.as_secs();
+    let has_id = args
+        .write
+        .iter()
+        .chain(&args.read)
+        .any(|it| it.contains(meshwork_leaf_core::ID_PLACEHOLDER));
+    let mut body = json!({
+        "valid_for_s": valid_for_s,
+        "write": args.write,
+        "read": args.read,
+        "ephemeral": args.ephemeral,
+        "uses": args.uses.or(has_id.then_some(1)),
+        "leaf": args.leaf,
+        "changes_per_second": args.rate,
+        "bytes_per_day": args.quota.map(|it| it.0),
+    });
+    // A running node of an earlier release refuses the later fields.
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|_, value| !value.is_null() && *value != false);
+    }
+    let answer: WithJson<InviteAnswer> = node.post("invites", &body)?;
     if args.json {
         return output::json(&answer);
     }
     let ticket = &answer.ticket;
     output::line(output::one_line(ticket))?;
+    if let Ok(ticket) = ticket.parse::<meshwork_leaf::LeafTicket>() {
+        output::person(format_args!(
+            "# pass the ticket to `Leaf::open_or_join`. Leaves connect to {}",
+            ticket.addresses.join(", ")
+        ));
+        return Ok(());
+    }
     if let Some(warning) = for_this_machine_alone(folder, ticket) {
         output::note(warning);
         return Ok(());

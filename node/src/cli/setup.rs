@@ -142,6 +142,10 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     };
     // An e-mail program may have wrapped the line.
     let ticket: String = ticket.split_whitespace().collect();
+    if ticket.starts_with(meshwork_leaf::LeafTicket::PREFIX) {
+        return Err(Failure::new(Exit::Usage, "this ticket is for leaves")
+            .hint("get a ticket for a member: `meshwork invite`, without --leaf"));
+    }
     let ticket: Ticket = ticket.parse().map_err(|error| {
         Failure::from_error(Exit::Usage, &error)
             .hint("copy the whole line that `meshwork invite` printed, from `meshwork:` to its end")

@@ -156,7 +156,7 @@ fn revoke(door: &NodeClient, args: &TokenRevokeArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn ends(expires_ms: Option<u64>) -> String {
+pub(super) fn ends(expires_ms: Option<u64>) -> String {
     let Some(ends) = expires_ms.and_then(|ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms)))
     else {
         return "never".into();

@@ -6,9 +6,9 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
     backup, collections, completions, connect, doctor, document, elect, files, history, keep,
-    keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, open, query, queue,
-    receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder, token,
-    txn, undelete, up, values, view, watch,
+    keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open, query,
+    queue, receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder,
+    token, txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -44,6 +44,8 @@ pub(crate) enum Command {
     Open(open::OpenArgs),
     /// List, remove or limit members
     Members(members::MembersArgs),
+    /// List, limit or revoke leaves: devices that are no members
+    Leaves(leaves::LeavesArgs),
     /// Give this node the address of another one
     Connect(connect::ConnectArgs),
     /// Test the connections to other members, and suggest fixes

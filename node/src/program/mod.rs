@@ -15,8 +15,8 @@ use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
     backup, collections, completions, connect, doctor, document, elect, files, folder, history,
-    keep, keeper, laws, leave, list, lock, log, ls, members, mesh, namespace, op, open, output,
-    query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
+    keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open,
+    output, query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
     synced_folder, token, txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
@@ -62,6 +62,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Service(args) => service::run(&folder, &args.command),
         Command::Invite(args) => mesh::invite(&folder, args),
         Command::Leave(args) => leave::run(&folder, args),
+        Command::Leaves(args) => leaves::run(&folder, args),
         Command::Status(args) => status::run(&folder, args),
         Command::Open(args) => open::run(&folder, args),
         Command::Members(args) => members::run(&folder, args),

@@ -26,6 +26,7 @@ mod history;
 mod javascript;
 mod keep;
 mod kinds;
+mod leaves;
 mod logs;
 mod many_keys;
 mod members;

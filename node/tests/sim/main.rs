@@ -11,6 +11,7 @@ mod asleep;
 mod battery;
 mod files;
 mod keeping;
+mod leaves;
 mod long_life;
 mod offline;
 mod oracle;

@@ -30,13 +30,15 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 14] = [
+const LAYERS: [(&str, u8); 16] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
     ("dht", 1),
     ("sync", 2),
     ("sync/strong", 3),
+    ("sync/leaf", 3),
+    ("node/leaf", 4),
     ("node/base", 4),
     ("node/protocol", 5),
     ("node/net", 6),
@@ -53,7 +55,7 @@ fn dependencies_point_one_way() {
         let is_below = |name: &str| {
             LAYERS
                 .iter()
-                .any(|it| it.0.ends_with(name) && it.1 < height)
+                .any(|it| it.0.replace("sync/leaf", "leaf-core").ends_with(name) && it.1 < height)
         };
         let is_core = height < 4 || folder == "node/protocol";
         for name in dependencies(&read(&format!("{folder}/Cargo.toml"))) {

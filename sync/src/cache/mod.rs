@@ -21,6 +21,7 @@ pub(crate) mod known_writes;
 pub(crate) mod lifecycle;
 pub(crate) mod mirroring;
 pub(crate) mod mirrors;
+mod prefixes;
 pub(crate) mod surveys;
 pub(crate) mod validation;
 

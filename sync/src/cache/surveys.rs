@@ -473,6 +473,10 @@ impl Cache {
                     node.io.add_task(Task::SyncWhereDue);
                 }
             }
+        } else if !is_here && !comes_again {
+            // No survey covers a mirrored prefix, so its watch has to read the key.
+            node.watch.forget_told(key);
+            node.watch.note_change(key, &mut node.io);
         }
         self.fetch_kept(node);
     }

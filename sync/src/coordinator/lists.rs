@@ -505,7 +505,7 @@ fn listed(pending: &PendingList, node: &LocalNode, cache: &Cache) -> Result<List
     };
     let is_kept = |partition: Partition| {
         let mut asked = list.prefix.iter();
-        asked.any(|prefix| cache.has_all(&prefix.namespace, partition))
+        asked.any(|prefix| cache.has_all(&prefix.namespace, partition) || cache.has_prefix(prefix))
     };
     let seen = || Partition::all().zip(seen.iter().copied());
     let missing = seen().filter(|(partition, seen)| *seen == 0 && !is_kept(*partition));

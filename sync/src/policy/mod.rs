@@ -25,6 +25,7 @@ pub(crate) mod rights;
 mod roles;
 pub(crate) mod settings;
 pub(crate) mod tenure;
+pub(crate) mod tickets;
 pub(crate) mod token_ends;
 pub(crate) mod tokens;
 

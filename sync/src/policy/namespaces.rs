@@ -137,7 +137,12 @@ impl Policies {
 
 /// Namespaces in which nodes keep ordinary keys for applications. Applications cannot write to
 /// them.
-const KEPT_BY_NODES: [&str; 3] = ["meshwork.packs", "meshwork.answers", "meshwork.content"];
+const KEPT_BY_NODES: [&str; 4] = [
+    "meshwork.packs",
+    "meshwork.answers",
+    "meshwork.content",
+    "meshwork.fleet",
+];
 
 /// Whether this is one of the mesh's own namespaces that hold ordinary keys.
 #[must_use]

@@ -144,7 +144,11 @@ impl Rights {
     /// Whether a member has a right to a key.
     pub(crate) fn allow(&self, node: &NodeId, right: Right, key: &Key) -> bool {
         let grants = self.limited.get(node);
-        grants.is_none_or(|grants| grants.iter().any(|grant| grant.allows_key(right, key)))
+        // The right to write all keys does not extend to revocations and tickets.
+        let is_open = || right == Right::Read || key.namespace() != "meshwork.fleet";
+        grants.is_none_or(|grants| {
+            is_open() && grants.iter().any(|grant| grant.allows_key(right, key))
+        })
     }
 
     /// Whether a member has a right to all keys under a prefix. `None` stands for all keys.

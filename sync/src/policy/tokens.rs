@@ -171,7 +171,7 @@ pub(super) const FORGOTTEN_AFTER_MS: u64 = 30 * 24 * 3_600 * 1_000;
 impl Policy {
     /// The record of a token. If the token was revoked, this is the time at which it would have
     /// expired.
-    const TOKEN: u16 = 3;
+    pub(super) const TOKEN: u16 = 3;
 
     pub(super) fn of_token(now: Hlc, record: &TokenRecord) -> Self {
         Self::saying(Self::TOKEN, now, crate::records::encode(record))

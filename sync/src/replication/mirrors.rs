@@ -1,13 +1,13 @@
 //! Requests for mirrors of namespaces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::CausalContext;
 use meshwork_membership::{NodeId, Time};
 
 use crate::cache::assigned::GatheredNamespace;
 use crate::cache::mirrors::{KeepNamespace, KeptNamespace, MirrorState};
-use crate::key::Key;
+use crate::key::{Key, Prefix};
 use crate::replication::Replication;
 
 impl Replication {
@@ -31,6 +31,31 @@ impl Replication {
     /// [`KeepNamespace`] if the namespace cannot be mirrored.
     pub fn keep_namespace(&mut self, now: Time, namespace: &str) -> Result<(), KeepNamespace> {
         self.cache.keep_namespace(now, namespace, &mut self.node)
+    }
+
+    /// Keeps the copies of keys under a prefix once they were read, and follows their changes while
+    /// the prefix is watched.
+    ///
+    /// # Errors
+    /// [`KeepNamespace`] if the prefix cannot be mirrored.
+    pub fn keep_prefix(&mut self, prefix: Prefix) -> Result<(), KeepNamespace> {
+        self.cache.keep_prefix(prefix, &mut self.node)
+    }
+
+    /// Records that all keys under a mirrored prefix were read.
+    pub fn complete_prefix(&mut self, prefix: &Prefix) {
+        self.cache.complete_prefix(prefix, &mut self.node);
+    }
+
+    /// Stops mirroring a prefix, and returns whether it was mirrored.
+    pub fn let_prefix_go(&mut self, prefix: &Prefix) -> bool {
+        self.cache.let_prefix_go(prefix, &mut self.node)
+    }
+
+    /// The mirrored prefixes, and whether each is complete.
+    #[must_use]
+    pub const fn kept_prefixes(&self) -> &BTreeMap<Prefix, bool> {
+        self.cache.kept_prefixes()
     }
 
     /// Whether this node mirrors a key, wherever the key is placed.

@@ -27,6 +27,14 @@ impl Replication {
         missing.map_or(0, |missing| missing.encode().len())
     }
 
+    /// Whether enough replicas of a key are connected for a consistency level.
+    #[must_use]
+    pub fn reaches(&self, key: &Key, level: crate::request::Level) -> bool {
+        let position = key.position();
+        self.node.reachable(&position)
+            >= level.needed(self.node.holdings.replicas(&position).len().max(1))
+    }
+
     /// Lists names. The answer is [`Output::Listed`] with the same `id`.
     pub fn list(&mut self, now: Time, id: RequestId, list: List) {
         self.node.io.now = now;

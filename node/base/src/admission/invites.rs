@@ -299,6 +299,13 @@ impl Invites {
         self.records.remove(&id).is_some()
     }
 
+    /// Uses up an open invite for no node, and returns the record to store and to share.
+    pub fn cancel(&mut self, id: TicketId) -> Option<InviteRecord> {
+        let record = self.records.get_mut(&id)?;
+        record.used_by.get_or_insert(NodeId::from_bytes([0; 32]));
+        Some(record.clone())
+    }
+
     /// Returns all invites that were not deleted yet, by id.
     pub fn records(&self) -> impl Iterator<Item = &InviteRecord> {
         self.records.values()

@@ -62,7 +62,7 @@ pub struct TicketHost {
 
 /// The id of an invite.
 ///
-/// It is random, apart from a mark in the ids for ephemeral members.
+/// It is random, apart from the marks for ephemeral members and for many uses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TicketId([u8; 16]);
 
@@ -112,6 +112,21 @@ impl TicketId {
         self
     }
 
+    /// Marks this id as that of a ticket with many uses, which all members know.
+    #[must_use]
+    pub const fn shared(mut self) -> Self {
+        if let Some(last) = self.0.last_chunk_mut() {
+            *last = SHARED;
+        }
+        self
+    }
+
+    /// Whether the ticket has [many uses](Self::shared).
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.0.ends_with(&SHARED)
+    }
+
     /// Generates an id.
     ///
     /// # Errors
@@ -149,7 +164,7 @@ impl TicketSecret {
     }
 
     /// Returns the hash that the issuer stores and shares with other members.
-    pub(super) fn hash(&self) -> [u8; 32] {
+    pub fn hash(&self) -> [u8; 32] {
         blake3::derive_key("meshwork 2026 ticket secret", &self.0)
     }
 
@@ -363,6 +378,8 @@ const VERSION_WITH_OTHERS: u8 = 3;
 const VERSION_EPHEMERAL: u8 = 4;
 /// The first bytes of the id in such a ticket.
 const EPHEMERAL: [u8; 6] = *b"worker";
+/// The last bytes of the id in a ticket with many uses.
+const SHARED: [u8; 4] = *b"many";
 /// A [`TicketHost`] as it is encoded in a ticket.
 type Other = (NodeId, Vec<String>);
 /// Maximum length of a ticket. It is sufficient for the longest mesh name, eight IPv6 addresses,

@@ -1,5 +1,5 @@
 //! Accepts connections on the TCP port of a node. They come from members by TCP or WebSocket, and
-//! from browsers.
+//! from leaves and browsers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,10 +8,13 @@ use std::sync::Arc;
 
 use futures::future::Either as Way;
 use futures_rustls::{TlsAcceptor, TlsStream};
+use hyper::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use libp2p::tcp::tokio::TcpStream as PlainStream;
 use meshwork_base::locked::Locked;
+use meshwork_leaf::channel::PROTOCOL;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, create_response, write_response};
@@ -21,6 +24,7 @@ use tokio_util::either::Either;
 
 use super::certificate::Offered;
 use super::head::read_head;
+use super::leaves::LeafSocket;
 use super::shown::{ReadCertificate, ShownCertificate, WebCertificate};
 use super::stream::{WebStream, WebWire, bounds, failure};
 
@@ -29,6 +33,7 @@ use super::stream::{WebStream, WebWire, bounds, failure};
 #[expect(missing_debug_implementations, reason = "it holds a private key")]
 pub struct WebDoor {
     shown: Arc<ShownCertificate>,
+    pub(crate) leaves: Arc<Locked<Option<mpsc::Sender<LeafSocket>>>>,
     guests: Guests,
 }
 
@@ -85,7 +90,16 @@ impl WebDoor {
             [b'A'..=b'Z'] => Either::Left(stream),
             _ => return Err(io::ErrorKind::InvalidData.into()),
         };
-        let socket = upgrade(wire).await?;
+        let (wire, early, is_leaf) = upgrade(wire).await?;
+        if is_leaf {
+            let socket = LeafSocket::accepted(wire, early).await;
+            drop(self.leaves.lock().as_ref().map(|it| it.try_send(socket)));
+            return Err(io::Error::other(
+                "the connection of a leaf is not for libp2p",
+            ));
+        }
+        let socket =
+            WebSocketStream::from_partially_read(wire, early, Role::Server, Some(bounds())).await;
         let guests = Arc::clone(&self.guests);
         guests.lock().insert(address);
         let guest = Guest { address, guests };
@@ -117,24 +131,34 @@ impl Drop for Guest {
 }
 
 /// Upgrades an HTTP connection to a WebSocket if the client requests this. Any path is accepted,
-/// because a web server in between may have changed it.
-async fn upgrade(wire: WebWire) -> io::Result<WebSocketStream<WebWire>> {
+/// because a web server in between may have changed it. Also returns the bytes after the request,
+/// and whether the client is a leaf.
+async fn upgrade(wire: WebWire) -> io::Result<(WebWire, Vec<u8>, bool)> {
     let mut wire = BufReader::new(wire);
     let head = read_head(&mut wire).await?;
     let request = Request::try_parse(&head).ok().flatten();
+    let protocol = request
+        .as_ref()
+        .and_then(|(_, it)| it.headers().get(SEC_WEBSOCKET_PROTOCOL));
+    let offered = protocol.and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let is_leaf = offered.split(',').any(|it| it.trim() == PROTOCOL);
     let agreed = request.and_then(|(_, request)| create_response(&request).ok());
-    let Some(agreed) = agreed else {
+    let Some(mut agreed) = agreed else {
         wire.write_all(NO_PAGE.as_bytes()).await?;
         wire.shutdown().await?;
         return Err(io::Error::other("the request is not for a WebSocket"));
     };
+    if is_leaf {
+        agreed
+            .headers_mut()
+            .insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
+    }
     let mut answer = Vec::new();
     write_response(&mut answer, &agreed).map_err(failure)?;
     wire.write_all(&answer).await?;
     wire.flush().await?;
     let early = wire.buffer().to_vec();
-    let wire = wire.into_inner();
-    Ok(WebSocketStream::from_partially_read(wire, early, Role::Server, Some(bounds())).await)
+    Ok((wire.into_inner(), early, is_leaf))
 }
 
 /// The length of `/multistream/1.0.0` with its line end, which is the first byte of libp2p

@@ -3,4 +3,5 @@
 pub(crate) mod doctor;
 pub(crate) mod keeping;
 pub(crate) mod namespace_settings;
+mod prefix_mirrors;
 pub(crate) mod roles;

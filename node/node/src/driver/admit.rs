@@ -14,14 +14,14 @@ use meshwork_base::wall_clock;
 use meshwork_membership::{MemberRole, Meta, NodeId};
 use meshwork_net::{Address, JoinAnswer, JoinGrant, Net};
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{Grant, Space, StoreFailure};
-use tokio::sync::oneshot;
+use meshwork_sync::{AddToken, Grant, Space, StoreFailure};
+use tokio::sync::{mpsc, oneshot};
 
 use super::reply;
 use crate::setup::listen::worth_inviting_to;
 use crate::setup::{Member, invites};
 
-/// No ticket was created.
+/// No ticket was created or changed.
 ///
 /// Nothing changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +50,15 @@ pub enum InviteError {
     /// The store refuses writes. A ticket that is not stored would be invalid after a restart.
     #[error(transparent)]
     Store(#[from] StoreFailure),
+    /// The terms of the ticket break this rule.
+    #[error("{0}")]
+    Terms(&'static str),
+    /// The table of tokens, which also holds the tickets with many uses, refuses the record.
+    #[error(transparent)]
+    Record(AddToken),
+    /// This node knows no fitting ticket with this id.
+    #[error("there is no such ticket: see `meshwork invite --list`")]
+    UnknownTicket,
 }
 
 impl From<NoEntropy> for InviteError {
@@ -66,12 +75,14 @@ pub(super) struct Admit {
     next_id: u64,
     /// Shares invites with the other members, so that they can accept the tickets, too.
     net: Net,
+    shared_visitors: Option<mpsc::Sender<Visitor>>,
 }
 
 #[derive(Debug)]
 enum WaitingVisitor {
     /// No answer is due: another member shared this invite.
     Told,
+    Revoked,
     Issued {
         ticket: Box<Ticket>,
         answer: oneshot::Sender<Result<Ticket, InviteError>>,
@@ -94,12 +105,25 @@ pub struct WantedInvite {
 
 /// A new node that presents a ticket.
 #[derive(Debug)]
-pub(super) struct Visitor {
-    pub(super) ticket: TicketId,
-    pub(super) secret: TicketSecret,
-    pub(super) subject: NodeId,
-    pub(super) name: String,
-    pub(super) answer: oneshot::Sender<JoinAnswer>,
+pub struct Visitor {
+    pub(crate) ticket: TicketId,
+    pub(crate) secret: TicketSecret,
+    pub(crate) subject: NodeId,
+    pub(crate) name: String,
+    pub(crate) answer: oneshot::Sender<JoinAnswer>,
+}
+
+/// The requests of the part of the node that manages tickets with many uses.
+#[derive(Debug)]
+pub enum AdmitCommand {
+    /// Pass on the nodes that present such tickets.
+    Listen(mpsc::Sender<Visitor>),
+    /// Admit one of them, with these limits if there are any.
+    Accept(Box<Visitor>, Vec<Grant>),
+    /// List the open tickets for single nodes.
+    List(oneshot::Sender<Vec<InviteRecord>>),
+    /// Revoke one of these. The answer is whether it exists.
+    Revoke(String, oneshot::Sender<bool>),
 }
 
 impl Admit {
@@ -112,7 +136,61 @@ impl Admit {
             waiting: BTreeMap::new(),
             next_id: 0,
             net,
+            shared_visitors: None,
         }
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        node: &mut Node,
+        clock: Clock,
+        member: &Member,
+        command: AdmitCommand,
+    ) {
+        match command {
+            AdmitCommand::Listen(sender) => self.shared_visitors = Some(sender),
+            AdmitCommand::Accept(mut visitor, limits) => {
+                // Without an answer, the visitor is told that this node is unavailable.
+                if self.give_own_invite(&mut visitor, limits).is_ok() {
+                    self.visit(node, clock, member, *visitor);
+                }
+            }
+            AdmitCommand::List(answer) => {
+                let open = self
+                    .book
+                    .records()
+                    .filter(|it| it.used_by().is_none() && it.expires_s() > wall_clock::now_s());
+                reply(answer, open.cloned().collect());
+            }
+            AdmitCommand::Revoke(id, answer) => {
+                let id = self
+                    .book
+                    .records()
+                    .map(InviteRecord::id)
+                    .find(|it| it.to_string() == id);
+                if let Some(record) = id.and_then(|id| self.book.cancel(id)) {
+                    self.net.share_invites(vec![record.clone()]);
+                    self.keep(node, record, WaitingVisitor::Revoked);
+                }
+                reply(answer, id.is_some());
+            }
+        }
+    }
+
+    /// Exchanges an accepted ticket with many uses for one that admits only this visitor.
+    fn give_own_invite(
+        &mut self,
+        visitor: &mut Visitor,
+        limits: Vec<Grant>,
+    ) -> Result<(), InviteError> {
+        (visitor.ticket, visitor.secret) = (TicketId::generate()?, TicketSecret::generate()?);
+        let now_s = wall_clock::now_s();
+        self.book
+            .issue(visitor.ticket, &visitor.secret, now_s, now_s + 60)?;
+        if !limits.is_empty() {
+            self.book.limit(visitor.ticket, limits);
+        }
+        Ok(())
     }
 
     /// Stores invites that another member has shared.
@@ -244,6 +322,13 @@ impl Admit {
         member: &Member,
         visitor: Visitor,
     ) {
+        if let Some(queue) = self
+            .shared_visitors
+            .as_ref()
+            .filter(|_| visitor.ticket.is_shared())
+        {
+            return drop(queue.try_send(visitor));
+        }
         let Visitor {
             ticket,
             secret,
@@ -314,6 +399,7 @@ impl Admit {
             return;
         };
         match waiting {
+            WaitingVisitor::Revoked => {}
             WaitingVisitor::Told => self.net.pass_on_invite(record),
             WaitingVisitor::Issued { ticket, answer } => {
                 self.net.share_invites(vec![record]);

@@ -15,7 +15,6 @@ pub struct BackgroundWork {
 }
 
 /// A part of the background work. Dropping it ends the part.
-#[cfg(feature = "query")]
 #[derive(Debug)]
 pub(crate) struct BackgroundTask {
     unused: CancellationToken,
@@ -29,7 +28,6 @@ impl BackgroundWork {
         Arc::new(self.unused.clone().drop_guard())
     }
 
-    #[cfg(feature = "query")]
     pub(crate) fn begin(&self) -> BackgroundTask {
         BackgroundTask {
             unused: self.unused.clone(),
@@ -43,7 +41,6 @@ impl BackgroundWork {
     }
 }
 
-#[cfg(feature = "query")]
 impl BackgroundTask {
     /// Waits until the application has dropped its last handle.
     pub(crate) async fn is_over(&self) {

@@ -126,6 +126,7 @@ pub enum NodeRequest {
 /// has.
 #[derive(Debug)]
 pub enum DriverCommand {
+    Admit(super::admit::AdmitCommand),
     Status {
         answer: oneshot::Sender<Status>,
     },

@@ -676,6 +676,10 @@ impl Driver {
                 self.admit
                     .invite(&mut self.node, &self.member, wanted, answer);
             }
+            Some(DriverCommand::Admit(command)) => {
+                self.admit
+                    .handle(&mut self.node, clock, &self.member, command)
+            }
             Some(DriverCommand::Connect { address, answer }) => {
                 reply(answer, self.look_at(address));
             }

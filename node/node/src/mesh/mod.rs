@@ -186,7 +186,6 @@ impl Mesh {
     }
 
     /// Returns a handle for background work, which does not keep the node running.
-    #[cfg(feature = "query")]
     #[doc(hidden)]
     pub fn in_background(&self) -> Self {
         Self {

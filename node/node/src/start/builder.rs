@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_base::admission::{Credential, Invites, NoEntropy, ParseTicket, Ticket};
+use meshwork_base::admission::{Credential, Invites, Keypair, NoEntropy, ParseTicket, Ticket};
 use meshwork_base::byte_size::ByteSize;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{Merges, ReplicaId};
@@ -551,7 +551,7 @@ impl Builder {
             stop: CancellationToken::new(),
             ended,
         });
-        let space = FileSpace::of(&member.settings);
+        let (space, keypair) = (FileSpace::of(&member.settings), member.keypair.clone());
         let driver = Driver::new(Parts {
             node,
             member,
@@ -565,14 +565,20 @@ impl Builder {
             clock: NodeClock::start(),
         });
         tokio::spawn(driver.run(received, events, disk.outcomes, report));
-        Ok(begin(commands, running, space))
+        Ok(begin(commands, running, space, keypair))
     }
 }
 
 /// Returns the first handle of a node, and begins its background work.
-fn begin(commands: mpsc::Sender<Command>, running: Arc<Running>, space: FileSpace) -> Mesh {
+fn begin(
+    commands: mpsc::Sender<Command>,
+    running: Arc<Running>,
+    space: FileSpace,
+    keypair: Keypair,
+) -> Mesh {
     let mesh = Mesh::new(commands, running);
     holders::start(&mesh, space);
+    crate::fleet::sockets::start(&mesh, keypair);
     #[cfg(feature = "query")]
     query::start(&mesh);
     mesh

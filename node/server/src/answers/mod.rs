@@ -10,6 +10,7 @@
 pub mod documents;
 pub mod failures;
 pub mod files;
+pub mod fleet;
 pub mod folders;
 pub mod history;
 pub mod keys;

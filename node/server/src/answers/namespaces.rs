@@ -62,6 +62,9 @@ impl From<GatheredStatus> for NamespaceCopies {
 pub struct MirroredNamespaces {
     /// The namespaces.
     pub kept: Vec<MirroredNamespace>,
+    /// The mirrored prefixes, and whether all keys of each have arrived. Absent if there are none.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub prefixes: std::collections::BTreeMap<String, bool>,
 }
 
 /// A namespace that this node mirrors.

@@ -41,6 +41,7 @@ const PAGE: &str = concat!(
     include_str!("dashboard/queries.js"),
     include_str!("dashboard/work.js"),
     include_str!("dashboard/access.js"),
+    include_str!("dashboard/leaves.js"),
     include_str!("dashboard/usage.js"),
     include_str!("dashboard/start.js"),
     "</script>\n</body>\n</html>\n",

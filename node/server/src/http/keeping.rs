@@ -4,6 +4,7 @@ use meshwork_node::{KeepFiles, RequestError};
 use serde::Deserialize;
 
 use super::request::is_one;
+use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Path};
 use crate::answers::Done;
 use crate::answers::namespaces::{MirrorEnded, MirroredNamespace, MirroredNamespaces};
@@ -28,7 +29,16 @@ pub(super) async fn list(door: Door) -> JsonResult<MirroredNamespaces> {
         by_setting: !kept.is_asked,
     });
     let kept = kept.collect();
-    Ok(Json(MirroredNamespaces { kept }))
+    let prefixes = door.mesh.kept_prefixes().await.into_iter().flatten();
+    let prefixes = prefixes
+        .map(|(it, is_complete)| {
+            (
+                format!("{}/{}", it.namespace, String::from_utf8_lossy(&it.name)),
+                is_complete,
+            )
+        })
+        .collect();
+    Ok(Json(MirroredNamespaces { kept, prefixes }))
 }
 
 pub(super) async fn keep(
@@ -54,5 +64,33 @@ pub(super) async fn keep(
 pub(super) async fn let_go(door: Door, Path(namespace): Path<String>) -> JsonResult<MirrorEnded> {
     let was_kept = door.mesh.let_go(&namespace).await;
     let was_kept = was_kept.ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(MirrorEnded { was_kept }))
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct MirroredPrefix {
+    /// The beginning of the keys, such as `fleet/door-17/`.
+    prefix: String,
+}
+
+pub(super) async fn keep_prefix(
+    door: Door,
+    Parameters(wanted): Parameters<MirroredPrefix>,
+) -> JsonResult<Done> {
+    door.mesh.keep_prefix(parse(&wanted.prefix)?).await?;
+    Ok(Json(Done {}))
+}
+
+pub(super) async fn let_prefix_go(
+    door: Door,
+    Parameters(wanted): Parameters<MirroredPrefix>,
+) -> JsonResult<MirrorEnded> {
+    let was_kept = door
+        .mesh
+        .let_prefix_go(parse(&wanted.prefix)?)
+        .await
+        .ok_or_else(DoorFailure::stopped)?;
     Ok(Json(MirrorEnded { was_kept }))
 }

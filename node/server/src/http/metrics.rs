@@ -4,9 +4,11 @@
 //! parts of the node have. A registry would only be refilled for each request.
 
 use std::fmt::{Display, Write};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meshwork_net::{NetStats, RefuseReason};
+use meshwork_node::internals::fleet::LeafCounts;
 use meshwork_node::internals::sagas::{CallCount, CalledServices};
 use meshwork_node::strong::StrongStatus;
 use meshwork_protocol::{FilesStatus, Status};
@@ -43,6 +45,7 @@ pub(super) fn page(
     net: &NetStats,
     tally: &RequestTally,
     services: &CalledServices,
+    leaves: &LeafCounts,
     started_s: u64,
 ) -> String {
     let mut page = Page::default();
@@ -64,7 +67,31 @@ pub(super) fn page(
     network(&mut page, net);
     requests(&mut page, &tally.snapshot());
     calls(&mut page, services);
+    fleet(&mut page, leaves);
     page.text
+}
+
+fn fleet(page: &mut Page, leaves: &LeafCounts) {
+    let changes = [
+        ("merged", &leaves.merged),
+        ("refused", &leaves.refused),
+        ("throttled", &leaves.throttled),
+        ("forked", &leaves.forked),
+    ];
+    metrics! { page
+        /// Leaves that are connected to this node.
+        gauge meshwork_leaves: leaves.connected.load(Relaxed);
+        /// Connections of leaves that have proved their ids.
+        counter meshwork_leaf_sessions_total: leaves.sessions.load(Relaxed);
+        /// Connections of leaves that ended with a denial, such as a revoked ticket.
+        counter meshwork_leaf_denials_total: leaves.denied.load(Relaxed);
+        /// Connections of leaves that were closed at a limit of this node.
+        counter meshwork_leaf_overloads_total: leaves.overloaded.load(Relaxed);
+        /// Changes of leaves by outcome: throttled ones wait for the rate or the quota, and forked
+        /// ones reveal a restored or cloned store.
+        counter meshwork_leaf_changes_total by outcome:
+            changes.map(|(outcome, count)| (outcome, count.load(Relaxed)));
+    }
 }
 
 fn members_and_partitions(page: &mut Page, status: &Status) {
@@ -463,7 +490,16 @@ mod tests {
         };
         let status = status();
         let services = CalledServices::default();
-        let page = |status| page(status, &net, &tally, &services, 1_700_000_000);
+        let page = |status| {
+            page(
+                status,
+                &net,
+                &tally,
+                &services,
+                &LeafCounts::default(),
+                1_700_000_000,
+            )
+        };
         let series = parse(&page(Some(&status)));
         assert_eq!(series["meshwork_objects"], 7.0);
         assert_eq!(series["meshwork_store_failed"], 1.0);
@@ -491,7 +527,14 @@ mod tests {
     fn the_reference_lists_every_metric_and_no_other() {
         let (tally, services) = (RequestTally::default(), CalledServices::default());
         let (status, net) = (status(), NetStats::default());
-        let page = page(Some(&status), &net, &tally, &services, 0);
+        let page = page(
+            Some(&status),
+            &net,
+            &tally,
+            &services,
+            &LeafCounts::default(),
+            0,
+        );
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let exported: BTreeSet<&str> = types.filter_map(|it| it.split(' ').next()).collect();
         let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");

@@ -29,6 +29,7 @@ mod events;
 mod feeds;
 mod file_list;
 mod files;
+mod fleet;
 mod folders;
 mod follow;
 mod gate;

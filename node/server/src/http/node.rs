@@ -6,6 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
+use meshwork_node::TicketTerms;
 use serde::Deserialize;
 
 use super::status::JSON;
@@ -94,6 +95,7 @@ pub(super) async fn metrics(door: Door) -> Response {
         &door.mesh.net_stats(),
         &door.tally,
         door.calls.caller().services(),
+        &door.mesh.running.extensions.get(""),
         door.started_s,
     );
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response()
@@ -115,14 +117,23 @@ pub(super) struct Invitation {
     #[cfg_attr(test, schemars(range(min = 1, max = INVITE_S_MAX)))]
     valid_for_s: u64,
     /// Keys that the new machine may write and read, by their beginnings, such as `notes/`. Without
-    /// `write` and `read`, the machine has no limits. Only the node that issued a ticket with
-    /// limits accepts it.
+    /// `write` and `read`, the machine has no limits. Without `uses`, only the node that issued
+    /// a ticket with limits accepts it.
     write: Vec<String>,
     /// Keys that the new machine may only read, by their beginnings.
     read: Vec<String>,
     /// Admits a short-lived worker: it holds no replicas, delivers its writes when it stops, and then
     /// disappears from the member list.
     ephemeral: bool,
+    /// The number of machines that can join, up to 100,000. With this field, `leaf`, or more than 30
+    /// days, other administrators accept the ticket, and `{id}` in a right stands for the id of each machine.
+    uses: Option<u32>,
+    /// Admits leaves instead of members.
+    leaf: bool,
+    /// The rate of each leaf, 100 by default.
+    changes_per_second: Option<u32>,
+    /// The quota of each leaf, 64 MiB by default.
+    bytes_per_day: Option<u64>,
 }
 
 impl Default for Invitation {
@@ -132,6 +143,10 @@ impl Default for Invitation {
             write: Vec::new(),
             read: Vec::new(),
             ephemeral: false,
+            uses: None,
+            leaf: false,
+            changes_per_second: None,
+            bytes_per_day: None,
         }
     }
 }
@@ -146,7 +161,23 @@ pub(super) async fn invite(
     }
     let valid_for = Duration::from_secs(wanted.valid_for_s);
     let grants = grants(&wanted.write, &wanted.read)?;
+    let mut terms = TicketTerms::new(wanted.uses.unwrap_or(1), valid_for);
+    (terms.grants, terms.is_ephemeral) = (grants.clone(), wanted.ephemeral);
+    if wanted.leaf {
+        terms.changes_per_second = wanted
+            .changes_per_second
+            .unwrap_or(terms.changes_per_second);
+        terms.bytes_per_day = wanted.bytes_per_day.unwrap_or(terms.bytes_per_day);
+        let expires_s = meshwork_base::wall_clock::now_s() + wanted.valid_for_s;
+        return Ok(Json(InviteAnswer {
+            ticket: door.mesh.invite_leaves(terms).await?,
+            expires_s,
+        }));
+    }
     let ticket = match Some(grants).filter(|grants| !grants.is_empty()) {
+        _ if wanted.uses.is_some() || wanted.valid_for_s > SINGLE_INVITE_S_MAX => {
+            door.mesh.invite_many(terms).await?
+        }
         limits if wanted.ephemeral => door.mesh.invite_ephemeral(valid_for, limits).await?,
         None => door.mesh.invite(valid_for).await?,
         Some(grants) => door.mesh.invite_limited(valid_for, grants).await?,
@@ -219,6 +250,8 @@ pub(super) async fn cut(door: Door, Parsed(cut): Parsed<Cut>) -> JsonResult<Done
 }
 
 /// 30 days.
-const INVITE_S_MAX: u64 = 30 * 24 * 3_600;
+const SINGLE_INVITE_S_MAX: u64 = 30 * 24 * 3_600;
+/// 30 years.
+const INVITE_S_MAX: u64 = 30 * 366 * 24 * 3_600;
 /// One day.
 const PATIENCE_S_MAX: u64 = 24 * 3_600;

@@ -10,6 +10,7 @@ mod hunt;
 mod isolated;
 mod jobs;
 mod keeping;
+mod leaves;
 mod long_life;
 mod names;
 mod recovery;

@@ -15,6 +15,7 @@ use super::expiring::ExpiringKeys;
 use super::fault::Fault;
 use super::files::FileBook;
 use super::jobs::JobBook;
+use super::leaves::LeafRun;
 use super::sagas::SagaBook;
 use super::schedule::{FaultKind, Planned, schedule};
 use super::transfers::TransferBook;
@@ -301,8 +302,7 @@ impl Plan {
         judges: Judges,
         history: Option<Rc<History>>,
     ) -> Result<GoodEnd, Violation> {
-        let on_battery = self.on_battery();
-        world.begin_on_battery(&on_battery);
+        world.begin_on_battery(&self.on_battery());
         (0..self.servers()).for_each(|machine| world.set_role(machine, MemberRole::Server));
         world.start(0);
         world.sleep(secs(1)).await;
@@ -310,6 +310,8 @@ impl Plan {
         world.settled(secs(60)).await?;
         world.note(format_args!("load and faults begin, for {:?}", self.lasts));
         world.inner.borrow_mut().strong_oracle = Some(Rc::clone(&judges.strong));
+        let open = Rc::new(Cell::new(0));
+        let leaves = self.begin_leaves(world, &open).await;
         world.plan(&self.faults);
         self.report_full_disks(world.now(), &judges.oracle);
         let beside = self.begin_beside(world).await;
@@ -317,7 +319,6 @@ impl Plan {
         let workload =
             Workload::new(self.seed, self.mix(), Rc::clone(&judges.oracle)).without_levels();
         let strong = StrongWorkload::new(self.seed, self.mix(), Rc::clone(&judges.strong));
-        let open = Rc::new(Cell::new(0));
         let sessions = (0..self.nodes).flat_map(|node| (0..self.clients).map(move |_| node));
         for (client, node) in sessions.enumerate() {
             let number = u32::try_from(client).unwrap_or(u32::MAX);
@@ -334,7 +335,7 @@ impl Plan {
             });
         }
         self.spawn_strong(world, &strong, &open);
-        world.plug_in(on_battery);
+        world.plug_in(self.on_battery());
         world.watched(self.lasts, &judges).await?;
         workload.stop();
         strong.stop();
@@ -365,7 +366,7 @@ impl Plan {
                 world.reckon_asleep(&judges.strong).await?;
             }
         }
-        self.reckon_after_load(world).await?;
+        self.reckon_after_load(world, leaves).await?;
         Ok(GoodEnd {
             converged,
             strong_served,
@@ -373,7 +374,15 @@ impl Plan {
     }
 
     /// Runs the checks that some seeds have once the mesh is idle.
-    async fn reckon_after_load(&self, world: &World) -> Result<(), Violation> {
+    async fn reckon_after_load(
+        &self,
+        world: &World,
+        leaves: Option<LeafRun>,
+    ) -> Result<(), Violation> {
+        if let Some(leaves) = leaves {
+            Box::pin(leaves.reckon()).await?;
+            world.settled(CONVERGE_MAX).await?;
+        }
         if self.seed.is_multiple_of(2) {
             world.reckon_isolated(&world.members()).await?;
             world.reckon_outdated(&world.members()).await?;
@@ -382,6 +391,18 @@ impl Plan {
             world.reckon_tokens(&world.members()).await?;
         }
         Ok(())
+    }
+
+    async fn begin_leaves(&self, world: &World, open: &Rc<Cell<u32>>) -> Option<LeafRun> {
+        // Release 0.1.0 knows no tickets with many uses.
+        let upgrades = self
+            .faults
+            .iter()
+            .any(|it| matches!(it.fault, Fault::Upgrade { .. }));
+        (self.seed % 16 == 15 && !upgrades).then_some(())?;
+        world
+            .run_leaves(self.seed, self.lasts, Rc::clone(open))
+            .await
     }
 
     /// Starts the additional clients of some seeds.

@@ -77,6 +77,18 @@ impl Rival {
     /// # Errors
     /// The reason why it cannot be measured.
     pub(super) fn version(self) -> Result<String, String> {
+        let version = self.installed()?;
+        if self == Self::Nats && !nats::is_durable(&version) {
+            return Err(format!(
+                "release {version} acknowledges writes that are not on disk; install {} or later",
+                nats::DURABLE_SINCE
+            ));
+        }
+        Ok(version)
+    }
+
+    /// The same for a use that needs no durable writes.
+    pub(super) fn installed(self) -> Result<String, String> {
         let said = Command::new(self.program()).arg("--version").output();
         let Ok(said) = said else {
             let package = match self {
@@ -87,12 +99,6 @@ impl Rival {
         };
         let said = String::from_utf8_lossy(&said.stdout);
         let version = version_in(&said).ok_or("its program does not tell its version")?;
-        if self == Self::Nats && !nats::is_durable(version) {
-            return Err(format!(
-                "release {version} acknowledges writes that are not on disk; install {} or later",
-                nats::DURABLE_SINCE
-            ));
-        }
         Ok(version.to_owned())
     }
 }
@@ -126,6 +132,10 @@ impl ServerGroup {
         }
         this.wait(stage)?;
         Ok(this)
+    }
+
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        self.servers.iter().map(|server| server.clients).collect()
     }
 
     fn is_ready(&self) -> bool {
@@ -215,8 +225,7 @@ impl Group for ServerGroup {
     }
 
     async fn keys(&self) -> Result<Arc<dyn Keys>, BenchFailed> {
-        let nodes = self.servers.iter().map(|server| server.clients);
-        let mut nodes: Vec<SocketAddr> = nodes.collect();
+        let mut nodes = self.addresses();
         nodes.rotate_left(self.leader().unwrap_or_default());
         let keys: Arc<dyn Keys> = match self.rival {
             Rival::Etcd => Arc::new(EtcdKeys::open(&nodes).await?),

@@ -43,13 +43,17 @@ pub(super) fn arguments(
     let routes = servers.iter().map(|server| server.peers);
     let routes: Vec<String> = routes.map(|peers| format!("nats://{peers}")).collect();
     // JSON is valid here. The clients do not answer pings.
-    let configuration = json!({
+    let mut configuration = json!({
         "server_name": name,
         "listen": clients,
         "ping_interval": "1h",
         "jetstream": { "store_dir": home.display().to_string(), "sync_interval": "always" },
         "cluster": { "name": "bench", "listen": peers, "routes": routes },
     });
+    // An earlier release can only serve subscribers.
+    if let (Err(_), Some(fields)) = (super::Rival::Nats.version(), configuration.as_object_mut()) {
+        fields.remove("jetstream");
+    }
     let path = home.join("nats.conf");
     fs::write(&path, configuration.to_string())?;
     Ok(vec!["--config".into(), path.display().to_string()])

@@ -17,7 +17,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::cache::mirrors::checksums::ValuedRoots;
 use crate::cache::mirrors::due::DueChanges;
-use crate::key::{InvalidKey, Key};
+use crate::key::{InvalidKey, Key, Prefix};
 use crate::partitions::PartitionSet;
 use crate::policy::settings::GATHERED_MAX;
 use crate::records;
@@ -30,6 +30,8 @@ use crate::store::{Batch, ReadStore, Space, Store, scan_slots};
 #[derive(Debug, Default)]
 pub(super) struct Mirrors {
     pub(super) namespaces: BTreeMap<String, Kept>,
+    /// The mirrored prefixes, and whether all keys of each have been here.
+    pub(super) prefixes: BTreeMap<Prefix, bool>,
     /// Surveys in progress: the subject of each, and the peer that was asked.
     pub(super) surveys: BTreeMap<u64, Survey>,
     /// The keys to fetch, each with the short id of the expected version.
@@ -181,6 +183,15 @@ impl Mirrors {
                 }
             }
         }
+        for (_, value) in scan_slots(store, Space::Meta, meta::KEPT_PREFIXES, None, 1)? {
+            keeping.prefixes = value
+                .and_then(|value| records::decode(&value).ok())
+                .unwrap_or_default();
+            keeping
+                .prefixes
+                .values_mut()
+                .for_each(|is_complete| *is_complete &= is_valid);
+        }
         Ok(keeping)
     }
 
@@ -195,6 +206,7 @@ impl Mirrors {
     pub(super) fn keeps(&self, key: &Key) -> bool {
         let kept = self.namespaces.get(key.namespace());
         kept.is_some_and(|kept| kept.covers(key.position().partition()))
+            || self.prefixes.keys().any(|prefix| prefix.covers(key))
     }
 
     /// Whether this node mirrors a whole namespace.

@@ -52,6 +52,7 @@ const parts = {
   'history': { every: 30000, within: 'usage', show: showHistory },
   'work': { every: 5000, within: 'work', read: readWork, show: showWork },
   'tokens': { every: 10000, within: 'access', show: showTokens, needs: 'admin' },
+  'leaves': { every: 10000, within: 'fleet', read: readLeaves, show: showLeaves, needs: 'admin' },
   'names': { within: 'data' },
 };
 

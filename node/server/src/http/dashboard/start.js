@@ -70,6 +70,7 @@ function start() {
   on('grid', 'keydown', walkGrid);
   on('lock-form', 'submit', lookUpLock);
   on('token-form', 'submit', createToken);
+  on('leaf-id', 'input', () => poll('leaves'));
   on('queries', 'toggle', proposeQuery);
   on('query-form', 'submit', runQuery);
   on('past', 'toggle', showPast);

@@ -320,6 +320,16 @@ routes! {
         .answer::<MirroredNamespaces>("The namespaces, in the order of their names.")
         .fails(&[400, 504]);
 
+    /// Mirror a prefix on this node
+    PUT "/v1/kept" => keeping::keep_prefix, Keys, Everywhere(Admin), About::default()
+        .query::<keeping::MirroredPrefix>()
+        .answer::<Done>("The node is fetching the keys, and receives later changes.").fails(&[504]);
+
+    /// Stop mirroring a prefix on this node
+    DELETE "/v1/kept" => keeping::let_prefix_go, Keys, Everywhere(Admin), About::default()
+        .query::<keeping::MirroredPrefix>()
+        .answer::<MirrorEnded>("The node does not mirror the prefix any more.").fails(&[504]);
+
     /// Mirror a namespace on this node
     PUT "/v1/kept/{namespace}" => keeping::keep, Keys, Everywhere(Admin), About::default()
         .query::<keeping::MirrorQuery>()

@@ -7,12 +7,14 @@ use meshwork_sync::Right::{Admin, Invite, Read};
 use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
-use super::super::{dashboard, folders, members, node, tokens, usage};
+use super::super::{dashboard, fleet, folders, members, node, tokens, usage};
 #[cfg(test)]
 use super::About;
 use super::routes;
 #[cfg(test)]
 use crate::answers::Done;
+#[cfg(test)]
+use crate::answers::fleet::{LeafPage, TicketList};
 #[cfg(test)]
 use crate::answers::folders::{FolderStatus, SyncedFolderList};
 #[cfg(test)]
@@ -98,10 +100,34 @@ routes! {
         .body::<members::MemberLimits>()
         .answer::<MemberRights>("The new rights of the member.").fails(&[404, 504]);
 
-    /// Issue a ticket with which one node can join
+    /// Issue a ticket for members or leaves
     POST "/v1/invites" => node::invite, Node, Everywhere(Invite), About::default()
         .body::<node::Invitation>().optional()
         .answer::<InviteAnswer>("The ticket. Keep it as secret as a password.");
+
+    /// List tickets
+    GET "/v1/invites" => fleet::tickets, Node, Everywhere(Invite), About::default()
+        .answer::<TicketList>("The tickets, without their secrets.");
+
+    /// Revoke a ticket
+    POST "/v1/invites/revoke" => fleet::revoke_ticket, Node, Everywhere(Admin), About::default()
+        .body::<fleet::TicketRevocation>()
+        .answer::<Done>("The ticket admits no further machine.").fails(&[404, 507]);
+
+    /// List leaves
+    GET "/v1/leaves" => fleet::leaves, Node, Everywhere(Read), About::default()
+        .query::<fleet::LeafQuery>()
+        .answer::<LeafPage>("A page of leaves.").fails(&[400, 504]);
+
+    /// Revoke a leaf for good
+    POST "/v1/leaves/revoke" => fleet::revoke_leaf, Node, Everywhere(Admin), About::default()
+        .body::<fleet::LeafRevocation>()
+        .answer::<Done>("Each member refuses the leaf once it learns of this.").fails(&[504, 507]);
+
+    /// Change the rights, the rate or the quota of all leaves of a ticket
+    POST "/v1/leaves/limit" => fleet::limit, Node, Everywhere(Admin), About::default()
+        .body::<fleet::LeafLimits>()
+        .answer::<Done>("The terms are changed.").fails(&[404, 507]);
 
     /// Hand the data over, leave the mesh for good, and stop
     ///

@@ -1,0 +1,71 @@
+/*
+ * A leaf of a Meshwork mesh: a durable replica of some keys, for small devices.
+ *
+ * Only meshwork_leaf_sync() waits for the network. A write is on the disk when it returns. "{id}" in
+ * a key stands for the id of the leaf. Any thread can call the functions, but no child of fork().
+ * meshwork.h explains the results, meshwork_error() and meshwork_free().
+ */
+#ifndef MESHWORK_LEAF_H
+#define MESHWORK_LEAF_H
+
+#include "meshwork.h"
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* The write was refused, because too many changes wait for a member. */
+#define MESHWORK_QUEUE_FULL 4
+/* The members do not serve this leaf, for example because it was revoked. */
+#define MESHWORK_DENIED 5
+/* The leaf has synced, but has refused changes. */
+#define MESHWORK_REFUSED 6
+
+typedef struct meshwork_leaf meshwork_leaf;
+typedef struct meshwork_leaf_changes meshwork_leaf_changes;
+
+/* A change that was rolled back. The caller frees key, reason and value. */
+typedef struct {
+    uint64_t number;
+    char *key;
+    char *reason;
+    void *value; /* of a put; otherwise NULL */
+    size_t size;
+    int64_t amount;   /* of an addition; otherwise 0 */
+    int is_uncertain; /* 1 if an earlier attempt may have taken effect */
+} meshwork_leaf_refusal;
+
+/*
+ * Opens or creates the leaf in a folder, with a ticket from `meshwork invite --leaf`. The device is
+ * NULL or a lasting name, such as a serial number. Under another name, the store becomes a new leaf.
+ */
+int meshwork_leaf_open(const char *folder, const char *ticket, const char *device, meshwork_leaf **leaf);
+/* Closes the leaf, after all other calls with it have returned. */
+void meshwork_leaf_close(meshwork_leaf *leaf);
+/* The caller frees the id. */
+int meshwork_leaf_id(meshwork_leaf *leaf, char **id);
+
+int meshwork_leaf_put(meshwork_leaf *leaf, const char *key, const void *value, size_t size);
+/* Returns MESHWORK_NOTHING, or a value that the caller frees. A zero follows it. */
+int meshwork_leaf_get(meshwork_leaf *leaf, const char *key, void **value, size_t *size);
+int meshwork_leaf_delete(meshwork_leaf *leaf, const char *key);
+int meshwork_leaf_counter_add(meshwork_leaf *leaf, const char *key, int64_t amount);
+int meshwork_leaf_counter_get(meshwork_leaf *leaf, const char *key, int64_t *sum);
+
+/* Waits until the leaf and a member have each other's changes. It also syncs without this call. */
+int meshwork_leaf_sync(meshwork_leaf *leaf, unsigned timeout_ms);
+/* Returns the oldest refused change, or MESHWORK_NOTHING. It stays until it is dismissed. */
+int meshwork_leaf_refused(meshwork_leaf *leaf, meshwork_leaf_refusal *change);
+int meshwork_leaf_dismiss(meshwork_leaf *leaf, uint64_t number);
+
+/* Reports the present keys under a prefix, and then each change. One thread at a time uses a watch. */
+int meshwork_leaf_watch(meshwork_leaf *leaf, const char *prefix, meshwork_leaf_changes **watch);
+/* Returns MESHWORK_NOTHING after the timeout, or a key that the caller frees. */
+int meshwork_leaf_watch_next(meshwork_leaf_changes *watch, unsigned timeout_ms, char **key);
+void meshwork_leaf_watch_end(meshwork_leaf_changes *watch);
+
+#ifdef __cplusplus
+}
+#endif
+
+#endif

@@ -1,0 +1,160 @@
+//! The functions of `include/meshwork_leaf.h`.
+
+use core::ffi::{c_char, c_int, c_uint, c_void};
+use core::ptr;
+use std::time::Duration;
+
+use meshwork_leaf::{Leaf, LeafError, Op, Watch};
+
+use crate::answer::{Failure, NOTHING, OK, bytes, call, give, set, text, text_or_none};
+
+impl From<LeafError> for Failure {
+    fn from(error: LeafError) -> Self {
+        let code = match error {
+            LeafError::Ticket | LeafError::Key(_) | LeafError::TooLarge => {
+                return Self::invalid(error);
+            }
+            LeafError::QueueFull => 4,
+            LeafError::Denied(_) => 5,
+            LeafError::Refused(_) => 6,
+            _ => return Self::failed(error),
+        };
+        Self {
+            code,
+            why: error.to_string(),
+        }
+    }
+}
+
+/// Defines functions that take an open leaf and return a result.
+macro_rules! methods {
+    ($(fn $name:ident($leaf:ident $(, $argument:ident: $of:ty)*) $body:block)+) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name($leaf: *const Leaf $(, $argument: $of)*) -> c_int {
+            // SAFETY: the caller's pointers are valid, as the header requires.
+            call(|| unsafe {
+                let $leaf = $leaf.as_ref().ok_or_else(|| Failure::invalid("there is no leaf"))?;
+                $body
+                Ok(OK)
+            })
+        }
+    )+};
+}
+
+methods! {
+    fn meshwork_leaf_id(leaf, id: *mut *mut c_void) {
+        give_to(id, leaf.id().to_string().as_bytes())?;
+    }
+
+    fn meshwork_leaf_put(leaf, key: *const c_char, value: *const c_void, size: usize) {
+        leaf.register(text("key", key)?).put(bytes(value, size)?)?;
+    }
+
+    fn meshwork_leaf_get(leaf, key: *const c_char, value: *mut *mut c_void, size: *mut usize) {
+        let Some(found) = leaf.register(text("key", key)?).latest()? else {
+            return Ok(NOTHING);
+        };
+        set(size, found.len())?;
+        give_to(value, &found)?;
+    }
+
+    fn meshwork_leaf_delete(leaf, key: *const c_char) {
+        leaf.delete(text("key", key)?)?;
+    }
+
+    fn meshwork_leaf_counter_add(leaf, key: *const c_char, amount: i64) {
+        leaf.counter(text("key", key)?).add(amount)?;
+    }
+
+    fn meshwork_leaf_counter_get(leaf, key: *const c_char, sum: *mut i64) {
+        let found = leaf.counter(text("key", key)?).get()?;
+        set(sum, found.try_into().map_err(Failure::failed)?)?;
+    }
+
+    fn meshwork_leaf_sync(leaf, timeout_ms: c_uint) {
+        leaf.sync(Duration::from_millis(timeout_ms.into()))?;
+    }
+
+    fn meshwork_leaf_watch(leaf, prefix: *const c_char, watch: *mut *mut Watch) {
+        set(watch, ptr::null_mut())?;
+        set(watch, Box::into_raw(leaf.watch(text("prefix", prefix)?).into()))?;
+    }
+
+    fn meshwork_leaf_refused(leaf, change: *mut Refused) {
+        change.as_ref().ok_or_else(|| Failure::invalid("there is no place for the answer"))?;
+        let Some(refused) = leaf.refused().into_iter().next() else {
+            return Ok(NOTHING);
+        };
+        let operation = refused.operations().pop().unwrap_or(Op::Delete);
+        change.write(Refused {
+            number: refused.number,
+            key: give(&[refused.key.namespace().as_bytes(), b"/", refused.key.name()].concat()),
+            reason: give(refused.reason.to_string().as_bytes()),
+            value: if let Op::Put(value) = &operation { give(value) } else { ptr::null_mut() },
+            size: operation.payload().len(),
+            amount: if let Op::Add(amount) = operation { amount } else { 0 },
+            is_uncertain: refused.is_uncertain.into(),
+        });
+    }
+
+    fn meshwork_leaf_dismiss(leaf, number: u64) {
+        leaf.dismiss(number)?;
+    }
+}
+
+#[repr(C)]
+struct Refused {
+    number: u64,
+    key: *mut c_void,
+    reason: *mut c_void,
+    value: *mut c_void,
+    size: usize,
+    amount: i64,
+    is_uncertain: c_int,
+}
+
+unsafe fn give_to(to: *mut *mut c_void, bytes: &[u8]) -> Result<(), Failure> {
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    unsafe { set(to, ptr::null_mut()).and_then(|()| set(to, give(bytes))) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn meshwork_leaf_open(
+    folder: *const c_char,
+    ticket: *const c_char,
+    device: *const c_char,
+    leaf: *mut *mut Leaf,
+) -> c_int {
+    // SAFETY: the caller's pointers are valid, as the header requires.
+    call(|| unsafe {
+        set(leaf, ptr::null_mut())?;
+        let options = text_or_none("device", device)?
+            .map(|it| Leaf::options().device(it))
+            .unwrap_or_default();
+        let opened = options.open_or_join(text("folder", folder)?, text("ticket", ticket)?)?;
+        set(leaf, Box::into_raw(opened.into())).map(|()| OK)
+    })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn meshwork_leaf_watch_next(
+    watch: Option<&mut Watch>,
+    timeout_ms: c_uint,
+    key: *mut *mut c_void,
+) -> c_int {
+    // SAFETY: the caller's pointers are valid, as the header requires.
+    call(|| unsafe {
+        set(key, ptr::null_mut())?;
+        let watch = watch.ok_or_else(|| Failure::invalid("there is no watch"))?;
+        let change = watch.next_timeout(Duration::from_millis(timeout_ms.into()));
+        change.map_or(Ok(NOTHING), |it| {
+            give_to(key, it.key.as_bytes()).map(|()| OK)
+        })
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn meshwork_leaf_watch_end(_: Option<Box<Watch>>) {}
+
+#[unsafe(no_mangle)]
+extern "C" fn meshwork_leaf_close(_: Option<Box<Leaf>>) {}

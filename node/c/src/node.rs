@@ -1,0 +1,325 @@
+//! The functions of `include/meshwork.h`.
+
+use core::ffi::{c_char, c_int, c_uint, c_void};
+use core::ptr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_node::setup::SetupOptions;
+use meshwork_node::{BlockingMesh, Namespace, Prefix, Ticket, Watch, WatchEvent};
+
+use crate::answer::{Failure, NOTHING, OK, bytes, call, give, set, text, text_or_none};
+
+/// Changes under a prefix.
+#[derive(Debug)]
+pub struct MeshworkWatch {
+    watch: Watch,
+    node: Arc<BlockingMesh>,
+}
+
+unsafe fn known<'a>(node: *const BlockingMesh) -> Result<&'a BlockingMesh, Failure> {
+    // SAFETY: the pointer comes from this library, and the caller has not stopped the node, as the
+    // header requires.
+    let node = unsafe { node.as_ref() };
+    let node = node.ok_or_else(|| Failure::invalid("there is no node"))?;
+    node.check().map_err(Failure::failed)?;
+    Ok(node)
+}
+
+/// Returns the node, and the namespace and name of a key.
+unsafe fn at<'a>(
+    node: *const BlockingMesh,
+    key: *const c_char,
+) -> Result<(&'a BlockingMesh, Namespace, &'a str), Failure> {
+    // SAFETY: the caller's pointers are valid, as the header requires.
+    let (node, key) = unsafe { (known(node)?, text("key", key)?) };
+    let (namespace, name) = node.place(key).map_err(Failure::invalid)?;
+    Ok((node, namespace, name))
+}
+
+unsafe fn hand_out(node: BlockingMesh, to: *mut *const BlockingMesh) -> Result<c_int, Failure> {
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    unsafe { set(to, Arc::into_raw(Arc::new(node)))? };
+    Ok(OK)
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_open(
+    folder: *const c_char,
+    mesh_name: *const c_char,
+    listen: *const c_char,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    // SAFETY: the caller's pointers are valid, as the header requires. This holds for all functions
+    // below.
+    call(|| unsafe {
+        set(node, ptr::null())?;
+        let (folder, mesh_name) = (text("folder", folder)?, text("mesh", mesh_name)?);
+        let listen = text_or_none("listen", listen)?;
+        let listen = listen.map(str::parse).transpose();
+        let listen = listen.map_err(Failure::invalid)?;
+        let opened = BlockingMesh::open_or_found(folder, mesh_name, listen);
+        hand_out(opened.map_err(Failure::failed)?, node)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_join(
+    folder: *const c_char,
+    ticket: *const c_char,
+    name: *const c_char,
+    listen: *const c_char,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(node, ptr::null())?;
+        let (folder, ticket) = (text("folder", folder)?, text("ticket", ticket)?);
+        let ticket: Ticket = ticket.parse().map_err(Failure::invalid)?;
+        let listen = text_or_none("listen", listen)?;
+        let listen = listen.map(str::parse).transpose();
+        let options = SetupOptions {
+            name: text_or_none("name", name)?.map(str::to_owned),
+            listen: listen.map_err(Failure::invalid)?,
+            ..SetupOptions::default()
+        };
+        let joined = BlockingMesh::join(folder, &ticket, &options);
+        hand_out(joined.map_err(Failure::failed)?, node)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_stop(node: *const BlockingMesh) {
+    if !node.is_null() {
+        // SAFETY: the caller gives the node back, as the header requires.
+        let node = unsafe { Arc::from_raw(node) };
+        call(|| {
+            node.stop();
+            Ok(OK)
+        });
+    }
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_invite(
+    node: *const BlockingMesh,
+    valid_seconds: c_uint,
+    ticket: *mut *mut c_char,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(ticket, ptr::null_mut())?;
+        let node = known(node)?;
+        let valid = Duration::from_secs(valid_seconds.into());
+        let made = node.wait(node.mesh().invite(valid));
+        let made = made.map_err(Failure::failed)?.to_string();
+        set(ticket, give(made.as_bytes()).cast())?;
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_put(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    value: *const c_void,
+    size: usize,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.register(name).put(bytes(value, size)?));
+        written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_get(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    value: *mut *mut c_void,
+    size: *mut usize,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(value, ptr::null_mut())?;
+        let (node, namespace, name) = at(node, key)?;
+        let found = node.wait(namespace.register(name).latest());
+        let Some(found) = found.map_err(Failure::failed)? else {
+            return Ok(NOTHING);
+        };
+        if !size.is_null() {
+            set(size, found.len())?;
+        }
+        set(value, give(&found))?;
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_delete(node: *const BlockingMesh, key: *const c_char) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.register(name).delete());
+        written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_counter_add(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    amount: i64,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.counter(name).add(amount));
+        written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_counter_get(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    total: *mut i64,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let found = node.wait(namespace.counter(name).get());
+        let found = i64::try_from(found.map_err(Failure::failed)?);
+        set(total, found.map_err(Failure::failed)?)?;
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_set_add(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    element: *const c_void,
+    size: usize,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.set(name).add(bytes(element, size)?));
+        written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_set_remove(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    element: *const c_void,
+    size: usize,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.set(name).remove(bytes(element, size)?));
+        written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// The caller's function for each element of a set.
+type Each = unsafe extern "C" fn(context: *mut c_void, element: *const c_void, size: usize);
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_set_each(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    each: Option<Each>,
+    context: *mut c_void,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let each = each.ok_or_else(|| Failure::invalid("there is no function to call"))?;
+        let (node, namespace, name) = at(node, key)?;
+        let elements = node.wait(namespace.set(name).elements());
+        for element in elements.map_err(Failure::failed)? {
+            each(context, element.as_ptr().cast(), element.len());
+        }
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_watch_open(
+    node: *const BlockingMesh,
+    prefix: *const c_char,
+    watch: *mut *mut MeshworkWatch,
+) -> c_int {
+    // SAFETY: see `meshwork_open`. The watch holds a reference to its node, so the node stays in
+    // memory.
+    call(|| unsafe {
+        set(watch, ptr::null_mut())?;
+        known(node)?;
+        Arc::increment_strong_count(node);
+        let node = Arc::from_raw(node);
+        let prefix = Prefix::parse(text("prefix", prefix)?).map_err(Failure::invalid)?;
+        let opened = node.wait(node.mesh().watch(prefix));
+        let opened = opened.ok_or_else(|| Failure::failed("the node has stopped"))?;
+        let opened = MeshworkWatch {
+            watch: opened,
+            node,
+        };
+        set(watch, Box::into_raw(Box::new(opened)))?;
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_watch_next(
+    watch: *mut MeshworkWatch,
+    timeout_ms: c_uint,
+    key: *mut *mut c_char,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(key, ptr::null_mut())?;
+        let watch = watch.as_mut();
+        let MeshworkWatch { watch, node } =
+            watch.ok_or_else(|| Failure::invalid("there is no watch"))?;
+        let timeout = Duration::from_millis(timeout_ms.into());
+        let next = async { tokio::time::timeout(timeout, watch.next()).await };
+        match node.try_wait(next).map_err(Failure::failed)? {
+            Err(_elapsed) => Ok(NOTHING),
+            Ok(None) => Err(Failure::failed("the node has stopped")),
+            Ok(Some(WatchEvent::Changed(changed))) => {
+                let changed = BlockingMesh::text_of(&changed);
+                set(key, give(changed.as_bytes()).cast())?;
+                Ok(OK)
+            }
+            // Some changes were missed, and their keys are unknown.
+            Ok(Some(_)) => Ok(OK),
+        }
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_watch_close(watch: *mut MeshworkWatch) {
+    if !watch.is_null() {
+        // SAFETY: the caller gives the watch back, as the header requires.
+        drop(unsafe { Box::from_raw(watch) });
+    }
+}

@@ -1,0 +1,292 @@
+//! The thread of a leaf: it chooses a member, and carries the messages of the core.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meshwork_leaf_core::{Denial, LinkEnd, decode, encode};
+use mio::{Events, Interest, Poll, Token};
+use tungstenite::client::client_with_config;
+use tungstenite::{ClientRequestBuilder, HandshakeError, Message, WebSocket};
+
+use crate::channel::{
+    ANCHORED_FROM, Channel, HEARTBEAT_S, Handshake, PROTOCOL, random, socket_config,
+};
+use crate::dial::{HANDSHAKE_TIMEOUT, Proxy, dial, has_tls, url_of};
+use crate::state::Shared;
+use crate::store::Store;
+
+pub(crate) struct Connector {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) name: String,
+    /// The addresses that the application has chosen.
+    pub(crate) addresses: Vec<String>,
+    pub(crate) proxy: Option<Proxy>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Link(#[from] LinkEnd),
+    #[error("the peer is no administrator of this mesh")]
+    Stranger,
+    #[error("no member that serves leaves answers ({0})")]
+    NoMember(Box<tungstenite::Error>),
+}
+
+trait Stream: Read + Write {}
+
+impl<T: Read + Write> Stream for T {}
+
+/// A WebSocket that never blocks, so that it receives while it sends.
+struct Socket<'a> {
+    socket: WebSocket<Box<dyn Stream>>,
+    poll: &'a mut Poll,
+    /// The time at which a silent member counts as failed.
+    deadline: Instant,
+}
+
+const SILENCE_MAX: Duration = Duration::from_secs(HEARTBEAT_S + 5);
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSE_IF_DENIED_MAX: Duration = Duration::from_secs(3_600);
+/// The longest pause while a caller waits.
+const PAUSE_IF_AWAITED: Duration = Duration::from_secs(1);
+
+impl Connector {
+    pub(crate) fn run(self, mut poll: Poll) {
+        let (mut pause, mut last) = (PAUSE_MIN, None);
+        while self.shared.lock().store.is_some() {
+            let mut denial = None;
+            for address in self.candidates(last.as_ref()) {
+                let begun = Instant::now();
+                let Err(error) = self.serve(&address, &mut poll) else {
+                    return;
+                };
+                let mut state = self.shared.lock();
+                if state.store.is_none() {
+                    return;
+                }
+                state.core.handle_disconnected();
+                if let Broken::Link(LinkEnd::Denied(denied)) = error
+                    && !matches!(denied, Denial::Unavailable | Denial::ClockAhead)
+                {
+                    denial = Some(denied);
+                }
+                state.contact.problem =
+                    Some(denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string()));
+                if state.contact.member.take().is_some() {
+                    (last, denial) = (Some(address), None);
+                    pause = if begun.elapsed() > PAUSE_MAX / 6 {
+                        PAUSE_MIN
+                    } else {
+                        pause
+                    };
+                    break;
+                }
+            }
+            // A new ticket may not have reached the members yet.
+            let is_final = |it: &Denial| *it != Denial::UnknownTicket || pause > 4 * PAUSE_MIN;
+            self.shared.lock().contact.denial = denial.filter(is_final);
+            self.shared.changed.notify_all();
+            pause = (2 * pause).min(denial.map_or(PAUSE_MAX, |_| PAUSE_IF_DENIED_MAX));
+            // The jitter keeps the leaves of a failed member from returning at the same moment.
+            let jittered = |time: Duration| {
+                time * (128 + u32::from(random::<1>().unwrap_or_default()[0])) / 384
+            };
+            drop(self.shared.wait(jittered(PAUSE_IF_AWAITED), |_| false));
+            drop(self.shared.wait(jittered(pause - PAUSE_IF_AWAITED), |it| {
+                it.contact.callers > 0
+            }));
+        }
+    }
+
+    /// Returns the addresses in a random order, so that leaves spread over the members. Those that
+    /// only the ticket names may be old, and the last member has just failed.
+    fn candidates(&self, last: Option<&String>) -> Vec<String> {
+        let state = self.shared.lock();
+        let known = state.core.replica.addresses();
+        let mut addresses = self.addresses.clone();
+        if addresses.is_empty() {
+            addresses.extend(
+                known
+                    .iter()
+                    .chain(
+                        state
+                            .header
+                            .ticket
+                            .addresses
+                            .iter()
+                            .filter(|it| !known.contains(it)),
+                    )
+                    .cloned(),
+            );
+        }
+        addresses
+            .sort_by_cached_key(|it| (!known.contains(it), Some(it) == last, random::<4>().ok()));
+        addresses
+    }
+
+    /// Syncs with one member until the connection breaks, or the leaf is closed.
+    fn serve(&self, address: &str, poll: &mut Poll) -> Result<(), Broken> {
+        let mut socket = Socket::open(address, self.proxy.as_ref(), poll)?;
+        let mut channel = self.authenticate(&mut socket)?;
+        loop {
+            let frame = socket.try_receive()?;
+            let mut state = self.shared.lock();
+            if state.store.is_none() {
+                return Ok(());
+            }
+            let now_ms = state.now_ms();
+            if let Some(frame) = &frame {
+                socket.deadline = Instant::now() + SILENCE_MAX;
+                let Some(message) = channel.open(frame)? else {
+                    continue;
+                };
+                let handled = state
+                    .core
+                    .handle_message(now_ms, decode(&message).ok_or(LinkEnd::Malformed)?);
+                // A leaf with a full disk keeps syncing, and its status names the problem.
+                drop(state.save());
+                self.shared.changed.notify_all();
+                handled?;
+                let contact = &mut state.contact;
+                (contact.member, contact.problem, contact.denial) =
+                    (Some(address.into()), None, None);
+            }
+            let request = state.core.poll_message(now_ms)?;
+            let timeout = state
+                .core
+                .poll_timeout()
+                .map_or(u64::MAX, |at| at.saturating_sub(now_ms));
+            drop(state);
+            if let Some(request) = request {
+                socket.send(channel.seal(&encode(&request)))?;
+            } else if frame.is_none() {
+                wait(socket.poll, socket.deadline, Duration::from_millis(timeout))?;
+            }
+        }
+    }
+
+    fn authenticate(&self, socket: &mut Socket<'_>) -> Result<Channel, Broken> {
+        let (handshake, first) = Handshake::begin().ok_or(Broken::Stranger)?;
+        socket.send([first])?;
+        let mut channel = handshake
+            .finish(&socket.receive()?)
+            .ok_or(Broken::Stranger)?;
+        let proof = loop {
+            if let Some(proof) = channel.open(&socket.receive()?)? {
+                break proof;
+            }
+        };
+        let state = &mut *self.shared.lock();
+        let (header, replica) = (&mut state.header, &state.core.replica);
+        let mut chain = channel
+            .check_member(&proof, &header.ticket, &header.anchors)
+            .ok_or(Broken::Stranger)?;
+        if chain.len() >= ANCHORED_FROM
+            && chain.iter().take(4).all(|it| !header.anchors.contains(it))
+        {
+            chain.extend(header.anchors.iter().take(96));
+            header.anchors = chain;
+            state.store.iter_mut().for_each(Store::outdate);
+        }
+        let proof = channel.prove_leaf(
+            &replica.identity().secret,
+            &header.ticket.hello(&self.name, replica),
+        );
+        socket.send(channel.seal(&proof))?;
+        socket.deadline = Instant::now() + 2 * HANDSHAKE_TIMEOUT;
+        Ok(channel)
+    }
+}
+
+impl<'a> Socket<'a> {
+    fn open(address: &str, proxy: Option<&Proxy>, poll: &'a mut Poll) -> Result<Self, Broken> {
+        let url = url_of(address)?;
+        let stream = dial(&url, proxy)?;
+        stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        let mut stream = mio::net::TcpStream::from_std(stream);
+        poll.registry().register(
+            &mut stream,
+            Token(1),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
+        let stream: Box<dyn Stream> = match has_tls(&url) {
+            false => Box::new(stream),
+            #[cfg(feature = "tls")]
+            true => Box::new(rustls::StreamOwned::new(
+                crate::tls::client(crate::dial::host_of(&url))?,
+                stream,
+            )),
+            #[cfg(not(feature = "tls"))]
+            true => return Err(io::Error::other("this address needs the feature `tls`").into()),
+        };
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let request = ClientRequestBuilder::new(url).with_sub_protocol(PROTOCOL);
+        let mut upgraded = client_with_config(request, stream, Some(socket_config()));
+        loop {
+            upgraded = match upgraded {
+                Ok((socket, _)) => {
+                    return Ok(Self {
+                        socket,
+                        poll,
+                        deadline,
+                    });
+                }
+                Err(HandshakeError::Failure(error)) => return Err(Broken::NoMember(error.into())),
+                Err(HandshakeError::Interrupted(begun)) => {
+                    wait(poll, deadline, Duration::MAX)?;
+                    begun.handshake()
+                }
+            }
+        }
+    }
+
+    /// Queues frames. [`try_receive`](Self::try_receive) sends the part that has to wait.
+    fn send(&mut self, frames: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
+        frames
+            .into_iter()
+            .try_for_each(|it| unless_blocked(self.socket.write(Message::binary(it))).map(drop))
+    }
+
+    fn try_receive(&mut self) -> io::Result<Option<tungstenite::Bytes>> {
+        unless_blocked(self.socket.flush())?;
+        while let Some(message) = unless_blocked(self.socket.read())? {
+            if let Message::Binary(frame) = message {
+                return Ok(Some(frame));
+            }
+        }
+        Ok(None)
+    }
+
+    fn receive(&mut self) -> io::Result<tungstenite::Bytes> {
+        loop {
+            match self.try_receive()? {
+                Some(frame) => return Ok(frame),
+                None => wait(self.poll, self.deadline, Duration::MAX)?,
+            }
+        }
+    }
+}
+
+fn unless_blocked<T>(result: tungstenite::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(tungstenite::Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+        result => result.map(Some).map_err(io::Error::other),
+    }
+}
+
+/// Waits for the socket, the waker or the timeout, and fails after the deadline.
+fn wait(poll: &mut Poll, deadline: Instant, timeout: Duration) -> io::Result<()> {
+    let left = deadline
+        .checked_duration_since(Instant::now())
+        .ok_or(io::ErrorKind::TimedOut)?;
+    match poll.poll(&mut Events::with_capacity(4), Some(left.min(timeout))) {
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+        polled => polled,
+    }
+}

@@ -1,0 +1,81 @@
+//! The errors of a leaf.
+
+use std::io;
+use std::path::PathBuf;
+
+use meshwork_crdt::ApplyOp;
+use meshwork_leaf_core::{CHANGE_BYTES_MAX, Denial};
+use meshwork_sync::InvalidKey;
+
+/// A call has failed. A write that fails has changed nothing.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeafError {
+    /// The text is incomplete, or a ticket for a member.
+    #[error("this is not a whole ticket for a leaf: copy the output of `meshwork invite --leaf`")]
+    Ticket,
+    /// The folder has a leaf of another mesh than the ticket.
+    #[error("{0} belongs to another mesh than this ticket: use an empty folder")]
+    OtherMesh(PathBuf),
+    /// The folder has no leaf yet.
+    #[error("{0} has no leaf: open it with a ticket first")]
+    NotJoined(PathBuf),
+    /// Another [`Leaf`](crate::Leaf) has the folder open.
+    #[error("{0} is in use by another leaf: stop it, or use another folder")]
+    InUse(PathBuf),
+    /// The file has lost the identity of the leaf, or has an unknown format. It was not changed.
+    #[error(
+        "{0} is damaged, or from a later release: upgrade, or move it away to join as a new leaf"
+    )]
+    Unreadable(PathBuf),
+    /// The disk or the operating system has failed. Reads continue, and later writes try again.
+    #[error("{0} cannot be read or written: {1}")]
+    Io(PathBuf, #[source] io::Error),
+    /// The address of a proxy is not of the form `http://[user:password@]host[:port]`.
+    #[error("a proxy must be written as http://host:port, or http://user:password@host:port")]
+    Proxy,
+    /// The name is not that of a key.
+    #[error(transparent)]
+    Key(#[from] InvalidKey),
+    /// The grants of the leaf do not cover this key.
+    #[error("this leaf has no such right to {0}: change its rights with `meshwork leaves limit`")]
+    NotAllowed(String),
+    /// No grant for writing contains `{id}`.
+    #[error(
+        "this leaf has no keys of its own: its ticket needs a right such as --write 'fleet/{{id}}/'"
+    )]
+    NoOwnKeys,
+    /// Waiting and refused changes have reached [`queue_bytes`](crate::LeafOptions::queue_bytes).
+    #[error("the queue is full: write again after a sync, or dismiss refused changes")]
+    QueueFull,
+    /// The change is larger than 256 KiB.
+    #[error(
+        "a change can have at most {CHANGE_BYTES_MAX} bytes: split the value over several keys"
+    )]
+    TooLarge,
+    /// The change has no operation, or sets a deadline.
+    #[error(
+        "a change needs an operation, and cannot set a deadline: give the namespace a lifetime"
+    )]
+    Unsupported,
+    /// The operation does not fit the value.
+    #[error(transparent)]
+    Apply(#[from] ApplyOp),
+    /// The value does not convert to or from JSON as this type.
+    #[error("the value does not fit its type: {0}")]
+    Json(#[from] serde_json::Error),
+    /// The leaf has not synced in time, for this reason. It keeps trying.
+    #[error("the leaf has not synced yet, and keeps its changes: {0}")]
+    NotSynced(String),
+    /// The members do not serve this leaf. It keeps its changes, and keeps trying.
+    #[error(transparent)]
+    Denied(Denial),
+    /// The leaf has synced, but this number of changes was [refused](crate::Leaf::refused).
+    #[error(
+        "the leaf has synced, apart from refused changes ({0}): read them with `Leaf::refused`, and dismiss them"
+    )]
+    Refused(usize),
+    /// The [`Leaf`](crate::Leaf) was dropped.
+    #[error("the leaf was closed: open it again")]
+    Closed,
+}

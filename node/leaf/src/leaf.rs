@@ -1,0 +1,209 @@
+//! The handle of a leaf.
+
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_crdt::ReplicaId;
+use meshwork_leaf_core::{LeafId, Record, RefusedChange};
+
+use crate::error::LeafError;
+use crate::options::LeafOptions;
+use crate::state::{Place, Shared, State};
+use crate::store::DAMAGED;
+use crate::values::Keys;
+
+/// A running leaf. The methods of [`Keys`] read and write its values by their whole keys.
+///
+/// Clones are the same leaf, and any thread may use them. Dropping the last one closes the leaf at
+/// once; its waiting changes are sent after the next start.
+#[derive(Clone, Debug)]
+pub struct Leaf(Arc<Opened>);
+
+#[derive(Debug)]
+struct Opened(Keys);
+
+/// The state of the sync of a leaf.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeafStatus {
+    /// The address of the connected member.
+    pub member: Option<String>,
+    /// Whether the leaf is connected, and has all changes that its member has reported.
+    pub is_current: bool,
+    /// The number of changes that no member has confirmed.
+    pub waiting: usize,
+    /// The number of changes that a member has, but no majority of the replicas so far.
+    pub held: usize,
+    /// The number of [refused](Leaf::refused) changes.
+    pub refused: usize,
+    /// The keys that are not up to date, because the leaf lacks more than 1 MiB of them.
+    pub oversized: Vec<String>,
+    /// The reason why the leaf cannot write to its disk, or is not connected.
+    pub problem: Option<String>,
+    /// A copy of the store from when it was found damaged. The leaf went on without the changes
+    /// behind the damage.
+    pub damaged: Option<PathBuf>,
+}
+
+impl Leaf {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self(Arc::new(Opened(Keys::new(shared, Place::default()))))
+    }
+
+    /// Opens the leaf in a folder, or creates it. It works at once, and joins in the background.
+    ///
+    /// A leaf that has joined keeps the rights of its first ticket, and uses only the addresses of
+    /// another one.
+    ///
+    /// # Errors
+    /// The ticket is invalid or for another mesh, or the folder is in use or cannot be read.
+    pub fn open_or_join(
+        folder: impl AsRef<Path>,
+        ticket: impl AsRef<str>,
+    ) -> Result<Self, LeafError> {
+        Self::options().open_or_join(folder, ticket)
+    }
+
+    /// Opens the leaf in a folder.
+    ///
+    /// # Errors
+    /// The folder has no leaf, is in use, or cannot be read.
+    pub fn open(folder: impl AsRef<Path>) -> Result<Self, LeafError> {
+        Self::options().open(folder)
+    }
+
+    /// Returns the default options.
+    pub fn options() -> LeafOptions {
+        LeafOptions::default()
+    }
+
+    /// Returns the id of the leaf. It changes only if the store turns out to be a clone.
+    pub fn id(&self) -> LeafId {
+        self.shared.lock().core.replica.identity().id
+    }
+
+    /// Returns the replica id of its writes, to which others transfer rights in bounded counters.
+    pub fn replica(&self) -> ReplicaId {
+        let replica = &self.shared.lock().core.replica;
+        replica.identity().id.replica(replica.writer())
+    }
+
+    /// Returns the keys under the first writable prefix with `{id}`.
+    pub fn own(&self) -> Keys {
+        Keys::new(
+            Arc::clone(&self.shared),
+            Place {
+                is_own: true,
+                text: String::new(),
+            },
+        )
+    }
+
+    /// Waits until a member has all earlier changes of this leaf, and the leaf has those of the
+    /// member. The leaf also syncs without this call.
+    ///
+    /// # Errors
+    /// [`LeafError::NotSynced`] after the timeout, [`LeafError::Denied`], or [`LeafError::Refused`].
+    pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
+        let mut state = self.shared.lock();
+        let last = state.core.replica.waiting().next_back();
+        state.core.refresh();
+        state.contact.callers += 1;
+        let denial = state.contact.denial.take();
+        drop(state);
+        self.shared.wake();
+        let is_synced = |it: &State| {
+            it.core.is_current()
+                && it
+                    .core
+                    .replica
+                    .waiting()
+                    .next()
+                    .is_none_or(|next| Some(next) > last)
+        };
+        let mut state = self
+            .shared
+            .wait(timeout, |it| is_synced(it) || it.contact.denial.is_some());
+        state.contact.callers -= 1;
+        let denial = state
+            .contact
+            .denial
+            .or(denial)
+            .filter(|_| !state.core.is_connected());
+        match (denial, state.core.replica.refused().len()) {
+            (Some(denial), _) => Err(LeafError::Denied(denial)),
+            _ if !is_synced(&state) => Err(LeafError::NotSynced(delay_of(&state))),
+            (None, 0) => Ok(()),
+            (None, refused) => Err(LeafError::Refused(refused)),
+        }
+    }
+
+    /// Returns the state of the sync.
+    pub fn status(&self) -> LeafStatus {
+        let State {
+            core,
+            contact,
+            store,
+            ..
+        } = &*self.shared.lock();
+        LeafStatus {
+            member: contact.member.clone(),
+            is_current: core.is_current(),
+            waiting: core.replica.waiting().count(),
+            held: core.replica.held(),
+            refused: core.replica.refused().len(),
+            oversized: core.oversized().iter().map(ToString::to_string).collect(),
+            problem: contact
+                .store_problem
+                .clone()
+                .or_else(|| contact.problem.clone()),
+            damaged: store
+                .as_ref()
+                .map(|it| it.folder.join(DAMAGED))
+                .filter(|it| it.exists()),
+        }
+    }
+
+    /// Returns the changes that were rolled back. They stay until they are [dismissed](Self::dismiss).
+    pub fn refused(&self) -> Vec<RefusedChange> {
+        self.shared.lock().core.replica.refused().cloned().collect()
+    }
+
+    /// Deletes the refused change with this number.
+    ///
+    /// # Errors
+    /// [`LeafError::Io`]. The change may then return after a restart.
+    pub fn dismiss(&self, number: u64) -> Result<(), LeafError> {
+        let mut state = self.shared.lock();
+        state.core.replica.record(Record::Dismissed(number));
+        state.save()
+    }
+}
+
+fn delay_of(State { core, contact, .. }: &State) -> String {
+    contact.problem.clone().unwrap_or_else(|| {
+        match (core.is_connected(), core.is_current()) {
+            (false, _) => "no member has answered so far",
+            (true, true) => "its changes wait for the network, or for the rate or quota of its ticket",
+            (true, false) => "the connection is slow or has just failed, or the member cannot list all of its keys",
+        }
+        .into()
+    })
+}
+
+impl Deref for Leaf {
+    type Target = Keys;
+
+    fn deref(&self) -> &Keys {
+        &self.0.0
+    }
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        self.0.shared.lock().store = None;
+        self.0.shared.wake();
+    }
+}

@@ -1,0 +1,49 @@
+//! A *leaf* is a durable replica of some keys of a Meshwork mesh, for small devices.
+//!
+//! Reads and writes work without a network. One thread syncs them with any one member, over an
+//! encrypted WebSocket. Create the ticket on a member:
+//!
+//! ```text
+//! meshwork invite --leaf --uses 10000 --expires 365d --write 'fleet/{id}/' --read config/
+//! ```
+//! ```no_run
+//! # let ticket = String::new();
+//! let leaf = meshwork_leaf::Leaf::open_or_join("data", &ticket)?;
+//! leaf.own().counter("door-openings").add(1)?;
+//! leaf.own().put("position", [52.5, 13.4])?;
+//! for change in leaf.watch("config/") {
+//!     println!("{} is now {:?}", change.key, change.get::<String>()?);
+//! }
+//! # Ok::<(), meshwork_leaf::LeafError>(())
+//! ```
+//!
+//! The feature `tls` (on by default) reaches members on port 443, and `document` edits documents.
+
+#[doc(hidden)]
+pub mod channel;
+mod connection;
+mod dial;
+mod error;
+mod leaf;
+mod options;
+mod platform;
+mod state;
+mod store;
+mod ticket;
+#[cfg(feature = "tls")]
+mod tls;
+mod values;
+mod watch;
+
+pub use error::LeafError;
+pub use leaf::{Leaf, LeafStatus};
+pub use meshwork_crdt::{self as crdt, Kind, Op, Value};
+pub use meshwork_leaf_core::{Denial, LeafId, Refusal, RefusedChange};
+pub use options::LeafOptions;
+#[doc(hidden)]
+pub use ticket::LeafTicket;
+pub use values::{Counter, Flag, Keys, List, Register, Set};
+pub use watch::{Change, Watch};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,188 @@
+//! The options of a leaf, and the opening of its folder.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Condvar};
+use std::time::Instant;
+use std::{fs, io, thread};
+
+use meshwork_crdt::Merges;
+use meshwork_leaf_core::{LeafCore, Record, Replica, ReplicaSetup};
+
+use crate::channel::{identify, random};
+use crate::connection::Connector;
+use crate::dial::Proxy;
+use crate::error::LeafError;
+use crate::leaf::Leaf;
+use crate::platform::serial_numbers;
+use crate::state::{Contact, Shared, State};
+use crate::store::{Header, LOG, Store};
+use crate::ticket::LeafTicket;
+
+/// The options of a [`Leaf`].
+///
+/// ```no_run
+/// # let ticket = "";
+/// let leaf = meshwork_leaf::Leaf::options().device("door-17").open_or_join("data", ticket)?;
+/// # Ok::<(), meshwork_leaf::LeafError>(())
+/// ```
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[must_use]
+pub struct LeafOptions {
+    device: Option<String>,
+    addresses: Vec<String>,
+    proxy: Option<String>,
+    queue_bytes: Option<usize>,
+    merges: Merges,
+}
+
+impl LeafOptions {
+    /// Sets a lasting name for this device, such as its serial number. `meshwork leaves` shows it.
+    ///
+    /// A store that is opened with another name is a clone, and becomes a new leaf. Without a name,
+    /// the serial number of the hardware decides this.
+    pub fn device(mut self, name: impl Into<String>) -> Self {
+        self.device = Some(name.into());
+        self
+    }
+
+    /// Adds an address to use instead of those that the ticket and the members name.
+    ///
+    /// It is `host:port`, or a URL such as `wss://example.com/meshwork`.
+    pub fn address(mut self, address: impl ToString) -> Self {
+        self.addresses.push(address.to_string());
+        self
+    }
+
+    /// Sets an HTTP proxy for all connections. By default, `HTTPS_PROXY` and `NO_PROXY` apply.
+    pub fn proxy(mut self, url: impl Into<String>) -> Self {
+        self.proxy = Some(url.into());
+        self
+    }
+
+    /// Limits the memory for waiting and refused changes. The default is 16 MiB, which holds 30,000
+    /// small changes.
+    pub const fn queue_bytes(mut self, bytes: usize) -> Self {
+        self.queue_bytes = Some(bytes);
+        self
+    }
+
+    /// Sets the merge functions of the application's own kinds.
+    pub fn merges(mut self, merges: Merges) -> Self {
+        self.merges = merges;
+        self
+    }
+
+    /// Does the same as [`Leaf::open_or_join`].
+    ///
+    /// # Errors
+    /// Also [`LeafError::Proxy`].
+    pub fn open_or_join(
+        self,
+        folder: impl AsRef<Path>,
+        ticket: impl AsRef<str>,
+    ) -> Result<Leaf, LeafError> {
+        self.start(folder.as_ref(), Some(ticket.as_ref().parse()?))
+    }
+
+    /// Does the same as [`Leaf::open`].
+    ///
+    /// # Errors
+    /// Also [`LeafError::Proxy`].
+    pub fn open(self, folder: impl AsRef<Path>) -> Result<Leaf, LeafError> {
+        self.start(folder.as_ref(), None)
+    }
+
+    fn start(self, folder: &Path, ticket: Option<LeafTicket>) -> Result<Leaf, LeafError> {
+        let failed = |error| LeafError::Io(folder.into(), error);
+        let proxy = self
+            .proxy
+            .as_deref()
+            .map(|url| Proxy::parse(url).ok_or(LeafError::Proxy))
+            .transpose()?;
+        let state = self.load(folder, ticket)?;
+        let poll = mio::Poll::new().map_err(failed)?;
+        let waker = mio::Waker::new(poll.registry(), mio::Token(0)).map_err(failed)?;
+        let shared = Arc::new(Shared {
+            state: state.into(),
+            changed: Condvar::new(),
+            waker,
+        });
+        let connector = Connector {
+            shared: Arc::clone(&shared),
+            name: self.device.unwrap_or_default(),
+            addresses: self.addresses,
+            proxy,
+        };
+        thread::Builder::new()
+            .name("meshwork-leaf".into())
+            .spawn(move || connector.run(poll))
+            .map_err(failed)?;
+        Ok(Leaf::new(shared))
+    }
+
+    fn load(&self, folder: &Path, ticket: Option<LeafTicket>) -> Result<State, LeafError> {
+        let failed = |error| LeafError::Io(folder.into(), error);
+        let setup = ReplicaSetup {
+            run: random().map_err(failed)?,
+            merges: self.merges.clone(),
+            queue_bytes_max: self.queue_bytes.unwrap_or(16 << 20),
+            identify,
+        };
+        let (mut store, mut replica) = (Store::lock(folder)?, Replica::open(setup, []));
+        let stored = store.load(&mut replica)?;
+        let mut header = stored.clone().unwrap_or_default();
+        header.ticket = match (ticket, &stored) {
+            (None, None) => return Err(LeafError::NotJoined(folder.into())),
+            (Some(new), Some(old)) if new.mesh != old.ticket.mesh => {
+                return Err(LeafError::OtherMesh(folder.into()));
+            }
+            (ticket, _) => ticket.unwrap_or(header.ticket),
+        };
+        if stored
+            .as_ref()
+            .is_none_or(|it| it.ticket != header.ticket && replica.addresses().is_empty())
+        {
+            replica.record(Record::Grants(header.ticket.grants.clone()));
+        }
+        if self.is_clone(&mut header, &store.folder).map_err(failed)? || stored.is_none() {
+            replica.become_leaf(random().map_err(failed)?);
+        }
+        if stored.as_ref() != Some(&header) {
+            store.outdate();
+        }
+        let mut state = State {
+            core: LeafCore::new(replica),
+            header,
+            store: Some(store),
+            opened: Instant::now(),
+            contact: Contact::default(),
+            watches: BTreeMap::new(),
+        };
+        state.save().map(|()| state)
+    }
+
+    /// Records this device and folder, and returns whether the store was copied from others.
+    fn is_clone(&self, header: &mut Header, folder: &Path) -> io::Result<bool> {
+        let numbers = self
+            .device
+            .clone()
+            .map_or_else(serial_numbers, |it| vec![(String::new(), it)]);
+        let mut is_clone = false;
+        for (source, number) in numbers {
+            is_clone |= header
+                .serial_numbers
+                .insert(source, number.clone())
+                .is_some_and(|it| it != number);
+        }
+        let before = std::mem::replace(&mut header.folder, folder.to_string_lossy().into());
+        if !before.is_empty() && before != header.folder && Path::new(&before).join(LOG).exists() {
+            // Both paths may lead to the same folder.
+            fs::write(folder.join("leaf.probe"), [])?;
+            is_clone |= !Path::new(&before).join("leaf.probe").exists();
+            fs::remove_file(folder.join("leaf.probe"))?;
+        }
+        Ok(is_clone)
+    }
+}

@@ -1,0 +1,41 @@
+//! The few calls of a leaf that differ between systems. `meshwork-base` would bring a runtime.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// Creates or empties a file that only its owner may read. On Windows, the folder decides this.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.write(true).create(true).truncate(true).open(path)
+}
+
+/// Makes the names in a folder durable. NTFS does so with the next flush of a file.
+pub(crate) fn flush_folder(folder: &Path) -> io::Result<()> {
+    match cfg!(unix) {
+        true => File::open(folder)?.sync_all(),
+        false => Ok(()),
+    }
+}
+
+/// Returns the serial numbers of the hardware that this user can read, each with its source.
+///
+/// The id of the installation is not among them: images contain it, and a read-only system draws a
+/// new one at each start. A container has none, because it may move to another host.
+pub(crate) fn serial_numbers() -> Vec<(String, String)> {
+    let has_file = ["/.dockerenv", "/run/.containerenv"]
+        .iter()
+        .any(|it| Path::new(it).exists());
+    let is_contained = has_file || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let sources = [
+        "/sys/firmware/devicetree/base/serial-number",
+        "/sys/devices/soc0/serial_number",
+        "/sys/class/dmi/id/product_uuid",
+    ];
+    let sources = sources.into_iter().filter(|_| !is_contained);
+    sources
+        .filter_map(|it| Some((it.to_owned(), fs::read_to_string(it).ok()?)))
+        .collect()
+}

@@ -1,0 +1,191 @@
+//! The state that the handles of a leaf share with its thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use meshwork_crdt::Op;
+use meshwork_leaf_core::{Denial, ID_PLACEHOLDER, LeafCore, Record, RejectChange, prefixes_of};
+use meshwork_sync::{Key, Right};
+
+use crate::error::LeafError;
+use crate::store::{Header, Store};
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) state: Mutex<State>,
+    /// Wakes the callers that wait for a change of the state.
+    pub(crate) changed: Condvar,
+    /// Wakes the thread while it waits for its socket.
+    pub(crate) waker: mio::Waker,
+}
+
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) core: LeafCore,
+    pub(crate) header: Header,
+    /// `None` after the leaf was closed.
+    pub(crate) store: Option<Store>,
+    pub(crate) opened: Instant,
+    pub(crate) contact: Contact,
+    /// The place of each watch, and the keys that it has yet to report.
+    pub(crate) watches: BTreeMap<u64, (Place, BTreeSet<Key>)>,
+}
+
+/// The result of the latest attempts to sync.
+#[derive(Debug, Default)]
+pub(crate) struct Contact {
+    pub(crate) member: Option<String>,
+    pub(crate) problem: Option<String>,
+    pub(crate) store_problem: Option<String>,
+    /// The answer of the members after all of them were tried.
+    pub(crate) denial: Option<Denial>,
+    /// The number of callers that wait for a sync. They shorten the pause between attempts.
+    pub(crate) callers: usize,
+}
+
+/// A key or a prefix. It is resolved for each call, because a clone changes its id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Place {
+    pub(crate) is_own: bool,
+    pub(crate) text: String,
+}
+
+impl Place {
+    pub(crate) fn join(&self, name: &str) -> Self {
+        Self {
+            is_own: self.is_own,
+            text: format!("{}{name}", self.text),
+        }
+    }
+
+    pub(crate) fn resolve(&self, core: &LeafCore) -> Result<String, LeafError> {
+        let id = core.replica.identity().id.to_string();
+        let writable = core
+            .replica
+            .grants()
+            .iter()
+            .filter(|it| it.right == Right::Write);
+        let mut prefixes = writable
+            .flat_map(|it| &it.within)
+            .map(|it| text_of(&it.namespace, &it.name));
+        let begin = match self.is_own {
+            true => prefixes
+                .find(|it| it.contains(ID_PLACEHOLDER))
+                .ok_or(LeafError::NoOwnKeys)?,
+            false => String::new(),
+        };
+        Ok((begin + &self.text).replace(ID_PLACEHOLDER, &id))
+    }
+}
+
+pub(crate) fn text_of(namespace: &str, name: &[u8]) -> String {
+    format!("{namespace}/{}", String::from_utf8_lossy(name))
+}
+
+impl Shared {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until a condition holds, the leaf is closed, or the time has passed.
+    pub(crate) fn wait(
+        &self,
+        time: Duration,
+        mut holds: impl FnMut(&State) -> bool,
+    ) -> MutexGuard<'_, State> {
+        let waited = self
+            .changed
+            .wait_timeout_while(self.lock(), time, |it| it.store.is_some() && !holds(it));
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    pub(crate) fn wake(&self) {
+        self.changed.notify_all();
+        // If this fails, the next heartbeat wakes the thread.
+        drop(self.waker.wake());
+    }
+}
+
+impl State {
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.opened
+            .elapsed()
+            .as_millis()
+            .try_into()
+            .unwrap_or(u64::MAX)
+    }
+
+    /// Returns a key that the leaf replicates.
+    pub(crate) fn key(&self, place: &Place) -> Result<Key, LeafError> {
+        let (text, replica) = (place.resolve(&self.core)?, &self.core.replica);
+        let key = Key::parse(&text)?;
+        let is_granted = prefixes_of(replica.grants(), replica.identity().id)
+            .iter()
+            .any(|it| it.covers(&key));
+        is_granted.then_some(key).ok_or(LeafError::NotAllowed(text))
+    }
+
+    /// Returns the keys with a value that begin with a text.
+    pub(crate) fn keys(&self, begin: &str) -> BTreeSet<Key> {
+        let replica = &self.core.replica;
+        let prefixes = begin.parse().map_or_else(
+            |_| prefixes_of(replica.grants(), replica.identity().id),
+            |it| vec![it],
+        );
+        let keys = prefixes.iter().flat_map(|it| replica.keys(it));
+        keys.filter(|it| begins(it, begin)).cloned().collect()
+    }
+
+    pub(crate) fn write(&mut self, key: &Key, operations: Vec<Op>) -> Result<u64, LeafError> {
+        let wall_ms = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis();
+        let hlc = self
+            .core
+            .timestamp(self.now_ms(), wall_ms.try_into().unwrap_or_default());
+        let change = self
+            .core
+            .replica
+            .prepare(key.clone(), operations, hlc)
+            .map_err(|error| match error {
+                RejectChange::NotAllowed => LeafError::NotAllowed(key.to_string()),
+                RejectChange::QueueFull => LeafError::QueueFull,
+                RejectChange::TooLarge => LeafError::TooLarge,
+                RejectChange::Unsupported => LeafError::Unsupported,
+                RejectChange::Apply(error) => error.into(),
+            })?;
+        let (number, record) = (change.number(), Record::Queued(change));
+        self.save()?;
+        let store = self.store.as_mut().ok_or(LeafError::Closed)?;
+        store
+            .append(std::slice::from_ref(&record))
+            .map_err(|it| LeafError::Io(store.folder.clone(), it))?;
+        self.core.replica.apply(record);
+        self.report_changes();
+        Ok(number)
+    }
+
+    pub(crate) fn save(&mut self) -> Result<(), LeafError> {
+        self.report_changes();
+        let store = self.store.as_mut().ok_or(LeafError::Closed)?;
+        let saved = store.save(&self.header, &mut self.core.replica);
+        let saved = saved.map_err(|error| LeafError::Io(store.folder.clone(), error));
+        self.contact.store_problem = saved.as_ref().err().map(LeafError::to_string);
+        saved
+    }
+
+    fn report_changes(&mut self) {
+        let changed = self.core.replica.take_changed();
+        for (place, keys) in self.watches.values_mut() {
+            if let Ok(begin) = place.resolve(&self.core) {
+                keys.extend(changed.iter().filter(|it| begins(it, &begin)).cloned());
+            }
+        }
+    }
+}
+
+fn begins(key: &Key, begin: &str) -> bool {
+    text_of(key.namespace(), key.name()).starts_with(begin)
+}

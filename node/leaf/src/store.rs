@@ -1,0 +1,203 @@
+//! The file of a leaf: a log of frames, each with its length and checksum.
+//!
+//! The first frame has the [`Header`], and the others have records. Each frame is flushed before the
+//! next is appended, so a power cut can tear only the last. A snapshot replaces the file by a
+//! rename once the file has doubled.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+
+use meshwork_leaf_core::{Record, Replica, decode, encode};
+use serde::{Deserialize, Serialize};
+
+use crate::error::LeafError;
+use crate::platform::{create_private, flush_folder};
+use crate::ticket::{LeafTicket, checksum};
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) folder: PathBuf,
+    /// `None` if the file lacks a part of the replica, so that a snapshot has to replace it.
+    file: Option<File>,
+    bytes: u64,
+    snapshot_bytes: u64,
+    _lock: File,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Header {
+    pub(crate) ticket: LeafTicket,
+    /// The certificate chain of a recent member, if it is long.
+    pub(crate) anchors: Vec<[u8; 32]>,
+    /// The device and the folder of the last run, which reveal a clone.
+    pub(crate) serial_numbers: BTreeMap<String, String>,
+    pub(crate) folder: String,
+}
+
+pub(crate) const LOG: &str = "leaf.log";
+pub(crate) const DAMAGED: &str = "leaf.log.damaged";
+const NEW: &str = "leaf.log.new";
+const FORMAT: &[u8] = b"meshwork leaf 1\n";
+/// The growth that the file may have beyond the double of its snapshot.
+const SLACK_BYTES: u64 = 64 << 10;
+
+impl Store {
+    pub(crate) fn lock(folder: &Path) -> Result<Self, LeafError> {
+        let failed = |error| LeafError::Io(folder.into(), error);
+        fs::create_dir_all(folder).map_err(failed)?;
+        let lock = File::options()
+            .create(true)
+            .write(true)
+            .truncate(false)
+            .open(folder.join("leaf.lock"));
+        let lock = lock.map_err(failed)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => LeafError::InUse(folder.into()),
+            TryLockError::Error(error) => failed(error),
+        })?;
+        let folder = folder.canonicalize().map_err(failed)?;
+        Ok(Self {
+            folder,
+            file: None,
+            bytes: 0,
+            snapshot_bytes: 0,
+            _lock: lock,
+        })
+    }
+
+    /// Replays the file into a replica. Returns `None` if there is no file.
+    pub(crate) fn load(&mut self, replica: &mut Replica) -> Result<Option<Header>, LeafError> {
+        let path = self.folder.join(LOG);
+        let (failed, unreadable) = (
+            |error| LeafError::Io(path.clone(), error),
+            || LeafError::Unreadable(path.clone()),
+        );
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The folder may be new. A folder above it that cannot be opened is not.
+                self.folder
+                    .ancestors()
+                    .for_each(|it| drop(flush_folder(it)));
+                return Ok(None);
+            }
+            read => read.map_err(failed)?,
+        };
+        let (first, mut rest) = bytes
+            .strip_prefix(FORMAT)
+            .and_then(split_frame)
+            .ok_or_else(unreadable)?;
+        let (header, head): (Header, Vec<Record>) = decode(first).ok_or_else(unreadable)?;
+        head.into_iter().for_each(|it| replica.apply(it));
+        while let Some((frame, after)) = split_frame(rest) {
+            let records: Vec<Record> = decode(frame).ok_or_else(unreadable)?;
+            // An empty frame ends the snapshot.
+            if records.is_empty() {
+                self.snapshot_bytes = (bytes.len() - after.len()) as u64;
+            }
+            records.into_iter().for_each(|it| replica.apply(it));
+            rest = after;
+        }
+        self.bytes = (bytes.len() - rest.len()) as u64;
+        let has_later_frame =
+            (1..rest.len()).any(|at| rest.get(at..).and_then(split_frame).is_some());
+        if has_later_frame || self.snapshot_bytes == 0 {
+            // The state before the damage is like a restored backup, which the sync can handle.
+            let mut copy = create_private(&self.folder.join(DAMAGED)).map_err(failed)?;
+            copy.write_all(&bytes)
+                .and_then(|()| copy.sync_all())
+                .map_err(failed)?;
+            return Ok(Some(header));
+        }
+        let file = File::options().write(true).open(&path).map_err(failed)?;
+        if !rest.is_empty() {
+            file.set_len(self.bytes).map_err(failed)?;
+        }
+        // A killed process may have left a frame that is not durable yet.
+        file.sync_data()
+            .and_then(|()| flush_folder(&self.folder))
+            .map_err(failed)?;
+        self.file = Some(file);
+        Ok(Some(header))
+    }
+
+    /// Makes the next [`save`](Self::save) write a snapshot.
+    pub(crate) fn outdate(&mut self) {
+        self.file = None;
+    }
+
+    /// Stores everything that has changed in the replica.
+    pub(crate) fn save(&mut self, header: &Header, replica: &mut Replica) -> io::Result<()> {
+        let unsaved = replica.take_unsaved();
+        if unsaved.needs_snapshot
+            || !unsaved.records.is_empty() && self.append(&unsaved.records).is_err()
+        {
+            self.outdate();
+        }
+        if self.file.is_some() && self.bytes <= 2 * self.snapshot_bytes + SLACK_BYTES {
+            return Ok(());
+        }
+        self.replace(header, replica).or_else(|error| {
+            drop(fs::remove_file(self.folder.join(NEW)));
+            // The log can still grow on a disk without room for a snapshot.
+            self.snapshot_bytes = self.bytes / 2;
+            self.file.as_ref().map(drop).ok_or(error)
+        })
+    }
+
+    pub(crate) fn append(&mut self, records: &[Record]) -> io::Result<()> {
+        let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let frame = frame(&records);
+        file.seek(SeekFrom::Start(self.bytes))?;
+        let written = file.write_all(&frame).and_then(|()| file.sync_data());
+        if written.is_ok() {
+            self.bytes += frame.len() as u64;
+        } else {
+            // After a failed flush, the cache of the system is no guide to the contents of the disk.
+            drop(file.set_len(self.bytes).and_then(|()| file.sync_data()));
+            self.outdate();
+        }
+        written
+    }
+
+    fn replace(&mut self, header: &Header, replica: &Replica) -> io::Result<()> {
+        let mut file = BufWriter::new(create_private(&self.folder.join(NEW))?);
+        let mut records = replica.snapshot();
+        let mut next = |count| records.by_ref().take(count).collect::<Vec<_>>();
+        file.write_all(&[FORMAT, &frame(&(header, next(2)))].concat())?;
+        loop {
+            let records = next(16);
+            file.write_all(&frame(&records))?;
+            if records.is_empty() {
+                break;
+            }
+        }
+        let mut file = file.into_inner()?;
+        file.sync_all()?;
+        self.outdate();
+        fs::rename(self.folder.join(NEW), self.folder.join(LOG))?;
+        flush_folder(&self.folder)?;
+        self.bytes = file.stream_position()?;
+        (self.file, self.snapshot_bytes) = (Some(file), self.bytes);
+        Ok(())
+    }
+}
+
+fn frame(value: &impl Serialize) -> Vec<u8> {
+    let bytes = encode(value);
+    [
+        &(bytes.len() as u64).to_le_bytes(),
+        &checksum(&bytes),
+        bytes.as_slice(),
+    ]
+    .concat()
+}
+
+fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (sum, rest) = rest.split_first_chunk()?;
+    let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
+    rest.split_at_checked(length)
+        .filter(|(frame, _)| checksum(frame) == *sum)
+}

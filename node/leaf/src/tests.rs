@@ -1,0 +1,137 @@
+//! A leaf without a network: its store, its limits, and copies of its folder.
+
+use std::fs;
+use std::path::Path;
+
+use meshwork_sync::{Grant, Right};
+
+use crate::store::LOG;
+use crate::*;
+
+fn ticket() -> String {
+    let grants = [(Right::Write, "fleet/{id}/"), (Right::Read, "config/")];
+    let grants = grants
+        .map(|(right, it)| Grant {
+            right,
+            within: it.parse().ok(),
+        })
+        .into();
+    LeafTicket {
+        grants,
+        ..LeafTicket::default()
+    }
+    .to_string()
+}
+
+fn open(folder: &Path) -> Leaf {
+    Leaf::open_or_join(folder, format!("\u{feff}{}\r\n", ticket())).unwrap()
+}
+
+/// Returns the file of a leaf after each of three additions.
+fn three_changes(folder: &Path) -> [Vec<u8>; 3] {
+    let leaf = open(folder);
+    [(); 3].map(|()| {
+        leaf.own().counter("n").add(1).unwrap();
+        fs::read(folder.join(LOG)).unwrap()
+    })
+}
+
+#[test]
+fn a_power_cut_at_any_byte_keeps_the_finished_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let [_, before, after] = three_changes(folder.path());
+    for cut in before.len()..after.len() {
+        // The file is short, or the disk has stored its length and only one end of the frame.
+        let mut torn = [after[..cut].to_vec(), after.clone(), after.clone()];
+        torn[1][cut..].fill(0xff);
+        torn[2][before.len()..=cut].fill(0);
+        fs::write(folder.path().join(LOG), &torn[cut % 3]).unwrap();
+        fs::write(
+            folder.path().join("leaf.log.new"),
+            &after[..cut - before.len()],
+        )
+        .unwrap();
+        open(folder.path()).own().counter("n").add(10).unwrap();
+        let leaf = open(folder.path());
+        assert_eq!(
+            (
+                leaf.own().counter("n").get().unwrap(),
+                leaf.status().damaged
+            ),
+            (12, None)
+        );
+    }
+}
+
+#[test]
+fn damage_is_set_aside_and_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let [first, _, mut bytes] = three_changes(folder.path());
+    bytes[first.len() + 30] ^= 1;
+    fs::write(folder.path().join(LOG), &bytes).unwrap();
+    let status = open(folder.path()).status();
+    assert_eq!(
+        (status.waiting, &fs::read(status.damaged.unwrap()).unwrap()),
+        (1, &bytes)
+    );
+    bytes[40] ^= 1;
+    fs::write(folder.path().join(LOG), &bytes).unwrap();
+    assert!(matches!(
+        Leaf::open(folder.path()),
+        Err(LeafError::Unreadable(_))
+    ));
+}
+
+#[test]
+fn refused_calls_change_nothing_and_snapshots_keep_the_queue() {
+    let folder = tempfile::tempdir().unwrap();
+    let leaf = Leaf::options()
+        .queue_bytes(500_000)
+        .open_or_join(&folder, ticket())
+        .unwrap();
+    assert!(matches!(Leaf::open(&folder), Err(LeafError::InUse(_))));
+    assert!(matches!(
+        leaf.put("config/a", 1),
+        Err(LeafError::NotAllowed(_))
+    ));
+    assert!(matches!(
+        leaf.get::<u8>("fleet/other/a"),
+        Err(LeafError::NotAllowed(_))
+    ));
+    assert!(matches!(
+        leaf.own().put("a", "x".repeat(300_000)),
+        Err(LeafError::TooLarge)
+    ));
+    let list = leaf.own().map("a").list("b");
+    let written = (0..)
+        .take_while(|_| list.push([b'x'; 10_000]).is_ok())
+        .count();
+    assert!(written == 24 && matches!(list.push([0; 10_000]), Err(LeafError::QueueFull)));
+    drop(leaf);
+    assert!(matches!(list.push("x"), Err(LeafError::Closed)));
+    assert_eq!(
+        open(folder.path())
+            .own()
+            .map("a")
+            .list("b")
+            .get()
+            .unwrap()
+            .len(),
+        24
+    );
+}
+
+#[test]
+fn a_copy_becomes_another_leaf_and_a_moved_folder_does_not() {
+    let root = tempfile::tempdir().unwrap();
+    let [first, copy, moved] = ["a", "b", "c"].map(|it| root.path().join(it));
+    let [.., bytes] = three_changes(&first);
+    let id = open(&first).id();
+    fs::create_dir(&copy).unwrap();
+    fs::write(copy.join(LOG), bytes).unwrap();
+    let clone = open(&copy);
+    assert!(clone.id() != id && clone.refused().len() == 3 && clone.keys("").unwrap().is_empty());
+    fs::rename(first, &moved).unwrap();
+    let on = |device| Leaf::options().device(device).open(&moved).unwrap().id() == id;
+    assert_eq!(["one", "one", "two"].map(on), [true, true, false]);
+}

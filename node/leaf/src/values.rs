@@ -1,0 +1,341 @@
+//! The values of a leaf, as applications use them.
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "`Keys` lists the errors of all methods"
+)]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meshwork_crdt::{ApplyOp, Kind, Object, Op, Value};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::LeafError;
+use crate::state::{Place, Shared, State, text_of};
+use crate::watch::Watch;
+
+/// The keys under a prefix, or the fields of a map. `{id}` in a key stands for the id of the leaf.
+///
+/// No method waits for the network. A write is on the disk when it returns, and returns the number
+/// of its change.
+///
+/// # Errors
+/// All methods fail if the key is invalid, is outside the rights of the leaf, or has another kind
+/// of value. Writes also fail if the change is too large, or if the queue or the disk is full.
+#[derive(Clone, Debug)]
+pub struct Keys {
+    pub(crate) shared: Arc<Shared>,
+    place: Place,
+    /// The names of the maps below the key, or `None` if `place` is a prefix.
+    fields: Option<Vec<String>>,
+}
+
+macro_rules! kinds {
+    ($($(#[$about:meta])+ $kind:ident $method:ident;)+) => {$(
+        $(#[$about])+
+        #[derive(Clone, Debug)]
+        pub struct $kind(Keys);
+
+        impl Keys {
+            $(#[$about])+
+            pub fn $method(&self, name: &str) -> $kind {
+                $kind(self.map(name))
+            }
+        }
+    )+};
+}
+
+kinds! {
+    /// A number to which any writer can add.
+    Counter counter;
+    /// A switch. Turning it on wins over turning it off at the same time.
+    Flag flag;
+    /// A list of texts.
+    List list;
+    /// Text or bytes. Concurrent values are all kept.
+    Register register;
+    /// A set of texts. An insertion wins over a removal at the same time.
+    Set set;
+}
+
+impl Keys {
+    pub(crate) const fn new(shared: Arc<Shared>, place: Place) -> Self {
+        Self {
+            shared,
+            place,
+            fields: None,
+        }
+    }
+
+    /// The fields of a map, which merge one by one.
+    #[must_use]
+    pub fn map(&self, name: &str) -> Self {
+        let mut inner = self.clone();
+        match &mut inner.fields {
+            Some(fields) => fields.push(name.into()),
+            None => (inner.place, inner.fields) = (self.place.join(name), Some(Vec::new())),
+        }
+        inner
+    }
+
+    /// Writes a value as JSON.
+    pub fn put(&self, name: &str, value: impl Serialize) -> Result<u64, LeafError> {
+        self.register(name).put(serde_json::to_vec(&value)?)
+    }
+
+    /// Reads a value from JSON. Other text counts as a string.
+    pub fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, LeafError> {
+        self.register(name)
+            .latest()?
+            .as_deref()
+            .map(from_json)
+            .transpose()
+    }
+
+    /// Deletes the part of a value that this leaf has seen.
+    pub fn delete(&self, name: &str) -> Result<u64, LeafError> {
+        self.apply(name, [Op::Delete])
+    }
+
+    /// Returns the names that begin with a text, in their order.
+    pub fn keys(&self, begin: &str) -> Result<Vec<String>, LeafError> {
+        if self.fields.is_some() {
+            let Value::Map(map) = self.read(Kind::Map)? else {
+                return Ok(Vec::new());
+            };
+            let names: BTreeSet<String> = map.fields().map(|(_, name, _)| text(name)).collect();
+            return Ok(names
+                .into_iter()
+                .filter(|it| it.starts_with(begin))
+                .collect());
+        }
+        let state = self.shared.lock();
+        let outer = self.place.resolve(&state.core)?;
+        let keys = state
+            .keys(&self.place.join(begin).resolve(&state.core)?)
+            .into_iter();
+        Ok(keys
+            .map(|it| text_of(it.namespace(), it.name()).split_off(outer.len()))
+            .collect())
+    }
+
+    /// Reports the keys that begin with a text: first the present ones, and then each change.
+    pub fn watch(&self, begin: &str) -> Watch {
+        let begin = if self.fields.is_some() { "" } else { begin };
+        Watch::new(Arc::clone(&self.shared), self.place.join(begin))
+    }
+
+    /// Applies operations of any kind to one value, all or none.
+    pub fn apply(
+        &self,
+        name: &str,
+        operations: impl IntoIterator<Item = Op>,
+    ) -> Result<u64, LeafError> {
+        let operations = operations.into_iter().collect();
+        self.map(name).write(|_| operations)
+    }
+
+    /// Reads a value of any kind. It is empty if the name has none.
+    pub fn value(&self, name: &str, kind: Kind) -> Result<Value, LeafError> {
+        self.map(name).read(kind)
+    }
+
+    /// Returns the whole state of a key, with its version.
+    pub fn object(&self, name: &str) -> Result<Object, LeafError> {
+        let state = self.shared.lock();
+        let key = state.key(&self.map(name).place)?;
+        Ok(state.core.replica.get(&key).cloned().unwrap_or_default())
+    }
+
+    /// Returns the values here, of which there are several after a concurrent creation.
+    fn values<'a>(&self, state: &'a State) -> Result<Vec<&'a Value>, LeafError> {
+        let object = state.core.replica.get(&state.key(&self.place)?);
+        let mut values: Vec<&Value> = object.into_iter().flat_map(Object::values).collect();
+        for name in self.fields.iter().flatten() {
+            let maps = values.into_iter().filter_map(|it| {
+                if let Value::Map(map) = it {
+                    Some(map)
+                } else {
+                    None
+                }
+            });
+            let fields = maps
+                .flat_map(|it| it.fields())
+                .filter(|it| it.1 == name.as_bytes());
+            values = fields.map(|it| it.2).collect();
+        }
+        Ok(values)
+    }
+
+    fn read(&self, wanted: Kind) -> Result<Value, LeafError> {
+        let state = self.shared.lock();
+        let values = self.values(&state)?;
+        match (values.iter().find(|it| it.kind() == wanted), values.first()) {
+            (Some(&value), _) => Ok(value.clone()),
+            (None, Some(other)) => Err(ApplyOp::WrongKind {
+                found: other.kind(),
+                wanted,
+            }
+            .into()),
+            (None, None) => Ok(Value::new(wanted)),
+        }
+    }
+
+    fn write(&self, operations: impl FnOnce(&[&Value]) -> Vec<Op>) -> Result<u64, LeafError> {
+        let mut state = self.shared.lock();
+        let values = self.values(&state)?;
+        let mut operations = operations(&values);
+        // A deletion in a map needs the kinds of the field.
+        let kinds: BTreeSet<Kind> = values
+            .iter()
+            .map(|it| it.kind())
+            .chain([Kind::Register])
+            .collect();
+        for name in self.fields.iter().flatten().rev() {
+            let nested = |op: Op| match op.kind() {
+                Some(kind) => vec![Op::Field {
+                    name: name.clone().into(),
+                    kind,
+                    op: op.into(),
+                }],
+                None => kinds
+                    .iter()
+                    .map(|&kind| Op::RemoveField {
+                        name: name.clone().into(),
+                        kind,
+                    })
+                    .collect(),
+            };
+            operations = operations.into_iter().flat_map(nested).collect();
+        }
+        let key = state.key(&self.place)?;
+        let number = state.write(&key, operations);
+        drop(state);
+        self.shared.wake();
+        number
+    }
+}
+
+impl Counter {
+    /// Adds an amount, which may be negative.
+    pub fn add(&self, amount: i64) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Add(amount)])
+    }
+
+    /// Returns the sum.
+    pub fn get(&self) -> Result<i128, LeafError> {
+        Ok(if let Value::Counter(it) = self.0.read(Kind::Counter)? {
+            it.value()
+        } else {
+            0
+        })
+    }
+}
+
+impl Flag {
+    /// Turns the flag on.
+    pub fn enable(&self) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Enable])
+    }
+
+    /// Turns the flag off.
+    pub fn disable(&self) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Disable])
+    }
+
+    /// Returns whether the flag is on.
+    pub fn get(&self) -> Result<bool, LeafError> {
+        Ok(matches!(self.0.read(Kind::Flag)?, Value::Flag(it) if it.is_enabled()))
+    }
+}
+
+impl List {
+    /// Appends an element. [`Keys::apply`] inserts, moves and removes elements.
+    pub fn push(&self, value: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        self.0.write(|values| {
+            let last = values.iter().find_map(|it| {
+                if let Value::Sequence(it) = it {
+                    it.last()
+                } else {
+                    None
+                }
+            });
+            vec![Op::InsertAfter {
+                after: last.map(|(id, _)| id),
+                value: value.into(),
+            }]
+        })
+    }
+
+    /// Returns the elements.
+    pub fn get(&self) -> Result<Vec<String>, LeafError> {
+        let Value::Sequence(list) = self.0.read(Kind::Sequence)? else {
+            return Ok(Vec::new());
+        };
+        Ok(list
+            .elements()
+            .into_iter()
+            .map(|(_, it)| text(it))
+            .collect())
+    }
+}
+
+impl Register {
+    /// Replaces the values that this leaf has seen.
+    pub fn put(&self, value: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Put(value.into())])
+    }
+
+    /// Returns the latest value as text.
+    pub fn get(&self) -> Result<Option<String>, LeafError> {
+        Ok(self.latest()?.as_deref().map(text))
+    }
+
+    /// Returns the latest value.
+    pub fn latest(&self) -> Result<Option<Vec<u8>>, LeafError> {
+        Ok(if let Value::Register(it) = self.0.read(Kind::Register)? {
+            it.latest().cloned()
+        } else {
+            None
+        })
+    }
+
+    /// Returns all concurrent values.
+    pub fn siblings(&self) -> Result<Vec<Vec<u8>>, LeafError> {
+        let Value::Register(register) = self.0.read(Kind::Register)? else {
+            return Ok(Vec::new());
+        };
+        Ok(register.siblings().map(|(.., it)| it.clone()).collect())
+    }
+}
+
+impl Set {
+    /// Inserts an element.
+    pub fn insert(&self, element: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Insert(element.into())])
+    }
+
+    /// Removes an element.
+    pub fn remove(&self, element: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        self.0.write(|_| vec![Op::Remove(element.into())])
+    }
+
+    /// Returns the elements, in their order.
+    pub fn get(&self) -> Result<Vec<String>, LeafError> {
+        let Value::Set(set) = self.0.read(Kind::Set)? else {
+            return Ok(Vec::new());
+        };
+        Ok(set.iter().map(|it| text(it)).collect())
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into()
+}
+
+pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LeafError> {
+    let as_string = || serde_json::from_value(str::from_utf8(bytes).ok()?.into()).ok();
+    let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    serde_json::from_slice(json).or_else(|error| as_string().ok_or(error.into()))
+}

@@ -1,0 +1,106 @@
+//! Reports of changed keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshwork_crdt::{ApplyOp, Kind, Object};
+use serde::de::DeserializeOwned;
+
+use crate::error::LeafError;
+use crate::state::{Place, Shared, text_of};
+use crate::values::from_json;
+
+/// The changes under a prefix, local and remote. The iterator waits, and ends with the leaf.
+///
+/// A slow reader skips to the latest value of each key.
+#[derive(Debug)]
+#[must_use]
+pub struct Watch {
+    shared: Arc<Shared>,
+    number: u64,
+    /// The last reported key. Keys take turns, so that a busy one does not hide the others.
+    last: Option<meshwork_sync::Key>,
+}
+
+/// The present state of a key that has changed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Change {
+    /// The whole key, such as `config/interval`.
+    pub key: String,
+    /// Its values.
+    pub object: Object,
+}
+
+impl Watch {
+    pub(crate) fn new(shared: Arc<Shared>, place: Place) -> Self {
+        let mut state = shared.lock();
+        let keys = place
+            .resolve(&state.core)
+            .map(|it| state.keys(&it))
+            .unwrap_or_default();
+        let number = state.watches.keys().next_back().map_or(0, |it| it + 1);
+        state.watches.insert(number, (place, keys));
+        drop(state);
+        Self {
+            shared,
+            number,
+            last: None,
+        }
+    }
+
+    /// Returns the next change, or `None` if there is none within this time.
+    pub fn next_timeout(&mut self, timeout: Duration) -> Option<Change> {
+        let mut state = self.shared.wait(timeout, |it| {
+            it.watches
+                .get(&self.number)
+                .is_some_and(|it| !it.1.is_empty())
+        });
+        let (_, keys) = state.watches.get_mut(&self.number)?;
+        let later = self
+            .last
+            .as_ref()
+            .and_then(|last| keys.range(last..).find(|it| *it != last));
+        let key = self.last.insert(later.or(keys.first())?.clone());
+        keys.remove(key);
+        let object = state.core.replica.get(key).cloned().unwrap_or_default();
+        Some(Change {
+            key: text_of(key.namespace(), key.name()),
+            object,
+        })
+    }
+}
+
+impl Iterator for Watch {
+    type Item = Change;
+
+    fn next(&mut self) -> Option<Change> {
+        self.next_timeout(Duration::MAX)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.shared.lock().watches.remove(&self.number);
+    }
+}
+
+impl Change {
+    /// Reads the value like [`Keys::get`](crate::Keys::get). It is `None` after a deletion.
+    ///
+    /// # Errors
+    /// The value has another type, or another kind than a register.
+    pub fn get<T: DeserializeOwned>(&self) -> Result<Option<T>, LeafError> {
+        match (self.object.as_register(), self.object.kinds().next()) {
+            (None, Some(found)) => Err(ApplyOp::WrongKind {
+                found,
+                wanted: Kind::Register,
+            }
+            .into()),
+            (register, _) => register
+                .and_then(|it| it.latest())
+                .map(|it| from_json(it))
+                .transpose(),
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Reports changes to the sessions of leaves. A change is read once, however many leaves it reaches.
+#![doc(hidden)]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use futures::{StreamExt, stream};
+use meshwork_base::locked::Locked;
+use meshwork_crdt::CausalContext;
+use meshwork_leaf_core::{KEYS_MAX, Update};
+use meshwork_sync::{Cursor, Key, Prefix};
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
+
+use super::records::{NAMESPACE, REVOKED};
+use crate::driver::Since;
+use crate::keys::Watch;
+use crate::keys::names::Names;
+use crate::mesh::{Mesh, Options};
+
+/// The state that the sessions of a member share.
+#[derive(Debug)]
+pub struct LeafHub {
+    pub(super) mesh: Mesh,
+    pub(super) counts: Arc<LeafCounts>,
+    /// Permits for requests in progress, so that leaves leave room for other clients.
+    pub(super) turns: Semaphore,
+    feeds: Locked<Feeds>,
+    /// The namespaces that are watched. A watch for each prefix would slow down every write.
+    watched: Mutex<BTreeSet<String>>,
+    watches: mpsc::Sender<(Prefix, Watch, Cursor)>,
+}
+
+/// The figures of a member about its leaves.
+#[derive(Debug, Default)]
+pub struct LeafCounts {
+    pub connected: AtomicU64,
+    pub sessions: AtomicU64,
+    pub denied: AtomicU64,
+    pub overloaded: AtomicU64,
+    pub merged: AtomicU64,
+    pub refused: AtomicU64,
+    pub throttled: AtomicU64,
+    pub forked: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Feeds {
+    by_prefix: BTreeMap<Prefix, PrefixFeed>,
+    /// The lengths of the names in the prefixes.
+    lengths: BTreeSet<usize>,
+}
+
+#[derive(Debug, Default)]
+struct PrefixFeed {
+    inboxes: BTreeMap<u64, Arc<Inbox>>,
+    /// The present versions, while a leaf compares them or several leaves share them.
+    index: Option<Arc<VersionIndex>>,
+    lock: Arc<Mutex<()>>,
+}
+
+#[derive(Debug, Default)]
+struct VersionIndex {
+    /// It stays locked while the index is built.
+    is_complete: Mutex<bool>,
+    versions: Locked<Versions>,
+}
+
+pub(super) type Versions = BTreeMap<Key, Arc<Update>>;
+
+/// The changes that a session has yet to send.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// The latest version of each key, and whether some changes were skipped.
+    pub(super) news: Locked<(Versions, bool)>,
+    pub(super) arrived: Notify,
+}
+
+/// The connections of one leaf at one member. Broken ones take up to two minutes to end.
+pub(super) const SESSIONS_OF_LEAF_MAX: usize = 8;
+/// Further keys of an index are only announced, so that it takes little memory.
+const INLINE_KEYS_MAX: usize = 4_096;
+const INBOX_KEYS_MAX: usize = 1_024;
+const READS_AT_ONCE: usize = 32;
+
+impl LeafHub {
+    /// Returns the hub of a member, and the work that has to run beside its sessions.
+    pub fn new(mesh: &Mesh) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
+        let (watches, mut begun) = mpsc::channel(1);
+        let hub = Arc::new(Self {
+            mesh: mesh.in_background(),
+            counts: mesh.running.extensions.get(""),
+            turns: Semaphore::new(64),
+            feeds: Locked::default(),
+            watched: Mutex::default(),
+            watches,
+        });
+        (Arc::clone(&hub), async move {
+            let (hub, begun) = (&hub, stream::poll_fn(|context| begun.poll_recv(context)));
+            begun
+                .for_each_concurrent(None, |(root, reports, cursor)| async move {
+                    hub.follow(&root, cursor).await;
+                    drop(reports);
+                })
+                .await;
+        })
+    }
+
+    /// Reports all later changes under a prefix to an inbox. Returns the number of its inboxes,
+    /// and a lock that their sessions share.
+    pub(super) async fn subscribe(
+        &self,
+        prefix: &Prefix,
+        session: u64,
+        inbox: &Arc<Inbox>,
+    ) -> Option<(usize, Arc<Mutex<()>>)> {
+        let mut watched = self.watched.lock().await;
+        if !watched.contains(&prefix.namespace) {
+            let mut root = Prefix::whole(&prefix.namespace);
+            if root.namespace == NAMESPACE {
+                root.name = REVOKED.into();
+            }
+            let reports = self.mesh.watch(root.clone()).await?;
+            // A namespace that has become a strong one has no cursor.
+            if let Some(Ok(now)) = self.mesh.changed_since(&root, Since::Now).await {
+                self.watches.send((root, reports, now.upto)).await.ok()?;
+            }
+            watched.insert(prefix.namespace.clone());
+        }
+        let mut feeds = self.feeds.lock();
+        feeds.lengths.insert(prefix.name.len());
+        let feed = feeds.by_prefix.entry(prefix.clone()).or_default();
+        feed.inboxes.insert(session, Arc::clone(inbox));
+        Some((feed.inboxes.len(), Arc::clone(&feed.lock)))
+    }
+
+    pub(super) fn unsubscribe(&self, prefix: &Prefix, session: u64) {
+        let feeds = &mut self.feeds.lock().by_prefix;
+        if let Some(feed) = feeds.get_mut(prefix) {
+            feed.inboxes.remove(&session);
+            if feed.inboxes.is_empty() {
+                feeds.remove(prefix);
+            }
+        }
+    }
+
+    async fn follow(&self, root: &Prefix, mut cursor: Cursor) -> Option<()> {
+        loop {
+            let Ok(changed) = self.mesh.changed_since(root, Since::Next(cursor)).await? else {
+                cursor = self.mesh.changed_since(root, Since::Now).await?.ok()?.upto;
+                let feeds = &mut self.feeds.lock().by_prefix;
+                feeds
+                    .iter_mut()
+                    .filter(|it| it.0.namespace == root.namespace)
+                    .for_each(|it| it.1.lapse());
+                continue;
+            };
+            cursor = changed.upto;
+            stream::iter(changed.keys)
+                .for_each_concurrent(READS_AT_ONCE, |(key, _)| async move {
+                    if self.feeds.lock().each_of(&key, |_| {}) {
+                        let update = self.read(key.clone()).await;
+                        self.feeds.lock().each_of(&key, |feed| feed.report(&update));
+                    }
+                })
+                .await;
+        }
+    }
+
+    async fn read(&self, key: Key) -> Arc<Update> {
+        Arc::new(
+            match self
+                .mesh
+                .read(&key, CausalContext::new(), Options::default())
+                .await
+            {
+                Ok(found) => Update::new(key, &found.object),
+                // No leaf has this version, so each of them asks for the key.
+                Err(_) => Update {
+                    id: Some(key.position().short()),
+                    key,
+                    object: None,
+                },
+            },
+        )
+    }
+
+    /// Adds the versions under a subscribed prefix, and returns whether these are all.
+    pub(super) async fn versions(
+        &self,
+        prefix: &Prefix,
+        all: &mut BTreeMap<u64, Arc<Update>>,
+    ) -> bool {
+        let index = self
+            .feeds
+            .lock()
+            .by_prefix
+            .get_mut(prefix)
+            .map(|it| Arc::clone(it.index.get_or_insert_default()));
+        let index = index.unwrap_or_default();
+        let mut is_complete = index.is_complete.lock().await;
+        if !*is_complete {
+            *is_complete = self.build(prefix, &index).await.is_some();
+        }
+        let mut versions = index.versions.lock();
+        versions.retain(|_, it| it.id.is_some());
+        all.extend(
+            versions
+                .values()
+                .filter_map(|it| Some((it.id?, Arc::clone(it)))),
+        );
+        *is_complete
+    }
+
+    async fn build(&self, prefix: &Prefix, index: &VersionIndex) -> Option<()> {
+        let mut names = Names::new(
+            self.mesh.clone(),
+            &prefix.namespace,
+            prefix.name.clone(),
+            Options::default(),
+        );
+        let mut keys = Vec::new();
+        while let Some(key) = names.next().await.ok()? {
+            (keys.len() < KEYS_MAX).then(|| keys.push(key))?;
+        }
+        stream::iter(keys)
+            .for_each_concurrent(READS_AT_ONCE, |key| async {
+                let mut update = self.read(key.clone()).await;
+                if index.versions.lock().len() >= INLINE_KEYS_MAX {
+                    Arc::make_mut(&mut update).object = None;
+                }
+                // A reported version is either newer, or another report follows it.
+                index.versions.lock().entry(key).or_insert(update);
+            })
+            .await;
+        (names.missing() == 0).then_some(())
+    }
+
+    /// Frees the index of a prefix, unless several leaves share it.
+    pub(super) fn release(&self, prefix: &Prefix) {
+        if let Some(feed) = self.feeds.lock().by_prefix.get_mut(prefix) {
+            feed.index
+                .take_if(|_| feed.inboxes.len() <= SESSIONS_OF_LEAF_MAX);
+        }
+    }
+}
+
+impl Feeds {
+    /// Visits the feeds that cover a key, and returns whether there are any.
+    fn each_of(&mut self, key: &Key, mut visit: impl FnMut(&mut PrefixFeed)) -> bool {
+        let (mut prefix, mut is_any) = (Prefix::from(key), false);
+        for length in self.lengths.range(..=key.name().len()).rev() {
+            prefix.name.truncate(*length);
+            is_any |= self.by_prefix.get_mut(&prefix).map(&mut visit).is_some();
+        }
+        is_any
+    }
+}
+
+impl PrefixFeed {
+    fn report(&mut self, update: &Arc<Update>) {
+        self.index.take_if(|index| {
+            let mut versions = index.versions.lock();
+            versions.insert(update.key.clone(), Arc::clone(update));
+            versions.len() > KEYS_MAX
+        });
+        for inbox in self.inboxes.values() {
+            let mut news = inbox.news.lock();
+            news.0.insert(update.key.clone(), Arc::clone(update));
+            if news.0.len() > INBOX_KEYS_MAX {
+                *news = (Versions::new(), true);
+            }
+            drop(news);
+            inbox.arrived.notify_one();
+        }
+    }
+
+    fn lapse(&mut self) {
+        self.index = None;
+        for inbox in self.inboxes.values() {
+            *inbox.news.lock() = (Versions::new(), true);
+            inbox.arrived.notify_one();
+        }
+    }
+}

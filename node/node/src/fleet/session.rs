@@ -1,0 +1,353 @@
+//! The connection of one leaf to this member, as messages.
+#![doc(hidden)]
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::{StreamExt, stream};
+use meshwork_base::admission::{TicketId, TicketSecret};
+use meshwork_crdt::CausalContext;
+use meshwork_leaf_core::{
+    Denial, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf, ToMember, Update, WANTS_MAX,
+    Welcome, encode, prefixes_of,
+};
+use meshwork_sync::{Key, Level, Prefix};
+use tokio::sync::{Mutex, watch};
+
+use super::feeds::{Inbox, LeafHub, SESSIONS_OF_LEAF_MAX};
+use super::records::{LEAF, LeafRecord, REVOKED, WITH_LEAVES, key_of, unavailable};
+use super::tickets::{TicketRecord, serving_addresses};
+use super::uploads::Uploader;
+use crate::mesh::Options;
+use crate::planted::{NodeBug, planted};
+
+/// The state of a connected leaf. Send all [messages](Self::poll_message) after each other call.
+#[derive(Debug)]
+pub struct LeafSession {
+    hub: Arc<LeafHub>,
+    id: LeafId,
+    number: u64,
+    ticket: TicketId,
+    settings: watch::Receiver<u64>,
+    /// Whether the ticket or the rights of this member may have changed.
+    must_review: bool,
+    /// The hash of the terms and addresses that the leaf was last sent.
+    welcomed: Option<blake3::Hash>,
+    prefixes: Vec<Prefix>,
+    inbox: Arc<Inbox>,
+    /// The sessions of a leaf upload in turn, so that each sees the usage of the others.
+    uploading: Arc<Mutex<()>>,
+    updates: VecDeque<Arc<Update>>,
+    /// The messages that follow the updates.
+    answers: VecDeque<ToLeaf>,
+}
+
+/// A small object replaces the copy of a leaf, which may have corrected the timestamp of a retry.
+const WHOLE_BYTES_MAX: usize = 4 << 10;
+const PAGE_BYTES: usize = 32 << 10;
+
+impl LeafSession {
+    /// Serves a leaf that has proved its id, and enrols it at its first contact.
+    pub async fn open(hub: &Arc<LeafHub>, id: LeafId, hello: Hello) -> Result<Self, Denial> {
+        let _turn = hub.turns.acquire().await;
+        let (known, read) = hub.mesh.read_leaf(id).await?;
+        let mut session = Self {
+            hub: Arc::clone(hub),
+            id,
+            number: hub.counts.sessions.fetch_add(1, Relaxed),
+            ticket: TicketId::from_bytes(known.as_ref().map_or(hello.ticket, |it| it.ticket)),
+            settings: hub
+                .mesh
+                .setting_changes()
+                .await
+                .ok_or(Denial::Unavailable)?,
+            must_review: false,
+            welcomed: None,
+            prefixes: Vec::new(),
+            inbox: Arc::default(),
+            uploading: Arc::default(),
+            updates: VecDeque::new(),
+            answers: VecDeque::new(),
+        };
+        hub.counts.connected.fetch_add(1, Relaxed);
+        let sessions = hub
+            .subscribe(
+                &(&key_of(REVOKED, id)).into(),
+                session.number,
+                &session.inbox,
+            )
+            .await;
+        (_, session.uploading) = sessions
+            .filter(|it| it.0 <= SESSIONS_OF_LEAF_MAX)
+            .ok_or(Denial::Unavailable)?;
+        session.check_revocation().await?;
+        let (ticket, welcome, instance) = session.review().await?;
+        if known.is_none() {
+            let secret = TicketSecret::from_bytes(hello.secret);
+            match hub
+                .mesh
+                .redeem(&ticket, &secret, encode(&id), welcome.wall_ms)
+                .await
+            {
+                // The record of the leaf may be on the replicas that are unreachable.
+                Err(Denial::TicketExpired | Denial::TicketRevoked) if !welcome.has_majority => {
+                    return Err(Denial::Unavailable);
+                }
+                redeemed => redeemed?,
+            }
+        }
+        let printable = |text: &str| {
+            text.chars()
+                .filter(|it| !it.is_control())
+                .take(64)
+                .collect()
+        };
+        let record = LeafRecord {
+            ticket: *session.ticket.as_bytes(),
+            contact_ms: welcome.wall_ms,
+            link: Some((hub.mesh.id(), instance, session.number)),
+            name: printable(&hello.name),
+            release: printable(&hello.release),
+            waiting: hello.waiting,
+            ..known.unwrap_or_default()
+        };
+        hub.mesh.write_leaf(id, &record, read).await?;
+        Ok(session)
+    }
+
+    async fn check_revocation(&self) -> Result<(), Denial> {
+        let found = self
+            .hub
+            .mesh
+            .read_best(&key_of(REVOKED, self.id))
+            .await
+            .map_err(unavailable)?;
+        if !found.is_empty() {
+            Err(Denial::Revoked)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Applies the present terms of the ticket. Also returns the instance of this process.
+    async fn review(&mut self) -> Result<(TicketRecord, Welcome, u64), Denial> {
+        let (me, ticket, key) = (
+            self.hub.mesh.id(),
+            self.ticket.to_string(),
+            key_of(LEAF, self.id),
+        );
+        let found = self.hub.mesh.call(move |node, clock| {
+            node.lets_in(me).then_some(()).ok_or(Denial::Unavailable)?;
+            let ticket = TicketRecord::find(node, &ticket).filter(|it| it.allowance.is_some());
+            let ticket = ticket.ok_or(Denial::UnknownTicket)?;
+            let welcome = Welcome {
+                grants: ticket.grants.clone(),
+                addresses: serving_addresses(node, me),
+                wall_ms: clock.wall_ms,
+                has_majority: node.replication().reaches(&key, Level::Quorum)
+                    && node.store_failure().is_none(),
+            };
+            Ok((ticket, welcome, node.meta().instance))
+        });
+        let (ticket, welcome, instance) = found.await.ok_or(Denial::Unavailable)??;
+        if ticket.revocation >= WITH_LEAVES {
+            return Err(Denial::Revoked);
+        }
+        let terms = blake3::hash(&encode(&(&ticket, &welcome.addresses)));
+        if self.welcomed.replace(terms) != Some(terms) {
+            let before =
+                std::mem::replace(&mut self.prefixes, prefixes_of(&ticket.grants, self.id));
+            for prefix in before.iter().filter(|it| !self.prefixes.contains(it)) {
+                self.hub.unsubscribe(prefix, self.number);
+            }
+            for prefix in &self.prefixes {
+                self.hub
+                    .subscribe(prefix, self.number, &self.inbox)
+                    .await
+                    .ok_or(Denial::Unavailable)?;
+            }
+            self.answers.push_back(ToLeaf::Welcome(welcome.clone()));
+        }
+        Ok((ticket, welcome, instance))
+    }
+
+    /// Waits until [`handle_news`](Self::handle_news) has work. Dropping the future loses nothing.
+    pub async fn news(&mut self) {
+        tokio::select! {
+            biased;
+            _ = self.settings.changed() => self.must_review = true,
+            () = self.inbox.arrived.notified() => {}
+        }
+    }
+
+    pub async fn handle_news(&mut self) -> Result<(), Denial> {
+        if std::mem::take(&mut self.must_review) {
+            return Box::pin(self.review()).await.map(drop);
+        }
+        let (mut updates, has_lapsed) = std::mem::take(&mut *self.inbox.news.lock());
+        let reported = updates.len();
+        updates.retain(|key, _| self.may_read(key));
+        if has_lapsed || updates.len() < reported {
+            let _turn = self.hub.turns.acquire().await;
+            Box::pin(self.check_revocation()).await?;
+        }
+        self.updates.extend(updates.into_values());
+        self.answers.extend(has_lapsed.then_some(ToLeaf::Lapsed));
+        Ok(())
+    }
+
+    pub async fn handle_heartbeat(&mut self) -> Result<(), Denial> {
+        let (_, Welcome { has_majority, .. }, _) = self.review().await?;
+        self.prefixes.iter().for_each(|it| self.hub.release(it));
+        self.answers.push_back(ToLeaf::Heartbeat { has_majority });
+        Ok(())
+    }
+
+    pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
+        let hub = Arc::clone(&self.hub);
+        let _uploading = Arc::clone(&self.uploading).lock_owned().await;
+        let _turn = hub.turns.acquire().await;
+        let answer = match message {
+            ToMember::Upload(upload) => {
+                let (ticket, Welcome { wall_ms, .. }, instance) = self.review().await?;
+                let link = (hub.mesh.id(), instance, self.number);
+                let uploader = Uploader {
+                    hub: &hub,
+                    id: self.id,
+                    ticket,
+                    wall_ms,
+                    link,
+                    upload,
+                };
+                ToLeaf::Outcomes(uploader.run(self.ticket).await?)
+            }
+            ToMember::Compare(summary) => self.compare(&summary).await,
+            ToMember::Want(keys) if keys.len() <= WANTS_MAX => {
+                ToLeaf::Fetched(self.fetch_page(keys).await)
+            }
+            ToMember::Want(_) => return Err(Denial::Malformed),
+        };
+        self.answers.push_back(answer);
+        Ok(())
+    }
+
+    pub fn poll_message(&mut self) -> Option<ToLeaf> {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(update) = self.updates.pop_front()
+        {
+            bytes += 32 + update.key.name().len() + update.object.as_ref().map_or(0, |it| it.len());
+            page.push(Arc::unwrap_or_clone(update));
+        }
+        if page.is_empty() {
+            self.updates.shrink_to(4);
+            return self.answers.pop_front();
+        }
+        Some(ToLeaf::Updates(page))
+    }
+
+    fn may_read(&self, key: &Key) -> bool {
+        self.prefixes.iter().any(|it| it.covers(key))
+    }
+
+    async fn compare(&mut self, summary: &Summary) -> ToLeaf {
+        let (mut versions, mut is_complete) = (BTreeMap::new(), true);
+        for prefix in &self.prefixes {
+            is_complete &= self.hub.versions(prefix, &mut versions).await;
+        }
+        let mut unknown = match summary.difference(&versions.keys().copied().collect()) {
+            Ok(differing) => Vec::from_iter(differing),
+            Err(symbols) => return ToLeaf::MoreSymbols(symbols),
+        };
+        self.prefixes.iter().for_each(|it| self.hub.release(it));
+        self.updates
+            .extend(unknown.iter().filter_map(|id| versions.get(id).cloned()));
+        unknown.retain(|id| {
+            is_complete && !versions.contains_key(id) && !planted(NodeBug::LeafKeepsDeleted)
+        });
+        ToLeaf::Compared {
+            unknown,
+            is_complete,
+        }
+    }
+
+    async fn fetch_page(&self, keys: Vec<(Key, CausalContext)>) -> Vec<Fetched> {
+        let mut found = stream::iter(keys)
+            .map(|(key, version)| self.fetch(key, version))
+            .buffered(4);
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(found) = found.next().await
+        {
+            let found = found.unwrap_or(Fetched::Unavailable);
+            let size = encode(&found).len();
+            bytes += size;
+            page.push(if size > OBJECT_BYTES_MAX {
+                Fetched::TooLarge
+            } else {
+                found
+            });
+        }
+        page
+    }
+
+    async fn fetch(&self, key: Key, version: CausalContext) -> Option<Fetched> {
+        if !self.may_read(&key) || key.check().is_err() {
+            return Some(Fetched::Whole(Default::default()));
+        }
+        let mesh = &self.hub.mesh;
+        let read = |since, level| mesh.read(&key, since, Options::level(level));
+        let object = read(CausalContext::new(), Level::Any)
+            .await
+            .map(|it| it.object)
+            .unwrap_or_default();
+        if !object.is_empty() && object.version().is_superset(&version) {
+            return Some(match object.encode().len() <= WHOLE_BYTES_MAX {
+                true => Fetched::Whole(object),
+                false => Fetched::Delta(object.delta_since(&version).unwrap_or_default()),
+            });
+        }
+        // This member is behind, or the writes have expired, were collected or were lost.
+        if mesh.reaches(&key, Level::All).await
+            && let Ok(found) = read(CausalContext::new(), Level::All).await
+        {
+            return Some(Fetched::Whole(found.object));
+        }
+        if mesh.reaches(&key, Level::Quorum).await
+            && read(CausalContext::new(), Level::Quorum)
+                .await
+                .ok()?
+                .object
+                .is_empty()
+        {
+            return Some(Fetched::Whole(Default::default()));
+        }
+        let delta = read(version, Level::Any).await.ok()?.object;
+        (!delta.is_empty()).then_some(Fetched::Delta(delta))
+    }
+
+    /// Records the end of the contact, unless the leaf has a newer connection.
+    pub async fn close(self) -> Option<()> {
+        let (hub, id, number) = (Arc::clone(&self.hub), self.id, self.number);
+        drop(self);
+        let _turn = hub.turns.acquire().await;
+        let (record, read) = hub.mesh.read_leaf(id).await.ok()?;
+        let mut record = record?;
+        record
+            .link
+            .take_if(|it| (it.0, it.2) == (hub.mesh.id(), number))?;
+        record.contact_ms = hub.mesh.call(|_, clock| clock.wall_ms).await?;
+        hub.mesh.write_leaf(id, &record, read).await.ok().map(drop)
+    }
+}
+
+impl Drop for LeafSession {
+    fn drop(&mut self) {
+        self.hub.counts.connected.fetch_sub(1, Relaxed);
+        self.prefixes.push((&key_of(REVOKED, self.id)).into());
+        self.prefixes
+            .iter()
+            .for_each(|it| self.hub.unsubscribe(it, self.number));
+    }
+}

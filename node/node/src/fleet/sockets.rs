@@ -1,0 +1,210 @@
+//! Carries the sessions of leaves over their WebSockets, within limits of time and memory.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use meshwork_base::admission::Keypair;
+use meshwork_base::platform::{descriptor_limit, memory_bytes};
+use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
+use meshwork_leaf_core::{Denial, Hello, LeafId, ToLeaf, ToMember, decode, encode};
+use meshwork_net::{LeafSocket, Net};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::feeds::LeafHub;
+use super::session::LeafSession;
+use crate::mesh::Mesh;
+
+struct LeafServer {
+    hub: Arc<LeafHub>,
+    keypair: Keypair,
+    net: Net,
+    /// Permits for sessions that are opening. A longer queue would outlast the leaves' patience.
+    arriving: Semaphore,
+    /// Permits for the bytes of messages in transit, of all leaves together.
+    bytes: Semaphore,
+}
+
+const HEARTBEAT: Duration = Duration::from_secs(HEARTBEAT_S);
+/// The time for the handshake, and again for opening the session.
+const OPENS_WITHIN: Duration = Duration::from_secs(15);
+/// The time for one message, which suffices for the largest change at 5 kbit/s.
+const MESSAGE_WITHIN: Duration = Duration::from_secs(600);
+/// The average time between the requests of a leaf, and the credit that an idle leaf saves.
+const PACE: Duration = Duration::from_millis(10);
+const BURST: Duration = Duration::from_secs(2);
+
+/// Begins to serve leaves, to accept tickets with many uses, and to mirror prefixes.
+pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
+    let Some(net) = mesh.running.net.clone() else {
+        return;
+    };
+    let (task, (hub, feeds)) = (mesh.running.background.begin(), LeafHub::new(mesh));
+    let (arriving, bytes) = (Semaphore::new(1_024), Semaphore::new(128 << 20));
+    let server = Arc::new(LeafServer {
+        hub,
+        keypair,
+        net,
+        arriving,
+        bytes,
+    });
+    tokio::spawn(async move {
+        let (mesh, mut connections) = (&server.hub.mesh, JoinSet::new());
+        tokio::select! {
+            () = task.is_over() => {}
+            () = mesh.running.stop.cancelled() => {}
+            () = feeds => {}
+            () = mesh.admit_members() => {}
+            _ = mesh.mirror_prefixes() => {}
+            _ = server.accept(&mut connections) => {}
+        }
+        connections.shutdown().await;
+        drop((server, task));
+    });
+}
+
+/// Leaves get up to three quarters of the file descriptors, and a quarter of the memory.
+fn connections_max() -> usize {
+    let by_descriptors = descriptor_limit().map_or(u64::MAX, |it| it.saturating_sub(128) / 4 * 3);
+    let by_memory = memory_bytes().unwrap_or(2 << 30) / 4 / 50_000;
+    by_descriptors
+        .min(by_memory)
+        .try_into()
+        .unwrap_or(usize::MAX)
+}
+
+impl LeafServer {
+    async fn accept(self: &Arc<Self>, connections: &mut JoinSet<Option<()>>) -> Option<()> {
+        let (mut sockets, limit) = (self.net.accept_leaves(), connections_max());
+        loop {
+            let socket = tokio::select! {
+                Some(_) = connections.join_next() => continue,
+                socket = sockets.recv() => socket?,
+            };
+            if connections.len() < limit && self.arriving.available_permits() > 0 {
+                connections.spawn(Arc::clone(self).serve(socket));
+            } else if (self.hub.counts.overloaded.fetch_add(1, Relaxed) + 1).is_power_of_two() {
+                tracing::warn!(
+                    connected = connections.len(),
+                    limit,
+                    "a leaf has to try again or elsewhere: too many are connected, or are connecting at once"
+                );
+            }
+        }
+    }
+
+    // Rare steps are boxed, because the memory of an idle leaf is the size of this future.
+    async fn serve(self: Arc<Self>, mut socket: LeafSocket) -> Option<()> {
+        let (mut channel, id, hello) =
+            Box::pin(timeout(OPENS_WITHIN, self.authenticate(&mut socket)))
+                .await
+                .ok()??;
+        let arriving = self.arriving.try_acquire().ok()?;
+        let opened = Box::pin(timeout(
+            OPENS_WITHIN,
+            LeafSession::open(&self.hub, id, hello),
+        ))
+        .await;
+        drop(arriving);
+        let mut session = opened.unwrap_or(Err(Denial::Unavailable));
+        let denial = match &mut session {
+            Ok(session) => self.carry(&mut socket, &mut channel, session).await,
+            Err(denial) => Some(*denial),
+        };
+        if let Some(denial) = denial {
+            self.hub.counts.denied.fetch_add(1, Relaxed);
+            tracing::debug!(leaf = %id, %denial, "a leaf was denied");
+            self.send(&mut socket, &mut channel, encode(&ToLeaf::Denied(denial)))
+                .await;
+        }
+        drop(socket);
+        Box::pin(session.ok()?.close()).await
+    }
+
+    async fn authenticate(&self, socket: &mut LeafSocket) -> Option<(Channel, LeafId, Hello)> {
+        let (mut channel, answer) = Handshake::answer(&socket.receive().await?)?;
+        socket.send(answer).await?;
+        let proof = channel.prove_member(&self.keypair.secret(), &self.net.credential().encode());
+        self.send(socket, &mut channel, proof).await?;
+        let proof = channel.open(&socket.receive().await?).ok()??;
+        channel
+            .check_leaf(&proof)
+            .map(|(id, hello)| (channel, id, hello))
+    }
+
+    /// Serves a leaf until its connection breaks, or it is denied.
+    async fn carry(
+        &self,
+        socket: &mut LeafSocket,
+        channel: &mut Channel,
+        session: &mut LeafSession,
+    ) -> Option<Denial> {
+        let (mut heartbeat, mut paid_until) = (pin!(sleep(HEARTBEAT)), Instant::now());
+        let (mut received, mut received_at): (Vec<SemaphorePermit<'_>>, _) =
+            (Vec::new(), Instant::now());
+        loop {
+            while let Some(message) = session.poll_message().map(|it| encode(&it)) {
+                self.send(socket, channel, message).await?;
+            }
+            let handled = tokio::select! {
+                () = session.news() => session.handle_news().await,
+                () = &mut heartbeat => {
+                    (received.is_empty() || received_at.elapsed() < MESSAGE_WITHIN).then_some(())?;
+                    heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
+                    Box::pin(session.handle_heartbeat()).await
+                }
+                frame = socket.receive() => {
+                    let frame = frame?;
+                    if received.is_empty() {
+                        received_at = Instant::now();
+                    }
+                    let Some(message) = channel.open(&frame).ok()? else {
+                        received.push(self.reserve(frame.len())?);
+                        continue;
+                    };
+                    let Some(message) = decode(&message) else { return Some(Denial::Malformed) };
+                    paid_until = paid_until.max(received_at) + PACE;
+                    if paid_until > received_at + BURST {
+                        Box::pin(sleep_until(paid_until - BURST)).await;
+                    }
+                    let _received = std::mem::take(&mut received);
+                    let (begun, reads_all) = (Instant::now(), matches!(message, ToMember::Compare(_)));
+                    let handled = Box::pin(session.handle_message(message)).await;
+                    if reads_all {
+                        paid_until += OPENS_WITHIN.min(2 * begun.elapsed());
+                    }
+                    handled
+                }
+            };
+            if let Err(denial) = handled {
+                return Some(denial);
+            }
+        }
+    }
+
+    fn reserve(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let permit = self.bytes.try_acquire_many(bytes.try_into().ok()?);
+        permit
+            .inspect_err(|_| {
+                self.hub.counts.overloaded.fetch_add(1, Relaxed);
+            })
+            .ok()
+    }
+
+    async fn send(
+        &self,
+        socket: &mut LeafSocket,
+        channel: &mut Channel,
+        message: Vec<u8>,
+    ) -> Option<()> {
+        // A short message gets through while long ones have taken all room.
+        let _reserved = self.reserve(message.len().saturating_sub(8 << 10))?;
+        for frame in channel.seal(&message) {
+            timeout(HEARTBEAT, socket.send(frame)).await.ok()??;
+        }
+        Some(())
+    }
+}

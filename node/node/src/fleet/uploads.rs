@@ -1,0 +1,317 @@
+//! The changes of a leaf: the member claims their dots, checks them, and merges them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::future::join_all;
+use meshwork_base::admission::TicketId;
+use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
+use meshwork_leaf_core::{
+    CHANGES_MAX, Claim, Claims, Denial, LeafId, Outcome, Refusal, SentChange, Upload, may_write,
+    unseen_dots,
+};
+use meshwork_membership::NodeId;
+use meshwork_sync::{EntryId, Key, Level, Work, WriteError};
+
+use super::feeds::LeafHub;
+use super::records::{LeafRecord, unavailable};
+use super::tickets::TicketRecord;
+use crate::mesh::{Options, RequestError};
+use crate::planted::{NodeBug, planted};
+
+pub(super) struct Uploader<'a> {
+    pub(super) hub: &'a LeafHub,
+    pub(super) id: LeafId,
+    pub(super) ticket: TicketRecord,
+    pub(super) wall_ms: u64,
+    pub(super) link: (NodeId, u64, u64),
+    pub(super) upload: Upload,
+}
+
+/// The number of unknown dots that a change may remove while they cannot be looked up.
+const UNSEEN_MAX: u64 = 1_024;
+const KEYS_AT_ONCE: usize = 32;
+
+impl Uploader<'_> {
+    pub(super) async fn run(mut self, ticket: TicketId) -> Result<Vec<Outcome>, Denial> {
+        let changes = &self.upload.changes;
+        let is_sound = (1..=CHANGES_MAX).contains(&changes.len())
+            && changes
+                .iter()
+                .all(|it| it.first <= it.last && it.key.check().is_ok())
+            && changes.is_sorted_by(|one, next| one.last < next.first);
+        is_sound.then_some(()).ok_or(Denial::Malformed)?;
+        let (stop, level) = self.claim(ticket).await?;
+        let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
+        for change in self.upload.changes.iter().filter(|it| !it.delta.is_empty()) {
+            by_key.entry(&change.key).or_default().push(change);
+        }
+        let mut merged = BTreeMap::new();
+        for keys in Vec::from_iter(by_key).chunks(KEYS_AT_ONCE) {
+            for outcomes in
+                join_all(keys.iter().map(|(key, changes)| self.merge(key, changes))).await
+            {
+                merged.extend(outcomes?);
+            }
+        }
+        let outcomes = self
+            .upload
+            .changes
+            .iter()
+            .map(|it| match merged.remove(&it.first) {
+                // The claim has to reach a majority as well.
+                None | Some(Outcome::Saved) if level < Level::Quorum => Outcome::Held,
+                outcome => outcome.unwrap_or(Outcome::Saved),
+            });
+        let counts = &self.hub.counts;
+        let counted = outcomes.chain(stop).inspect(|outcome| {
+            let count = match outcome {
+                Outcome::Saved | Outcome::Held => &counts.merged,
+                Outcome::Refused(_) => &counts.refused,
+                Outcome::Later { .. } => &counts.throttled,
+                Outcome::Forked | Outcome::Ambiguous | Outcome::Cloned => &counts.forked,
+            };
+            count.fetch_add(1, Relaxed);
+        });
+        Ok(counted.collect())
+    }
+
+    /// Keeps the first changes, as far as their dots could be claimed. Returns the outcome of the
+    /// next one, and the level of the claim.
+    async fn claim(&mut self, ticket: TicketId) -> Result<(Option<Outcome>, Level), Denial> {
+        let (mesh, allowance) = (
+            &self.hub.mesh,
+            self.ticket.allowance.ok_or(Denial::UnknownTicket)?,
+        );
+        let (record, read) = mesh.read_leaf(self.id).await?;
+        let (ticket, contact_ms, link) = (*ticket.as_bytes(), self.wall_ms, Some(self.link));
+        let mut record = LeafRecord {
+            ticket,
+            contact_ms,
+            link,
+            ..record.unwrap_or_default()
+        };
+        let Upload {
+            writer,
+            is_doubted,
+            waiting,
+            ..
+        } = self.upload;
+        let stop = self.keep_until(|change| {
+            let claim = record.claims.judge(writer, change);
+            if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
+                return Err(Outcome::Forked);
+            }
+            usable(if is_doubted && claim != Claim::Own {
+                Claim::Ambiguous
+            } else {
+                claim
+            })?;
+            // A retry is cheap, but not free, because a leaf could fill claimed dots later.
+            let bytes = (change.delta.len() + change.key.name().len())
+                / if claim == Claim::Own { 4 } else { 1 };
+            record
+                .usage
+                .take(allowance, contact_ms, bytes)
+                .map_err(|wait_ms| Outcome::Later { wait_ms })?;
+            record.claims.claim(writer, change);
+            Ok(())
+        });
+        record.waiting = waiting
+            .saturating_sub(self.upload.changes.iter().filter(|it| !it.is_held).count() as u64);
+        let level = mesh.write_leaf(self.id, &record, read).await?;
+        // Of two clones that claim a dot at the same time, at least one sees the other.
+        let claims: Claims = mesh.read_leaf(self.id).await?.0.unwrap_or(record).claims;
+        Ok((
+            self.keep_until(|change| usable(claims.judge(writer, change)))
+                .or(stop),
+            level,
+        ))
+    }
+
+    fn keep_until(
+        &mut self,
+        mut check: impl FnMut(&SentChange) -> Result<(), Outcome>,
+    ) -> Option<Outcome> {
+        let mut changes = self.upload.changes.iter().enumerate();
+        let (count, outcome) = changes.find_map(|(at, it)| Some((at, check(it).err()?)))?;
+        self.upload.changes.truncate(count);
+        Some(outcome)
+    }
+
+    /// Merges the changes of one key up to the first that is refused.
+    async fn merge(
+        &self,
+        key: &Key,
+        changes: &[&SentChange],
+    ) -> Result<Vec<(u64, Outcome)>, Denial> {
+        let (mesh, mut merged, mut refusal) = (&self.hub.mesh, Object::new(), None);
+        let mut object = self.read(key, Level::Any).await.unwrap_or_default();
+        if object.is_empty() && may_write(&self.ticket.grants, self.id, key) {
+            object = self.delete_if_expired(key).await.unwrap_or_default();
+        }
+        let (mut outcomes, mut repeated) = (Vec::new(), CausalContext::new());
+        for change in changes {
+            match self.check(change, &mut object).await? {
+                Ok(delta) if object.version().has_writes_of(delta.version()) => {
+                    repeated.join(delta.version())
+                }
+                Ok(delta) if refusal.is_none() => merged.join(&delta),
+                checked => refusal = refusal.or(checked.err()),
+            }
+            outcomes.push((change.first, refusal));
+        }
+        // A retry may lack a majority. It must not give its dots another content, so the member
+        // writes its own copy of them again.
+        if !repeated.is_empty() {
+            let mut others = object.version().clone();
+            others.subtract(&repeated);
+            merged.join(&object.delta_since(&others).unwrap_or_default());
+        }
+        let written = match merged.is_empty() {
+            true => Ok(Level::Quorum),
+            false => mesh.write_best(key, Work::Merge(merged)).await,
+        };
+        let outcome = match written {
+            Ok(Level::Quorum) => Outcome::Saved,
+            Ok(_) => Outcome::Held,
+            Err(RequestError::Refused(
+                WriteError::ObjectTooLarge { .. }
+                | WriteError::VersionTooLarge
+                | WriteError::NeedsUpgrade,
+            )) => Outcome::Refused(Refusal::TooLarge),
+            Err(RequestError::Refused(WriteError::Strong { .. })) => {
+                Outcome::Refused(Refusal::Invalid)
+            }
+            Err(error) => return Err(unavailable(error)),
+        };
+        if outcomes.first().is_some_and(|it| it.1.is_none())
+            && !matches!(outcome, Outcome::Refused(_))
+        {
+            self.set_deadline(key).await?;
+        }
+        Ok(outcomes
+            .into_iter()
+            .map(|(number, it)| (number, it.map_or(outcome, Outcome::Refused)))
+            .collect())
+    }
+
+    /// Returns the tombstone of a key that only looked empty. A merge would revive its values.
+    async fn delete_if_expired(&self, key: &Key) -> Option<Object> {
+        let delete = |draft: &mut Draft<'_>| match draft.object().is_deleted() {
+            true => draft.apply(&Op::Delete).map(|_| draft.object().clone()),
+            false => Ok(Object::new()),
+        };
+        let options = Options {
+            timeout: std::time::Duration::from_secs(1),
+            ..Options::level(Level::Local)
+        };
+        Some(
+            self.hub
+                .mesh
+                .change(key, delete, options)
+                .await
+                .ok()?
+                .answer,
+        )
+    }
+
+    async fn read(&self, key: &Key, level: Level) -> Option<Object> {
+        let found = self
+            .hub
+            .mesh
+            .read(key, CausalContext::new(), Options::level(level))
+            .await;
+        Some(found.ok()?.object)
+    }
+
+    /// Returns the delta to merge for a change. `object` gains the writes that had to be looked up.
+    async fn check(
+        &self,
+        change: &SentChange,
+        object: &mut Object,
+    ) -> Result<Result<Object, Refusal>, Denial> {
+        let (key, replica) = (&change.key, self.id.replica(self.upload.writer));
+        let delta = match change.checked(replica) {
+            Ok(delta) => delta,
+            refused => return Ok(refused),
+        };
+
+        if object.version().has_writes_of(delta.version()) {
+            return Ok(Ok(delta));
+        }
+        if !may_write(&self.ticket.grants, self.id, key) {
+            return Ok(Err(Refusal::NotAllowed));
+        }
+        let is_reused = object
+            .version()
+            .overlaps(replica, &(change.first..=change.last));
+        if is_reused || EntryId::of_key(key).is_some() && object.has_value() && delta.has_value() {
+            return Ok(Err(Refusal::Invalid));
+        }
+        if change.wall_ms > self.wall_ms + HybridClock::DRIFT_MS_MAX {
+            return Err(Denial::ClockAhead);
+        }
+        let latest_ms = |object: &Object| {
+            object
+                .hlc_max()
+                .unwrap_or_default()
+                .wall_ms()
+                .max(self.wall_ms)
+        };
+        if latest_ms(&delta) > latest_ms(object) + HybridClock::DRIFT_MS_MAX {
+            return Ok(Err(Refusal::Invalid));
+        }
+        let mut is_whole = false;
+        if unseen_dots(&delta, object, replica) > 0
+            && self.hub.mesh.reaches(key, Level::All).await
+            && let Some(whole) = self.read(key, Level::All).await
+        {
+            object.join(&whole);
+            is_whole = true;
+        }
+        match unseen_dots(&delta, object, replica) {
+            0 => Ok(Ok(delta)),
+            // The tombstone may have been collected before leaves could write the namespace.
+            ..=UNSEEN_MAX if !is_whole || object.is_empty() => Ok(Ok(delta)),
+            _ if is_whole => Ok(Err(Refusal::UnknownWrite)),
+            _ => Err(Denial::Unavailable),
+        }
+    }
+
+    /// Applies the lifetime of the namespace by this member's clock.
+    async fn set_deadline(&self, key: &Key) -> Result<(), Denial> {
+        let mesh = &self.hub.mesh;
+        let Some(lifetime) = mesh
+            .policy(key.namespace())
+            .await
+            .and_then(|it| it.lifetime())
+        else {
+            return Ok(());
+        };
+        let object = self
+            .read(key, Level::Local)
+            .await
+            .ok_or(Denial::Unavailable)?;
+        if object.has_value() && object.expires_ms().is_none() {
+            let deadline = Op::Expire {
+                at_ms: self.wall_ms + lifetime.ms(),
+                covers: object.version().clone(),
+            };
+            mesh.write_best(key, deadline.into())
+                .await
+                .map_err(unavailable)?;
+        }
+        Ok(())
+    }
+}
+
+fn usable(claim: Claim) -> Result<(), Outcome> {
+    match claim {
+        Claim::Free | Claim::Own => Ok(()),
+        _ if planted(NodeBug::LeafDotReused) => Ok(()),
+        Claim::Foreign => Err(Outcome::Forked),
+        Claim::Ambiguous => Err(Outcome::Ambiguous),
+        Claim::Cloned => Err(Outcome::Cloned),
+    }
+}

@@ -1,0 +1,154 @@
+//! A simulated leaf: its log, its crashes, and its connection to the real session of a member.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use meshwork_crdt::{Merges, Op};
+use meshwork_leaf_core::{Hello, LeafCore, LeafId, Record, Replica, ReplicaSetup, decode, encode};
+use meshwork_node::internals::fleet::{LeafHub, LeafSession};
+use meshwork_sync::Key;
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use crate::world::World;
+
+pub(super) const SECRET: [u8; 32] = [7; 32];
+
+/// The hub of each machine, with the run of its node.
+pub(super) type LeafHubs = RefCell<BTreeMap<usize, (Option<u64>, Arc<LeafHub>)>>;
+
+pub(super) struct SimLeaf {
+    pub(super) core: LeafCore,
+    /// The encoded records on its disk.
+    pub(super) log: Vec<Vec<u8>>,
+    pub(super) rng: ChaCha8Rng,
+    pub(super) ticket: [u8; 16],
+    /// The chance that a message breaks the connection, and that a request is damaged.
+    pub(super) loss: f64,
+    pub(super) garbage: f64,
+    session: Option<LeafSession>,
+}
+
+fn open(log: &[Vec<u8>], rng: &mut ChaCha8Rng) -> LeafCore {
+    let setup = ReplicaSetup {
+        run: rng.random(),
+        merges: Merges::default(),
+        queue_bytes_max: usize::MAX,
+        identify: LeafId::of,
+    };
+    LeafCore::new(Replica::open(
+        setup,
+        log.iter().map(|it| decode(it).expect("the leaf wrote it")),
+    ))
+}
+
+impl SimLeaf {
+    pub(super) fn new(log: Vec<Vec<u8>>, ticket: [u8; 16], mut rng: ChaCha8Rng) -> Self {
+        Self {
+            core: open(&log, &mut rng),
+            log,
+            rng,
+            ticket,
+            loss: 0.1,
+            garbage: 0.0,
+            session: None,
+        }
+    }
+
+    pub(super) fn id(&self) -> LeafId {
+        self.core.replica.identity().id
+    }
+
+    /// Starts again from the log, without the records that were not stored yet.
+    pub(super) fn crash(&mut self) {
+        (self.core, self.session) = (open(&self.log, &mut self.rng), None);
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.session = None;
+        self.core.handle_disconnected();
+    }
+
+    pub(super) fn save(&mut self) {
+        let unsaved = self.core.replica.take_unsaved();
+        match unsaved.needs_snapshot || self.rng.random_bool(0.05) {
+            true => self.log = self.core.replica.snapshot().map(|it| encode(&it)).collect(),
+            false => self.log.extend(unsaved.records.iter().map(encode)),
+        }
+    }
+
+    /// Makes a durable change by a clock that shows any time.
+    pub(super) fn write(&mut self, world: &World, key: Key, operation: Op) -> Option<()> {
+        let hlc = self.core.timestamp(
+            world.true_ms(),
+            self.rng.random_range(0..2 * world.true_ms()),
+        );
+        let change = self.core.replica.prepare(key, vec![operation], hlc).ok()?;
+        self.core.replica.record(Record::Queued(change));
+        self.save();
+        Some(())
+    }
+
+    /// Exchanges the next messages with a member.
+    pub(super) async fn sync(&mut self, world: &World, hubs: &LeafHubs) {
+        let late = world.sleep(Duration::from_secs(15));
+        let exchanged = tokio::select! {
+            biased;
+            exchanged = Box::pin(self.exchange(world, hubs)) => exchanged,
+            () = late => None,
+        };
+        if exchanged.is_none() {
+            self.disconnect();
+        }
+    }
+
+    async fn exchange(&mut self, world: &World, hubs: &LeafHubs) -> Option<()> {
+        if self.session.is_none() {
+            let hub = hub_of(world, self.rng.random_range(0..world.machines()), hubs)?;
+            let hello = Hello {
+                ticket: self.ticket,
+                secret: SECRET,
+                release: String::new(),
+                name: String::new(),
+                waiting: 0,
+            };
+            self.session = LeafSession::open(&hub, self.id(), hello).await.ok();
+        }
+        for _ in 0..4 {
+            let session = self.session.as_mut()?;
+            while let Some(message) = session.poll_message() {
+                let message = decode(&encode(&message)).expect("the member wrote it");
+                (!self.rng.random_bool(self.loss)).then_some(())?;
+                self.core.handle_message(world.true_ms(), message).ok()?;
+            }
+            if let Some(request) = self.core.poll_message(world.true_ms()).ok()? {
+                let mut bytes = encode(&request);
+                while self.rng.random_bool(self.garbage) {
+                    let at = self.rng.random_range(0..bytes.len());
+                    *bytes.get_mut(at)? ^= 1 << self.rng.random_range(0..8);
+                }
+                session.handle_message(decode(&bytes)?).await.ok()?;
+            } else if session.news().now_or_never().is_some() {
+                session.handle_news().await.ok()?;
+            }
+        }
+        Some(())
+    }
+}
+
+fn hub_of(world: &World, machine: usize, hubs: &LeafHubs) -> Option<Arc<LeafHub>> {
+    let (mesh, run) = (
+        world.mesh(machine)?,
+        world.inner.borrow().machines[machine].running(),
+    );
+    let mut hubs = hubs.borrow_mut();
+    if hubs.get(&machine).is_none_or(|it| it.0 != run) {
+        let (hub, feeds) = LeafHub::new(&mesh);
+        world.spawn(feeds);
+        hubs.insert(machine, (run, hub));
+    }
+    hubs.get(&machine).map(|it| Arc::clone(&it.1))
+}

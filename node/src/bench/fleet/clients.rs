@@ -1,0 +1,185 @@
+//! The leaves of the benchmark, as tasks around the real core and channel, and the clients of NATS.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use meshwork::internals::net::LeafSocket;
+use meshwork_base::locked::Locked;
+use meshwork_crdt::{Merges, Op};
+use meshwork_leaf::LeafTicket;
+use meshwork_leaf::channel::{Channel, Handshake, identify, random};
+use meshwork_leaf_core::{LeafCore, LeafId, Record, Replica, ReplicaSetup, decode, encode};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+pub(super) const SETTING: &str = "config/setting";
+
+/// The orders for all clients, and their progress.
+#[derive(Debug, Default)]
+pub(super) struct Fleet {
+    /// The sum that each leaf has to reach.
+    pub(super) additions: watch::Sender<u32>,
+    /// The number of confirmed additions, or of subscriptions.
+    pub(super) ready: AtomicU32,
+    /// The number of received settings, and the time of the last.
+    pub(super) received: Locked<(u32, Option<Instant>)>,
+}
+
+struct BenchLeaf {
+    fleet: Arc<Fleet>,
+    ticket: Arc<LeafTicket>,
+    core: LeafCore,
+    begun: Instant,
+    added: u32,
+    confirmed: u32,
+}
+
+impl Fleet {
+    fn note_setting(&self) {
+        let mut received = self.received.lock();
+        *received = (received.0 + 1, Some(Instant::now()));
+    }
+}
+
+pub(super) fn run_leaf(
+    runtime: &Runtime,
+    fleet: &Arc<Fleet>,
+    ticket: &Arc<LeafTicket>,
+    number: u32,
+) -> LeafId {
+    let setup = ReplicaSetup {
+        run: [0; 16],
+        merges: Merges::default(),
+        queue_bytes_max: usize::MAX,
+        identify,
+    };
+    let mut replica = Replica::open(setup, [Record::Grants(ticket.grants.clone())]);
+    replica.become_leaf(blake3::hash(&number.to_le_bytes()).into());
+    let id = replica.identity().id;
+    let (fleet, ticket, core) = (
+        Arc::clone(fleet),
+        Arc::clone(ticket),
+        LeafCore::new(replica),
+    );
+    let mut leaf = BenchLeaf {
+        fleet,
+        ticket,
+        core,
+        begun: Instant::now(),
+        added: 0,
+        confirmed: 0,
+    };
+    runtime.spawn(async move {
+        for attempt in number as usize.. {
+            if let Ok(Some((socket, channel))) =
+                timeout(Duration::from_secs(15), leaf.connect(attempt)).await
+            {
+                leaf.sync(socket, channel).await;
+            }
+            leaf.core.handle_disconnected();
+            let [jitter] = random().unwrap_or_default();
+            sleep(Duration::from_millis(500 + 10 * u64::from(jitter))).await;
+        }
+    });
+    id
+}
+
+impl BenchLeaf {
+    async fn connect(&self, attempt: usize) -> Option<(LeafSocket, Channel)> {
+        let (addresses, replica) = (&self.ticket.addresses, &self.core.replica);
+        let mut socket =
+            LeafSocket::connect(addresses.get(attempt % addresses.len())?.parse().ok()?).await?;
+        let (handshake, first) = Handshake::begin()?;
+        socket.send(first).await?;
+        let mut channel = handshake.finish(&socket.receive().await?)?;
+        let proof = channel.open(&socket.receive().await?).ok()??;
+        channel.check_member(&proof, &self.ticket, &[])?;
+        let proof = channel.prove_leaf(&replica.identity().secret, &self.ticket.hello("", replica));
+        socket.send(channel.seal(&proof).next()?).await?;
+        Some((socket, channel))
+    }
+
+    async fn sync(&mut self, mut socket: LeafSocket, mut channel: Channel) -> Option<()> {
+        let mut additions = self.fleet.additions.subscribe();
+        loop {
+            self.work(*additions.borrow_and_update())?;
+            if let Some(request) = self.core.poll_message(self.now_ms()).ok()? {
+                socket.send(channel.seal(&encode(&request)).next()?).await?;
+            }
+            let wait_ms = self
+                .core
+                .poll_timeout()
+                .map(|it| it.saturating_sub(self.now_ms()))
+                .filter(|it| *it < 60_000);
+            tokio::select! {
+                biased;
+                frame = socket.receive() => {
+                    let message = decode(&channel.open(&frame?).ok()??)?;
+                    self.core.handle_message(self.now_ms(), message).ok()?;
+                }
+                _ = additions.changed() => {}
+                () = sleep(Duration::from_millis(wait_ms.unwrap_or_default())), if wait_ms.is_some() => {}
+            }
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.begun
+            .elapsed()
+            .as_millis()
+            .try_into()
+            .unwrap_or_default()
+    }
+
+    fn work(&mut self, additions: u32) -> Option<()> {
+        let replica = &mut self.core.replica;
+        while self.added < additions {
+            let key = format!("fleet/{}/count", replica.identity().id)
+                .parse()
+                .ok()?;
+            let change = replica
+                .prepare(key, vec![Op::Add(1)], Default::default())
+                .ok()?;
+            replica.apply(Record::Queued(change));
+            self.added += 1;
+        }
+        replica.take_unsaved();
+        if replica
+            .take_changed()
+            .iter()
+            .any(|it| SETTING.starts_with(it.namespace()))
+        {
+            self.fleet.note_setting();
+        }
+        if self.confirmed < self.added
+            && replica.waiting().next().is_none()
+            && self.core.is_current()
+        {
+            self.fleet
+                .ready
+                .fetch_add(self.added - self.confirmed, Relaxed);
+            self.confirmed = self.added;
+        }
+        Some(())
+    }
+}
+
+pub(super) async fn subscribe(fleet: Arc<Fleet>, mut stream: TcpStream) -> Option<()> {
+    // The single message of the second subscription shows that all servers know the first.
+    let greeting = b"CONNECT {\"verbose\":false}\r\nSUB config 1\r\nSUB ready 2\r\nUNSUB 2 1\r\n";
+    stream.write_all(greeting).await.ok()?;
+    let mut lines = BufReader::with_capacity(1_024, stream).lines();
+    loop {
+        let line = lines.next_line().await.ok()??;
+        if line.starts_with("MSG config") {
+            fleet.note_setting();
+        } else if line.starts_with("MSG ready") {
+            fleet.ready.fetch_add(1, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! `meshwork leaves`: lists, limits and revokes leaves.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use meshwork::internals::doors::answers::Done;
+use meshwork::internals::doors::answers::fleet::LeafPage;
+use meshwork::{ByteSize, LeafInfo};
+use serde_json::json;
+
+use super::api_path::ApiPath;
+use super::client::NodeClient;
+use super::exit::Failure;
+use super::tickets::{find_ticket, only_one};
+use super::token::keys;
+use super::{output, span};
+
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+A leaf is a small device that replicates some keys through any one member. It joins with a ticket \
+from `meshwork invite --leaf`. WAITING is the number of its unsent changes at its last contact.
+
+Examples:
+  meshwork leaves
+  meshwork leaves --silent 7d
+  meshwork leaves revoke door-17"
+)]
+pub(crate) struct LeavesArgs {
+    #[command(subcommand)]
+    command: Option<LeavesCommand>,
+    /// Only leaves with this text in their id, name, release or member
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
+    /// Only the leaves of this ticket
+    #[arg(long)]
+    ticket: Option<String>,
+    /// Only leaves without contact for at least this long, such as 7d
+    #[arg(long, value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
+    silent: Option<Duration>,
+    /// Only leaves with waiting changes
+    #[arg(long)]
+    waiting: bool,
+    /// Print the leaves as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum LeavesCommand {
+    /// Refuse a leaf from now on, or all leaves of a ticket
+    Revoke(RevokeLeafArgs),
+    /// Change the rights, the rate or the quota of all leaves of a ticket
+    Limit(LimitLeavesArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("which").required(true)), after_help = "\
+This cannot be undone. The keys of the leaf stay. A stolen device also holds its ticket, so revoke \
+that as well: `meshwork invite --revoke`.
+
+Examples:
+  meshwork leaves revoke door-17
+  meshwork leaves revoke --ticket 3fa85f64")]
+struct RevokeLeafArgs {
+    /// The name of the leaf, or the beginning of its id
+    #[arg(group = "which")]
+    leaf: Option<String>,
+    /// Revoke this ticket together with all of its leaves
+    #[arg(long, group = "which")]
+    ticket: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("terms").required(true).multiple(true)), after_help = "\
+--write and --read replace all rights, so name those that stay as well. Leaves drop the keys that \
+they may no longer read, and roll back the changes that they may no longer write.
+
+Examples:
+  meshwork leaves limit 3fa85f64 --write 'fleet/{id}/' --read config/ --read prices/
+  meshwork leaves limit 3fa85f64 --quota 1GB")]
+struct LimitLeavesArgs {
+    /// The ticket, or the beginning of its id
+    ticket: String,
+    /// Allow writing and reading keys that begin with this; can be repeated
+    #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
+    write: Vec<String>,
+    /// Allow reading keys that begin with this; can be repeated
+    #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
+    read: Vec<String>,
+    /// The changes a second that each leaf may send
+    #[arg(long, group = "terms", value_name = "NUMBER")]
+    rate: Option<u32>,
+    /// The data that each leaf may send in a day, such as 10MB
+    #[arg(long, group = "terms", value_name = "SIZE")]
+    quota: Option<ByteSize>,
+}
+
+pub(crate) fn run(folder: &Path, args: &LeavesArgs) -> Result<(), Failure> {
+    let node = NodeClient::open(folder)?;
+    let (path, body) = match &args.command {
+        None => return list(&node, args),
+        Some(LeavesCommand::Revoke(RevokeLeafArgs {
+            ticket: Some(ticket),
+            ..
+        })) => (
+            "invites/revoke",
+            json!({"ticket": find_ticket(&node, ticket)?, "leaves": true}),
+        ),
+        Some(LeavesCommand::Revoke(RevokeLeafArgs { leaf, .. })) => (
+            "leaves/revoke",
+            json!({"leaf": find_leaf(&node, leaf.as_deref().unwrap_or_default())?}),
+        ),
+        Some(LeavesCommand::Limit(limits)) => {
+            let body = json!({
+                "ticket": find_ticket(&node, &limits.ticket)?,
+                "write": limits.write,
+                "read": limits.read,
+                "changes_per_second": limits.rate,
+                "bytes_per_day": limits.quota.map(|it| it.0),
+            });
+            ("leaves/limit", body)
+        }
+    };
+    node.post(path, &body).map(|Done {}| ())
+}
+
+fn find_leaf(node: &NodeClient, text: &str) -> Result<String, Failure> {
+    // A whole id counts before the names, which leaves choose themselves.
+    let is_id = text.parse::<meshwork::LeafId>().is_ok();
+    let leaves = read(node, if is_id { text } else { "" })?.into_iter();
+    let meant = leaves.filter(|it| is_id || it.name == text || it.id.starts_with(text));
+    only_one(meant.map(|it| it.id), "leaf", text)
+        .map_err(|it| it.hint("copy its id from `meshwork leaves`"))
+}
+
+fn read(node: &NodeClient, begin: &str) -> Result<Vec<LeafInfo>, Failure> {
+    let (mut leaves, mut next) = (Vec::new(), Some(String::new()));
+    let progress = output::progress(None, "{pos} leaves");
+    while let Some(after) = next {
+        let page: LeafPage = node.get(
+            ApiPath::from("leaves")
+                .with("id", begin)
+                .with("after", after),
+        )?;
+        progress.inc(page.leaves.len() as u64);
+        leaves.extend(page.leaves);
+        next = page.next;
+    }
+    progress.finish_and_clear();
+    Ok(leaves)
+}
+
+fn list(node: &NodeClient, args: &LeavesArgs) -> Result<(), Failure> {
+    let ticket = args
+        .ticket
+        .as_deref()
+        .map(|it| find_ticket(node, it))
+        .transpose()?;
+    let (mut leaves, now_ms) = (read(node, "")?, meshwork_base::wall_clock::now_ms());
+    leaves.retain(|leaf| {
+        let mut texts = [&leaf.id, &leaf.name, &leaf.release]
+            .into_iter()
+            .chain(&leaf.member);
+        let silence = Duration::from_millis(now_ms.saturating_sub(leaf.contact_ms));
+        args.filter
+            .as_ref()
+            .is_none_or(|text| texts.any(|it| it.contains(text)))
+            && ticket.as_ref().is_none_or(|it| *it == leaf.ticket)
+            && args
+                .silent
+                .is_none_or(|it| leaf.member.is_none() && silence >= it)
+            && (!args.waiting || leaf.waiting > 0)
+    });
+    if args.json {
+        return output::json(&leaves);
+    }
+    if leaves.is_empty() {
+        output::note("# no such leaves; `meshwork invite --leaf` creates a ticket for some");
+        return Ok(());
+    }
+    let mut table = output::table(["ID", "NAME", "STATE", "LAST CONTACT", "RELEASE", "WAITING"]);
+    for leaf in leaves {
+        let state = match leaf.member {
+            _ if leaf.revoked => "revoked".into(),
+            Some(member) => format!("at {member}"),
+            None => "offline".into(),
+        };
+        let row = [
+            leaf.id,
+            leaf.name,
+            state,
+            output::date(leaf.contact_ms),
+            leaf.release,
+            leaf.waiting.to_string(),
+        ];
+        table.add_row(row.map(|it| output::one_line(&it)));
+    }
+    output::line(table.trim_fmt())
+}

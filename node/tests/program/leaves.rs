@@ -1,0 +1,457 @@
+//! Leaves with real stores and connections, tickets with many uses, and mirrors of prefixes.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
+
+use meshwork_crdt::{ActorSeed, Text};
+use meshwork_leaf::{Denial, Kind, Leaf, LeafError, LeafTicket, Op, Refusal};
+use tempfile::{TempDir, tempdir};
+
+use crate::site::{PATIENCE, Site, eventually, within};
+
+const RIGHTS: [&str; 6] = [
+    "--write",
+    "fleet/{id}/",
+    "--write",
+    "shared/",
+    "--read",
+    "config/",
+];
+
+fn invite(site: &Site, more: &[&str]) -> String {
+    site.ok(&[&["invite", "--leaf"][..], &RIGHTS, more].concat())
+        .trim()
+        .to_owned()
+}
+
+fn joined(ticket: &str) -> (Leaf, TempDir) {
+    let folder = tempdir().unwrap();
+    let leaf = Leaf::open_or_join(&folder, ticket).unwrap();
+    leaf.sync(PATIENCE).unwrap();
+    (leaf, folder)
+}
+
+/// Opens a leaf again. A process that another test starts may hold its lock for a moment.
+fn reopen(folder: &TempDir, options: &meshwork_leaf::LeafOptions) -> Leaf {
+    eventually("the folder is free", || options.clone().open(folder).ok())
+}
+
+fn online(folder: &TempDir) -> Leaf {
+    reopen(folder, &Leaf::options())
+}
+
+fn offline(folder: &TempDir) -> Leaf {
+    reopen(folder, &Leaf::options().address("no address"))
+}
+
+fn denial(leaf: &Leaf) -> Denial {
+    eventually("the leaf is denied", || {
+        if let Err(LeafError::Denied(it)) = leaf.sync(PATIENCE) {
+            Some(it)
+        } else {
+            None
+        }
+    })
+}
+
+fn value(site: &Site, key: &str) -> String {
+    site.ok(&["get", key]).trim().to_owned()
+}
+
+fn operations_of_all_kinds(one: &Leaf) -> Vec<Op> {
+    let mut text = Text::open(
+        &Default::default(),
+        &Default::default(),
+        ActorSeed::new(one.replica(), 1),
+    );
+    text.splice(0, 0, "Hello").unwrap();
+    let a = || b"a".to_vec();
+    vec![
+        Op::Chunk(text.commit().unwrap()),
+        Op::Enable,
+        Op::Add(1),
+        Op::Put(vec![1; 200_000]),
+        Op::Insert(a()),
+        Op::Switch(true),
+        Op::Increase(1),
+        Op::Max(1),
+        Op::Min(1),
+        Op::Gather(a()),
+        Op::Admit(a()),
+        Op::PutFenced {
+            token: 1,
+            value: a(),
+        },
+        Op::Deposit(1),
+        Op::InsertAfter {
+            after: None,
+            value: a(),
+        },
+        Op::Merge {
+            tag: 1,
+            payload: a(),
+        },
+        Op::Field {
+            name: a(),
+            kind: Kind::Counter,
+            op: Op::Add(1).into(),
+        },
+    ]
+}
+
+#[test]
+fn values_of_all_kinds_go_both_ways_and_an_idle_leaf_writes_nothing() {
+    let site = Site::founded("hub");
+    let ticket = invite(&site, &["--uses", "2", "--expires", "365d"]);
+    let [(one, folder), (two, _folder)] = [(); 2].map(|()| joined(&ticket));
+    let mut settings = two.watch("config/");
+    for text in ["eco".to_owned(), "long ".repeat(20_000)] {
+        site.ok(&["put", "config/mode", &text]);
+        assert_eq!(
+            settings.next_timeout(PATIENCE).unwrap().get().unwrap(),
+            Some(text)
+        );
+    }
+    for (number, operation) in operations_of_all_kinds(&one).into_iter().enumerate() {
+        let key = format!("shared/{number}");
+        one.apply(&key, [operation]).unwrap();
+        eventually(&key, || {
+            (two.object(&key).unwrap() == one.object(&key).unwrap()).then_some(())
+        });
+    }
+    assert_eq!(value(&site, "shared/0"), "Hello");
+    two.keys("shared/")
+        .unwrap()
+        .iter()
+        .for_each(|key| assert!(two.delete(key).is_ok()));
+    one.own().put("secret", 1).unwrap();
+    [&two, &one, &two]
+        .iter()
+        .for_each(|it| it.sync(PATIENCE).unwrap());
+    assert_eq!(two.keys("").unwrap(), ["config/mode"]);
+    eventually("the keys are deleted", || {
+        one.keys("shared/").unwrap().is_empty().then_some(())
+    });
+
+    drop(one);
+    let written = || {
+        fs::metadata(folder.path().join("leaf.log"))
+            .unwrap()
+            .modified()
+            .unwrap()
+    };
+    let before = written();
+    online(&folder).sync(PATIENCE).unwrap();
+    assert_eq!(written(), before);
+}
+
+#[test]
+fn a_leaf_outlives_the_members_of_its_ticket() {
+    let mut first = Site::founded("first");
+    let (leaf, folder) = joined(&invite(&first, &[]));
+    let [mut second, third] = ["second", "third"].map(|it| Site::joined(it, &first.invite()));
+    eventually("the mesh is complete", || {
+        [&first, &second, &third]
+            .iter()
+            .all(|it| {
+                it.alive() == 3
+                    && it.json(&["status", "--json"])["status"]["partitions_filling"] == 0
+            })
+            .then_some(())
+    });
+    let add = |leaf: &Leaf| {
+        (0..10).for_each(|_| assert!(leaf.counter("shared/n").add(1).is_ok()));
+        leaf.sync(3 * PATIENCE).unwrap();
+    };
+    add(&leaf);
+    first.kill();
+    add(&leaf);
+    second.kill();
+    add(&leaf);
+    assert_eq!(
+        (leaf.status().held, &*value(&third, "shared/n")),
+        (10, "30")
+    );
+    second.up();
+    drop(leaf);
+    let leaf = online(&folder);
+    within(4 * PATIENCE, "a majority has the changes", || {
+        (leaf.status().held == 0).then_some(())
+    });
+    assert_eq!(value(&second, "shared/n"), "30");
+}
+
+#[test]
+fn a_restored_store_neither_loses_nor_doubles_changes() {
+    let site = Site::founded("hub");
+    let (_, folder) = joined(&invite(&site, &[]));
+    let work = |amount: i64| {
+        let leaf = offline(&folder);
+        leaf.counter("shared/n").add(amount).unwrap();
+        for letter in ["a", "b"] {
+            leaf.list("shared/list")
+                .push(format!("{letter}{amount}"))
+                .unwrap();
+        }
+        leaf.put("shared/value", amount).unwrap();
+        leaf.id()
+    };
+    let (id, log) = (work(1), folder.path().join("leaf.log"));
+    let backup = fs::read(&log).unwrap();
+    for amount in [10, 100, 1_000] {
+        fs::write(&log, &backup).unwrap();
+        work(amount);
+        online(&folder).sync(PATIENCE).unwrap();
+    }
+    let leaf = online(&folder);
+    assert_eq!((leaf.id(), &*value(&site, "shared/n")), (id, "1111"));
+    assert!(
+        leaf.list("shared/list")
+            .get()
+            .unwrap()
+            .concat()
+            .contains("a1000b1000")
+    );
+    assert_eq!(leaf.register("shared/value").siblings().unwrap().len(), 3);
+}
+
+#[test]
+fn leaves_return_their_writes_to_a_restored_member() {
+    let mut site = Site::founded("hub");
+    let ticket = invite(&site, &["--uses", "2"]);
+    let leaves = [(); 2].map(|()| joined(&ticket));
+    let work = |round: i64| {
+        for (leaf, _) in &leaves {
+            leaf.counter("shared/n").add(round).unwrap();
+            leaf.own().put("value", round).unwrap();
+            leaf.own().list("list").push(round.to_string()).unwrap();
+            leaf.own().put(&format!("only/{round}"), round).unwrap();
+            leaf.own().delete(&format!("only/{}", round - 1)).unwrap();
+            leaf.sync(PATIENCE).unwrap();
+        }
+    };
+    work(1);
+    site.stop();
+    let copy = site.root.path().join("copy");
+    assert!(
+        Command::new("cp")
+            .arg("-R")
+            .args([&site.folder(), &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
+    site.up();
+    work(2);
+    site.stop();
+    fs::remove_dir_all(site.folder()).unwrap();
+    fs::rename(copy, site.folder()).unwrap();
+    site.up();
+    for (leaf, _) in &leaves {
+        leaf.sync(3 * PATIENCE).unwrap();
+        let own = format!("fleet/{}", leaf.id());
+        assert_eq!(value(&site, &format!("{own}/value")), "2");
+        assert_eq!(
+            site.ok(&["ls", &format!("{own}/only/")]).trim(),
+            format!("{own}/only/2")
+        );
+        assert_eq!(leaf.own().list("list").get().unwrap(), ["1", "2"]);
+    }
+    assert_eq!(value(&site, "shared/n"), "6");
+}
+
+#[test]
+fn a_clone_without_any_local_sign_becomes_a_new_leaf() {
+    let site = Site::founded("hub");
+    let (_, image) = joined(&invite(&site, &["--uses", "2"]));
+    let folders = [(); 2].map(|()| tempdir().unwrap());
+    for folder in &folders {
+        fs::copy(
+            image.path().join("leaf.log"),
+            folder.path().join("leaf.log"),
+        )
+        .unwrap();
+    }
+    drop(image);
+    let leaves = folders.each_ref().map(online);
+    for leaf in leaves.iter().cycle().take(4) {
+        leaf.own().counter("n").add(1).unwrap();
+        leaf.sync(PATIENCE).unwrap();
+    }
+    assert_eq!(
+        leaves.map(|it| value(&site, &format!("fleet/{}/n", it.id()))),
+        ["3", "1"]
+    );
+}
+
+#[test]
+fn members_enforce_tickets_rights_quotas_and_lifetimes() {
+    let site = Site::founded("hub");
+    site.refuses(&["invite", "--leaf"], 6, "name the keys");
+    site.ok(&["namespace", "set", "fleet", "--expires", "2s"]);
+    let ticket = invite(&site, &["--quota", "10kB"]);
+    let ((_, folder), other) = (joined(&ticket), tempdir().unwrap());
+    let late = Leaf::open_or_join(&other, &ticket).unwrap();
+    assert_eq!(denial(&late), Denial::TicketUsedUp);
+    site.shows(&["invite", "--list"], "1 of 1");
+    site.ok(&["invite", "--revoke", &ticket]);
+    eventually("the ticket is revoked", || {
+        (denial(&late) == Denial::TicketRevoked).then_some(())
+    });
+
+    offline(&folder).counter("shared/n").add(5).unwrap();
+    site.ok(&[
+        "leaves",
+        "limit",
+        &ticket,
+        "--write",
+        "fleet/{id}/",
+        "--read",
+        "shared/",
+    ]);
+    assert!(matches!(
+        online(&folder).sync(PATIENCE),
+        Err(LeafError::Refused(1))
+    ));
+    let leaf = online(&folder);
+    let refused = leaf.refused().remove(0);
+    assert_eq!(
+        (refused.reason, refused.operations()),
+        (Refusal::NotAllowed, vec![Op::Add(5)])
+    );
+    assert_eq!(leaf.counter("shared/n").get().unwrap(), 0);
+    leaf.dismiss(refused.number).unwrap();
+
+    ["a", "b"]
+        .iter()
+        .for_each(|it| assert!(leaf.own().put(it, "x".repeat(20_000)).is_ok()));
+    eventually("one key expires", || {
+        (leaf.own().keys("").unwrap() == ["b"]).then_some(())
+    });
+    assert!(matches!(
+        leaf.sync(Duration::ZERO),
+        Err(LeafError::NotSynced(_))
+    ));
+    assert_eq!(
+        site.json(&["leaves", "--waiting", "--json"])[0]["member"],
+        "hub"
+    );
+    site.ok(&["leaves", "limit", &ticket, "--quota", "1MB"]);
+    leaf.sync(PATIENCE).unwrap();
+    site.ok(&["leaves", "revoke", &leaf.id().to_string()[..8]]);
+    assert_eq!(denial(&leaf), Denial::Revoked);
+}
+
+#[test]
+fn a_leaf_passes_a_proxy_with_tls_and_refuses_a_stranger() {
+    let (site, stranger) = (Site::founded("hub"), Site::founded("stranger"));
+    let [ticket, foreign] = [&site, &stranger].map(|it| invite(it, &[]));
+    let [member, wrong] =
+        [&ticket, &foreign].map(|it| it.parse::<LeafTicket>().unwrap().addresses.remove(0));
+    let (folder, proxy) = (
+        tempdir().unwrap(),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let leaf = Leaf::options()
+        .address(wrong)
+        .open_or_join(&folder, &ticket)
+        .unwrap();
+    eventually("the stranger is refused", || {
+        leaf.status()
+            .problem
+            .filter(|it| it.contains("no administrator"))
+    });
+    leaf.put("shared/a", "x".repeat(200_000)).unwrap();
+    drop(leaf);
+    let url = format!("http://ann:p%40ss@{}", proxy.local_addr().unwrap());
+    let leaf = reopen(
+        &folder,
+        &Leaf::options().address("hub.invalid:443").proxy(url),
+    );
+    let (near, far) = (
+        proxy.accept().unwrap().0,
+        TcpStream::connect(member).unwrap(),
+    );
+    let head: String = BufReader::new(&near)
+        .lines()
+        .map_while(|it| it.ok().filter(|it| !it.is_empty()))
+        .collect();
+    assert!(
+        head.starts_with("CONNECT hub.invalid:443") && head.ends_with("YW5uOnBAc3M="),
+        "{head}"
+    );
+    (&near).write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+    for (mut from, mut to) in [
+        (near.try_clone().unwrap(), far.try_clone().unwrap()),
+        (far, near),
+    ] {
+        thread::spawn(move || io::copy(&mut from, &mut to));
+    }
+    leaf.sync(PATIENCE).unwrap();
+}
+
+#[test]
+fn members_share_a_ticket_without_its_issuer_and_mirror_their_prefixes() {
+    let mut first = Site::founded("first");
+    let mut second = Site::joined("second", &first.invite());
+    eventually("both are there", || (first.alive() == 2).then_some(()));
+    let single = first.invite();
+    first.ok(&["invite", "--revoke", &single]);
+    assert!(!Site::empty().join("revoked", &single).status.success());
+    let ticket = first.ok(&[
+        "invite",
+        "--uses",
+        "2",
+        "--expires",
+        "365d",
+        "--write",
+        "fleet/{id}/",
+    ]);
+    eventually("the ticket is known", || {
+        second
+            .ok(&["invite", "--list"])
+            .contains("0 of 2")
+            .then_some(())
+    });
+    first.stop();
+    let [mut device, _] = ["a", "b"].map(|it| Site::joined(it, ticket.trim()));
+    Site::empty().refuses(&["join", ticket.trim()], 6, "used");
+    first.up();
+
+    let prefix = format!(
+        "fleet/{}/",
+        device.json(&["status", "--json"])["id"].as_str().unwrap()
+    );
+    let [old, missed, live] = ["old", "missed", "live"].map(|it| format!("{prefix}{it}"));
+    second.until_ok("a key is written", &["put", &old, "1", "--level", "all"]);
+    device.ok(&["keep", &prefix, "--wait", "1m"]);
+    device.stop();
+    second.ok(&["del", &old]);
+    second.ok(&["put", &missed, "2"]);
+    device.up();
+    let until_here = |keys: &[&String]| {
+        eventually("the mirror has the keys", || {
+            device
+                .ok(&["ls", &prefix, "--level", "local"])
+                .lines()
+                .eq(keys.iter().copied())
+                .then_some(())
+        })
+    };
+    until_here(&[&missed]);
+    second.ok(&["put", &live, "3"]);
+    until_here(&[&live, &missed]);
+    first.stop();
+    second.stop();
+    assert_eq!([&missed, &live].map(|it| value(&device, it)), ["2", "3"]);
+    device.ok(&["keep", &prefix, "--off"]);
+}
+
+#[test]
+#[ignore = "long: .ci/run includes it"]
+fn the_fleet_of_the_benchmark_loses_no_change() {
+    Site::empty().shows(&["bench", "fleet", "--leaves", "30"], "No change was lost");
+}

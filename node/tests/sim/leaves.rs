@@ -1,0 +1,44 @@
+//! Leaves under the faults of a mesh and their own.
+
+use std::time::Duration;
+
+use meshwork::planted::{NodeBug, with};
+use meshwork::sim::{FaultKind, Keep, Plan};
+
+/// Runs the nth seed that has leaves, without the other clients.
+fn violation(nth: u64, faults: &[FaultKind]) -> Option<String> {
+    let (seed, nodes) = (16 * nth + 15, if nth.is_multiple_of(2) { 3 } else { 5 });
+    let plan = Plan {
+        clients: 0,
+        strong_clients: 0,
+        ..Plan::of_seed(seed, nodes, Duration::from_secs(40), faults)
+    };
+    let violation = plan.run(None, Keep::Timeline).violation?;
+    Some(format!("seed {nth}: {violation}; {:?}", plan.faults))
+}
+
+#[test]
+fn each_change_of_a_leaf_takes_effect_once() {
+    let seeds = std::env::var("MESHWORK_LEAF_SEEDS").unwrap_or_else(|_| "0..4".into());
+    let (first, end) = seeds.split_once("..").unwrap();
+    let seeds = first.parse().unwrap()..end.parse().unwrap();
+    let violations: Vec<String> = seeds
+        .filter_map(|nth| violation(nth, &FaultKind::ALL))
+        .collect();
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn the_planted_bugs_of_leaves_are_found() {
+    for bug in [
+        NodeBug::LeafDotReused,
+        NodeBug::LeafKeepsDeleted,
+        NodeBug::LeafRetryDoubled,
+    ] {
+        let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
+        assert!(
+            found.as_ref().is_some_and(|it| it.contains("leaf")),
+            "{bug:?}: {found:?}"
+        );
+    }
+}

@@ -1,0 +1,39 @@
+//! A leaf as a state machine without sockets, clock or storage, and the rules by which members
+//! check it. Applications use the crate `meshwork-leaf`; this one may change in any release.
+//!
+//! A [`Replica`] holds confirmed objects and a queue of local changes, and shows their join. It is
+//! the result of a log of [`Record`]s. A [`LeafCore`] syncs it with one member at a time:
+//!
+//! 1. Pass each message of the member to [`LeafCore::handle_message`].
+//! 2. Store the result of [`Replica::take_unsaved`].
+//! 3. Send the result of [`LeafCore::poll_message`], and ask again at [`LeafCore::poll_timeout`].
+//!
+//! A change gets its dots when it is made, so merging it again has no effect. [`Claims`] keeps a
+//! restored or cloned store from using a dot twice.
+#![allow(missing_docs, clippy::missing_errors_doc, reason = "an inner layer")]
+
+mod checks;
+mod claims;
+mod identity;
+mod link;
+mod message;
+mod record;
+mod replay;
+mod replica;
+mod rescue;
+mod summary;
+
+pub use checks::{Allowance, Usage, unseen_dots};
+pub use claims::{Claim, Claims};
+pub use identity::{
+    ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_write, prefixes_of,
+};
+pub use link::{LeafCore, LinkEnd};
+pub use message::{
+    CHANGE_BYTES_MAX, CHANGES_MAX, Denial, Fetched, Hello, KEYS_MAX, MESSAGE_BYTES_MAX,
+    OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update, Upload, WANTS_MAX,
+    Welcome, decode, encode,
+};
+pub use record::{QueuedChange, Record, RefusedChange};
+pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};
+pub use summary::{Summary, version_id};

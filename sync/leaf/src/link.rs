@@ -1,0 +1,502 @@
+//! The sync of a replica with one member. `now_ms` is any clock that does not jump.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
+use meshwork_sync::Key;
+
+use crate::claims::RUNS_MAX;
+use crate::identity::derive;
+use crate::message::{
+    CHANGES_MAX, Denial, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update,
+    Upload, WANTS_MAX, Welcome,
+};
+use crate::record::{QueuedChange, Record};
+use crate::replica::Replica;
+use crate::summary::{Summary, version_id};
+
+#[derive(Debug)]
+pub struct LeafCore {
+    pub replica: Replica,
+    link: Link,
+    clock: HybridClock,
+    /// The time of day of the last member, less `now_ms`.
+    offset_ms: Option<u64>,
+    /// The last change of an upload without an answer.
+    unanswered: u64,
+    /// The time for which the leaf stays with a member that reaches too few replicas.
+    patience_ms: u64,
+    oversized: BTreeSet<Key>,
+}
+
+/// The state of one connection.
+#[derive(Debug, Default)]
+struct Link {
+    is_welcome: bool,
+    has_majority: bool,
+    asked: Option<Request>,
+    /// Whether the last request was an upload. Uploads and downloads take turns.
+    has_uploaded: bool,
+    /// The last change that this member has answered.
+    answered: u64,
+    upload_at_ms: u64,
+    /// When the last comparison began.
+    compared_at_ms: Option<u64>,
+    compare_at_ms: u64,
+    /// The length of the next summary in a comparison that has begun.
+    symbols: Option<u32>,
+    /// Whether updates were skipped since the last comparison began.
+    has_lapsed: bool,
+    is_complete: bool,
+    wanted: BTreeSet<Key>,
+    /// The lost writes that are to be sent again, and the keys for which this was tried.
+    lost: Vec<(u64, SentChange)>,
+    rescued: BTreeSet<Key>,
+    leave_at_ms: Option<u64>,
+}
+
+#[derive(Debug)]
+enum Request {
+    Upload(Vec<u64>),
+    /// An upload of the last lost write.
+    Rescue,
+    Compare,
+    Want(Vec<Key>),
+}
+
+/// The reason why the driver has to close the connection, and to open another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LinkEnd {
+    #[error(transparent)]
+    Denied(Denial),
+    #[error("the member sent an invalid message")]
+    Malformed,
+    #[error("the member reaches too few replicas")]
+    Degraded,
+    #[error("this store is a clone, and has become a new leaf")]
+    NewIdentity,
+}
+
+/// A request ends after it has reached this size.
+const REQUEST_BYTES: usize = 64 << 10;
+const FIRST_SYMBOLS: u32 = 8;
+const COMPARE_MS_MIN: u64 = 2_000;
+const COMPARE_MS_MAX: u64 = 6 * 3_600_000;
+const PATIENCE_MS_MIN: u64 = 10_000;
+const PATIENCE_MS_MAX: u64 = 4 * 3_600_000;
+
+impl LeafCore {
+    pub fn new(replica: Replica) -> Self {
+        Self {
+            replica,
+            link: Link::default(),
+            clock: HybridClock::default(),
+            offset_ms: None,
+            unanswered: 0,
+            patience_ms: PATIENCE_MS_MIN,
+            oversized: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the timestamp for a change. The clock of the device counts until the first contact.
+    pub fn timestamp(&mut self, now_ms: u64, wall_ms: u64) -> Hlc {
+        self.clock
+            .now(self.offset_ms.map_or(wall_ms, |it| it.wrapping_add(now_ms)))
+    }
+
+    pub const fn is_connected(&self) -> bool {
+        self.link.is_welcome
+    }
+
+    /// Whether the leaf has all changes that its member has reported.
+    pub fn is_current(&self) -> bool {
+        let link = &self.link;
+        let is_fetching = !link.wanted.is_empty() || matches!(link.asked, Some(Request::Want(_)));
+        link.is_complete && !link.has_lapsed && !is_fetching
+    }
+
+    /// Returns the keys that are too large for a leaf.
+    pub const fn oversized(&self) -> &BTreeSet<Key> {
+        &self.oversized
+    }
+
+    /// Compares the replica with the member again, before it counts as current.
+    pub const fn refresh(&mut self) {
+        (self.link.has_lapsed, self.link.compare_at_ms) = (true, 0);
+    }
+
+    pub fn handle_disconnected(&mut self) {
+        if let Some(Request::Upload(numbers)) = core::mem::take(&mut self.link).asked {
+            self.unanswered = numbers.into_iter().fold(self.unanswered, u64::max);
+        }
+    }
+
+    pub fn handle_message(&mut self, now_ms: u64, message: ToLeaf) -> Result<(), LinkEnd> {
+        match (message, &mut self.link.asked) {
+            (ToLeaf::Denied(denial), _) => return Err(LinkEnd::Denied(denial)),
+            (ToLeaf::Welcome(welcome), _) => self.welcome(now_ms, welcome),
+            (ToLeaf::Updates(updates), _) => {
+                updates.into_iter().try_for_each(|it| self.update(it))?
+            }
+            (ToLeaf::Lapsed, _) => {
+                let earliest = self.link.compared_at_ms.map_or(0, |at| at + COMPARE_MS_MIN);
+                self.link.compare_at_ms = self.link.compare_at_ms.min(earliest);
+                self.link.has_lapsed = true;
+            }
+            (ToLeaf::Heartbeat { has_majority }, _) => match (self.link.has_majority, has_majority)
+            {
+                (_, false) => {
+                    self.link.has_majority = false;
+                    self.degrade(now_ms);
+                }
+                // The next connection sends the held changes again.
+                (false, true) => self.link.leave_at_ms = Some(now_ms),
+                (true, true) if self.link.leave_at_ms.is_some() => {}
+                (true, true) => self.patience_ms = PATIENCE_MS_MIN,
+            },
+            (ToLeaf::Outcomes(outcomes), Some(Request::Upload(numbers)))
+                if !outcomes.is_empty() =>
+            {
+                let outcomes = numbers.iter().copied().zip(outcomes).collect();
+                self.link.asked = None;
+                self.outcomes(now_ms, &outcomes)?;
+            }
+            (ToLeaf::Outcomes(outcomes), Some(Request::Rescue)) => self.rescued(now_ms, &outcomes),
+            (ToLeaf::MoreSymbols(symbols), Some(Request::Compare)) => {
+                (self.link.asked, self.link.symbols) = (None, Some(symbols));
+            }
+            (
+                ToLeaf::Compared {
+                    unknown,
+                    is_complete,
+                },
+                Some(Request::Compare),
+            ) => {
+                let unknown = BTreeSet::from_iter(unknown);
+                let differing = versions(&self.replica).filter(|(_, id)| unknown.contains(id));
+                self.link
+                    .wanted
+                    .extend(differing.map(|(key, _)| key.clone()));
+                (self.link.asked, self.link.is_complete) = (None, is_complete);
+                if !is_complete {
+                    self.degrade(now_ms);
+                }
+            }
+            (ToLeaf::Fetched(found), Some(Request::Want(keys))) if !found.is_empty() => {
+                let mut keys = core::mem::take(keys).into_iter();
+                found
+                    .into_iter()
+                    .zip(&mut keys)
+                    .for_each(|(found, key)| self.fetched(now_ms, key, found));
+                self.link.wanted.extend(keys);
+                self.link.asked = None;
+            }
+            _ => return Err(LinkEnd::Malformed),
+        }
+        Ok(())
+    }
+
+    fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
+        (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
+        self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
+        let latest_ms = welcome
+            .wall_ms
+            .saturating_add(HybridClock::DRIFT_MS_MAX / 2);
+        if self
+            .replica
+            .queue
+            .values()
+            .any(|it| it.hlc.wall_ms() > latest_ms)
+        {
+            self.replica
+                .correct_timestamps(Hlc::new(welcome.wall_ms, 0));
+        }
+        if self.replica.grants() != welcome.grants {
+            self.replica.record(Record::Grants(welcome.grants));
+            self.refresh();
+        }
+        if self.replica.addresses() != welcome.addresses {
+            self.replica.record(Record::Addresses(welcome.addresses));
+        }
+        if !welcome.has_majority {
+            self.degrade(now_ms);
+        }
+        self.link.upload_at_ms = 0;
+    }
+
+    /// Plans to try another member.
+    fn degrade(&mut self, now_ms: u64) {
+        self.link
+            .leave_at_ms
+            .get_or_insert(now_ms + self.patience_ms);
+    }
+
+    fn update(&mut self, Update { key, id, object }: Update) -> Result<(), LinkEnd> {
+        if let Some(bytes) = object {
+            self.join(
+                &key,
+                Object::decode(&bytes, &Limits::DEFAULT).or(Err(LinkEnd::Malformed))?,
+            );
+        }
+        let own = self
+            .replica
+            .entries
+            .get(&key)
+            .and_then(|it| version_id(&key, &it.confirmed));
+        if own != id && self.link.wanted.len() < 2 * KEYS_MAX {
+            self.link.wanted.insert(key);
+        }
+        Ok(())
+    }
+
+    fn join(&mut self, key: &Key, delta: Object) {
+        self.oversized.remove(key);
+        let is_news = self
+            .replica
+            .entries
+            .get(key)
+            .map_or(delta.has_value(), |entry| {
+                let mut removed = delta.removed().clone();
+                removed.subtract(entry.confirmed.removed());
+                let version = entry.confirmed.version();
+                // The deletion of a collected tombstone has no dot of its own.
+                let deletes = delta.is_deleted() && entry.confirmed.has_value();
+                deletes || !version.is_superset(delta.version()) || !version.is_superset(&removed)
+            });
+        if is_news {
+            self.replica.record(Record::Joined(key.clone(), delta));
+        }
+    }
+
+    fn fetched(&mut self, now_ms: u64, key: Key, found: Fetched) {
+        match found {
+            Fetched::Delta(delta) => self.join(&key, delta),
+            Fetched::Whole(object)
+                if self
+                    .replica
+                    .entries
+                    .get(&key)
+                    .map_or(!object.has_value(), |it| it.confirmed == object) => {}
+            Fetched::Whole(object) => {
+                let wall_ms = self.offset_ms.unwrap_or_default().wrapping_add(now_ms);
+                let lost = self.replica.lost_writes(&key, &object, wall_ms);
+                if lost.is_empty() || !self.link.rescued.insert(key.clone()) {
+                    self.replica.record(Record::Replaced(key, object));
+                } else {
+                    self.link.lost.extend(lost);
+                    self.link.wanted.insert(key);
+                }
+            }
+            Fetched::TooLarge => drop(self.oversized.insert(key)),
+            Fetched::Unavailable => {
+                self.link.is_complete = false;
+                self.degrade(now_ms);
+            }
+        }
+    }
+
+    fn rescued(&mut self, now_ms: u64, outcomes: &[Outcome]) {
+        self.link.asked = None;
+        if let [Outcome::Later { wait_ms }] = outcomes {
+            self.link.upload_at_ms = now_ms.saturating_add(*wait_ms);
+        } else if let (Some((_, lost)), [Outcome::Refused(reason)]) =
+            (self.link.lost.pop(), outcomes)
+        {
+            self.replica.keep_lost(&lost, *reason);
+        }
+    }
+
+    fn outcomes(&mut self, now_ms: u64, outcomes: &BTreeMap<u64, Outcome>) -> Result<(), LinkEnd> {
+        for (&number, &outcome) in outcomes {
+            let Some(change) = self.replica.queue.get(&number) else {
+                continue;
+            };
+            let is_first_attempt = self.is_first_attempt(change);
+            match outcome {
+                Outcome::Saved => {
+                    // A retry changes nothing, so no update follows it, although the key may be deleted by now.
+                    if change.is_held || !is_first_attempt {
+                        self.link.wanted.insert(change.key.clone());
+                    }
+                    self.replica.record(Record::Saved(number));
+                }
+                Outcome::Held => {
+                    if !change.is_held {
+                        self.replica.record(Record::Held(number));
+                    }
+                    self.degrade(now_ms);
+                }
+                Outcome::Refused(reason) => self.refuse(number, reason, outcomes),
+                Outcome::Ambiguous if !is_first_attempt => {
+                    self.replica.record(Record::Doubted(change.writer));
+                    self.refuse(number, Refusal::CopiedStore, outcomes);
+                }
+                Outcome::Later { wait_ms } => {
+                    self.link.upload_at_ms = now_ms.saturating_add(wait_ms);
+                    break;
+                }
+                Outcome::Forked | Outcome::Ambiguous => {
+                    self.replica.fork(number, self.replica.identity.id);
+                    break;
+                }
+                Outcome::Cloned => {
+                    self.replica.leave_original(number);
+                    return Err(LinkEnd::NewIdentity);
+                }
+            }
+            self.link.answered = number;
+        }
+        Ok(())
+    }
+
+    fn is_first_attempt(&self, change: &QueuedChange) -> bool {
+        change.run == self.replica.setup.run && change.first > self.unanswered
+    }
+
+    /// Rolls back a change and the later ones of its key, because their deltas build on it.
+    fn refuse(&mut self, number: u64, reason: Refusal, outcomes: &BTreeMap<u64, Outcome>) {
+        let queue = &self.replica.queue;
+        let change = queue.get(&number).filter(|it| !it.operations.is_empty());
+        let entry = change.and_then(|it| self.replica.entries.get(&it.key));
+        let later = entry.into_iter().flat_map(|it| it.pending.range(number..));
+        let refused = later.filter_map(|it| queue.get(it)).map(|change| {
+            let is_same = change.first == number || reason == Refusal::NotAllowed;
+            let mut refused = change.refused(if is_same {
+                reason
+            } else {
+                Refusal::EarlierRefused
+            });
+            let is_merged = matches!(
+                outcomes.get(&change.first),
+                Some(Outcome::Saved | Outcome::Held)
+            );
+            refused.is_uncertain |= is_merged || !self.is_first_attempt(change);
+            Record::Refused(refused)
+        });
+        for record in refused.chain([Record::Saved(number)]).collect::<Vec<_>>() {
+            self.replica.record(record);
+        }
+    }
+
+    pub fn poll_message(&mut self, now_ms: u64) -> Result<Option<ToMember>, LinkEnd> {
+        if !self.link.is_welcome || self.link.asked.is_some() {
+            return Ok(None);
+        }
+        if self.link.leave_at_ms.is_some_and(|at| at <= now_ms) {
+            self.patience_ms = (2 * self.patience_ms).min(PATIENCE_MS_MAX);
+            return Err(LinkEnd::Degraded);
+        }
+        let message = match self.link.has_uploaded {
+            true => self.download(now_ms).or_else(|| self.upload(now_ms)),
+            false => self.upload(now_ms).or_else(|| self.download(now_ms)),
+        };
+        self.link.has_uploaded = matches!(message, Some(ToMember::Upload(_)));
+        Ok(message)
+    }
+
+    pub fn poll_timeout(&self) -> Option<u64> {
+        let link = Some(&self.link).filter(|it| it.is_welcome && it.asked.is_none())?;
+        if !link.lost.is_empty() {
+            return Some(link.upload_at_ms);
+        }
+        let upload = self.unsent().next().map(|_| link.upload_at_ms);
+        [upload, link.leave_at_ms, Some(link.compare_at_ms)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn unsent(&self) -> impl Iterator<Item = &QueuedChange> {
+        let later = self
+            .replica
+            .queue
+            .range(self.link.answered + 1..)
+            .map(|(_, it)| it);
+        later.filter(|it| self.link.has_majority || !it.is_held)
+    }
+
+    fn upload(&mut self, now_ms: u64) -> Option<ToMember> {
+        let writer = self
+            .unsent()
+            .next()
+            .filter(|_| self.link.upload_at_ms <= now_ms)?
+            .writer;
+        let (mut changes, mut runs, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        for change in self.unsent().take(CHANGES_MAX) {
+            runs.insert(change.run);
+            if change.writer != writer || runs.len() > RUNS_MAX / 2 || bytes >= REQUEST_BYTES {
+                break;
+            }
+            let delta = if change.delta.is_empty() {
+                Vec::new()
+            } else {
+                change.delta.encode()
+            };
+            bytes += delta.len() + change.key.name().len();
+            changes.push(SentChange {
+                key: change.key.clone(),
+                delta: delta.into(),
+                run: u64::from_le_bytes(derive("meshwork 2026 leaf run", &[&change.run])),
+                first: change.first,
+                last: change.last,
+                wall_ms: change.hlc.wall_ms(),
+                is_held: change.is_held,
+            });
+        }
+        self.link.asked = Some(Request::Upload(changes.iter().map(|it| it.first).collect()));
+        Some(ToMember::Upload(Upload {
+            writer,
+            is_doubted: self.replica.doubted == Some(writer),
+            waiting: self.replica.waiting().count() as u64,
+            changes,
+        }))
+    }
+
+    fn download(&mut self, now_ms: u64) -> Option<ToMember> {
+        let link = &mut self.link;
+        if let Some((writer, lost)) = link.lost.last() {
+            link.asked = Some((link.upload_at_ms <= now_ms).then_some(Request::Rescue)?);
+            return Some(ToMember::Upload(Upload {
+                writer: *writer,
+                is_doubted: false,
+                waiting: self.replica.waiting().count() as u64,
+                changes: vec![lost.clone()],
+            }));
+        }
+        let (mut wanted, mut bytes) = (Vec::new(), 0);
+        while wanted.len() < WANTS_MAX
+            && bytes < REQUEST_BYTES
+            && let Some(key) = link.wanted.pop_first()
+        {
+            let version = self
+                .replica
+                .entries
+                .get(&key)
+                .map(|it| it.confirmed.version().clone());
+            let version = version.unwrap_or_default();
+            bytes += 16 * version.runs_len();
+            wanted.push((key, version));
+        }
+        if !wanted.is_empty() {
+            link.asked = Some(Request::Want(
+                wanted.iter().map(|(key, _)| key.clone()).collect(),
+            ));
+            return Some(ToMember::Want(wanted));
+        }
+        if link.symbols.is_none() && link.compare_at_ms <= now_ms {
+            (link.compared_at_ms, link.compare_at_ms) = (Some(now_ms), now_ms + COMPARE_MS_MAX);
+            (link.symbols, link.has_lapsed, link.is_complete) = (Some(FIRST_SYMBOLS), false, false);
+        }
+        let symbols = link.symbols.take()?;
+        link.asked = Some(Request::Compare);
+        let ids = versions(&self.replica).map(|(_, id)| id).take(KEYS_MAX);
+        Some(ToMember::Compare(Summary::new(ids.collect(), symbols)))
+    }
+}
+
+fn versions(replica: &Replica) -> impl Iterator<Item = (&Key, u64)> {
+    replica
+        .entries
+        .iter()
+        .filter_map(|(key, it)| Some((key, version_id(key, &it.confirmed)?)))
+}

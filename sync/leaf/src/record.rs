@@ -1,0 +1,159 @@
+//! The log of a leaf. The order of fields and variants is the stored format.
+
+use meshwork_crdt::{CausalContext, Dot, Hlc, Kind, Object, Op, ReplicaId};
+use meshwork_sync::{Grant, Key};
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{LeafIdentity, derive};
+use crate::message::Refusal;
+
+/// One step from a state of a replica to the next. A change is named by its first counter.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Record {
+    Identity(LeafIdentity),
+    Writer {
+        writer: u64,
+        last: u64,
+    },
+    /// Another copy of the store may have used this writer.
+    Doubted(u64),
+    Grants(Vec<Grant>),
+    Addresses(Vec<String>),
+    /// The state of a key in a snapshot.
+    Entry {
+        key: Key,
+        confirmed: Object,
+        written: Option<Dot>,
+        bases: Vec<(u64, Object)>,
+    },
+    Joined(Key, Object),
+    Replaced(Key, Object),
+    Queued(QueuedChange),
+    Held(u64),
+    Saved(u64),
+    /// Rolls a change back. It stays in the queue without a delta, so that its dots are claimed.
+    Refused(RefusedChange),
+    Dismissed(u64),
+}
+
+/// A local change that no majority of replicas has confirmed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct QueuedChange {
+    pub(crate) key: Key,
+    pub(crate) operations: Vec<StoredOp>,
+    pub(crate) delta: Object,
+    pub(crate) writer: u64,
+    pub(crate) run: [u8; 16],
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    pub(crate) claim_after: Option<u64>,
+    pub(crate) hlc: Hlc,
+    pub(crate) is_held: bool,
+}
+
+/// A change that was rolled back.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RefusedChange {
+    /// The number that the write has returned.
+    pub number: u64,
+    /// The key.
+    pub key: Key,
+    /// The reason.
+    pub reason: Refusal,
+    /// Whether an earlier attempt may have reached another member, and taken effect there.
+    pub is_uncertain: bool,
+    pub(crate) operations: Vec<StoredOp>,
+}
+
+impl RefusedChange {
+    /// Returns the operations of the change, which the application can apply again.
+    pub fn operations(&self) -> Vec<Op> {
+        self.operations.iter().map(|it| it.0.clone()).collect()
+    }
+}
+
+impl QueuedChange {
+    pub const fn number(&self) -> u64 {
+        self.first
+    }
+
+    /// Returns the writer that begins with this change. All copies of a store choose the same one,
+    /// so that their common changes get the same dots again.
+    pub(crate) fn next_writer(&self) -> u64 {
+        let parts: [&[u8]; 3] = [
+            &self.writer.to_le_bytes(),
+            &self.run,
+            &self.first.to_le_bytes(),
+        ];
+        u64::from_le_bytes(derive("meshwork 2026 leaf writer", &parts))
+    }
+
+    pub(crate) fn refused(&self, reason: Refusal) -> RefusedChange {
+        RefusedChange {
+            number: self.first,
+            key: self.key.clone(),
+            reason,
+            is_uncertain: self.is_held || reason == Refusal::CopiedStore,
+            operations: self.operations.clone(),
+        }
+    }
+}
+
+/// Estimates the memory of a change, which has its values in the operations and in the delta.
+pub(crate) fn weight(key: &Key, operations: &[StoredOp]) -> usize {
+    operations
+        .iter()
+        .map(|it| 512 + key.name().len() + 2 * it.0.bytes())
+        .sum()
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredOp(#[serde(with = "OpForm")] pub(crate) Op);
+
+type OpBytes = Vec<u8>;
+type OpElement = Dot;
+type OpKind = Kind;
+type OpReplica = ReplicaId;
+
+macro_rules! stored_form {
+    ($(
+        $(#[$_about:meta])+
+        $op:ident
+            $(($(#[$_about_value:meta])+ $_name:ident: $of:ty))?
+            $({$($(#[$_about_field:meta])+ $field:ident: $of_field:ty,)+})?
+            $(=> $_kind:ident)?;
+    )+) => {
+        /// The table of operations comes last, so that it can grow at its end.
+        #[derive(Serialize, Deserialize)]
+        #[serde(remote = "Op")]
+        enum OpForm {
+            Field { name: Vec<u8>, kind: Kind, #[serde(serialize_with = "OpForm::serialize", deserialize_with = "boxed")] op: Box<Op> },
+            Chunk(Vec<u8>),
+            Pack { chunk: Vec<u8>, replaces: CausalContext },
+            Expire { at_ms: u64, covers: CausalContext },
+            $($op $(($of))? $({$($field: $of_field,)+})?,)+
+        }
+    };
+}
+
+meshwork_crdt::operations!(stored_form);
+
+fn boxed<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Box<Op>, D::Error> {
+    OpForm::deserialize(from).map(Box::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_operations_keep_their_numbers() {
+        let stored = crate::encode(&[Op::Enable, Op::Delete].map(StoredOp));
+        assert_eq!(
+            stored,
+            [4, 27],
+            "add new operations at the end of their table"
+        );
+    }
+}

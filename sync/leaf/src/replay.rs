@@ -1,0 +1,146 @@
+//! Makes queued changes again: with other timestamps, as another writer, or as another leaf.
+
+use std::collections::BTreeMap;
+
+use meshwork_crdt::{Dot, Hlc, Object, Op, ReplicaId};
+use meshwork_sync::Key;
+
+use crate::identity::{LeafId, LeafIdentity, derive};
+use crate::message::Refusal;
+use crate::record::{QueuedChange, Record};
+use crate::replica::Replica;
+
+/// The state of each key before its next change, with the number of bases that it contains.
+type SeenKeys = BTreeMap<Key, (Object, Option<usize>)>;
+
+impl Replica {
+    /// Gives a new or cloned store its identity. Queued changes belong to the original.
+    pub fn become_leaf(&mut self, secret: [u8; 32]) {
+        let queue = self.take_queue().into_values();
+        for change in queue.filter(|it| !it.is_held && !it.operations.is_empty()) {
+            self.apply(Record::Refused(change.refused(Refusal::CopiedStore)));
+        }
+        self.set_identity(secret);
+        self.apply(Record::Grants(self.grants().to_vec()));
+    }
+
+    fn set_identity(&mut self, secret: [u8; 32]) {
+        let id = (self.setup.identify)(&secret);
+        self.apply(Record::Identity(LeafIdentity { secret, id }));
+    }
+
+    /// Corrects timestamps that a wrong clock has put after `latest`.
+    pub(crate) fn correct_timestamps(&mut self, latest: Hlc) {
+        let mut seen = SeenKeys::new();
+        let writer = self.writer;
+        let written = self
+            .queue
+            .values()
+            .filter_map(|it| Some((it.key.clone(), self.entries.get(&it.key)?.written)));
+        let written: BTreeMap<Key, Option<Dot>> = written.collect();
+        for mut change in self.take_queue().into_values() {
+            let seen = self.seen_by(&change, &mut seen);
+            if change.hlc.max(change.delta.hlc_max().unwrap_or_default()) > latest {
+                change.hlc = change.hlc.min(latest);
+                change.delta = self.delta_of(&change, seen).unwrap_or(change.delta);
+            }
+            seen.join_own(&change.delta);
+            self.apply(Record::Queued(change));
+        }
+        // The last dots may belong to changes that have left the queue.
+        self.writer = writer;
+        for (key, written) in written {
+            self.entries.entry(key).or_default().written = written;
+        }
+    }
+
+    /// Becomes a new leaf that keeps the changes from `first` on, under its own prefixes.
+    pub(crate) fn leave_original(&mut self, first: u64) {
+        let Some(change) = self.queue.get(&first) else {
+            return;
+        };
+        let LeafIdentity { secret, id } = self.identity;
+        let secret = derive("meshwork 2026 cloned leaf", &[&secret, &change.run]);
+        while let Some((&held, _)) = self.queue.range(..first).next() {
+            self.apply(Record::Saved(held));
+        }
+        self.set_identity(secret);
+        self.fork(first, id);
+        self.apply(Record::Grants(self.grants().to_vec()));
+    }
+
+    /// Makes the changes of the leaf `author` again as a new writer, from `first` on.
+    pub(crate) fn fork(&mut self, first: u64, author: LeafId) {
+        let Some(mut writer) = self.queue.get(&first).map(QueuedChange::next_writer) else {
+            return;
+        };
+        let (mut seen, mut moved, mut written) =
+            (SeenKeys::new(), BTreeMap::new(), BTreeMap::new());
+        for mut change in self.take_queue().into_values() {
+            change.key = renamed(&change.key, author, self.identity.id).unwrap_or(change.key);
+            let seen = self.seen_by(&change, &mut seen);
+            if change.first >= first {
+                let before = author.replica(change.writer);
+                change.writer = writer;
+                let last = written.get(&change.key).copied();
+                self.choose_dots(&mut change, seen, last);
+                writer = change.writer;
+                let replica = self.identity.id.replica(writer);
+                moved
+                    .extend((change.first..=change.last).map(|at| (Dot::new(before, at), replica)));
+                change
+                    .operations
+                    .iter_mut()
+                    .for_each(|it| move_elements(&mut it.0, &moved));
+                change.delta = self.delta_of(&change, seen).unwrap_or_default();
+                if !change.delta.is_empty() {
+                    written.insert(change.key.clone(), Dot::new(replica, change.last));
+                }
+            }
+            seen.join_own(&change.delta);
+            let has_failed = change.delta.is_empty() && !change.operations.is_empty();
+            let refused = has_failed.then(|| Record::Refused(change.refused(Refusal::Invalid)));
+            self.apply(Record::Queued(change));
+            refused.into_iter().for_each(|it| self.apply(it));
+        }
+    }
+
+    /// Returns the state that the author of a change saw.
+    fn seen_by<'a>(&self, change: &QueuedChange, seen: &'a mut SeenKeys) -> &'a mut Object {
+        let (object, joined) = seen.entry(change.key.clone()).or_default();
+        if let Some(entry) = self.entries.get(&change.key) {
+            let base = entry
+                .bases
+                .partition_point(|(upto, _)| *upto < change.first);
+            if joined.replace(base) != Some(base) {
+                object.join(entry.bases.get(base).map_or(&entry.confirmed, |(_, it)| it));
+            }
+        }
+        object
+    }
+}
+
+fn renamed(key: &Key, from: LeafId, to: LeafId) -> Option<Key> {
+    let name = str::from_utf8(key.name())
+        .ok()?
+        .replace(&from.to_string(), &to.to_string());
+    Key::new(key.namespace(), name.as_bytes()).ok()
+}
+
+/// Follows elements of lists to their new ids, which are dots.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "other operations name no element"
+)]
+fn move_elements(operation: &mut Op, moved: &BTreeMap<Dot, ReplicaId>) {
+    let elements = match operation {
+        Op::Field { op, .. } => return move_elements(op, moved),
+        Op::InsertAfter { after, .. } => [after.as_mut(), None],
+        Op::MoveAfter { element, after } => [after.as_mut(), Some(element)],
+        Op::WriteElement { element, .. } | Op::RemoveElement(element) => [None, Some(element)],
+        _ => return,
+    };
+    for element in elements.into_iter().flatten() {
+        element.replica = moved.get(element).copied().unwrap_or(element.replica);
+    }
+}

@@ -1,0 +1,453 @@
+//! The data of a leaf: confirmed objects, the queue of local changes, and their join.
+
+use core::mem::take;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Stamp};
+use meshwork_sync::{Grant, Key, Prefix};
+
+use crate::identity::{LeafId, LeafIdentity, may_write, prefixes_of};
+use crate::message::CHANGE_BYTES_MAX;
+use crate::record::{QueuedChange, Record, RefusedChange, StoredOp, weight};
+
+/// The inputs of a replica that are not stored.
+#[derive(Clone, Debug)]
+pub struct ReplicaSetup {
+    /// Random bytes, which must be drawn anew for each run.
+    pub run: [u8; 16],
+    pub merges: Merges,
+    pub queue_bytes_max: usize,
+    /// Returns the id for a secret key.
+    pub identify: fn(&[u8; 32]) -> LeafId,
+}
+
+#[derive(Debug)]
+pub struct Replica {
+    pub(crate) setup: ReplicaSetup,
+    pub(crate) identity: LeafIdentity,
+    pub(crate) writer: u64,
+    pub(crate) doubted: Option<u64>,
+    /// The counter of the last dot, of any writer.
+    last: u64,
+    grants: Vec<Grant>,
+    addresses: Vec<String>,
+    pub(crate) entries: BTreeMap<Key, Entry>,
+    pub(crate) queue: BTreeMap<u64, QueuedChange>,
+    refused: BTreeMap<u64, RefusedChange>,
+    /// The weight of the queued and the refused changes.
+    bytes: usize,
+    /// Recently deleted keys. Their tombstones protect against a member that is behind.
+    tombstones: VecDeque<Key>,
+    pub(crate) unsaved: Unsaved,
+    pub(crate) changed: BTreeSet<Key>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    pub(crate) confirmed: Object,
+    /// The last dot that this leaf has drawn for the key.
+    pub(crate) written: Option<Dot>,
+    pub(crate) pending: BTreeSet<u64>,
+    /// The join with the pending changes, if there are any.
+    joined: Option<Box<Object>>,
+    /// Earlier confirmed states, each with the last change that was made on it. A change that is
+    /// made again must replace only the values that its author saw.
+    pub(crate) bases: Vec<(u64, Object)>,
+}
+
+/// The work for the store. If it is lost, the leaf only repeats a part of its sync.
+#[derive(Debug, Default)]
+pub struct Unsaved {
+    /// Records to append, all or none.
+    pub records: Vec<Record>,
+    /// Whether [`Replica::snapshot`] must replace the log instead.
+    pub needs_snapshot: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejectChange {
+    NotAllowed,
+    QueueFull,
+    TooLarge,
+    /// The change has no operation, or sets a deadline.
+    Unsupported,
+    Apply(ApplyOp),
+}
+
+const TOMBSTONES_MAX: usize = 256;
+/// Further changes are made again on an older state, which can only leave more concurrent values.
+const BASES_MAX: usize = 8;
+
+impl Entry {
+    fn shown(&self) -> &Object {
+        self.joined.as_deref().unwrap_or(&self.confirmed)
+    }
+
+    fn keep_base(&mut self) {
+        let Some(&last) = self.pending.last() else {
+            return;
+        };
+        let is_full = self.bases.len() >= BASES_MAX;
+        match self.bases.last_mut() {
+            Some((upto, _)) if is_full || *upto >= last => *upto = last,
+            Some(_) | None => self.bases.push((last, self.confirmed.clone())),
+        }
+    }
+
+    fn join_pending(&mut self, queue: &BTreeMap<u64, QueuedChange>) {
+        self.joined = None;
+        for change in self.pending.iter().filter_map(|it| queue.get(it)) {
+            self.joined
+                .get_or_insert_with(|| self.confirmed.clone().into())
+                .join(&change.delta);
+        }
+    }
+}
+
+impl Replica {
+    /// Replays a log. A new replica has an empty one, and then [becomes a leaf](Self::become_leaf).
+    pub fn open(setup: ReplicaSetup, log: impl IntoIterator<Item = Record>) -> Self {
+        let mut replica = Self {
+            setup,
+            identity: LeafIdentity::default(),
+            writer: 0,
+            doubted: None,
+            last: 0,
+            grants: Vec::new(),
+            addresses: Vec::new(),
+            entries: BTreeMap::new(),
+            queue: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            bytes: 0,
+            tombstones: VecDeque::new(),
+            unsaved: Unsaved::default(),
+            changed: BTreeSet::new(),
+        };
+        log.into_iter().for_each(|record| replica.apply(record));
+        replica.changed.clear();
+        replica
+    }
+
+    pub const fn identity(&self) -> &LeafIdentity {
+        &self.identity
+    }
+
+    /// The writer of the next change, unless the store turns out to be a copy.
+    pub const fn writer(&self) -> u64 {
+        self.writer
+    }
+
+    pub fn grants(&self) -> &[Grant] {
+        &self.grants
+    }
+
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    pub fn get(&self, key: &Key) -> Option<&Object> {
+        self.entries.get(key).map(Entry::shown)
+    }
+
+    /// Returns the keys with a value under a prefix, in their order.
+    pub fn keys<'a>(&'a self, prefix: &'a Prefix) -> impl Iterator<Item = &'a Key> {
+        let name = if prefix.name.is_empty() {
+            &[0]
+        } else {
+            prefix.name.as_slice()
+        };
+        let first = Key::new(&prefix.namespace, name).into_iter();
+        let entries = first.flat_map(|first| self.entries.range(first..));
+        let entries = entries.take_while(|(key, _)| prefix.covers(key));
+        entries
+            .filter(|(_, entry)| entry.shown().has_value())
+            .map(|(key, _)| key)
+    }
+
+    /// Returns the numbers of the changes that no member has confirmed.
+    pub fn waiting(&self) -> impl DoubleEndedIterator<Item = u64> {
+        let waiting = self
+            .queue
+            .values()
+            .filter(|it| !it.is_held && !it.operations.is_empty());
+        waiting.map(|it| it.first)
+    }
+
+    /// Counts the changes that a member has, but no majority of the replicas.
+    pub fn held(&self) -> usize {
+        self.queue.values().filter(|it| it.is_held).count()
+    }
+
+    pub fn refused(&self) -> impl ExactSizeIterator<Item = &RefusedChange> {
+        self.refused.values()
+    }
+
+    /// Returns the keys that may show another value than at the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<Key> {
+        take(&mut self.changed)
+    }
+
+    pub fn take_unsaved(&mut self) -> Unsaved {
+        take(&mut self.unsaved)
+    }
+
+    /// Computes a change. Store it as [`Record::Queued`], and only then [apply](Self::apply) it.
+    pub fn prepare(
+        &mut self,
+        key: Key,
+        operations: Vec<Op>,
+        hlc: Hlc,
+    ) -> Result<QueuedChange, RejectChange> {
+        if !may_write(&self.grants, self.identity.id, &key) {
+            return Err(RejectChange::NotAllowed);
+        }
+        if operations.iter().map(Op::bytes).sum::<usize>() > CHANGE_BYTES_MAX {
+            return Err(RejectChange::TooLarge);
+        }
+        let mut change = QueuedChange {
+            key,
+            first: self.last + 1,
+            last: self.last + operations.len() as u64,
+            operations: operations.into_iter().map(StoredOp).collect(),
+            delta: Object::new(),
+            writer: self.writer,
+            run: self.setup.run,
+            claim_after: None,
+            hlc,
+            is_held: false,
+        };
+        let new = Entry::default();
+        let entry = self.entries.get(&change.key).unwrap_or(&new);
+        self.choose_dots(&mut change, entry.shown(), entry.written);
+        change.delta = self
+            .delta_of(&change, entry.shown())
+            .map_err(RejectChange::Apply)?;
+        if change.delta.is_empty() || change.delta.as_expiry().is_some() {
+            return Err(RejectChange::Unsupported);
+        }
+        if change.delta.encode().len() > CHANGE_BYTES_MAX {
+            return Err(RejectChange::TooLarge);
+        }
+        let room = self
+            .setup
+            .queue_bytes_max
+            .checked_sub(weight(&change.key, &change.operations));
+        while self.bytes > room.ok_or(RejectChange::QueueFull)? {
+            let held = self.queue.values().next().filter(|it| it.is_held);
+            self.record(Record::Saved(held.ok_or(RejectChange::QueueFull)?.first));
+        }
+        Ok(change)
+    }
+
+    /// Continues after the last dot in the key, unless the key shows that another copy of this
+    /// store has done so.
+    pub(crate) fn choose_dots(
+        &self,
+        change: &mut QueuedChange,
+        seen: &Object,
+        written: Option<Dot>,
+    ) {
+        loop {
+            let replica = self.identity.id.replica(change.writer);
+            change.claim_after = written
+                .filter(|it| it.replica == replica)
+                .map(|it| it.counter);
+            if seen.version().max_of(replica) <= change.claim_after.unwrap_or(change.first - 1) {
+                return;
+            }
+            change.writer = change.next_writer();
+        }
+    }
+
+    pub(crate) fn delta_of(&self, change: &QueuedChange, seen: &Object) -> Result<Object, ApplyOp> {
+        let dot = Dot::new(self.identity.id.replica(change.writer), change.first);
+        let stamp = Stamp {
+            dot,
+            claim_after: change.claim_after,
+            hlc: change.hlc,
+        };
+        let mut draft = Draft::new(seen, stamp, &self.setup.merges);
+        for StoredOp(operation) in &change.operations {
+            draft.apply(operation)?;
+        }
+        Ok(draft.into_delta())
+    }
+
+    /// Applies a record, and leaves it for [`take_unsaved`](Self::take_unsaved).
+    pub fn record(&mut self, record: Record) {
+        self.unsaved.records.push(record.clone());
+        self.apply(record);
+    }
+
+    /// Applies a record that is stored already.
+    pub fn apply(&mut self, record: Record) {
+        match record {
+            Record::Identity(identity) => self.identity = identity,
+            Record::Writer { writer, last } => (self.writer, self.last) = (writer, last),
+            Record::Doubted(writer) => self.doubted = Some(writer),
+            Record::Grants(grants) => self.set_grants(grants),
+            Record::Addresses(addresses) => self.addresses = addresses,
+            Record::Entry {
+                key,
+                confirmed,
+                written,
+                bases,
+            } => {
+                let entry = self.entries.entry(key.clone()).or_default();
+                (entry.confirmed, entry.written, entry.bases) = (confirmed, written, bases);
+                entry.join_pending(&self.queue);
+                self.note_tombstone(key);
+            }
+            Record::Joined(key, delta) => {
+                let entry = self.entries.entry(key.clone()).or_default();
+                entry.keep_base();
+                entry.confirmed.join(&delta);
+                entry.joined.iter_mut().for_each(|it| it.join(&delta));
+                self.changed.insert(key.clone());
+                self.note_tombstone(key);
+            }
+            Record::Replaced(key, object) => {
+                let entry = self.entries.entry(key.clone()).or_default();
+                entry.keep_base();
+                entry.confirmed = object;
+                entry.join_pending(&self.queue);
+                self.changed.insert(key.clone());
+                self.note_tombstone(key);
+            }
+            Record::Queued(change) => self.enqueue(change),
+            Record::Held(number) => self
+                .queue
+                .get_mut(&number)
+                .into_iter()
+                .for_each(|it| it.is_held = true),
+            Record::Saved(number) => self.confirm(number),
+            Record::Refused(refused) => self.roll_back(refused),
+            Record::Dismissed(number) => {
+                let refused = self.refused.remove(&number);
+                self.bytes -= refused.map_or(0, |it| weight(&it.key, &it.operations));
+            }
+        }
+    }
+
+    fn set_grants(&mut self, grants: Vec<Grant>) {
+        let prefixes = prefixes_of(&grants, self.identity.id);
+        self.grants = grants;
+        self.entries.retain(|key, entry| {
+            let is_granted = prefixes.iter().any(|it| it.covers(key));
+            if !is_granted {
+                entry.keep_base();
+                entry.confirmed = Object::new();
+                entry.join_pending(&self.queue);
+                self.changed.insert(key.clone());
+            }
+            is_granted || !entry.pending.is_empty()
+        });
+    }
+
+    fn enqueue(&mut self, change: QueuedChange) {
+        if !change.operations.is_empty() {
+            let entry = self.entries.entry(change.key.clone()).or_default();
+            entry
+                .joined
+                .get_or_insert_with(|| entry.confirmed.clone().into())
+                .join_own(&change.delta);
+            entry.pending.insert(change.first);
+            entry.written = Some(Dot::new(
+                self.identity.id.replica(change.writer),
+                change.last,
+            ));
+            self.changed.insert(change.key.clone());
+        }
+        (self.writer, self.last) = (change.writer, self.last.max(change.last));
+        self.bytes += weight(&change.key, &change.operations);
+        self.queue.insert(change.first, change);
+    }
+
+    fn confirm(&mut self, number: u64) {
+        let Some(change) = self.queue.remove(&number) else {
+            return;
+        };
+        self.bytes -= weight(&change.key, &change.operations);
+        let Some(entry) = self.entries.get_mut(&change.key) else {
+            return;
+        };
+        entry.pending.remove(&number);
+        entry.confirmed.join(&change.delta);
+        let next = entry.pending.first().copied();
+        entry
+            .bases
+            .retain(|(upto, _)| next.is_some_and(|next| next <= *upto));
+        entry
+            .bases
+            .iter_mut()
+            .for_each(|(_, base)| base.join(&change.delta));
+        entry.joined.take_if(|_| next.is_none());
+        self.note_tombstone(change.key);
+    }
+
+    fn roll_back(&mut self, refused: RefusedChange) {
+        if let Some(change) = self.queue.get_mut(&refused.number) {
+            self.bytes -= weight(&change.key, &take(&mut change.operations));
+            change.delta = Object::new();
+        }
+        // The later changes of the key are refused together with this one.
+        if let Some(entry) = self.entries.get_mut(&refused.key)
+            && entry.pending.contains(&refused.number)
+        {
+            entry.pending.retain(|it| *it < refused.number);
+            entry.join_pending(&self.queue);
+            self.changed.insert(refused.key.clone());
+        }
+        self.bytes += weight(&refused.key, &refused.operations);
+        self.refused.insert(refused.number, refused);
+    }
+
+    fn note_tombstone(&mut self, key: Key) {
+        let is_tombstone = |it: &Entry| !it.confirmed.has_value() && it.pending.is_empty();
+        if self.entries.get(&key).is_some_and(is_tombstone) && !self.tombstones.contains(&key) {
+            self.tombstones.push_back(key);
+        }
+        if self.tombstones.len() > TOMBSTONES_MAX
+            && let Some(oldest) = self.tombstones.pop_front()
+            && self.entries.get(&oldest).is_some_and(is_tombstone)
+        {
+            self.entries.remove(&oldest);
+        }
+    }
+
+    /// Takes all changes out of the queue, so that they can be made again.
+    pub(crate) fn take_queue(&mut self) -> BTreeMap<u64, QueuedChange> {
+        for change in self.queue.values() {
+            self.bytes -= weight(&change.key, &change.operations);
+            if let Some(entry) = self.entries.get_mut(&change.key) {
+                (entry.pending, entry.joined) = (BTreeSet::new(), None);
+            }
+        }
+        self.unsaved.needs_snapshot = true;
+        take(&mut self.queue)
+    }
+
+    /// Returns the shortest log with the present state.
+    pub fn snapshot(&self) -> impl Iterator<Item = Record> {
+        let head = [
+            Record::Identity(self.identity),
+            Record::Grants(self.grants.clone()),
+            Record::Addresses(self.addresses.clone()),
+        ];
+        let entries = self.entries.iter().map(|(key, entry)| Record::Entry {
+            key: key.clone(),
+            confirmed: entry.confirmed.clone(),
+            written: entry.written,
+            bases: entry.bases.clone(),
+        });
+        head.into_iter()
+            .chain(self.doubted.map(Record::Doubted))
+            .chain(self.refused.values().cloned().map(Record::Refused))
+            .chain(self.queue.values().cloned().map(Record::Queued))
+            .chain([Record::Writer {
+                writer: self.writer,
+                last: self.last,
+            }])
+            .chain(entries)
+    }
+}

@@ -1,0 +1,68 @@
+//! Mirrored prefixes. The cache never evicts their copies, and the node reads their keys.
+
+use std::collections::BTreeMap;
+
+use crate::cache::Cache;
+use crate::cache::mirrors::{KeepNamespace, NAMESPACES_MAX};
+use crate::key::Prefix;
+use crate::local_node::LocalNode;
+use crate::records::{self, meta};
+
+impl Cache {
+    /// The mirrored prefixes, and whether all keys of each have been here.
+    pub(crate) const fn kept_prefixes(&self) -> &BTreeMap<Prefix, bool> {
+        &self.mirrors.prefixes
+    }
+
+    pub(crate) fn keep_prefix(
+        &mut self,
+        prefix: Prefix,
+        node: &mut LocalNode,
+    ) -> Result<(), KeepNamespace> {
+        prefix.check()?;
+        if node.policies.is_strong(&prefix.namespace) {
+            return Err(KeepNamespace::Strong {
+                namespace: prefix.namespace,
+            });
+        }
+        if self.mirrors.prefixes.contains_key(&prefix) {
+            return Ok(());
+        }
+        if self.mirrors.prefixes.len() >= NAMESPACES_MAX {
+            return Err(KeepNamespace::Full);
+        }
+        node.io.check_room(0)?;
+        self.mirrors.prefixes.insert(prefix, false);
+        self.record_prefixes(node);
+        Ok(())
+    }
+
+    pub(crate) fn complete_prefix(&mut self, prefix: &Prefix, node: &mut LocalNode) {
+        if let Some(is_complete @ false) = self.mirrors.prefixes.get_mut(prefix) {
+            *is_complete = true;
+            self.record_prefixes(node);
+        }
+    }
+
+    pub(crate) fn let_prefix_go(&mut self, prefix: &Prefix, node: &mut LocalNode) -> bool {
+        let was_kept = self.mirrors.prefixes.remove(prefix).is_some();
+        if was_kept {
+            self.record_prefixes(node);
+            self.release_kept(&prefix.namespace, node);
+        }
+        was_kept
+    }
+
+    /// Whether a complete mirror contains all keys under a prefix.
+    pub(crate) fn has_prefix(&self, asked: &Prefix) -> bool {
+        self.mirrors.prefixes.iter().any(|(kept, is_complete)| {
+            *is_complete && kept.namespace == asked.namespace && asked.name.starts_with(&kept.name)
+        })
+    }
+
+    fn record_prefixes(&mut self, node: &mut LocalNode) {
+        self.mirrors.revision += 1;
+        node.io
+            .put_meta(meta::KEPT_PREFIXES, records::encode(&self.mirrors.prefixes));
+    }
+}
