@@ -223,6 +223,12 @@ impl<'a> Draft<'a> {
         dot
     }
 
+    /// Gives the next operations an earlier timestamp, because their author made them offline.
+    #[doc(hidden)]
+    pub fn backdate(&mut self, wall_ms: u64) {
+        self.next.hlc = self.next.hlc.min(crate::Hlc::new(wall_ms, 0));
+    }
+
     /// Reverts all operations.
     ///
     /// Their dots are not reused.

@@ -36,6 +36,7 @@ mod kinds;
 pub mod laws;
 mod object;
 mod op;
+mod record;
 mod replica;
 mod rewrite;
 #[cfg(feature = "document")]
@@ -57,6 +58,8 @@ pub use hlc::{ClockAhead, Hlc, HybridClock};
 pub use kinds::*;
 pub use object::Object;
 pub use op::{ApplyOp, Op, Stamp};
+#[doc(hidden)]
+pub use record::EDIT_MARK;
 pub use replica::{ParseReplicaId, ReplicaId};
 pub use rewrite::Content;
 #[cfg(feature = "document")]

@@ -201,11 +201,21 @@ impl Object {
         let seen = stamp.with_seen(self.version());
         let mut edit = match (store.get(&wanted), self.kinds().next()) {
             (Some(value), _) => value.edit(&seen, op, merges)?,
-            (None, Some(found)) if wanted != Kind::Expiry => {
+            (None, Some(found)) if wanted != Kind::Expiry && !self.is_update(op, stamp.dot) => {
                 return Err(ApplyOp::WrongKind { found, wanted });
             }
             (None, _) => Value::new(wanted).edit(&seen, op, merges)?,
         };
+        // A write of a whole record replaces its edits. The edits are no map for applications.
+        match (
+            self.record_edits()
+                .filter(|_| !self.is_update(op, stamp.dot)),
+            wanted,
+        ) {
+            (Some(edits), Kind::Register) => edits.visit(&mut |dot| edit.replaces.insert(dot)),
+            (Some(_), Kind::Map) => return Err(ApplyOp::wrong_kind(Kind::Register, op)),
+            _ => {}
+        }
         if let Some(deadlines) = store.get(&Kind::Expiry) {
             deadlines.visit(&mut |dot| edit.replaces.insert(dot));
         }
@@ -332,7 +342,10 @@ impl Object {
             let store = self.0.store().kept(&mut |dot| context.contains(dot));
             Self(Causal::new(store, context, removed))
         });
-        deltas.collect()
+        // Without a value, the writes may themselves be replaced by the lost ones of others.
+        deltas
+            .filter(|it| it.has_value() || lost.replicas().len() == 1)
+            .collect()
     }
 
     /// Drops the dead dots of a replica that writes no more.

@@ -338,6 +338,9 @@ pub enum ApplyOp {
     /// The sequence lacks an element of the operation, or has no room for it.
     #[error(transparent)]
     Sequence(#[from] EditSequence),
+    /// Fields can be updated only if the value and the update are JSON objects.
+    #[error("only JSON objects have fields to update: write the whole value")]
+    NoRecord,
 }
 
 impl ApplyOp {

@@ -2,7 +2,7 @@
 # Bundles automerge-repo for `index.html` into `vendor/automerge-repo.js`, a single ES module that
 # includes its WebAssembly. `--before` fixes the versions of indirect dependencies.
 #
-# It also copies the client of Meshwork. Outside of the repository, MESHWORK_JS names that file.
+# It also bundles the client of Meshwork. Outside of the repository, MESHWORK_JS names that file.
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -28,5 +28,6 @@ export { IndexedDBStorageAdapter } from "@automerge/automerge-repo-storage-index
 END
 npx esbuild entry.js --bundle --format=esm --target=es2022 --minify --legal-comments=eof \
     --log-level=warning --outfile="$here/vendor/automerge-repo.js"
-cp "$client" "$here/vendor/meshwork.js"
+npx esbuild "$client" --bundle --format=esm --external:'*/meshwork-wasm.js' \
+    --log-level=warning --outfile="$here/vendor/meshwork.js"
 echo "wrote automerge-repo.js and meshwork.js in $here/vendor"

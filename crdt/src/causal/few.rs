@@ -1,11 +1,15 @@
 //! A sorted map that is optimized for a single entry.
 
 use alloc::boxed::Box;
+#[cfg(not(target_arch = "wasm32"))]
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::fmt;
 use core::ops::RangeInclusive;
+
+#[cfg(target_arch = "wasm32")]
+use super::flat_map::FlatMap as BTreeMap;
 
 /// A sorted map that stores a single entry without a tree (see [`OnlyEntry`]).
 ///

@@ -6,6 +6,8 @@ mod dot_map;
 mod dot_set;
 mod dot_store;
 mod few;
+#[cfg(any(test, target_arch = "wasm32"))]
+mod flat_map;
 mod receipts;
 mod runs;
 mod state;

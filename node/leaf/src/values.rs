@@ -294,6 +294,9 @@ impl Register {
 
     /// Returns the latest value.
     pub fn latest(&self) -> Result<Option<Vec<u8>>, LeafError> {
+        if let Some(versions) = self.versions()? {
+            return Ok(versions.into_iter().next());
+        }
         Ok(if let Value::Register(it) = self.0.read(Kind::Register)? {
             it.latest().cloned()
         } else {
@@ -306,7 +309,19 @@ impl Register {
         let Value::Register(register) = self.0.read(Kind::Register)? else {
             return Ok(Vec::new());
         };
-        Ok(register.siblings().map(|(.., it)| it.clone()).collect())
+        Ok(self
+            .versions()?
+            .unwrap_or_else(|| register.siblings().map(|(.., it)| it.clone()).collect()))
+    }
+
+    /// Returns the merged versions of a record.
+    fn versions(&self) -> Result<Option<Vec<Vec<u8>>>, LeafError> {
+        let state = self.0.shared.lock();
+        let object = state.core.replica.get(&state.key(&self.0.place)?);
+        let is_key = self.0.fields.as_ref().is_none_or(Vec::is_empty);
+        Ok(object
+            .filter(|_| is_key)
+            .and_then(meshwork_leaf_core::record_versions))
     }
 }
 

@@ -97,9 +97,8 @@ impl Change {
                 wanted: Kind::Register,
             }
             .into()),
-            (register, _) => register
-                .and_then(|it| it.latest())
-                .map(|it| from_json(it))
+            _ => meshwork_leaf_core::shown_register(&self.object)
+                .map(|it| from_json(&it))
                 .transpose(),
         }
     }

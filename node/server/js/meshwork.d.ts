@@ -1,4 +1,198 @@
-// Written by `npm run types` from the comments of meshwork.js.
+// Written by `npm run types` from the comments in src/.
+/** A refusal by the node, or a failure to reach it. */
+export class MeshworkError extends Error {
+    constructor(code: string, message: string, { status, retryAfterMs, answer, cause }?: {
+        status?: number;
+        retryAfterMs?: number;
+        answer?: any;
+        cause?: unknown;
+    });
+    /** The stable code of the node, such as `not_granted`, or of the client, such as `unreachable`. */
+    code: string;
+    /** The HTTP status, or 0 without an answer. */
+    status: number;
+    /** The pause that the node asks for before a retry. */
+    retryAfterMs: number;
+    /** The whole answer. After a `timeout` it contains the `answers` of the operations. */
+    answer: any;
+}
+/**
+ * A name or value: text, or bytes that are not UTF-8.
+ */
+export type Data = string | {
+    base64: string;
+};
+/**
+ * A name or value to send.
+ */
+export type Input = Data | Uint8Array;
+/**
+ * An integer. It is a `bigint` only beyond 2^53.
+ */
+export type Integer = number | bigint;
+/**
+ * A consistency level.
+ */
+export type Level = "any" | "local" | "one" | "quorum" | "all";
+/**
+ * Such as `{ op: 'add', amount: 1 }`.
+ */
+export type Operation = {
+    op: string;
+    [field: string]: unknown;
+};
+/**
+ * A value of one kind.
+ */
+export type Value = {
+    kind: string;
+    value?: any;
+    siblings?: Data[];
+    [field: string]: any;
+};
+/**
+ * The reason for which a part of a request failed.
+ */
+export type Reason = {
+    code: string;
+    message: string;
+};
+export type Written = {
+    acknowledged?: number;
+    answers?: any[];
+    element?: string;
+    revision?: Integer;
+};
+export type Version = {
+    version: string;
+    until_ms: number;
+    deleted: boolean;
+    bytes: number;
+    values?: Value[];
+};
+export type Member = {
+    id: string;
+    name: string;
+};
+export type TextStorage = Pick<Storage, "getItem" | "setItem" | "removeItem" | "key" | "length">;
+/**
+ * A key with its value. The fields other than `value` are those of the HTTP API.
+ */
+export type Entry<T = any> = {
+    key: Data;
+    /**
+     * The content of the first of `values`.
+     */
+    value?: T;
+    /**
+     * One value of each kind, with the concurrent values of a register.
+     */
+    values?: Value[];
+    /**
+     * Whether the key has no value.
+     */
+    deleted?: boolean;
+    /**
+     * The size of a value that is too long for a list or an event. `get` reads it.
+     */
+    bytes?: number;
+    /**
+     * The reason for which the node could not read the key.
+     */
+    error?: Reason;
+    /**
+     * Whether the value may be outdated, because the node or some replicas are unreachable.
+     */
+    stale?: boolean;
+    expires_at_ms?: number;
+};
+/**
+ * Returns the token, or `undefined` while no user is signed in. The client calls it before each
+ * request. If the node refuses a token, the client calls it again with this token as `rejected`.
+ */
+export type TokenSource = (hint: {
+    rejected?: string;
+}) => string | undefined | Promise<string | undefined>;
+export type ClientOptions = {
+    /**
+     * The address of the node. By default the origin of the page.
+     */
+    url?: string | URL;
+    token: string | TokenSource;
+    /**
+     * Keeps unsaved changes and the last data across reloads, such as `localStorage`.
+     */
+    storage?: TextStorage;
+    /**
+     * Separates the changes of several users in one storage.
+     */
+    user?: string;
+    /**
+     * `mesh` if the address leads to several nodes. By default `node`.
+     */
+    once?: "node" | "mesh";
+    /**
+     * A session to continue, or `false` for none.
+     */
+    session?: string | false;
+    /**
+     * The default of this option of changes.
+     */
+    undo?: boolean;
+    /**
+     * The default of this option of changes.
+     */
+    patienceMs?: number;
+    /**
+     * The pauses between retries: 250 ms to 15 s by default.
+     */
+    backoff?: {
+        minMs: number;
+        maxMs: number;
+    };
+    fetch?: typeof fetch;
+};
+export type ReadOptions = {
+    level?: Level;
+    timeoutMs?: number;
+    signal?: AbortSignal;
+};
+export type QueryOptions = {
+    /**
+     * Returns booleans, lists and objects as such, not as numbers and JSON text.
+     */
+    typed?: boolean;
+    timeoutMs?: number;
+    signal?: AbortSignal;
+};
+export type ChangeOptions = {
+    level?: Level;
+    /**
+     * How long the node waits for replicas.
+     */
+    timeoutMs?: number;
+    /**
+     * The lifetime of the key.
+     */
+    expiresMs?: number | "never";
+    /**
+     * `false` saves the read before the change, which `undo()` needs.
+     */
+    undo?: boolean;
+    /**
+     * How long the change may stay pending. By default there is no limit.
+     */
+    patienceMs?: number;
+};
+export type RequestOptions = {
+    body?: BodyInit;
+    headers?: Record<string, string>;
+    signal?: AbortSignal;
+    /**
+     * How long the node may send nothing before it counts as unreachable.
+     */
+    silenceMs?: number;
+};
 /**
  * Parses JSON. Integers beyond 2^53 become `bigint`s, which `JSON.parse` would round.
  */
@@ -19,23 +213,6 @@ export function percentEncoded(data: Input): string;
  * Returns a key in the form that the path of a route ends with.
  */
 export function keyPath(key: Input): string;
-/** A refusal by the node, or a failure to reach it. */
-export class MeshworkError extends Error {
-    constructor(code: string, message: string, { status, retryAfterMs, answer, cause }?: {
-        status?: number;
-        retryAfterMs?: number;
-        answer?: any;
-        cause?: unknown;
-    });
-    /** The stable code of the node, such as `not_granted`, or of the client, such as `unreachable`. */
-    code: string;
-    /** The HTTP status, or 0 without an answer. */
-    status: number;
-    /** The pause that the node asks for before a retry. */
-    retryAfterMs: number;
-    /** The whole answer. After a `timeout` it contains the `answers` of the operations. */
-    answer: any;
-}
 /**
  * A value that changes. Each change replaces `current`, as React, Svelte and Vue expect of a store.
  */
@@ -49,14 +226,26 @@ export class Store<T> {
     #private;
 }
 /**
- * A change on its way to the node. Awaiting it returns the node's answer, or throws a
- * `MeshworkError` unless the change is saved or is a batch with an answer for each part.
+ * A change that an application can await, or observe as a store.
  */
-export class Change<T = Written> extends Store<{
-    state: ChangeState;
+export class BaseChange<T, State> extends Store<{
+    state: State | "pending";
     answer?: T | undefined;
     error?: MeshworkError | undefined;
 }> {
+    protected constructor();
+    get state(): State | "pending";
+    get answer(): T | undefined;
+    /** The reason why the change is not saved. A pending change has that of its latest attempt. */
+    get error(): MeshworkError | undefined;
+    then<A = T, B = never>(saved?: ((answer: T) => A | PromiseLike<A>) | null, failed?: ((error: any) => B | PromiseLike<B>) | null): Promise<A | B>;
+    catch<B>(failed: (error: MeshworkError) => B | PromiseLike<B>): Promise<T | B>;
+}
+/**
+ * A change on its way to the node. Awaiting it returns the node's answer, or throws a
+ * `MeshworkError` unless the change is saved or is a batch with an answer for each part.
+ */
+export class Change<T = Written> extends BaseChange<T, ChangeState> {
     protected constructor();
     /** Whether the storage has the change, so that it survives a reload. A full storage has not. */
     stored: boolean;
@@ -76,10 +265,6 @@ export class Change<T = Written> extends Store<{
     } | undefined;
     /** Whether a newer change of the same data has overtaken this one. */
     get superseded(): boolean;
-    get state(): ChangeState;
-    get answer(): T | undefined;
-    /** The reason why the change is not saved. A pending change has that of its latest attempt. */
-    get error(): MeshworkError | undefined;
     /** Whether `undo()` can withdraw or revert this change. */
     get canUndo(): boolean;
     /**
@@ -97,10 +282,59 @@ export class Change<T = Written> extends Store<{
     }): Change<T>;
     /** Removes a refused or unknown change from the client's `changes`, and from the storage. */
     dismiss(): void;
-    then<A = T, B = never>(saved?: ((answer: T) => A | PromiseLike<A>) | null, failed?: ((error: any) => B | PromiseLike<B>) | null): Promise<A | B>;
-    catch<B>(failed: (error: MeshworkError) => B | PromiseLike<B>): Promise<T | B>;
     #private;
 }
+/**
+ * - `pending`: the change waits in the outbox, or for its answer.
+ * - `saved`: the change is durable at the requested consistency level.
+ * - `refused`: the change, or a part of a batch, was not made.
+ * - `unknown`: the change may have been made. Read the key to find out.
+ * - `withdrawn`: the change has left the outbox unsent, because it was undone or another tab has handled it.
+ */
+export type ChangeState = "pending" | "saved" | "refused" | "unknown" | "withdrawn";
+/**
+ * The result of the latest request.
+ */
+export type Connection = "connecting" | "online" | "offline" | "unauthorized";
+export type ClientState = {
+    connection: Connection;
+    /**
+     * The changes that are pending, refused or unknown.
+     */
+    changes: readonly Change<any>[];
+    /**
+     * Whether the storage lacks a change, which a reload would lose.
+     */
+    storageFull?: boolean;
+};
+/**
+ * The connection of automerge-repo to a node. Its own adapter reports neither the reason of a
+ * refusal nor the deletion of an open document.
+ */
+export class AutomergeLink<Adapter> extends Store<{
+    connected: boolean;
+    refusal?: string | undefined;
+}> {
+    protected constructor();
+    /** The adapter for the option `network` of a `Repo`. */
+    adapter: Adapter;
+    /**
+     * Returns the state of a document on the node. It changes with this link, and with the events
+     * `change` and `remote-heads` of the handle.
+     */
+    stateOf(handle: DocumentHandle): "refused" | "offline" | "deleted" | "pending" | "saved";
+    #private;
+}
+/**
+ * The parts of a `DocHandle` of automerge-repo that the client reads.
+ */
+export type DocumentHandle = {
+    documentId: string;
+    heads: () => readonly string[];
+    getSyncInfo: (store: any) => {
+        lastHeads: readonly string[];
+    } | undefined;
+};
 /**
  * An event stream that reconnects until it is closed, or until the node refuses it for good.
  */
@@ -121,8 +355,64 @@ export class Watch extends Stream<{}> {
     strong: boolean;
 }
 /**
+ * `state` is `open` while events arrive, `connecting` before and during an interruption, and
+ * `closed` or `failed` at the end. `error` has the reason of an interruption or a failure.
+ */
+export type StreamState = {
+    state: "connecting" | "open" | "closed" | "failed";
+    error?: MeshworkError | undefined;
+};
+/**
+ * - `changed`: a key was written or deleted.
+ * - `snapshot`: all keys follow, up to `up_to_date`. Keys that are not among them were deleted.
+ * - `up_to_date`: all earlier changes were reported, except those of `missing` partitions.
+ * - `missed`: changes may be lacking, so read the keys again. Only without snapshots.
+ */
+export type WatchEvent = ({
+    type: "changed";
+} & Entry) | {
+    type: "snapshot";
+    why?: string;
+} | {
+    type: "up_to_date";
+    missing: number;
+} | {
+    type: "missed";
+};
+export type WatchOptions = {
+    /**
+     * `now` (the default), `start` for all existing keys, or a cursor.
+     */
+    from?: string;
+    /**
+     * `false` reports only the keys.
+     */
+    values?: boolean;
+    /**
+     * `false` reports `missed` instead of all keys if the cursor is lost.
+     */
+    snapshots?: boolean;
+    signal?: AbortSignal;
+};
+export type Rows<Row = Record<string, any>> = {
+    columns: string[];
+    rows: Row[];
+    /**
+     * Whether the query has more rows than an answer can hold.
+     */
+    more?: boolean;
+    /**
+     * Whether the node reaches too few replicas to know of later changes.
+     */
+    stale?: boolean;
+    /**
+     * The number of partitions that the view lacks.
+     */
+    missing?: number;
+};
+/**
  * The keys below a prefix, with the pending writes and deletions of this client applied to them.
- * `ready` is `true` once the node has sent all keys.
+ * `ready` is `true` once the node has sent all keys, or if it is unreachable and the storage has them.
  */
 export class LiveKeys<T = any> extends Stream<{
     entries: ReadonlyMap<string, LiveEntry<T>>;
@@ -138,29 +428,253 @@ export class LiveKeys<T = any> extends Stream<{
     #private;
 }
 /**
- * The connection of automerge-repo to a node. Its own adapter reports neither the reason of a
- * refusal nor the deletion of an open document.
+ * `deleted`: the key has no value.
  */
-export class AutomergeLink<Adapter> extends Store<{
-    connected: boolean;
-    refusal?: string | undefined;
-}> {
+export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
+/**
+ * A key as the user should see it. `change` is its latest change that is not saved.
+ */
+export type LiveEntry<T = any> = Entry<T> & {
+    state: KeyState;
+    change?: Change<any>;
+};
+/**
+ * A change of a replica. Awaiting it waits until it is durable in this browser, and needs no network.
+ */
+export class LocalChange extends BaseChange<{
+    key: Data;
+    id: string;
+}, LocalState> {
     protected constructor();
-    /** The adapter for the option `network` of a `Repo`. */
-    adapter: Adapter;
+    key: Data;
+    /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
+    id: string;
+    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
+    uncertain: boolean;
     /**
-     * Returns the state of a document on the node. It changes with this link, and with the events
-     * `change` and `remote-heads` of the handle.
+     * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
      */
-    stateOf(handle: DocumentHandle): "refused" | "offline" | "deleted" | "pending" | "saved";
+    get saved(): Promise<void>;
+    /** The operations on the key. Those of a stored update are a `put` of the whole record. */
+    get operations(): Operation[];
+    /**
+     * The fields that an update writes. A removed one is `undefined`.
+     */
+    get fields(): Record<string, any> | undefined;
+    /**
+     * Makes a refused change again, on the present value, and then dismisses it.
+     */
+    retry(): LocalChange;
+    /** Removes a refused change from the replica's `changes`, and from the storage. */
+    dismiss(): Promise<void>;
     #private;
 }
+/**
+ * - `pending`: the change waits for the storage of this browser.
+ * - `stored`: the change is durable here, and waits for the mesh.
+ * - `saved`: a majority of the replicas in the mesh has the change.
+ * - `refused`: the change was not made, or was rolled back.
+ */
+export type LocalState = "pending" | "stored" | "saved" | "refused";
+/**
+ * An array that follows a replica while it has subscribers. Unchanged items keep their identity.
+ * Subscribers are also called when the state of a key changes.
+ */
+export class LiveList<T> {
+    protected constructor();
+    prefix: string;
+    /** The items, which are there from the start. */
+    get current(): readonly T[];
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (items: readonly T[]) => void) => () => void;
+    #private;
+}
+/**
+ * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
+ * rest of its key, and is not stored among its fields.
+ */
+export class Collection<T extends object = Record<string, any>> {
+    protected constructor();
+    prefix: string;
+    get(id: string): Promise<(T & {
+        id: string;
+    }) | undefined>;
+    list(options?: ListOptions<T & {
+        id: string;
+    }>): Promise<(T & {
+        id: string;
+    })[]>;
+    live(options?: ListOptions<T & {
+        id: string;
+    }>): LiveList<T & {
+        id: string;
+    }>;
+    /**
+     * Creates a record with a new id, which is the `id` of the change. These ids sort by their time.
+     */
+    add(record: T): LocalChange;
+    /**
+     * Writes some fields, and creates the record if there is none. `undefined` removes a field.
+     */
+    update(id: string, fields: { [Name in keyof T]?: T[Name] | undefined; }): LocalChange;
+    /**
+     * Replaces a record, by an update of the fields that differ.
+     */
+    set(id: string, record: T): LocalChange;
+    /**
+     * Deletes a record. It stays whole if another replica updates it concurrently.
+     */
+    delete(id: string): LocalChange;
+    /**
+     * Returns the fields that have concurrent values, the shown value first. An update of a field ends its conflict.
+     */
+    conflicts(id: string): { [Name in keyof T]?: (T[Name] | undefined)[]; };
+    /**
+     * Returns `refused` or `stored` if a record has such a change, and otherwise `saved`.
+     */
+    stateOf(id: string): "saved" | "refused" | "stored";
+    #private;
+}
+export type ListOptions<T> = {
+    where?: (item: T) => unknown;
+    /**
+     * By default the key. Items without a value come last.
+     */
+    orderBy?: (keyof T & string) | ((item: T) => unknown);
+    descending?: boolean;
+    limit?: number;
+};
+/**
+ * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
+ */
+export class Replica extends Store<ReplicaState> {
+    protected constructor();
+    /** A client of the present node, for queries, strong keys, files and other prefixes. */
+    remote: Meshwork;
+    /** The option `user` that opens this replica. */
+    user: string;
+    collection<T extends object = Record<string, any>>(prefix: string): Collection<T>;
+    /**
+     * Reads a key of any kind, or returns `undefined` if it has no value.
+     */
+    get<T = any>(key: Input): Promise<Entry<T> | undefined>;
+    list(prefix: string, options?: ListOptions<Entry>): Promise<Entry[]>;
+    live(prefix: string, options?: ListOptions<Entry>): LiveList<Entry>;
+    /**
+     * Writes text or bytes to a register.
+     */
+    put(key: Input, value: Input): LocalChange;
+    delete(key: Input): LocalChange;
+    /**
+     * Changes a counter, set, list, map or other value by an operation, or by several as one change.
+     */
+    apply(key: Input, operations: Operation | Operation[]): LocalChange;
+    /**
+     * Returns `refused` or `stored` if a key has such a change, and otherwise `saved`.
+     */
+    stateOf(key: Input): "saved" | "refused" | "stored";
+    /**
+     * Waits until all earlier changes are saved or refused, and the replica has those of its node.
+     */
+    synced({ signal }?: {
+        signal?: AbortSignal;
+    }): Promise<void>;
+    /** Connects anew with the present token, for example after the grants of its user have changed. */
+    reconnect(): void;
+    /**
+     * Removes a prefix of `keep` from this browser, for all tabs. Its unsent changes are refused.
+     */
+    forget(prefix: string): Promise<void>;
+    /**
+     * Erases the replica, and closes it in all tabs. It fails with `unsent_changes` while there are
+     * stored or refused changes, unless `discard` is set.
+     */
+    signOut({ discard }?: {
+        discard?: boolean;
+    }): Promise<void>;
+    /** Stores the pending changes, and closes the replica in this tab. */
+    close(): Promise<void>;
+    #private;
+}
+export type ReplicaOptions = {
+    /**
+     * The addresses of nodes of one mesh. By default the origin of the page.
+     */
+    url?: string | URL | (string | URL)[];
+    token: string | TokenSource;
+    /**
+     * The prefixes to replicate, such as `users/ann/`. They add to those that the replica has.
+     */
+    keep: string[];
+    /**
+     * Each user has a replica. By default the subject of a JWT, or else the token itself.
+     */
+    user?: string;
+    /**
+     * Separates the replicas of several meshes in one origin.
+     */
+    name?: string;
+    /**
+     * The pauses between connections: 250 ms to 15 s by default.
+     */
+    backoff?: {
+        minMs: number;
+        maxMs: number;
+    };
+};
+export type ReplicaState = {
+    connection: Connection | "closed";
+    /**
+     * The reason why the replica is not online.
+     */
+    error?: MeshworkError | undefined;
+    /**
+     * Whether the replica is online, and has all changes that its node has reported.
+     */
+    upToDate: boolean;
+    /**
+     * Whether the replica has ever had all keys. Before that, a missing key may exist.
+     */
+    hasSynced: boolean;
+    /**
+     * The changes of all tabs that are stored or refused.
+     */
+    changes: readonly LocalChange[];
+    /**
+     * The parts of `keep` that the token covers.
+     */
+    grants: {
+        prefix: Data;
+        write: boolean;
+    }[];
+    /**
+     * The keys that are not up to date, because the replica lacks more than 1 MiB of them.
+     */
+    oversized: Data[];
+    storage: "persistent" | "evictable" | "memory";
+    /**
+     * The reason why the latest write to the storage has failed.
+     */
+    storageError?: MeshworkError | undefined;
+    /**
+     * Whether the browser has cleared the storage since this user last had it.
+     */
+    evicted: boolean;
+};
 /**
  * A client of one node. `current` has the state of the connection, and the changes that are
  * pending, refused or unknown.
  */
 export class Meshwork extends Store<ClientState> {
+    /**
+     * Opens a replica of some prefixes, which reads and writes them without a network.
+     */
+    static open(options: ReplicaOptions): Promise<Replica>;
     constructor(options: ClientOptions);
+    /** Removes the last data from the storage, as when a user signs out. Unsaved changes stay. */
+    forgetData(): void;
     set session(session: string | false);
     /** The session, which a client of another node can continue. Set it to `new` to begin another. */
     get session(): string | false;
@@ -169,7 +683,8 @@ export class Meshwork extends Store<ClientState> {
     /** Ends all requests and streams. The storage keeps pending changes for the next client. */
     close(): void;
     /**
-     * Reads a key, or returns `undefined` if it has no value. Pending changes are not part of the answer.
+     * Reads a key, or returns `undefined` if it has no value. Without its node, a client with a storage
+     * returns its pending or last value, as `stale`. Otherwise pending changes are not part of the answer.
      */
     get<T = any>(key: Input, options?: ReadOptions): Promise<Entry<T> | undefined>;
     /**
@@ -435,283 +950,6 @@ export class SignIn {
     signOut(): Promise<void>;
     #private;
 }
-/**
- * A name or value: text, or bytes that are not UTF-8.
- */
-export type Data = string | {
-    base64: string;
-};
-/**
- * A name or value to send.
- */
-export type Input = Data | Uint8Array;
-/**
- * An integer. It is a `bigint` only beyond 2^53.
- */
-export type Integer = number | bigint;
-/**
- * A consistency level.
- */
-export type Level = "any" | "local" | "one" | "quorum" | "all";
-/**
- * Such as `{ op: 'add', amount: 1 }`.
- */
-export type Operation = {
-    op: string;
-    [field: string]: unknown;
-};
-/**
- * A value of one kind.
- */
-export type Value = {
-    kind: string;
-    value?: any;
-    siblings?: Data[];
-    [field: string]: any;
-};
-/**
- * The reason for which a part of a request failed.
- */
-export type Reason = {
-    code: string;
-    message: string;
-};
-export type Written = {
-    acknowledged?: number;
-    answers?: any[];
-    element?: string;
-    revision?: Integer;
-};
-export type Version = {
-    version: string;
-    until_ms: number;
-    deleted: boolean;
-    bytes: number;
-    values?: Value[];
-};
-export type Member = {
-    id: string;
-    name: string;
-};
-export type TextStorage = Pick<Storage, "getItem" | "setItem" | "removeItem" | "key" | "length">;
-/**
- * A key with its value. The fields other than `value` are those of the HTTP API.
- */
-export type Entry<T = any> = {
-    key: Data;
-    /**
-     * The content of the first of `values`.
-     */
-    value?: T;
-    /**
-     * One value of each kind, with the concurrent values of a register.
-     */
-    values?: Value[];
-    /**
-     * Whether the key has no value.
-     */
-    deleted?: boolean;
-    /**
-     * The size of a value that is too long for a list or an event. `get` reads it.
-     */
-    bytes?: number;
-    /**
-     * The reason for which the node could not read the key.
-     */
-    error?: Reason;
-    /**
-     * Whether the node reaches too few replicas to know of later changes.
-     */
-    stale?: boolean;
-    expires_at_ms?: number;
-};
-/**
- * Returns the token, or `undefined` while no user is signed in. The client calls it before each
- * request. If the node refuses a token, the client calls it again with this token as `rejected`.
- */
-export type TokenSource = (hint: {
-    rejected?: string;
-}) => string | undefined | Promise<string | undefined>;
-export type ClientOptions = {
-    /**
-     * The address of the node. By default the origin of the page.
-     */
-    url?: string | URL;
-    token: string | TokenSource;
-    /**
-     * Keeps unsaved changes across reloads, such as `localStorage`.
-     */
-    storage?: TextStorage;
-    /**
-     * Separates the changes of several users in one storage.
-     */
-    user?: string;
-    /**
-     * `mesh` if the address leads to several nodes. By default `node`.
-     */
-    once?: "node" | "mesh";
-    /**
-     * A session to continue, or `false` for none.
-     */
-    session?: string | false;
-    /**
-     * The default of this option of changes.
-     */
-    undo?: boolean;
-    /**
-     * The default of this option of changes.
-     */
-    patienceMs?: number;
-    /**
-     * The pauses between retries: 250 ms to 15 s by default.
-     */
-    backoff?: {
-        minMs: number;
-        maxMs: number;
-    };
-    fetch?: typeof fetch;
-};
-export type ReadOptions = {
-    level?: Level;
-    timeoutMs?: number;
-    signal?: AbortSignal;
-};
-export type QueryOptions = {
-    /**
-     * Returns booleans, lists and objects as such, not as numbers and JSON text.
-     */
-    typed?: boolean;
-    timeoutMs?: number;
-    signal?: AbortSignal;
-};
-export type ChangeOptions = {
-    level?: Level;
-    /**
-     * How long the node waits for replicas.
-     */
-    timeoutMs?: number;
-    /**
-     * The lifetime of the key.
-     */
-    expiresMs?: number | "never";
-    /**
-     * `false` saves the read before the change, which `undo()` needs.
-     */
-    undo?: boolean;
-    /**
-     * How long the change may stay pending. By default there is no limit.
-     */
-    patienceMs?: number;
-};
-export type RequestOptions = {
-    body?: BodyInit;
-    headers?: Record<string, string>;
-    signal?: AbortSignal;
-    /**
-     * How long the node may send nothing before it counts as unreachable.
-     */
-    silenceMs?: number;
-};
-/**
- * The result of the latest request.
- */
-export type Connection = "connecting" | "online" | "offline" | "unauthorized";
-export type ClientState = {
-    connection: Connection;
-    /**
-     * The changes that are pending, refused or unknown.
-     */
-    changes: readonly Change<any>[];
-    /**
-     * Whether the storage lacks a change, which a reload would lose.
-     */
-    storageFull?: boolean;
-};
-/**
- * - `pending`: the change waits in the outbox, or for its answer.
- * - `saved`: the change is durable at the requested consistency level.
- * - `refused`: the change, or a part of a batch, was not made.
- * - `unknown`: the change may have been made. Read the key to find out.
- * - `withdrawn`: the change has left the outbox unsent, because it was undone or another tab has handled it.
- */
-export type ChangeState = "pending" | "saved" | "refused" | "unknown" | "withdrawn";
-/**
- * `state` is `open` while events arrive, `connecting` before and during an interruption, and
- * `closed` or `failed` at the end. `error` has the reason of an interruption or a failure.
- */
-export type StreamState = {
-    state: "connecting" | "open" | "closed" | "failed";
-    error?: MeshworkError | undefined;
-};
-/**
- * - `changed`: a key was written or deleted.
- * - `snapshot`: all keys follow, up to `up_to_date`. Keys that are not among them were deleted.
- * - `up_to_date`: all earlier changes were reported, except those of `missing` partitions.
- * - `missed`: changes may be lacking, so read the keys again. Only without snapshots.
- */
-export type WatchEvent = ({
-    type: "changed";
-} & Entry) | {
-    type: "snapshot";
-    why?: string;
-} | {
-    type: "up_to_date";
-    missing: number;
-} | {
-    type: "missed";
-};
-export type WatchOptions = {
-    /**
-     * `now` (the default), `start` for all existing keys, or a cursor.
-     */
-    from?: string;
-    /**
-     * `false` reports only the keys.
-     */
-    values?: boolean;
-    /**
-     * `false` reports `missed` instead of all keys if the cursor is lost.
-     */
-    snapshots?: boolean;
-    signal?: AbortSignal;
-};
-/**
- * `deleted`: the key has no value.
- */
-export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
-/**
- * A key as the user should see it. `change` is its latest change that is not saved.
- */
-export type LiveEntry<T = any> = Entry<T> & {
-    state: KeyState;
-    change?: Change<any>;
-};
-export type Rows<Row = Record<string, any>> = {
-    columns: string[];
-    rows: Row[];
-    /**
-     * Whether the query has more rows than an answer can hold.
-     */
-    more?: boolean;
-    /**
-     * Whether the node reaches too few replicas to know of later changes.
-     */
-    stale?: boolean;
-    /**
-     * The number of partitions that the view lacks.
-     */
-    missing?: number;
-};
-/**
- * The parts of a `DocHandle` of automerge-repo that the client reads.
- */
-export type DocumentHandle = {
-    documentId: string;
-    heads: () => readonly string[];
-    getSyncInfo: (store: any) => {
-        lastHeads: readonly string[];
-    } | undefined;
-};
 export type SignInOptions = {
     /**
      * The address of the identity provider, as in the claim `iss`.
@@ -747,4 +985,3 @@ export type SignInOptions = {
     storage?: Pick<Storage, "getItem" | "setItem" | "removeItem">;
     fetch?: typeof fetch;
 };
-export {};

@@ -7,7 +7,18 @@ use crate::site::run_script;
 
 #[test]
 fn the_javascript_client_passes_its_tests() {
-    run_tests(&["client", "outbox", "sign-in", "guide", "types"], None);
+    run_tests(
+        &[
+            "client",
+            "outbox",
+            "last-seen",
+            "replica",
+            "sign-in",
+            "guide",
+            "types",
+        ],
+        None,
+    );
 }
 
 #[test]
@@ -17,6 +28,11 @@ fn the_javascript_client_passes_its_tests_behind_nginx() {
         Some(nginx) => run_tests(&["client", "outbox"], Some(nginx)),
         None => println!("SKIPPED: the JavaScript client behind a proxy needs nginx"),
     }
+}
+
+#[test]
+fn replicas_work_in_browsers_and_from_the_package() {
+    run_tests(&["browser", "package"], None);
 }
 
 fn run_tests(names: &[&str], nginx: Option<&str>) {
@@ -29,7 +45,7 @@ fn run_tests(names: &[&str], nginx: Option<&str>) {
     for name in names {
         let mut command = Command::new("node");
         // Node.js 20 has `WebSocket` only with this flag.
-        command.args((*name == "guide").then_some("--experimental-websocket"));
+        command.arg("--experimental-websocket");
         command.arg(format!("{name}.test.js")).current_dir(&folder);
         command.env("MESHWORK_NGINX", nginx.unwrap_or_default());
         let said = run_script(command.env("MESHWORK_PROGRAM", &program));

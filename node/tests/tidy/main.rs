@@ -30,7 +30,7 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 16] = [
+const LAYERS: [(&str, u8); 17] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
@@ -39,6 +39,7 @@ const LAYERS: [(&str, u8); 16] = [
     ("sync/strong", 3),
     ("sync/leaf", 3),
     ("node/leaf", 4),
+    ("node/wasm", 4),
     ("node/base", 4),
     ("node/protocol", 5),
     ("node/net", 6),

@@ -34,6 +34,12 @@ impl LeafId {
         Self(derive("meshwork 2026 leaf id", &[public_key]))
     }
 
+    /// Returns the id of a leaf that shows its secret together with a token, as browsers do.
+    #[doc(hidden)]
+    pub fn of_secret(secret: &[u8; 32]) -> Self {
+        Self(derive("meshwork 2026 browser id", &[secret]))
+    }
+
     /// Returns the replica id of a writer. Because it is a hash, no leaf can choose that of another.
     #[doc(hidden)]
     pub fn replica(self, writer: u64) -> ReplicaId {

@@ -14,6 +14,7 @@
 
 mod checks;
 mod claims;
+mod fields;
 mod identity;
 mod link;
 mod message;
@@ -25,14 +26,18 @@ mod summary;
 
 pub use checks::{Allowance, Usage, unseen_dots};
 pub use claims::{Claim, Claims};
+pub use fields::{
+    JsonFields, RecordFields, json_fields, record_versions, rewrite_merged, shown_register,
+    update_record,
+};
 pub use identity::{
     ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_write, prefixes_of,
 };
 pub use link::{LeafCore, LinkEnd};
 pub use message::{
-    CHANGE_BYTES_MAX, CHANGES_MAX, Denial, Fetched, Hello, KEYS_MAX, MESSAGE_BYTES_MAX,
-    OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update, Upload, WANTS_MAX,
-    Welcome, decode, encode,
+    CHANGE_BYTES_MAX, CHANGES_MAX, Denial, FIRST_SYMBOLS, Fetched, Hello, KEYS_MAX,
+    MESSAGE_BYTES_MAX, OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update,
+    Upload, WANTS_MAX, Welcome, decode, encode,
 };
 pub use record::{QueuedChange, Record, RefusedChange};
 pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
-use meshwork_sync::Key;
+use meshwork_sync::{Grant, Key};
 
 use crate::claims::RUNS_MAX;
-use crate::identity::derive;
+use crate::identity::{derive, may_write};
 use crate::message::{
-    CHANGES_MAX, Denial, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update,
-    Upload, WANTS_MAX, Welcome,
+    CHANGES_MAX, Denial, FIRST_SYMBOLS, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf,
+    ToMember, Update, Upload, WANTS_MAX, Welcome,
 };
 use crate::record::{QueuedChange, Record};
 use crate::replica::Replica;
@@ -34,6 +34,8 @@ pub struct LeafCore {
 struct Link {
     is_welcome: bool,
     has_majority: bool,
+    /// The grants of this connection, after another tab has stored those of its own token.
+    grants: Option<Vec<Grant>>,
     asked: Option<Request>,
     /// Whether the last request was an upload. Uploads and downloads take turns.
     has_uploaded: bool,
@@ -49,6 +51,8 @@ struct Link {
     has_lapsed: bool,
     is_complete: bool,
     wanted: BTreeSet<Key>,
+    /// The position that the leaf reaches with the wanted keys.
+    position: Option<Vec<u8>>,
     /// The lost writes that are to be sent again, and the keys for which this was tried.
     lost: Vec<(u64, SentChange)>,
     rescued: BTreeSet<Key>,
@@ -79,7 +83,6 @@ pub enum LinkEnd {
 
 /// A request ends after it has reached this size.
 const REQUEST_BYTES: usize = 64 << 10;
-const FIRST_SYMBOLS: u32 = 8;
 const COMPARE_MS_MIN: u64 = 2_000;
 const COMPARE_MS_MAX: u64 = 6 * 3_600_000;
 const PATIENCE_MS_MIN: u64 = 10_000;
@@ -138,6 +141,7 @@ impl LeafCore {
             (ToLeaf::Updates(updates), _) => {
                 updates.into_iter().try_for_each(|it| self.update(it))?
             }
+            (ToLeaf::Position(position), _) => self.link.position = Some(position),
             (ToLeaf::Lapsed, _) => {
                 let earliest = self.link.compared_at_ms.map_or(0, |at| at + COMPARE_MS_MIN);
                 self.link.compare_at_ms = self.link.compare_at_ms.min(earliest);
@@ -172,11 +176,7 @@ impl LeafCore {
                 },
                 Some(Request::Compare),
             ) => {
-                let unknown = BTreeSet::from_iter(unknown);
-                let differing = versions(&self.replica).filter(|(_, id)| unknown.contains(id));
-                self.link
-                    .wanted
-                    .extend(differing.map(|(key, _)| key.clone()));
+                self.want_versions(&BTreeSet::from_iter(unknown));
                 (self.link.asked, self.link.is_complete) = (None, is_complete);
                 if !is_complete {
                     self.degrade(now_ms);
@@ -193,7 +193,33 @@ impl LeafCore {
             }
             _ => return Err(LinkEnd::Malformed),
         }
+        self.reach_position();
         Ok(())
+    }
+
+    fn reach_position(&mut self) {
+        let has_all = self.is_current() && self.oversized.is_empty();
+        if let Some(position) = self.link.position.take_if(|_| has_all)
+            && self.replica.position.as_ref() != Some(&position)
+        {
+            self.replica.record(Record::Position(position));
+        }
+    }
+
+    /// Applies a stored record. Several processes may share a log, as the tabs of a browser do.
+    pub fn handle_stored(&mut self, record: Record) {
+        // The dots of a run must be consecutive, so a foreign change ends the present one.
+        if matches!(&record, Record::Queued(it) if it.run != self.replica.setup.run) {
+            self.replica.setup.run = derive("meshwork 2026 next run", &[&self.replica.setup.run]);
+        }
+        if matches!(record, Record::Grants(_)) {
+            self.link.position = None;
+            self.link
+                .grants
+                .get_or_insert_with(|| self.replica.grants().into());
+            self.refresh();
+        }
+        self.replica.apply(record);
     }
 
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
@@ -221,7 +247,14 @@ impl LeafCore {
         if !welcome.has_majority {
             self.degrade(now_ms);
         }
-        self.link.upload_at_ms = 0;
+        (self.link.upload_at_ms, self.link.grants) = (0, None);
+    }
+
+    fn want_versions(&mut self, ids: &BTreeSet<u64>) {
+        let found = versions(&self.replica)
+            .filter(|(_, id)| ids.contains(id))
+            .take(ids.len());
+        self.link.wanted.extend(found.map(|(key, _)| key.clone()));
     }
 
     /// Plans to try another member.
@@ -269,6 +302,10 @@ impl LeafCore {
     }
 
     fn fetched(&mut self, now_ms: u64, key: Key, found: Fetched) {
+        // A join mostly suffices. Unlike a replacement, it commutes with the records of other tabs.
+        if let Fetched::Whole(object) = &found {
+            self.join(&key, object.clone());
+        }
         match found {
             Fetched::Delta(delta) => self.join(&key, delta),
             Fetched::Whole(object)
@@ -412,7 +449,17 @@ impl LeafCore {
             .queue
             .range(self.link.answered + 1..)
             .map(|(_, it)| it);
-        later.filter(|it| self.link.has_majority || !it.is_held)
+        // A change waits for the tab with the token that may make it.
+        let is_ours = |change: &&QueuedChange| {
+            let allows = |grants| may_write(grants, self.replica.identity.id, &change.key);
+            self.link
+                .grants
+                .as_deref()
+                .is_none_or(|own| allows(own) || !allows(self.replica.grants()))
+        };
+        later
+            .take_while(is_ours)
+            .filter(|it| self.link.has_majority || !it.is_held)
     }
 
     fn upload(&mut self, now_ms: u64) -> Option<ToMember> {
@@ -485,7 +532,12 @@ impl LeafCore {
         }
         if link.symbols.is_none() && link.compare_at_ms <= now_ms {
             (link.compared_at_ms, link.compare_at_ms) = (Some(now_ms), now_ms + COMPARE_MS_MAX);
-            (link.symbols, link.has_lapsed, link.is_complete) = (Some(FIRST_SYMBOLS), false, false);
+            (link.has_lapsed, link.is_complete) = (false, false);
+            if let Some(position) = &self.replica.position {
+                link.asked = Some(Request::Compare);
+                return Some(ToMember::Resume(position.clone()));
+            }
+            link.symbols = Some(FIRST_SYMBOLS);
         }
         let symbols = link.symbols.take()?;
         link.asked = Some(Request::Compare);

@@ -19,9 +19,12 @@ pub const CHANGES_MAX: usize = 256;
 /// Maximum number of keys in one [`ToMember::Want`].
 pub const WANTS_MAX: usize = 64;
 /// Maximum number of keys that a member sends to a leaf.
-pub const KEYS_MAX: usize = 100_000;
+pub const KEYS_MAX: usize = 200_000;
 /// A larger object is only announced, so that the leaf can ask for a delta.
 const INLINE_BYTES_MAX: usize = 1_024;
+
+/// The length of the first summary in a comparison.
+pub const FIRST_SYMBOLS: u32 = 8;
 
 /// The first message of a leaf.
 #[derive(Clone, Serialize, Deserialize)]
@@ -41,6 +44,8 @@ pub enum ToMember {
     Compare(Summary),
     /// Asks for the changes of keys since these versions.
     Want(Vec<(Key, CausalContext)>),
+    /// Compares by the changes since a [`ToLeaf::Position`], if the member still knows them.
+    Resume(Vec<u8>),
 }
 
 /// The next changes of a queue, in their order.
@@ -94,6 +99,8 @@ pub enum ToLeaf {
     Heartbeat {
         has_majority: bool,
     },
+    /// The member has reported all changes up to this place in its order. Only browsers get it.
+    Position(Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

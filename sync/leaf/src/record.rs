@@ -34,6 +34,8 @@ pub enum Record {
     /// Rolls a change back. It stays in the queue without a delta, so that its dots are claimed.
     Refused(RefusedChange),
     Dismissed(u64),
+    /// The confirmed objects have all changes up to this position of a member.
+    Position(Vec<u8>),
 }
 
 /// A local change that no majority of replicas has confirmed.
@@ -76,6 +78,15 @@ impl RefusedChange {
 impl QueuedChange {
     pub const fn number(&self) -> u64 {
         self.first
+    }
+
+    pub const fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// Returns the operations, of which a refused change has none.
+    pub fn operations(&self) -> Vec<Op> {
+        self.operations.iter().map(|it| it.0.clone()).collect()
     }
 
     /// Returns the writer that begins with this change. All copies of a store choose the same one,

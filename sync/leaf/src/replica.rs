@@ -31,6 +31,7 @@ pub struct Replica {
     last: u64,
     grants: Vec<Grant>,
     addresses: Vec<String>,
+    pub(crate) position: Option<Vec<u8>>,
     pub(crate) entries: BTreeMap<Key, Entry>,
     pub(crate) queue: BTreeMap<u64, QueuedChange>,
     refused: BTreeMap<u64, RefusedChange>,
@@ -115,6 +116,7 @@ impl Replica {
             last: 0,
             grants: Vec::new(),
             addresses: Vec::new(),
+            position: None,
             entries: BTreeMap::new(),
             queue: BTreeMap::new(),
             refused: BTreeMap::new(),
@@ -123,8 +125,10 @@ impl Replica {
             unsaved: Unsaved::default(),
             changed: BTreeSet::new(),
         };
-        log.into_iter().for_each(|record| replica.apply(record));
-        replica.changed.clear();
+        for record in log {
+            replica.apply(record);
+            replica.changed.clear();
+        }
         replica
     }
 
@@ -151,6 +155,13 @@ impl Replica {
 
     /// Returns the keys with a value under a prefix, in their order.
     pub fn keys<'a>(&'a self, prefix: &'a Prefix) -> impl Iterator<Item = &'a Key> {
+        self.objects(prefix).map(|(key, _)| key)
+    }
+
+    pub fn objects<'a>(
+        &'a self,
+        prefix: &'a Prefix,
+    ) -> impl Iterator<Item = (&'a Key, &'a Object)> {
         let name = if prefix.name.is_empty() {
             &[0]
         } else {
@@ -160,8 +171,8 @@ impl Replica {
         let entries = first.flat_map(|first| self.entries.range(first..));
         let entries = entries.take_while(|(key, _)| prefix.covers(key));
         entries
-            .filter(|(_, entry)| entry.shown().has_value())
-            .map(|(key, _)| key)
+            .map(|(key, entry)| (key, entry.shown()))
+            .filter(|it| it.1.has_value())
     }
 
     /// Returns the numbers of the changes that no member has confirmed.
@@ -171,6 +182,10 @@ impl Replica {
             .values()
             .filter(|it| !it.is_held && !it.operations.is_empty());
         waiting.map(|it| it.first)
+    }
+
+    pub fn queued(&self) -> impl Iterator<Item = &QueuedChange> {
+        self.queue.values()
     }
 
     /// Counts the changes that a member has, but no majority of the replicas.
@@ -239,6 +254,14 @@ impl Replica {
         Ok(change)
     }
 
+    /// Lets a change of another key be prepared before this one is applied, so that both are stored
+    /// together. The result reverts this.
+    pub const fn reserve(&mut self, change: &QueuedChange) -> Record {
+        let (writer, last) = (self.writer, self.last);
+        (self.writer, self.last) = (change.writer, change.last);
+        Record::Writer { writer, last }
+    }
+
     /// Continues after the last dot in the key, unless the key shows that another copy of this
     /// store has done so.
     pub(crate) fn choose_dots(
@@ -285,6 +308,7 @@ impl Replica {
             Record::Identity(identity) => self.identity = identity,
             Record::Writer { writer, last } => (self.writer, self.last) = (writer, last),
             Record::Doubted(writer) => self.doubted = Some(writer),
+            Record::Position(position) => self.position = Some(position),
             Record::Grants(grants) => self.set_grants(grants),
             Record::Addresses(addresses) => self.addresses = addresses,
             Record::Entry {
@@ -296,15 +320,22 @@ impl Replica {
                 let entry = self.entries.entry(key.clone()).or_default();
                 (entry.confirmed, entry.written, entry.bases) = (confirmed, written, bases);
                 entry.join_pending(&self.queue);
-                self.note_tombstone(key);
+                if !entry.confirmed.has_value() {
+                    self.note_tombstone(key);
+                }
             }
             Record::Joined(key, delta) => {
                 let entry = self.entries.entry(key.clone()).or_default();
                 entry.keep_base();
-                entry.confirmed.join(&delta);
                 entry.joined.iter_mut().for_each(|it| it.join(&delta));
+                match entry.confirmed.is_empty() {
+                    true => entry.confirmed = delta,
+                    false => entry.confirmed.join(&delta),
+                }
                 self.changed.insert(key.clone());
-                self.note_tombstone(key);
+                if !entry.confirmed.has_value() {
+                    self.note_tombstone(key);
+                }
             }
             Record::Replaced(key, object) => {
                 let entry = self.entries.entry(key.clone()).or_default();
@@ -331,7 +362,7 @@ impl Replica {
 
     fn set_grants(&mut self, grants: Vec<Grant>) {
         let prefixes = prefixes_of(&grants, self.identity.id);
-        self.grants = grants;
+        (self.grants, self.position) = (grants, None);
         self.entries.retain(|key, entry| {
             let is_granted = prefixes.iter().any(|it| it.covers(key));
             if !is_granted {
@@ -442,6 +473,7 @@ impl Replica {
         });
         head.into_iter()
             .chain(self.doubted.map(Record::Doubted))
+            .chain(self.position.clone().map(Record::Position))
             .chain(self.refused.values().cloned().map(Record::Refused))
             .chain(self.queue.values().cloned().map(Record::Queued))
             .chain([Record::Writer {

@@ -6,6 +6,7 @@ use meshwork_crdt::Object;
 use meshwork_sync::Key;
 
 use crate::claims::UNKNOWN_RUN;
+use crate::fields::rewrite_merged;
 use crate::identity::may_write;
 use crate::message::{Refusal, SentChange};
 use crate::record::{Record, RefusedChange, StoredOp};
@@ -14,7 +15,7 @@ use crate::replica::Replica;
 impl Replica {
     /// Returns the writes of this leaf that the mesh's copy of a key lacks, each with its writer.
     pub(crate) fn lost_writes(
-        &self,
+        &mut self,
         key: &Key,
         found: &Object,
         wall_ms: u64,
@@ -25,6 +26,7 @@ impl Replica {
         let Some(own) = own.filter(|_| may_write(self.grants(), id, key)) else {
             return lost;
         };
+        let mut orphans = Vec::new();
         for writer in (self.writer != 0)
             .then_some(0)
             .into_iter()
@@ -40,8 +42,18 @@ impl Replica {
                     wall_ms: 0,
                     is_held: true,
                 });
-                lost.extend(changes.map(|it| (writer, it)));
+                // The edits of a record cannot return without its object, which another author wrote.
+                match own.record_edits().is_some()
+                    && delta.has_value()
+                    && delta.as_register().is_none()
+                {
+                    true => orphans.extend(changes),
+                    false => lost.extend(changes.map(|it| (writer, it))),
+                }
             }
+        }
+        if let Some(orphan) = orphans.last().filter(|_| lost.is_empty()) {
+            self.keep_lost(orphan, Refusal::UnknownWrite);
         }
         lost
     }
@@ -51,7 +63,7 @@ impl Replica {
         let operations = self
             .entries
             .get(&lost.key)
-            .and_then(|it| it.confirmed.rewrite());
+            .and_then(|it| rewrite_merged(&it.confirmed));
         if let Some(operations) = operations.filter(|_| !self.queue.contains_key(&lost.last)) {
             self.record(Record::Refused(RefusedChange {
                 number: lost.last,

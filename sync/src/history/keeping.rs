@@ -178,7 +178,7 @@ fn supersedes(object: &Object, delta: &Object) -> bool {
         let is_covered = delta.version().contains(dot) || delta.removed().contains(dot);
         is_covered && !live.contains(dot)
     };
-    object.values().any(|value| {
+    object.shown_values().any(|value| {
         let mut is_lost = !is_replaced(value);
         if !is_lost {
             value.visit(&mut |dot| is_lost |= is_gone(dot));
@@ -461,7 +461,7 @@ fn aged(after: Option<&[u8]>, io: &Io) -> Result<Vec<AgedSlot>, ReadStore> {
 /// The pace at which overwritten states of an object are kept.
 fn pace_of(entry: &CachedObject) -> KeptPace {
     let is_short = entry.encoded_bytes() <= SHORT_BYTES;
-    match is_short && entry.object.values().all(is_replaced) {
+    match is_short && entry.object.shown_values().all(is_replaced) {
         true => KeptPace::SHORT,
         false => KeptPace::LONG,
     }

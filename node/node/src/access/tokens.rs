@@ -214,7 +214,8 @@ impl Mesh {
 
     /// Returns the rights of this node if it is a limited member, or `None` if it may do everything
     /// or has stopped.
-    pub(crate) async fn own_grants(&self) -> Option<Vec<Grant>> {
+    #[doc(hidden)]
+    pub async fn own_grants(&self) -> Option<Vec<Grant>> {
         self.call(|node, _| node.own_grants()).await?
     }
 

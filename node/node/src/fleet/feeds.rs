@@ -2,8 +2,9 @@
 #![doc(hidden)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
@@ -49,6 +50,8 @@ struct Feeds {
     by_prefix: BTreeMap<Prefix, PrefixFeed>,
     /// The lengths of the names in the prefixes.
     lengths: BTreeSet<usize>,
+    /// The cursor up to which the changes of each namespace are in the inboxes.
+    reported: BTreeMap<String, Cursor>,
 }
 
 #[derive(Debug, Default)]
@@ -78,10 +81,10 @@ pub(super) struct Inbox {
 
 /// The connections of one leaf at one member. Broken ones take up to two minutes to end.
 pub(super) const SESSIONS_OF_LEAF_MAX: usize = 8;
-/// Further keys of an index are only announced, so that it takes little memory.
-const INLINE_KEYS_MAX: usize = 4_096;
+/// Further objects of an index are only announced.
+const INLINE_BYTES_MAX: usize = 32 << 20;
 const INBOX_KEYS_MAX: usize = 1_024;
-const READS_AT_ONCE: usize = 32;
+pub(super) const READS_AT_ONCE: usize = 32;
 
 impl LeafHub {
     /// Returns the hub of a member, and the work that has to run beside its sessions.
@@ -106,6 +109,15 @@ impl LeafHub {
         })
     }
 
+    /// Returns the hub of a node with a network, until the node stops.
+    pub fn of(mesh: &Mesh) -> Option<Arc<Self>> {
+        Self::slot(mesh).get()?.upgrade()
+    }
+
+    pub(super) fn slot(mesh: &Mesh) -> Arc<OnceLock<Weak<Self>>> {
+        mesh.running.extensions.get("")
+    }
+
     /// Reports all later changes under a prefix to an inbox. Returns the number of its inboxes,
     /// and a lock that their sessions share.
     pub(super) async fn subscribe(
@@ -123,6 +135,10 @@ impl LeafHub {
             let reports = self.mesh.watch(root.clone()).await?;
             // A namespace that has become a strong one has no cursor.
             if let Some(Ok(now)) = self.mesh.changed_since(&root, Since::Now).await {
+                self.feeds
+                    .lock()
+                    .reported
+                    .insert(root.namespace.clone(), now.upto);
                 self.watches.send((root, reports, now.upto)).await.ok()?;
             }
             watched.insert(prefix.namespace.clone());
@@ -146,6 +162,10 @@ impl LeafHub {
 
     async fn follow(&self, root: &Prefix, mut cursor: Cursor) -> Option<()> {
         loop {
+            self.feeds
+                .lock()
+                .reported
+                .insert(root.namespace.clone(), cursor);
             let Ok(changed) = self.mesh.changed_since(root, Since::Next(cursor)).await? else {
                 cursor = self.mesh.changed_since(root, Since::Now).await?.ok()?.upto;
                 let feeds = &mut self.feeds.lock().by_prefix;
@@ -167,7 +187,11 @@ impl LeafHub {
         }
     }
 
-    async fn read(&self, key: Key) -> Arc<Update> {
+    pub(super) fn reported(&self, namespace: &str) -> Option<Cursor> {
+        self.feeds.lock().reported.get(namespace).copied()
+    }
+
+    pub(super) async fn read(&self, key: Key) -> Arc<Update> {
         Arc::new(
             match self
                 .mesh
@@ -223,10 +247,12 @@ impl LeafHub {
         while let Some(key) = names.next().await.ok()? {
             (keys.len() < KEYS_MAX).then(|| keys.push(key))?;
         }
+        let inline = AtomicUsize::new(0);
         stream::iter(keys)
             .for_each_concurrent(READS_AT_ONCE, |key| async {
                 let mut update = self.read(key.clone()).await;
-                if index.versions.lock().len() >= INLINE_KEYS_MAX {
+                let bytes = update.object.as_ref().map_or(0, |it| it.len());
+                if inline.fetch_add(bytes, Relaxed) >= INLINE_BYTES_MAX {
                     Arc::make_mut(&mut update).object = None;
                 }
                 // A reported version is either newer, or another report follows it.

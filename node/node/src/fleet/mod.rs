@@ -5,6 +5,7 @@
 //! [`sockets`] uses the network and timers; the simulator drives the same sessions.
 
 pub(crate) mod feeds;
+mod positions;
 pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod sockets;

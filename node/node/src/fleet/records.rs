@@ -13,6 +13,8 @@ use crate::mesh::{Mesh, Options, RequestError};
 
 pub(super) const NAMESPACE: &str = "meshwork.fleet";
 pub(super) const LEAF: &str = "leaf/";
+/// A browser gets its record with its first change, and is in no list.
+pub(super) const BROWSER: &str = "browser/";
 pub(super) const REVOKED: &str = "revoked/";
 pub(super) const USES: &str = "uses/";
 
@@ -138,27 +140,22 @@ impl Mesh {
 
     pub(super) async fn read_leaf(
         &self,
-        id: LeafId,
+        key: &Key,
     ) -> Result<(Option<LeafRecord>, CausalContext), Denial> {
-        let object = self
-            .read_best(&key_of(LEAF, id))
-            .await
-            .map_err(unavailable)?;
+        let object = self.read_best(key).await.map_err(unavailable)?;
         Ok((LeafRecord::of(&object), object.version().clone()))
     }
 
     /// Replaces only the records that were read, so that concurrent claims stay.
     pub(super) async fn write_leaf(
         &self,
-        id: LeafId,
+        key: &Key,
         record: &LeafRecord,
         read: CausalContext,
     ) -> Result<Level, Denial> {
         let put = Op::Put(encode(record));
         let work = WorkFunction::new(move |draft| draft.apply_over(&put, &read).map(drop));
-        self.write_best(&key_of(LEAF, id), work.into())
-            .await
-            .map_err(unavailable)
+        self.write_best(key, work.into()).await.map_err(unavailable)
     }
 
     /// Returns up to `count` leaves in the order of their ids: those that begin with `begin`, and

@@ -9,15 +9,16 @@ use futures::{StreamExt, stream};
 use meshwork_base::admission::{TicketId, TicketSecret};
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{
-    Denial, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf, ToMember, Update, WANTS_MAX,
-    Welcome, encode, prefixes_of,
+    Allowance, Denial, FIRST_SYMBOLS, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf,
+    ToMember, Update, WANTS_MAX, Welcome, decode, encode, expand, prefixes_of,
 };
-use meshwork_sync::{Key, Level, Prefix};
+use meshwork_sync::{Grant, Key, Level, Prefix};
 use tokio::sync::{Mutex, watch};
 
 use super::feeds::{Inbox, LeafHub, SESSIONS_OF_LEAF_MAX};
-use super::records::{LEAF, LeafRecord, REVOKED, WITH_LEAVES, key_of, unavailable};
-use super::tickets::{TicketRecord, serving_addresses};
+use super::positions::{Comparison, FeedCursors};
+use super::records::{BROWSER, LEAF, LeafRecord, REVOKED, WITH_LEAVES, key_of, unavailable};
+use super::tickets::{TicketRecord, fits_leaf, keep_tombstones, serving_addresses};
 use super::uploads::Uploader;
 use crate::mesh::Options;
 use crate::planted::{NodeBug, planted};
@@ -29,6 +30,10 @@ pub struct LeafSession {
     id: LeafId,
     number: u64,
     ticket: TicketId,
+    /// The rights of a browser, which has a token instead of a ticket.
+    token_grants: Option<Vec<Grant>>,
+    /// The comparison on which the positions for a browser build.
+    compared: Option<Comparison>,
     settings: watch::Receiver<u64>,
     /// Whether the ticket or the rights of this member may have changed.
     must_review: bool,
@@ -47,16 +52,26 @@ pub struct LeafSession {
 const WHOLE_BYTES_MAX: usize = 4 << 10;
 const PAGE_BYTES: usize = 32 << 10;
 
+/// A token has no limits in the HTTP API either.
+const UNLIMITED: Allowance = Allowance {
+    changes_per_second: u32::MAX,
+    bytes_per_day: u64::MAX,
+};
+
 impl LeafSession {
-    /// Serves a leaf that has proved its id, and enrols it at its first contact.
-    pub async fn open(hub: &Arc<LeafHub>, id: LeafId, hello: Hello) -> Result<Self, Denial> {
-        let _turn = hub.turns.acquire().await;
-        let (known, read) = hub.mesh.read_leaf(id).await?;
+    async fn new(
+        hub: &Arc<LeafHub>,
+        id: LeafId,
+        ticket: TicketId,
+        token_grants: Option<Vec<Grant>>,
+    ) -> Result<Self, Denial> {
         let mut session = Self {
             hub: Arc::clone(hub),
             id,
             number: hub.counts.sessions.fetch_add(1, Relaxed),
-            ticket: TicketId::from_bytes(known.as_ref().map_or(hello.ticket, |it| it.ticket)),
+            ticket,
+            token_grants,
+            compared: None,
             settings: hub
                 .mesh
                 .setting_changes()
@@ -71,19 +86,40 @@ impl LeafSession {
             answers: VecDeque::new(),
         };
         hub.counts.connected.fetch_add(1, Relaxed);
+        let revocation = (&key_of(REVOKED, id)).into();
         let sessions = hub
-            .subscribe(
-                &(&key_of(REVOKED, id)).into(),
-                session.number,
-                &session.inbox,
-            )
+            .subscribe(&revocation, session.number, &session.inbox)
             .await;
+        // Each tab of a browser has a session.
         (_, session.uploading) = sessions
-            .filter(|it| it.0 <= SESSIONS_OF_LEAF_MAX)
+            .filter(|it| it.0 <= SESSIONS_OF_LEAF_MAX || session.token_grants.is_some())
             .ok_or(Denial::Unavailable)?;
+        Ok(session)
+    }
+
+    /// Serves a browser. The caller has checked its token, and drops the session when the token ends.
+    pub async fn open_with_grants(
+        hub: &Arc<LeafHub>,
+        id: LeafId,
+        mut grants: Vec<Grant>,
+    ) -> Result<Self, Denial> {
+        // The placeholder for the id would lead out of the token's prefix.
+        grants.retain(|grant| grant.within.iter().all(|it| expand(it, id) == *it));
+        let mut session = Self::new(hub, id, TicketId::from_bytes([0; 16]), Some(grants)).await?;
+        session.review().await?;
+        Ok(session)
+    }
+
+    /// Serves a leaf that has proved its id, and enrols it at its first contact.
+    pub async fn open(hub: &Arc<LeafHub>, id: LeafId, hello: Hello) -> Result<Self, Denial> {
+        let _turn = hub.turns.acquire().await;
+        let key = key_of(LEAF, id);
+        let (known, read) = hub.mesh.read_leaf(&key).await?;
+        let ticket = TicketId::from_bytes(known.as_ref().map_or(hello.ticket, |it| it.ticket));
+        let mut session = Self::new(hub, id, ticket, None).await?;
         session.check_revocation().await?;
         let (ticket, welcome, instance) = session.review().await?;
-        if known.is_none() {
+        if let Some(ticket) = ticket.filter(|_| known.is_none()) {
             let secret = TicketSecret::from_bytes(hello.secret);
             match hub
                 .mesh
@@ -112,7 +148,7 @@ impl LeafSession {
             waiting: hello.waiting,
             ..known.unwrap_or_default()
         };
-        hub.mesh.write_leaf(id, &record, read).await?;
+        hub.mesh.write_leaf(&key, &record, read).await?;
         Ok(session)
     }
 
@@ -130,20 +166,46 @@ impl LeafSession {
         }
     }
 
-    /// Applies the present terms of the ticket. Also returns the instance of this process.
-    async fn review(&mut self) -> Result<(TicketRecord, Welcome, u64), Denial> {
+    fn record_key(&self) -> Key {
+        key_of(
+            if self.token_grants.is_some() {
+                BROWSER
+            } else {
+                LEAF
+            },
+            self.id,
+        )
+    }
+
+    /// Applies the present terms, and returns the ticket of a device and the instance of this process.
+    async fn review(&mut self) -> Result<(Option<TicketRecord>, Welcome, u64), Denial> {
         let (me, ticket, key) = (
             self.hub.mesh.id(),
             self.ticket.to_string(),
-            key_of(LEAF, self.id),
+            self.record_key(),
         );
+        let token_grants = self.token_grants.clone();
         let found = self.hub.mesh.call(move |node, clock| {
-            node.lets_in(me).then_some(()).ok_or(Denial::Unavailable)?;
-            let ticket = TicketRecord::find(node, &ticket).filter(|it| it.allowance.is_some());
-            let ticket = ticket.ok_or(Denial::UnknownTicket)?;
+            let (grants, addresses, ticket) = if let Some(mut grants) = token_grants {
+                grants.retain(|it| fits_leaf(node, it));
+                keep_tombstones(node, &grants).or(Err(Denial::Unavailable))?;
+                (grants, Vec::new(), None)
+            } else {
+                node.lets_in(me).then_some(()).ok_or(Denial::Unavailable)?;
+                let ticket = TicketRecord::find(node, &ticket).filter(|it| it.allowance.is_some());
+                let ticket = ticket.ok_or(Denial::UnknownTicket)?;
+                (ticket.revocation < WITH_LEAVES)
+                    .then_some(())
+                    .ok_or(Denial::Revoked)?;
+                (
+                    ticket.grants.clone(),
+                    serving_addresses(node, me),
+                    Some(ticket),
+                )
+            };
             let welcome = Welcome {
-                grants: ticket.grants.clone(),
-                addresses: serving_addresses(node, me),
+                grants,
+                addresses,
                 wall_ms: clock.wall_ms,
                 has_majority: node.replication().reaches(&key, Level::Quorum)
                     && node.store_failure().is_none(),
@@ -151,13 +213,11 @@ impl LeafSession {
             Ok((ticket, welcome, node.meta().instance))
         });
         let (ticket, welcome, instance) = found.await.ok_or(Denial::Unavailable)??;
-        if ticket.revocation >= WITH_LEAVES {
-            return Err(Denial::Revoked);
-        }
-        let terms = blake3::hash(&encode(&(&ticket, &welcome.addresses)));
+        let terms = blake3::hash(&encode(&(&ticket, &welcome.grants, &welcome.addresses)));
         if self.welcomed.replace(terms) != Some(terms) {
             let before =
-                std::mem::replace(&mut self.prefixes, prefixes_of(&ticket.grants, self.id));
+                std::mem::replace(&mut self.prefixes, prefixes_of(&welcome.grants, self.id));
+            self.compared = None;
             for prefix in before.iter().filter(|it| !self.prefixes.contains(it)) {
                 self.hub.unsubscribe(prefix, self.number);
             }
@@ -185,6 +245,7 @@ impl LeafSession {
         if std::mem::take(&mut self.must_review) {
             return Box::pin(self.review()).await.map(drop);
         }
+        let cursors = self.compared.map(|_| self.hub.cursors(&self.prefixes));
         let (mut updates, has_lapsed) = std::mem::take(&mut *self.inbox.news.lock());
         let reported = updates.len();
         updates.retain(|key, _| self.may_read(key));
@@ -194,6 +255,11 @@ impl LeafSession {
         }
         self.updates.extend(updates.into_values());
         self.answers.extend(has_lapsed.then_some(ToLeaf::Lapsed));
+        self.answers.extend(
+            self.compared
+                .zip(cursors)
+                .map(|it| ToLeaf::Position(encode(&it))),
+        );
         Ok(())
     }
 
@@ -201,6 +267,8 @@ impl LeafSession {
         let (_, Welcome { has_majority, .. }, _) = self.review().await?;
         self.prefixes.iter().for_each(|it| self.hub.release(it));
         self.answers.push_back(ToLeaf::Heartbeat { has_majority });
+        // The position of a browser also moves with the changes of other prefixes.
+        self.compared.inspect(|_| self.inbox.arrived.notify_one());
         Ok(())
     }
 
@@ -210,12 +278,20 @@ impl LeafSession {
         let _turn = hub.turns.acquire().await;
         let answer = match message {
             ToMember::Upload(upload) => {
-                let (ticket, Welcome { wall_ms, .. }, instance) = self.review().await?;
+                let (
+                    ticket,
+                    Welcome {
+                        wall_ms, grants, ..
+                    },
+                    instance,
+                ) = self.review().await?;
                 let link = (hub.mesh.id(), instance, self.number);
                 let uploader = Uploader {
                     hub: &hub,
                     id: self.id,
-                    ticket,
+                    record: self.record_key(),
+                    grants,
+                    allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
                     wall_ms,
                     link,
                     upload,
@@ -223,6 +299,10 @@ impl LeafSession {
                 ToLeaf::Outcomes(uploader.run(self.ticket).await?)
             }
             ToMember::Compare(summary) => self.compare(&summary).await,
+            ToMember::Resume(position) => self
+                .resume(&position)
+                .await
+                .unwrap_or(ToLeaf::MoreSymbols(FIRST_SYMBOLS)),
             ToMember::Want(keys) if keys.len() <= WANTS_MAX => {
                 ToLeaf::Fetched(self.fetch_page(keys).await)
             }
@@ -251,7 +331,43 @@ impl LeafSession {
         self.prefixes.iter().any(|it| it.covers(key))
     }
 
+    /// Returns the position that a browser has after a comparison that begins now.
+    async fn position(&self) -> Option<(Comparison, FeedCursors)> {
+        self.token_grants.as_ref()?;
+        let (instance, wall_ms) = self
+            .hub
+            .mesh
+            .call(|node, clock| (node.meta().instance, clock.wall_ms))
+            .await?;
+        Some((
+            Comparison::new(instance, &self.prefixes, wall_ms),
+            self.hub.cursors(&self.prefixes),
+        ))
+    }
+
+    fn report_position(&mut self, position: Option<(Comparison, FeedCursors)>) {
+        self.compared = position.as_ref().map(|it| it.0);
+        self.answers
+            .extend(position.map(|it| ToLeaf::Position(encode(&it))));
+    }
+
+    async fn resume(&mut self, position: &[u8]) -> Option<ToLeaf> {
+        let (compared, since): (Comparison, FeedCursors) = decode(position)?;
+        let (_, cursors) = self
+            .position()
+            .await
+            .filter(|it| compared.replaces(&it.0))?;
+        self.updates
+            .extend(self.hub.updates_since(&self.prefixes, &since).await?);
+        self.report_position(Some((compared, cursors)));
+        Some(ToLeaf::Compared {
+            unknown: Vec::new(),
+            is_complete: true,
+        })
+    }
+
     async fn compare(&mut self, summary: &Summary) -> ToLeaf {
+        let position = self.position().await;
         let (mut versions, mut is_complete) = (BTreeMap::new(), true);
         for prefix in &self.prefixes {
             is_complete &= self.hub.versions(prefix, &mut versions).await;
@@ -263,6 +379,11 @@ impl LeafSession {
         self.prefixes.iter().for_each(|it| self.hub.release(it));
         self.updates
             .extend(unknown.iter().filter_map(|id| versions.get(id).cloned()));
+        // In the order of their keys, the updates are faster to store and to load.
+        self.updates
+            .make_contiguous()
+            .sort_by(|one, other| one.key.cmp(&other.key));
+        self.report_position(position.filter(|_| is_complete));
         unknown.retain(|id| {
             is_complete && !versions.contains_key(id) && !planted(NodeBug::LeafKeepsDeleted)
         });
@@ -329,16 +450,20 @@ impl LeafSession {
 
     /// Records the end of the contact, unless the leaf has a newer connection.
     pub async fn close(self) -> Option<()> {
-        let (hub, id, number) = (Arc::clone(&self.hub), self.id, self.number);
+        let (hub, key, number) = (Arc::clone(&self.hub), self.record_key(), self.number);
         drop(self);
         let _turn = hub.turns.acquire().await;
-        let (record, read) = hub.mesh.read_leaf(id).await.ok()?;
+        let (record, read) = hub.mesh.read_leaf(&key).await.ok()?;
         let mut record = record?;
         record
             .link
             .take_if(|it| (it.0, it.2) == (hub.mesh.id(), number))?;
         record.contact_ms = hub.mesh.call(|_, clock| clock.wall_ms).await?;
-        hub.mesh.write_leaf(id, &record, read).await.ok().map(drop)
+        hub.mesh
+            .write_leaf(&key, &record, read)
+            .await
+            .ok()
+            .map(drop)
     }
 }
 

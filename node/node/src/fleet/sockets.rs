@@ -43,6 +43,7 @@ pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
         return;
     };
     let (task, (hub, feeds)) = (mesh.running.background.begin(), LeafHub::new(mesh));
+    LeafHub::slot(mesh).get_or_init(|| Arc::downgrade(&hub));
     let (arriving, bytes) = (Semaphore::new(1_024), Semaphore::new(128 << 20));
     let server = Arc::new(LeafServer {
         hub,

@@ -132,16 +132,6 @@ impl TicketRecord {
     }
 
     fn check(&self, node: &Node) -> Result<(), &'static str> {
-        let fits_leaf = |grant: &Grant| {
-            let is_ordinary = |name: &str| {
-                !is_own(name) && !node.replication().policies().policy(name).is_strong()
-            };
-            matches!(grant.right, Right::Read | Right::Write)
-                && grant
-                    .within
-                    .as_ref()
-                    .is_some_and(|it| is_ordinary(&it.namespace))
-        };
         match self.allowance {
             _ if !(1..=USES_MAX).contains(&self.uses) => Err("a ticket can have 1 to 100,000 uses"),
             _ if self.grants.len() > TokenRecord::GRANTS_MAX
@@ -149,9 +139,13 @@ impl TicketRecord {
             {
                 Err("a ticket can have at most 32 rights, with 2,000 bytes together")
             }
-            Some(_) if self.grants.is_empty() || !self.grants.iter().all(fits_leaf) => Err(
-                "name the keys of a leaf, such as --write 'fleet/{id}/' --read config/. It can have neither all keys nor strong ones",
-            ),
+            Some(_)
+                if self.grants.is_empty() || !self.grants.iter().all(|it| fits_leaf(node, it)) =>
+            {
+                Err(
+                    "name the keys of a leaf, such as --write 'fleet/{id}/' --read config/. It can have neither all keys nor strong ones",
+                )
+            }
             Some(it) if it.changes_per_second == 0 || it.bytes_per_day == 0 => {
                 Err("the rate and the quota must be above 0")
             }
@@ -163,23 +157,8 @@ impl TicketRecord {
         if !node.lets_in(me) {
             return Err(InviteError::MayNotAdmit);
         }
-        // A leaf may repeat a change, or continue a sum, at any time after the deletion of its key.
-        let writable = self
-            .grants
-            .iter()
-            .filter(|it| self.allowance.is_some() && it.right == Right::Write);
-        for prefix in writable.flat_map(|it| &it.within) {
-            node.replication_mut()
-                .administer()
-                .recall_deleted(&prefix.namespace);
-            if !node
-                .replication()
-                .policies()
-                .policy(&prefix.namespace)
-                .recalls_deleted()
-            {
-                return Err(InviteError::Record(AddToken::Full));
-            }
+        if self.allowance.is_some() {
+            keep_tombstones(node, &self.grants).map_err(InviteError::Record)?;
         }
         let stored = StoredTicket {
             id: self.id.to_string(),
@@ -195,6 +174,37 @@ impl TicketRecord {
             .set_ticket(wall_ms, stored, ends_ms)
             .map_err(InviteError::Record)
     }
+}
+
+pub(super) fn fits_leaf(node: &Node, grant: &Grant) -> bool {
+    let is_ordinary =
+        |name: &str| !is_own(name) && !node.replication().policies().policy(name).is_strong();
+    matches!(grant.right, Right::Read | Right::Write)
+        && grant
+            .within
+            .as_ref()
+            .is_some_and(|it| is_ordinary(&it.namespace))
+}
+
+/// A leaf may repeat a change, or continue a sum, at any time after the deletion of its key.
+pub(super) fn keep_tombstones(node: &mut Node, grants: &[Grant]) -> Result<(), AddToken> {
+    let is_kept =
+        |node: &Node, name: &str| node.replication().policies().policy(name).recalls_deleted();
+    for prefix in grants
+        .iter()
+        .filter(|it| it.right == Right::Write)
+        .flat_map(|it| &it.within)
+    {
+        if !is_kept(node, &prefix.namespace) {
+            node.replication_mut()
+                .administer()
+                .recall_deleted(&prefix.namespace);
+            is_kept(node, &prefix.namespace)
+                .then_some(())
+                .ok_or(AddToken::Full)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the addresses of the administrators, or only of the servers if there are any.

@@ -7,22 +7,23 @@ use futures::future::join_all;
 use meshwork_base::admission::TicketId;
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
 use meshwork_leaf_core::{
-    CHANGES_MAX, Claim, Claims, Denial, LeafId, Outcome, Refusal, SentChange, Upload, may_write,
-    unseen_dots,
+    Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, Outcome, Refusal, SentChange, Upload,
+    may_write, unseen_dots,
 };
 use meshwork_membership::NodeId;
-use meshwork_sync::{EntryId, Key, Level, Work, WriteError};
+use meshwork_sync::{EntryId, Grant, Key, Level, Right, Work, WriteError};
 
 use super::feeds::LeafHub;
 use super::records::{LeafRecord, unavailable};
-use super::tickets::TicketRecord;
 use crate::mesh::{Options, RequestError};
 use crate::planted::{NodeBug, planted};
 
 pub(super) struct Uploader<'a> {
     pub(super) hub: &'a LeafHub,
     pub(super) id: LeafId,
-    pub(super) ticket: TicketRecord,
+    pub(super) record: Key,
+    pub(super) grants: Vec<Grant>,
+    pub(super) allowance: Allowance,
     pub(super) wall_ms: u64,
     pub(super) link: (NodeId, u64, u64),
     pub(super) upload: Upload,
@@ -41,6 +42,12 @@ impl Uploader<'_> {
                 .all(|it| it.first <= it.last && it.key.check().is_ok())
             && changes.is_sorted_by(|one, next| one.last < next.first);
         is_sound.then_some(()).ok_or(Denial::Malformed)?;
+        // A token for reading must not create records.
+        if self.grants.iter().all(|it| it.right != Right::Write)
+            && self.hub.mesh.read_leaf(&self.record).await?.0.is_none()
+        {
+            return Ok(vec![Outcome::Refused(Refusal::NotAllowed); changes.len()]);
+        }
         let (stop, level) = self.claim(ticket).await?;
         let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
         for change in self.upload.changes.iter().filter(|it| !it.delta.is_empty()) {
@@ -79,11 +86,8 @@ impl Uploader<'_> {
     /// Keeps the first changes, as far as their dots could be claimed. Returns the outcome of the
     /// next one, and the level of the claim.
     async fn claim(&mut self, ticket: TicketId) -> Result<(Option<Outcome>, Level), Denial> {
-        let (mesh, allowance) = (
-            &self.hub.mesh,
-            self.ticket.allowance.ok_or(Denial::UnknownTicket)?,
-        );
-        let (record, read) = mesh.read_leaf(self.id).await?;
+        let (mesh, allowance) = (&self.hub.mesh, self.allowance);
+        let (record, read) = mesh.read_leaf(&self.record).await?;
         let (ticket, contact_ms, link) = (*ticket.as_bytes(), self.wall_ms, Some(self.link));
         let mut record = LeafRecord {
             ticket,
@@ -119,9 +123,14 @@ impl Uploader<'_> {
         });
         record.waiting = waiting
             .saturating_sub(self.upload.changes.iter().filter(|it| !it.is_held).count() as u64);
-        let level = mesh.write_leaf(self.id, &record, read).await?;
+        let level = mesh.write_leaf(&self.record, &record, read).await?;
         // Of two clones that claim a dot at the same time, at least one sees the other.
-        let claims: Claims = mesh.read_leaf(self.id).await?.0.unwrap_or(record).claims;
+        let claims: Claims = mesh
+            .read_leaf(&self.record)
+            .await?
+            .0
+            .unwrap_or(record)
+            .claims;
         Ok((
             self.keep_until(|change| usable(claims.judge(writer, change)))
                 .or(stop),
@@ -147,7 +156,7 @@ impl Uploader<'_> {
     ) -> Result<Vec<(u64, Outcome)>, Denial> {
         let (mesh, mut merged, mut refusal) = (&self.hub.mesh, Object::new(), None);
         let mut object = self.read(key, Level::Any).await.unwrap_or_default();
-        if object.is_empty() && may_write(&self.ticket.grants, self.id, key) {
+        if object.is_empty() && may_write(&self.grants, self.id, key) {
             object = self.delete_if_expired(key).await.unwrap_or_default();
         }
         let (mut outcomes, mut repeated) = (Vec::new(), CausalContext::new());
@@ -240,7 +249,7 @@ impl Uploader<'_> {
         if object.version().has_writes_of(delta.version()) {
             return Ok(Ok(delta));
         }
-        if !may_write(&self.ticket.grants, self.id, key) {
+        if !may_write(&self.grants, self.id, key) {
             return Ok(Err(Refusal::NotAllowed));
         }
         let is_reused = object

@@ -1,6 +1,9 @@
 //! The place of the value behind a view.
 
-use meshwork_crdt::{ApplyOp, CausalContext, Draft, EditText, Kind, Object, Op, OrMap, Value};
+use meshwork_crdt::{
+    ApplyOp, CausalContext, Draft, EditText, Kind, MvRegister, Object, Op, OrMap, Value,
+};
+use meshwork_leaf_core::{record_versions, update_record};
 use meshwork_sync::{
     Expires, Found, InvalidKey, Key, PublishError, ReadError, WriteError, Written,
 };
@@ -141,6 +144,43 @@ impl ValueEntry {
     ) -> Result<Option<T>, ValueError> {
         let object = self.object().await?;
         Ok(self.value(&object, S::KIND)?.and_then(S::of).map(show))
+    }
+
+    /// Reads the values that `show` selects from a register, or else the versions of a record.
+    pub(super) async fn read_register(
+        &self,
+        show: impl FnOnce(&MvRegister<Vec<u8>>) -> Vec<Vec<u8>>,
+    ) -> Result<Vec<Vec<u8>>, ValueError> {
+        let object = self.object().await?;
+        let register = self.value(&object, Kind::Register)?.and_then(Stored::of);
+        let versions = record_versions(&object).filter(|_| self.path.is_empty());
+        Ok(versions.or_else(|| register.map(show)).unwrap_or_default())
+    }
+
+    pub(super) async fn update_record(&self, json: Vec<u8>) -> Result<(), ValueError> {
+        let (key, is_key) = (
+            self.key.as_ref().map_err(Clone::clone)?,
+            self.path.is_empty(),
+        );
+        let update = move |draft: &mut Draft<'_>| {
+            if is_key {
+                update_record(draft, &json)
+            } else {
+                Err(ApplyOp::NoRecord)
+            }
+        };
+        match self
+            .mesh
+            .change_until(key, update, self.expires, self.options)
+            .await
+        {
+            Ok(_) => Ok(()),
+            Err(ChangeError::Key(error)) => Err(error.into()),
+            Err(ChangeError::Refused(error)) => Err(error.into()),
+            Err(ChangeError::Unacknowledged { error, .. }) => {
+                Err(RequestError::Refused(error).into())
+            }
+        }
     }
 
     /// Returns the key, and the names of the map fields that lead to the value.

@@ -183,7 +183,8 @@ impl Mesh {
     ) -> Result<Undeleted, UndeleteError> {
         let version = self.find_version(key, wanted, options.timeout).await?;
         let object = version.object().ok_or(UndeleteError::Unwritable)?;
-        let mut ops = object.rewrite().ok_or(UndeleteError::Unwritable)?;
+        let mut ops =
+            meshwork_leaf_core::rewrite_merged(&object).ok_or(UndeleteError::Unwritable)?;
         let expires = expires_again(&object);
         let references = self.renew_references(key, &mut ops);
         let held = self.refer_at_quorum(key, &references, options).await?;

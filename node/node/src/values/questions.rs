@@ -108,10 +108,13 @@ impl Question {
             Self::Expect(path, expected) => {
                 let there = match value_at(draft.object(), path) {
                     None => None,
-                    Some(Value::Register(register)) => register.latest(),
+                    Some(Value::Register(_)) if path.is_empty() => {
+                        meshwork_leaf_core::shown_register(draft.object())
+                    }
+                    Some(Value::Register(register)) => register.latest().map(Into::into),
                     Some(other) => return Err(wrong_kind(other, Kind::Register).into()),
                 };
-                match there == expected.as_ref() {
+                match there.as_deref() == expected.as_deref() {
                     true => Ok(Answer::Done),
                     false => Err(UnansweredReason::NotAsExpected),
                 }

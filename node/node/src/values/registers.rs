@@ -49,8 +49,8 @@ impl Register {
     /// # Errors
     /// [`ValueError`] if the value cannot be read, or is not a register.
     pub async fn latest(&self) -> Result<Option<Vec<u8>>, ValueError> {
-        let latest = |register: &MvRegister<Vec<u8>>| register.latest().cloned();
-        Ok(self.0.read(latest).await?.flatten())
+        let latest = |register: &MvRegister<Vec<u8>>| Vec::from_iter(register.latest().cloned());
+        Ok(self.0.read_register(latest).await?.into_iter().next())
     }
 
     /// Returns all values that no later write has replaced.
@@ -64,7 +64,7 @@ impl Register {
             let values = register.siblings().map(|(_, _, value)| value.clone());
             values.collect()
         };
-        Ok(self.0.read(siblings).await?.unwrap_or_default())
+        self.0.read_register(siblings).await
     }
 
     /// Returns the latest value as text, or `None` if there is none.
@@ -89,6 +89,19 @@ impl Register {
         self.put(value).await
     }
 
+    /// Writes some fields of a record, which is a JSON object under a key of its own.
+    ///
+    /// Concurrent updates of different fields merge. After concurrent updates of one field,
+    /// [`siblings`](Self::siblings) returns the record with each of its values.
+    ///
+    /// # Errors
+    /// The same as for [`put_json`](Self::put_json), or a value is not a JSON object.
+    pub async fn update_json(&self, fields: &impl Serialize) -> Result<(), ValueError> {
+        self.0
+            .update_record(serde_json::to_vec(fields).map_err(ValueError::json)?)
+            .await
+    }
+
     /// Returns the latest value, deserialized from JSON, or `None` if there is none.
     ///
     /// ```
@@ -99,6 +112,10 @@ impl Register {
     /// let door = mesh.namespace("sensors")?.register("door");
     /// door.put_json(&(21.5, "open")).await?;
     /// assert_eq!(door.get_json().await?, Some((21.5, "open".to_owned())));
+    /// let roof = mesh.namespace("tasks")?.register("roof");
+    /// roof.update_json(&serde_json::json!({ "due": 5 })).await?;
+    /// roof.update_json(&serde_json::json!({ "done": true })).await?;
+    /// assert_eq!(roof.get_json().await?, Some(serde_json::json!({ "due": 5, "done": true })));
     /// # mesh.stop().await;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();

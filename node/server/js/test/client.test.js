@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { readFileSync, readdirSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { Meshwork, MeshworkError, bytesOf, fromJson, toJson } from '../meshwork.js';
 import { LIMIT, MemoryStorage, Network, TestNode, until } from './node.js';
@@ -26,7 +26,13 @@ test('JSON keeps long integers, and leaves strings and fractions alone', () => {
 test('the node serves the client without a token', LIMIT, async () => {
   const response = await fetch(`${node.url}/meshwork.js`);
   assert.match(response.headers.get('Content-Type'), /^text\/javascript/);
-  assert.ok(await response.text() === readFileSync(new URL('../meshwork.js', import.meta.url), 'utf8'), 'the program has another client');
+  const served = await response.text();
+  const module = await import(`data:text/javascript;base64,${Buffer.from(served).toString('base64')}`);
+  assert.deepEqual(Object.keys(module), Object.keys(await import('../meshwork.js')));
+  for (const name of readdirSync(new URL('../src', import.meta.url)).filter(name => name !== 'meshwork-wasm.js')) {
+    const source = readFileSync(new URL(`../src/${name}`, import.meta.url), 'utf8');
+    assert.ok(served.includes(source.replace(/^import .*\n|^export /gm, '').trim()), `the program has another ${name}`);
+  }
 });
 
 test('keys hold text, bytes, JSON and long integers', LIMIT, async t => {

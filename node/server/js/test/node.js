@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -70,6 +70,31 @@ export class Network {
   }
 }
 
+/** A TCP proxy in front of a node, which can be cut and counts the bytes of its client. */
+export async function cable(test, node) {
+  const sockets = new Set();
+  const server = createServer({ noDelay: true }, near => {
+    if (link.isCut) return near.destroy();
+    const far = connect({ port: new URL(node.url).port, host: '127.0.0.1', noDelay: true });
+    for (const [from, to] of [[near, far], [far, near]]) {
+      sockets.add(from.on('error', () => {}).on('close', () => to.end()));
+      from.on('data', data => { link.bytes += data.length; }).pipe(to);
+    }
+  }).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const link = {
+    url: `http://127.0.0.1:${server.address().port}`,
+    bytes: 0,
+    isCut: false,
+    cut() {
+      link.isCut = true;
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+  test.after(() => link.cut(server.close()));
+  return link;
+}
+
 /** Starts an nginx that has only its paths and `proxy_pass` set, and returns its address. */
 async function startNginx(upstream) {
   const folder = mkdtempSync(join(tmpdir(), 'meshwork-nginx-'));
@@ -92,26 +117,39 @@ async function startNginx(upstream) {
   return `http://${address}`;
 }
 
-/** The only node of a new mesh. */
+/** A node of a new mesh. */
 export class TestNode {
   folder = mkdtempSync(join(tmpdir(), 'meshwork-js-'));
   #environment = { ...process.env, MESHWORK_DIR: this.folder };
   #process;
   #direct;
 
-  static async start(...options) {
+  static start(...options) {
+    return TestNode.#create(['init', '--mesh', 'home', '--name', 'one', '--voter'], options);
+  }
+
+  /** Starts another node of the same mesh. */
+  async join(name) {
+    return TestNode.#create(['join', await this.run('invite'), '--name', name], this.options, this.token);
+  }
+
+  /** Runs a command of the program, and returns its output. */
+  async run(...words) {
+    return (await promisify(execFile)(PROGRAM, words, { env: this.#environment })).stdout.trim();
+  }
+
+  static async #create(command, options, token) {
     const node = Object.assign(new TestNode(), { options });
     process.once('exit', () => {
       node.#process?.kill('SIGKILL');
       rmSync(node.folder, { recursive: true, force: true, maxRetries: 5 });
     });
-    const init = ['init', '--mesh', 'home', '--name', 'one', '--voter', '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'];
-    await promisify(execFile)(PROGRAM, init, { env: node.#environment });
+    await node.run(...command, '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0');
     const settings = join(node.folder, 'settings.toml');
     const others = readFileSync(settings, 'utf8').replace(/^(nearby|port_mapping) =.*$/gm, '');
     writeFileSync(settings, `nearby = false\nport_mapping = false\n${others}`);
     await node.up();
-    node.token = await node.admin(admin => admin.call('POST', 'tokens', { name: 'tests', admin: true, valid_ms: null })).then(made => made.token);
+    node.token = token ?? await node.admin(admin => admin.call('POST', 'tokens', { name: 'tests', admin: true, valid_ms: null })).then(made => made.token);
     return node;
   }
 

@@ -18,6 +18,13 @@ mesh.liveKeys<Note>('notes/', { json: true }).subscribe(({ entries }) => entries
 mesh.liveQuery<Note>('notes', 'SELECT title FROM notes').subscribe(({ rows, state }) => state === 'open' && rows[0]?.title);
 const cursor: string = mesh.watch('notes/', event => event.type === 'changed' && event.key).cursor;
 
+const replica = await Meshwork.open({ url: ['http://localhost:7119'], token: signIn.token, keep: ['notes/'] });
+const notes = replica.collection<Note>('notes/');
+await notes.update((await notes.add({ title: 'tea' })).id, { title: undefined }).saved;
+notes.live({ where: ({ title }) => title.length, orderBy: 'title' }).subscribe(all => all.map(({ id }) => notes.conflicts(id).title));
+
+// @ts-expect-error: a note has no such field.
+notes.update('a', { done: true });
 // @ts-expect-error: an object needs `putJson`.
 mesh.put('notes/a', { title: 'tea' });
 // @ts-expect-error: there is no such consistency level.

@@ -76,9 +76,7 @@ pub(super) async fn apply_list(
             (answer, written, None)
         }
         Err(ChangeError::Unacknowledged { answer, error }) => (answer, None, Some(error.into())),
-        Err(ChangeError::Refused(error)) => return Err(error.into()),
-        Err(ChangeError::Key(error)) => return Err(error.into()),
-        Err(_) => unreachable!("the layers have the same version"),
+        Err(error) => return Err(change_failure(error)),
     };
     let answers = answer.map_err(refused)?.into_iter().map(ShownAnswer);
     let list = OperationAnswers {
@@ -86,6 +84,15 @@ pub(super) async fn apply_list(
         answers: answers.collect(),
     };
     Ok((list, failure))
+}
+
+pub(super) fn change_failure<T>(error: ChangeError<T>) -> DoorFailure {
+    match error {
+        ChangeError::Unacknowledged { error, .. } => error.into(),
+        ChangeError::Refused(error) => error.into(),
+        ChangeError::Key(error) => error.into(),
+        _ => unreachable!("the layers have the same version"),
+    }
 }
 
 /// Returns a failure that names the refused operation.

@@ -46,8 +46,15 @@ const PAGE: &str = concat!(
     include_str!("dashboard/start.js"),
     "</script>\n</body>\n</html>\n",
 );
-/// The JavaScript client, which is also the package `meshwork` for npm.
-const CLIENT: &str = include_str!("../../js/meshwork.js");
+macro_rules! modules {
+    ($($name:literal)+) => { concat!($(include_str!(concat!("../../js/src/", $name, ".js"))),+) };
+}
+/// The modules of the JavaScript client, each after those that it imports.
+const MODULES: &str = modules!(
+    "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
+    "live-keys" "automerge" "core" "log" "socket" "local-changes" "engine" "collection" "replica"
+    "client" "sign-in"
+);
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
@@ -70,7 +77,21 @@ pub(super) async fn page() -> Response {
     (headers, PAGE).into_response()
 }
 
+/// Serves the JavaScript client as one module, which applications can copy as one file.
 pub(super) async fn client() -> Response {
+    let own = MODULES.lines().filter(|it| !it.starts_with("import "));
+    let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
+    let exports = include_str!("../../js/meshwork.js")
+        .lines()
+        .filter_map(|it| it.split(" from './").next());
+    script(Vec::from_iter(exports.chain(own)).join("\n"))
+}
+
+pub(super) async fn wasm() -> Response {
+    script(include_str!("../../js/src/meshwork-wasm.js"))
+}
+
+fn script(text: impl IntoResponse) -> Response {
     let headers: [(HeaderName, HeaderValue); 2] = [
         (
             header::CONTENT_TYPE,
@@ -78,7 +99,7 @@ pub(super) async fn client() -> Response {
         ),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
-    (headers, CLIENT).into_response()
+    (headers, text).into_response()
 }
 
 pub(super) async fn link(door: Door, headers: HeaderMap) -> JsonResult<DashboardLink> {

@@ -1,13 +1,14 @@
 //! `/v1/keys`: values of every kind.
 
 use axum::response::{IntoResponse, Response};
-use meshwork_crdt::{Kind, Op};
+use meshwork_crdt::{ApplyOp, Draft, Kind, Op};
+use meshwork_leaf_core::{json_fields, shown_register, update_record};
 use meshwork_node::internals::strong::revision_of;
 use meshwork_node::internals::values::{Question, ValueReader, is_slow, shown_key};
 use meshwork_sync::Written;
 
 use super::answer::{found_bytes, json};
-use super::changes::{Asked, answer_list};
+use super::changes::{Asked, answer_list, change_failure};
 use super::request::KeyRequest;
 use super::watch::whole;
 use super::{DoorFailure, Json, JsonResult, Parsed, Whole};
@@ -17,7 +18,7 @@ pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
     let found = asked.read_present().await?;
     let object = &found.object;
     if asked.raw {
-        let register = object.as_register().and_then(|register| register.latest());
+        let register = shown_register(object);
         let value = register.ok_or_else(|| {
             let kind = object.kinds().next().unwrap_or(Kind::Register);
             let message = format!(
@@ -25,7 +26,7 @@ pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
             );
             DoorFailure::conflict("wrong_kind", message)
         })?;
-        return Ok(found_bytes(&found, value.clone()));
+        return Ok(found_bytes(&found, value.into_owned()));
     }
     let slow = asked.taken.is_any() || object.kinds().any(is_slow);
     let (key, mesh) = (whole(&asked.key), asked.mesh.clone());
@@ -38,11 +39,54 @@ pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
 }
 
 pub(super) async fn put(asked: KeyRequest, Whole(value): Whole) -> JsonResult<Acknowledged> {
-    acknowledge(&asked, Op::Put(value)).await
+    replace(&asked, Op::Put(value)).await
 }
 
 pub(super) async fn delete(asked: KeyRequest) -> JsonResult<Acknowledged> {
-    acknowledge(&asked, Op::Delete).await
+    replace(&asked, Op::Delete).await
+}
+
+/// Writes or deletes a register, and keeps the values that the client says it has not seen.
+async fn replace(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
+    let is_strong = async || {
+        asked
+            .mesh
+            .policy(asked.key.namespace())
+            .await
+            .is_some_and(|it| it.is_strong())
+    };
+    match &asked.seen {
+        Some(seen) if !is_strong().await => {
+            let seen = seen.clone();
+            Box::pin(acknowledge_change(asked, move |draft| {
+                seen.replace(draft, &op)
+            }))
+            .await
+        }
+        Some(_) | None => acknowledge(asked, op).await,
+    }
+}
+
+pub(super) async fn update(asked: KeyRequest, Whole(fields): Whole) -> JsonResult<Acknowledged> {
+    json_fields(&fields).ok_or_else(|| {
+        DoorFailure::bad(
+            "bad_json",
+            "the body must be a JSON object with the fields to write",
+        )
+    })?;
+    acknowledge_change(&asked, move |draft| update_record(draft, &fields)).await
+}
+
+async fn acknowledge_change(
+    asked: &KeyRequest,
+    change: impl Fn(&mut Draft<'_>) -> Result<(), ApplyOp> + Send + Sync + 'static,
+) -> JsonResult<Acknowledged> {
+    let written = asked.change(change).await?.map_err(change_failure)?.written;
+    let acknowledged = written.map_or(0, |it| it.acknowledged);
+    Ok(Json(Acknowledged {
+        acknowledged,
+        ..Acknowledged::default()
+    }))
 }
 
 pub(super) async fn change(

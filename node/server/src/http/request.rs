@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::answer::taken_by;
+use super::seen_values::SeenValues;
 use super::session::SessionMesh;
 use super::{Door, DoorFailure, routes};
 use crate::failure::FailureClass;
@@ -41,6 +42,7 @@ pub(super) struct KeyRequest {
     pub(super) part: Part,
     /// The path of a field in a document.
     pub(super) path: Option<String>,
+    pub(super) seen: Option<SeenValues>,
     /// The memory that the request has reserved for large bodies and answers.
     pub(super) taken: Taken,
     /// The handle on the node, which carries the client's session if there is one.
@@ -157,6 +159,9 @@ pub(super) struct KeyQuery {
     /// The path of a field as a JSON Pointer, such as `/items/0/title`. The answer then has only its
     /// `value`.
     path: Option<String>,
+    /// The time of the change in milliseconds since 1970, and the hashes (FNV-1a, 32 bits) of the
+    /// values that its author has seen, with dots between them. Other values of a register stay.
+    seen: Option<String>,
 }
 
 /// Returns the consistency level and time limit that a client requests.
@@ -188,10 +193,15 @@ impl FromRequestParts<Door> for KeyRequest {
         let field = wishes
             .path
             .take_if(|_| is_document && parts.method.is_safe());
+        let replaces = || {
+            path.starts_with("/v1/keys/") && matches!(parts.method, Method::PUT | Method::DELETE)
+        };
+        let seen = wishes.seen.take_if(|_| replaces());
         let key = key_of(path)?;
         Ok(Self {
             part,
             path: field,
+            seen: seen.as_deref().map(SeenValues::parse).transpose()?,
             ..KeylessRequest::of(&wishes, parts, mesh)?.into_request(key)
         })
     }
@@ -208,6 +218,12 @@ impl FromRequestParts<Door> for KeylessRequest {
 
 impl KeylessRequest {
     fn of(wishes: &KeyQuery, parts: &Parts, mesh: Mesh) -> Result<Self, DoorFailure> {
+        if wishes.seen.is_some() {
+            return Err(DoorFailure::bad(
+                "bad_query",
+                "use `seen` with PUT or DELETE /v1/keys/KEY",
+            ));
+        }
         if wishes.path.is_some() {
             let message = "`path` selects a field of a document: use it with GET /v1/docs/KEY";
             return Err(DoorFailure::bad("bad_query", message));
@@ -232,6 +248,7 @@ impl KeylessRequest {
             raw: self.raw,
             part: Part::Whole,
             path: None,
+            seen: None,
             taken: self.taken,
             mesh: self.mesh,
         }

@@ -9,34 +9,46 @@ use hyper_util::rt::TokioIo;
 use meshwork_node::internals::access::Access;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::{Door, DoorFailure};
 use crate::automerge::{self, NAMESPACE};
 
 /// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents of another namespace.
-pub(super) async fn automerge(door: Door, mut request: Request) -> Result<Response, DoorFailure> {
+pub(super) async fn automerge(door: Door, request: Request) -> Result<Response, DoorFailure> {
+    let namespace = request.uri().path().strip_prefix("/automerge/");
+    let namespace = namespace
+        .filter(|name| !name.is_empty())
+        .unwrap_or(NAMESPACE)
+        .to_owned();
+    let documents = Arc::clone(&door.documents);
+    let serve = move |socket, access| automerge::serve(documents, socket, access, namespace);
+    upgrade(&door, request, automerge::bounds(), serve).await
+}
+
+pub(super) type ClientSocket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
+
+/// Accepts a WebSocket, and serves it in a task of its own.
+pub(super) async fn upgrade<F: Future<Output = ()> + Send>(
+    door: &Door,
+    mut request: Request,
+    bounds: WebSocketConfig,
+    serve: impl FnOnce(ClientSocket, Access) -> F + Send + 'static,
+) -> Result<Response, DoorFailure> {
     let accept = accept(request.version(), request.headers())?;
-    let path = request.uri().path();
-    let namespace = path
-        .strip_prefix("/automerge/")
-        .filter(|name| !name.is_empty());
-    let namespace = namespace.unwrap_or(NAMESPACE).to_owned();
     let access = request.extensions_mut().remove::<Access>();
     let access = access.unwrap_or_else(|| Access::Nobody("the request has no token".into()));
     let place = Arc::clone(&door.limits().sockets).try_acquire_owned();
     let place = place.map_err(|_full| DoorFailure::busy("too many sockets are open"))?;
     let upgraded = hyper::upgrade::on(&mut request);
-    let documents = Arc::clone(&door.documents);
     let open = door.clients.open(&access);
     let begun = door.tasks.begin(async move {
         match upgraded.await {
             Ok(stream) => {
-                let bounds = Some(automerge::bounds());
                 let stream = TokioIo::new(stream);
-                let socket = WebSocketStream::from_raw_socket(stream, Role::Server, bounds).await;
-                let serving = automerge::serve(documents, socket, access, namespace);
-                Box::pin(serving).await;
+                let socket =
+                    WebSocketStream::from_raw_socket(stream, Role::Server, Some(bounds)).await;
+                Box::pin(serve(socket, access)).await;
             }
             Err(error) => tracing::debug!(%error, "a socket was not opened"),
         }
@@ -71,7 +83,7 @@ fn accept(version: Version, headers: &HeaderMap) -> Result<HeaderValue, DoorFail
     key.filter(|_| is_asked)
         .and_then(|key| HeaderValue::from_str(&derive_accept_key(key.as_bytes())).ok())
         .ok_or_else(|| {
-            let message = "this path is for clients of automerge-repo: open it as a WebSocket";
+            let message = "open this path as a WebSocket; a proxy has to pass the header Upgrade";
             DoorFailure::bad("no_websocket", message)
         })
 }

@@ -8,6 +8,7 @@ use data_encoding::BASE64;
 use meshwork_crdt::{
     ActorSeed, CausalContext, Dot, Hlc, Kind, Merges, Object, OrMap, ReplicaId, Text, Value,
 };
+use meshwork_leaf_core::record_versions;
 use meshwork_sync::Found;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
@@ -36,9 +37,10 @@ pub fn shown_values<'a>(object: &'a Object, reader: ValueReader<'a>) -> Vec<Show
     let show = |value| ShownValue {
         value,
         version: object.version(),
+        record: Some(object),
         reader,
     };
-    object.values().map(show).collect()
+    object.shown_values().map(show).collect()
 }
 
 /// Whether it can take long to show a value of this kind, because a document is built, a list is
@@ -87,6 +89,8 @@ pub struct ShownValue<'a> {
     value: &'a Value,
     /// The version of the object that contains the value.
     version: &'a CausalContext,
+    /// That object, unless the value is a field of a map.
+    record: Option<&'a Object>,
     reader: ValueReader<'a>,
 }
 
@@ -130,6 +134,14 @@ impl<'a> ShownValue<'a> {
             Value::Max(max) => number(max.value()),
             Value::Min(min) => number(min.value()),
             Value::Expiry(expiry) => number(expiry.latest_ms()),
+            Value::Register(_) if let Some(versions) = self.record.and_then(record_versions) => {
+                shown.siblings = versions.into_iter().map(|it| Bytes(it.into())).collect();
+                shown
+                    .siblings
+                    .first()
+                    .cloned()
+                    .map_or(Content::Null, Content::Data)
+            }
             Value::Register(register) => {
                 shown.siblings = list(register.siblings().map(|(_, _, value)| value));
                 if shown.siblings.len() > 1 {
@@ -189,7 +201,11 @@ impl<'a> ShownValue<'a> {
                 Ok(name) => text.entry(name.into()),
                 Err(_) => other.entry(BASE64.encode(name).into()),
             };
-            field.or_default().0.push(Self { value, ..*self });
+            field.or_default().0.push(Self {
+                value,
+                record: None,
+                ..*self
+            });
         }
         (text, other)
     }

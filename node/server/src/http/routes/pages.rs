@@ -2,7 +2,7 @@
 //! for applications has them.
 
 use super::super::needs::RouteRight::{AnyToken, Checked};
-use super::super::{dashboard, sockets, webdav};
+use super::super::{dashboard, replicas, sockets, webdav};
 #[cfg(test)]
 use super::About;
 use super::routes;
@@ -13,6 +13,12 @@ routes! {
 
     /// Load the JavaScript client
     GET "/meshwork.js" => dashboard::client, Page, AnyToken, About::default();
+
+    /// Load the WebAssembly of the JavaScript client
+    GET "/meshwork-wasm.js" => dashboard::wasm, Page, AnyToken, About::default();
+
+    /// Sync a replica of the JavaScript client
+    GET "/replica" => replicas::open, Socket, AnyToken, About::default();
 
     /// Open the documents of clients of automerge-repo
     GET "/automerge" => sockets::automerge, Socket, AnyToken, About::default();

@@ -1,0 +1,68 @@
+import { Meshwork } from './meshwork.js';
+
+const $ = selector => document.querySelector(selector);
+const button = (textContent, onclick) => Object.assign(document.createElement('button'), { textContent, onclick });
+const say = text => { $('[role=status]').textContent = text; };
+
+navigator.serviceWorker?.register('worker.js');
+
+async function start({ token, nodes }) {
+  const mesh = await Meshwork.open({ url: nodes.split(/[ ,]+/), token, keep: ['lists/shopping/'] });
+  localStorage.shopping = JSON.stringify({ token, nodes });
+  const items = mesh.collection('lists/shopping/');
+  [$('main').hidden, $('#sign-in').hidden] = [false, true];
+
+  $('#add').onsubmit = event => {
+    event.preventDefault();
+    items.add({ title: new FormData(event.target).get('title'), done: false });
+    event.target.reset();
+  };
+  $('#sign-out').onclick = async () => {
+    const discard = mesh.current.changes.length > 0;
+    if (discard && !confirm('Some changes are only on this device. Discard them?')) return;
+    await mesh.signOut({ discard });
+  };
+  items.live().subscribe(all => showItems(items, all));
+  mesh.subscribe(showState);
+}
+
+function showItems(items, all) {
+  const rows = new Map([...$('#items').children].map(row => [row.dataset.id, row]));
+  let before;
+  for (const { id, title, done } of all) {
+    const row = rows.get(id) ?? $('template').content.firstElementChild.cloneNode(true);
+    const [box, text, choices, state, remove] = row.children;
+    // Rows stay in place, so that an input keeps its focus and its text.
+    if (!rows.delete(id)) $('#items').insertBefore(row, before ? before.nextSibling : $('#items').firstChild);
+    if (text.value === text.defaultValue) text.value = title;
+    [before, row.dataset.id, box.checked, text.defaultValue] = [row, id, done, title];
+    box.onchange = () => items.update(id, { done: box.checked });
+    text.onchange = () => items.update(id, { title: text.value });
+    remove.onclick = () => items.delete(id);
+    choices.replaceChildren(...(items.conflicts(id).title ?? []).map(title => button(`Keep “${title}”`, () => items.update(id, { title }))));
+    state.textContent = { stored: 'on this device', saved: '', refused: 'refused' }[items.stateOf(id)];
+  }
+  for (const row of rows.values()) row.remove();
+}
+
+function showState({ connection, error, upToDate, changes, storageError }) {
+  if (error?.code === 'signed_out') {
+    delete localStorage.shopping;
+    location.reload();
+  }
+  const waiting = changes.filter(({ state }) => state === 'stored').length;
+  const problem = storageError ?? (connection === 'offline' ? undefined : error);
+  say(problem?.message ?? (upToDate && !waiting ? 'Up to date' : `${connection === 'offline' ? 'Offline' : 'Syncing'}; changes to send: ${waiting}`));
+  $('#refused').replaceChildren(...changes.filter(({ state }) => state === 'refused').map(change => {
+    const row = document.createElement('li');
+    row.append(`Not saved: ${change.error.message}`, button('Retry', () => change.retry()), button('Discard', () => change.dismiss()));
+    return row;
+  }));
+}
+
+$('#sign-in').onsubmit = event => {
+  event.preventDefault();
+  start(Object.fromEntries(new FormData(event.target))).catch(error => say(error.message));
+};
+if (localStorage.shopping) start(JSON.parse(localStorage.shopping)).catch(error => say(error.message));
+else $('#sign-in').hidden = false;

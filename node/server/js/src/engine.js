@@ -1,0 +1,476 @@
+// Drives the core of one tab: its log, its socket and its live lists. One step runs at a time.
+//
+// A local change is stored before the core applies it. The records of the sync are applied first,
+// and then stored; if they are lost, the tab only repeats a part of its sync.
+
+import { Core, compileCore, listedIn, randomBytes, recordOf } from './core.js';
+import { randomId, textOf, toJson } from './data.js';
+import { MeshworkError, asFailure } from './errors.js';
+import { LocalChanges } from './local-changes.js';
+import { Log, erased } from './log.js';
+import { ReplicaSocket, subjectOf } from './socket.js';
+/** @import { LiveList } from './collection.js' */
+/** @import { Listed } from './core.js' */
+/** @import { ChangeContent, LocalChange } from './local-changes.js' */
+/** @import { LogEntry, LogFacts } from './log.js' */
+/** @import { ReplicaState } from './replica.js' */
+/** @import { Store } from './store.js' */
+/** @import { Transport } from './transport.js' */
+/** @import { Data } from './types.js' */
+
+/** The changes that share a transaction. */
+const WRITES_AT_ONCE = 256;
+/** The time after which a step lets the page render. */
+const STEP_MS = 40;
+
+export class Engine {
+  core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
+  changes = new LocalChanges(this);
+  /** @type {Set<LiveList<any>>} */
+  lists = new Set();
+  /** @type {LogFacts} */
+  facts = { store: '', keep: [], hasSynced: false };
+  /** Grows whenever a list without subscribers may be outdated. */
+  revision = 0;
+  /** @type {MeshworkError | undefined} */
+  ended;
+  /** @type {Promise<unknown>} */
+  #steps = Promise.resolve();
+  /** @type {{ change: LocalChange, replaces: LocalChange | undefined }[]} */
+  #writes = [];
+  /** @type {Uint8Array[]} */
+  #inbox = [];
+  #unsaved = { records: /** @type {Uint8Array[]} */ ([]), commutes: true, needsSnapshot: false };
+  #due = { sync: false, read: false };
+  /** When the next attempts to store the records of the sync, and a snapshot, are due after a failure. */
+  #retryAt = { records: 0, snapshot: 0 };
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #timer;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #compaction;
+
+  /**
+   * @param {Store<ReplicaState>} state
+   * @param {Transport} transport
+   * @param {string[]} urls
+   * @param {string} name
+   */
+  constructor(state, transport, urls, name) {
+    this.state = state;
+    this.log = new Log(browserApi('indexedDB'), name, error => error ? this.end(error) : this.#catchUpSoon());
+    this.tabs = this.log.factory && globalThis.BroadcastChannel && Object.assign(new BroadcastChannel(name), { onmessage: () => this.#catchUpSoon() });
+    this.socket = new ReplicaSocket(transport, urls, {
+      hello: token => this.step(() => this.#hello(token)),
+      receive: message => {
+        this.#inbox.push(message);
+        this.syncSoon();
+      },
+      show: (connection, error) => {
+        if (this.ended) return;
+        if (connection !== 'online') {
+          this.#inbox = [];
+          this.core.call('disconnected');
+        }
+        state.update({ connection, error, upToDate: false });
+      },
+    });
+    // A frozen tab may have missed messages of the others.
+    for (const event of ['resume', 'visibilitychange']) {
+      globalThis.document?.addEventListener(event, () => (this.#catchUpSoon(), transport.wake()), { signal: transport.closing.signal });
+    }
+  }
+
+  /**
+   * Runs a function after all earlier steps.
+   * @template T
+   * @param {() => T | Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  step(work) {
+    const result = this.#steps.then(() => {
+      if (this.ended) throw this.ended;
+      return work();
+    });
+    this.#steps = result.catch(error => this.#endIfFatal(error));
+    return result;
+  }
+
+  /** @param {any} error */
+  #endIfFatal(error) {
+    if (error instanceof WebAssembly.RuntimeError) this.end(new MeshworkError('client', `The replica has failed (${error}): reload the page.`));
+    if (['outdated', 'signed_out', 'other_user'].includes(error?.code)) this.end(error);
+  }
+
+  /** @param {string[]} keep */
+  async start(keep) {
+    const [entries] = await Promise.all([this.log.read({ all: true }).catch(error => {
+      // Some browsers forbid IndexedDB in private windows and in frames. Any other failure may hide stored changes.
+      if (!['SecurityError', 'InvalidStateError'].includes(error.cause?.name) && !/denied/.test(error.message)) throw error;
+      this.log.factory = undefined;
+    }), compileCore()]);
+    if (entries?.length && entries[0]?.start !== 'erased') {
+      await this.#load(entries);
+    } else {
+      this.core = await Core.open([]);
+      this.core.call('create', {}, [randomBytes(32)]);
+      this.core.call('unsaved');
+      const facts = { ...this.facts, store: randomId(), afterSignOut: Boolean(entries?.length) };
+      if (!await this.#append([this.core.call('snapshot').bytes], { facts, start: 'rewritten' })) return void await this.start(keep);
+    }
+    await this.keep(before => [...before, ...keep]);
+    this.socket.run();
+  }
+
+  /** @param {(before: string[]) => string[]} change */
+  async keep(change) {
+    await this.#commit(() => {
+      const all = [...new Set(change(this.facts.keep))].sort();
+      const keep = all.filter(inner => !all.some(outer => outer !== inner && inner.startsWith(outer)));
+      if (keep.length > 64) throw new MeshworkError('too_large', 'A replica keeps at most 64 prefixes: use shorter ones, or `forget` some.');
+      if (toJson(keep) === toJson(this.facts.keep)) return undefined;
+      const added = keep.filter(prefix => !this.facts.keep.includes(prefix));
+      const facts = { ...this.facts, keep, hasSynced: this.facts.hasSynced && !added.length };
+      return { records: [this.core.call('keep', { keep, added }).bytes], facts };
+    });
+    this.#publish();
+  }
+
+  /** @param {string} token */
+  async #hello(token) {
+    const subject = subjectOf(token);
+    if (subject && !this.facts.subject) await this.#commit(() => ({ records: [], facts: { ...this.facts, subject: this.facts.subject ?? subject } }));
+    if (subject && subject !== this.facts.subject) throw new MeshworkError('other_user', 'Another user has signed in: open the replica again.');
+    return { secret: [...this.core.call('secret').bytes], keep: this.facts.keep };
+  }
+
+  // ---- The log ----
+
+  /** @param {LogFacts} facts */
+  #adopt(facts) {
+    if (this.facts.store && facts.store !== this.facts.store) throw erased();
+    if (toJson(facts.keep) !== toJson(this.facts.keep)) this.socket.end();
+    this.facts = facts;
+  }
+
+  /** @param {LogEntry[]} entries */
+  async #load(entries) {
+    this.#adopt(entries.at(-1)?.facts ?? this.facts);
+    this.core = await Core.open(entries.flatMap(({ records }) => records));
+    this.#unsaved = { records: [], commutes: true, needsSnapshot: false };
+    this.socket.end();
+    for (const list of this.lists) list.needsListing = true;
+  }
+
+  #catchUpSoon() {
+    this.#due.read = true;
+    this.syncSoon();
+  }
+
+  /** Applies the entries of other tabs. */
+  async #catchUp() {
+    this.#due.read = false;
+    const entries = await this.log.read();
+    await this.#apply(entries).catch(error => {
+      // The log counts the entries as read, so this core must not append to it.
+      this.end(asFailure(error));
+      throw error;
+    });
+  }
+
+  /** @param {LogEntry[] | undefined} entries */
+  async #apply(entries) {
+    if (entries?.length && !entries[0]?.start && (!this.#unsaved.commutes || this.#unsaved.needsSnapshot)) entries = await this.log.read({ all: true });
+    if (!entries) {
+      // This tab has the only copy of the unsent changes now.
+      this.#unsaved.needsSnapshot = true;
+      this.state.update({ evicted: true });
+    } else if (entries[0] && (entries[0].facts.store === this.facts.store ? this.log.isBehind : !entries[0].facts.afterSignOut)) {
+      // The new log lacks changes of this tab, which sends them from memory.
+      this.log.factory = undefined;
+      this.state.update({ evicted: true, storage: 'memory' });
+    } else if (entries[0]?.start) {
+      await this.#load(entries);
+    } else {
+      for (const { facts, records } of entries) {
+        this.#adopt(facts);
+        this.core.call('stored', {}, records);
+      }
+    }
+  }
+
+  /**
+   * @param {Uint8Array[]} records
+   * @param {{ facts?: LogFacts | undefined, start?: LogEntry['start'], durability?: IDBTransactionDurability }} options
+   */
+  async #append(records, { facts = this.facts, start, durability = 'strict' }) {
+    if (!await this.log.append({ records, facts, start }, durability)) return false;
+    if (!this.ended) this.tabs?.postMessage(0);
+    if (start !== 'erased') this.#adopt(facts);
+    return true;
+  }
+
+  /**
+   * Stores and then applies the records of `prepare`, behind those of the sync. If another tab has
+   * come first, `prepare` runs again.
+   * @param {() => { records: Uint8Array[], facts?: LogFacts } | undefined} prepare
+   */
+  async #commit(prepare) {
+    for (let failures = 0; ; await this.#catchUp()) {
+      if (this.ended) throw this.ended;
+      const own = prepare();
+      const { records, needsSnapshot } = this.#collect();
+      if (!own && !records.length && !needsSnapshot) return;
+      const all = [...needsSnapshot ? [this.core.call('snapshot').bytes] : records, ...own?.records ?? []];
+      try {
+        const durability = own?.records.length || needsSnapshot ? 'strict' : 'relaxed';
+        if (!await this.#append(all, { facts: own?.facts, start: needsSnapshot ? 'rewritten' : undefined, durability })) continue;
+      } catch (error) {
+        if (asFailure(error).code === 'storage' && (failures += 1) < 3) continue;
+        this.state.update({ storageError: asFailure(error) });
+        throw error;
+      }
+      this.#unsaved = { records: [], commutes: true, needsSnapshot: false };
+      if (own) this.core.call('stored', {}, own.records);
+      if (this.state.current.storageError) this.state.update({ storageError: undefined });
+      return;
+    }
+  }
+
+  #collect() {
+    const { answer, bytes } = this.core.call('unsaved');
+    if (bytes.length) this.#unsaved.records.push(bytes);
+    this.#unsaved.commutes &&= answer.commutes;
+    this.#unsaved.needsSnapshot ||= answer.needsSnapshot;
+    return this.#unsaved;
+  }
+
+  // ---- Local changes ----
+
+  /**
+   * @param {LocalChange} change
+   * @param {LocalChange} [replaces] A refused change, which is dismissed in the same transaction.
+   */
+  write(change, replaces) {
+    if (this.ended) throw this.ended;
+    this.core.call('check', { key: change.key });
+    this.#writes.push({ change, replaces });
+    // An earlier step may store this change together with its own.
+    this.step(() => change.state === 'pending' ? this.#storeWrites() : undefined).catch(error => change.advance('refused', asFailure(error)));
+    return change;
+  }
+
+  async #storeWrites() {
+    const keys = new Set();
+    const count = this.#writes.findIndex(({ change }, at) => at === WRITES_AT_ONCE || keys.add(textOf(change.key)).size === at);
+    const writes = this.#writes.splice(0, count < 0 ? Infinity : count);
+    // A replacement is compared with the record that its author saw, and not with later ones of other tabs.
+    const changes = writes.map(({ change: { key, content }, replaces }) =>
+      ({ key, replaces: replaces?.number || undefined, ...content.whole ? this.#difference(key, content) : content }));
+    /** @type {any[]} */
+    let answers = [];
+    await this.#commit(() => {
+      const { answer, bytes } = this.core.call('prepare', { changes });
+      answers = answer;
+      const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
+      return bytes.length ? { records: [bytes, ...records], facts } : undefined;
+    }).catch(error => {
+      answers = writes.map(() => asFailure(error));
+      this.#endIfFatal(error);
+    });
+    /** @type {Map<number, LocalChange>} */
+    const stored = new Map();
+    for (const [at, { change, replaces }] of writes.entries()) {
+      const { code, message } = answers[at];
+      if (code) change.advance('refused', new MeshworkError(code, message));
+      else stored.set(answers[at], change);
+      if (code && !replaces) this.changes.unstored.add(change);
+      if (!code && replaces) this.changes.unstored.delete(replaces);
+      this.changes.touched.add(textOf(change.key));
+    }
+    this.#publish(stored);
+    this.syncSoon();
+  }
+
+  /**
+   * @param {Data} key
+   * @param {ChangeContent} content
+   */
+  #difference(key, { edits = {} }) {
+    const before = new Map(Object.entries(recordOf(this.get(key)) ?? {}).map(([name, value]) => [name, toJson(value)]));
+    const all = new Map([...[...before.keys()].map(name => /** @type {[string, string]} */ ([name, ''])), ...Object.entries(edits)]);
+    return { edits: Object.fromEntries([...all].filter(([name, json]) => json !== (before.get(name) ?? ''))) };
+  }
+
+  /** @param {Data} key */
+  get(key) {
+    return /** @type {Listed} */ (listedIn(this.core.call('get', { key }).bytes)[0]);
+  }
+
+  /** @param {string} prefix */
+  list(prefix) {
+    return listedIn(this.core.call('list', { prefix }).bytes);
+  }
+
+  /** @param {number[]} numbers */
+  #dismissing(numbers) {
+    const facts = { ...this.facts, dismissed: [...this.facts.dismissed ?? [], ...numbers].slice(-256) };
+    return { records: numbers.map(number => this.core.call('dismiss', { number }).bytes), facts };
+  }
+
+  /** @param {LocalChange} change */
+  dismiss(change) {
+    return this.step(async () => {
+      if (change.number) await this.#commit(() => this.#dismissing([change.number]));
+      this.changes.unstored.delete(change);
+      this.changes.touched.add(textOf(change.key));
+      this.#publish();
+    });
+  }
+
+  // ---- Sync ----
+
+  syncSoon() {
+    if (this.#due.sync) return;
+    this.#due.sync = true;
+    this.step(() => this.#sync()).catch(error => this.ended || this.state.update({ storageError: asFailure(error) }));
+  }
+
+  /** Makes the replica compare itself with its node again. */
+  async refresh() {
+    await this.#catchUp();
+    this.core.call('refresh');
+    this.#publish();
+    this.syncSoon();
+  }
+
+  /** @param {() => void} work */
+  #onLink(work) {
+    try {
+      work();
+    } catch (error) {
+      if (!(error instanceof MeshworkError)) throw error;
+      this.socket.end(error);
+    }
+  }
+
+  async #sync() {
+    this.#due.sync = false;
+    if (this.#due.read) await this.#catchUp();
+    this.#onLink(() => {
+      for (const end = performance.now() + STEP_MS; this.#inbox.length && performance.now() < end;) this.core.call('receive', {}, this.#inbox.splice(0, 1));
+    });
+    // With a full storage the sync goes on in memory, so that the waiting changes reach the mesh.
+    this.#collect();
+    await this.#tryStoring('records', 2_000, () => this.#commit(() =>
+      !this.facts.hasSynced && this.core.call('is_current').answer ? { records: [], facts: { ...this.facts, hasSynced: true } } : undefined));
+    if (this.ended) return;
+    clearTimeout(this.#timer);
+    let waitMs = this.state.current.storageError ? 2_000 : Infinity;
+    this.#onLink(() => {
+      const { answer, bytes } = this.core.call('poll');
+      if (bytes.length) this.socket.send?.(bytes);
+      waitMs = Math.min(waitMs, answer ?? Infinity);
+    });
+    if (waitMs < Infinity) this.#timer = setTimeout(() => this.syncSoon(), waitMs);
+    this.#publish();
+    if (this.#inbox.length) return this.syncSoon();
+    const { connection, upToDate } = this.state.current;
+    if (this.log.isLong && (upToDate || connection !== 'online')) this.#compactSoon();
+  }
+
+  /** Replaces the log by a snapshot, after the page has shown the latest data. */
+  #compactSoon() {
+    this.#compaction ??= setTimeout(() => this.step(() => {
+      this.#compaction = undefined;
+      const isDue = this.log.isLong && !this.#unsaved.records.length && !this.#unsaved.needsSnapshot;
+      if (isDue) return this.#tryStoring('snapshot', 60_000, () => this.#append([this.core.call('snapshot').bytes], { start: 'compacted' }));
+    }).catch(() => {}), 1000 * (1 + Math.random()));
+  }
+
+  /**
+   * @param {'records' | 'snapshot'} kind
+   * @param {number} pauseMs
+   * @param {() => Promise<unknown>} store
+   */
+  async #tryStoring(kind, pauseMs, store) {
+    if (performance.now() < this.#retryAt[kind]) return;
+    await store().catch(error => {
+      if (!['storage', 'storage_full'].includes(error.code)) throw error;
+      this.#retryAt[kind] = performance.now() + pauseMs;
+    });
+  }
+
+  /**
+   * Shows the news of the core to the application.
+   * @param {Map<number, LocalChange>} [own] The changes that this tab has just stored.
+   */
+  #publish(own) {
+    const { changes, state } = this;
+    const watched = [...this.lists].flatMap(list => list.needsListing ? [] : list.prefix);
+    const { answer: { events, hasChanged, ...sync }, bytes } = this.core.call('news', { watched });
+    if (hasChanged || events.length) this.revision += 1;
+    for (const event of events) {
+      const change = own?.get(event.number);
+      if (change && !change.number) changes.add(change, event.number);
+      changes.hear(event);
+    }
+    const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.upToDate })
+      .filter(([name, value]) => toJson(value) !== toJson(/** @type {any} */ (state.current)[name]));
+    if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.unstored]]);
+    const [changed, touched] = [listedIn(bytes), [...changes.touched]];
+    changes.touched.clear();
+    if (this.ended) return;
+    for (const list of [...this.lists]) list.learn(changed, touched, this.facts.hasSynced || sync.upToDate);
+    if (fields.length) state.update(Object.fromEntries(fields));
+  }
+
+  // ---- The end ----
+
+  /** @param {{ discard: boolean }} options */
+  async erase({ discard }) {
+    do {
+      await this.#catchUp();
+      this.#publish();
+      const { changes } = this.state.current;
+      if (!discard && changes.length + this.#writes.length) {
+        throw new MeshworkError('unsent_changes', `Changes that the mesh does not have: ${changes.length + this.#writes.length}. Sync first, or sign out with { discard: true }.`);
+      }
+    } while (!await this.#append([], { facts: { store: '', keep: [], hasSynced: false, afterSignOut: true }, start: 'erased' }).catch(error => {
+      if (error.code !== 'storage_full') throw error;
+      return this.log.delete();
+    }));
+    this.end(erased());
+  }
+
+  /** @param {MeshworkError} error */
+  end(error) {
+    if (this.ended) return;
+    this.ended = error;
+    this.revision += 1;
+    for (const timer of [this.#timer, this.#compaction]) clearTimeout(timer);
+    this.tabs?.close();
+    this.log.close();
+    for (const change of this.changes.byNumber.values()) change.advance(change.state, error);
+    for (const list of this.lists) list.end();
+    this.state.update({ connection: 'closed', error, upToDate: false, ...this.isHidden && { changes: [] } });
+  }
+
+  /** Whether the user has left, so that the page must show no data of the replica. */
+  get isHidden() {
+    return ['signed_out', 'other_user'].includes(this.ended?.code ?? '');
+  }
+}
+
+/**
+ * Returns a storage of the browser. Where one is forbidden, even reading its name throws.
+ * @template {'indexedDB' | 'localStorage'} Name
+ * @param {Name} name
+ * @returns {typeof globalThis[Name] | undefined}
+ */
+export function browserApi(name) {
+  try {
+    return globalThis.indexedDB && globalThis[name];
+  } catch {
+    return undefined;
+  }
+}

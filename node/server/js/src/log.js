@@ -1,0 +1,200 @@
+// The log of a replica in IndexedDB, which all tabs share.
+//
+// A tab appends under the next number, and fails if another tab has taken it. Each transaction is
+// committed together with its requests, and no lock is held, so a frozen tab blocks no other.
+
+import { randomId } from './data.js';
+import { MeshworkError } from './errors.js';
+
+/**
+ * @internal
+ * @typedef {object} LogEntry
+ * @property {number} number
+ * @property {string} id Tells a tab whether its append has succeeded, after it has lost its connection.
+ * @property {Uint8Array[]} records
+ * @property {LogFacts} facts
+ * @property {'compacted' | 'rewritten' | 'erased' | undefined} [start] Such an entry replaces all earlier ones.
+ */
+
+/**
+ * @internal
+ * @typedef {object} LogFacts
+ * @property {string} store The id of the replica.
+ * @property {string[]} keep
+ * @property {boolean} hasSynced
+ * @property {string | undefined} [subject] The user at the identity provider.
+ * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.
+ * @property {number[]} [dismissed] The latest refused changes that have left the log.
+ */
+
+/** @param {any} cause */
+function storageFailure(cause) {
+  if (cause instanceof MeshworkError) return cause;
+  const [code, message] = cause?.name === 'QuotaExceededError' ? ['storage_full', 'The storage of the browser is full: free some space, and write again.']
+    : cause?.name === 'VersionError' ? ['outdated', 'A later release has opened the replica: reload the page.']
+      : ['storage', `The storage of the browser has failed (${cause}): try again, or reload the page.`];
+  return new MeshworkError(code, message, { cause });
+}
+
+export class Log {
+  /** @type {Promise<IDBDatabase> | undefined} */
+  #database;
+  /** The id of the last entry that this tab has, or `undefined` before the first. */
+  #last = { number: 0, id: /** @type {string | undefined} */ (undefined) };
+  /** Whether the connection is new, so that the database may be another one. */
+  #isNew = true;
+  /** Whether a tab that was behind this one has restored the log after an eviction. */
+  isBehind = false;
+  /** The size of the first entry, and the number and size of the others. */
+  #sizes = { start: 0, count: 0, bytes: 0 };
+
+  /**
+   * @param {IDBFactory | undefined} factory Without one, the log stores nothing.
+   * @param {string} name
+   * @param {(error?: MeshworkError) => void} onLost
+   */
+  constructor(factory, name, onLost) {
+    this.factory = factory;
+    this.name = name;
+    this.onLost = onLost;
+  }
+
+  /** Whether a snapshot would make the log much shorter. Its cost is a share of the appends before it. */
+  get isLong() {
+    const { start, count, bytes } = this.#sizes;
+    return bytes + 2000 * count > start + 500_000;
+  }
+
+  /** @param {IDBFactory} factory */
+  #connect(factory) {
+    return this.#database ??= new Promise((resolve, reject) => {
+      const request = factory.open(this.name, 1);
+      request.onupgradeneeded = () => request.result.createObjectStore('log', { keyPath: 'number' });
+      request.onerror = () => reject(request.error);
+      request.onsuccess = () => {
+        request.result.onclose = () => this.onLost();
+        request.result.onversionchange = ({ newVersion }) => {
+          request.result.close();
+          this.onLost(newVersion ? storageFailure({ name: 'VersionError' }) : erased());
+        };
+        resolve(request.result);
+      };
+    });
+  }
+
+  close() {
+    this.#database?.then(database => database.close(), () => {});
+    [this.#database, this.#isNew] = [undefined, true];
+  }
+
+  /**
+   * Runs a transaction, and returns the result of one of its requests.
+   * @template T
+   * @param {IDBTransactionDurability | undefined} durability `undefined` for reading.
+   * @param {(store: IDBObjectStore) => IDBRequest<T>} work
+   * @returns {Promise<T | undefined>}
+   */
+  async #run(durability, work) {
+    if (!this.factory) return undefined;
+    try {
+      const transaction = (await this.#connect(this.factory)).transaction('log', durability ? 'readwrite' : 'readonly', durability && { durability });
+      const request = work(transaction.objectStore('log'));
+      transaction.commit?.();
+      return await new Promise((resolve, reject) => {
+        transaction.oncomplete = () => resolve(request.result);
+        transaction.onabort = () => reject(transaction.error);
+      });
+    } catch (error) {
+      throw storageFailure(error);
+    }
+  }
+
+  /**
+   * Returns the entries that this tab lacks, or `undefined` if the browser has cleared the database.
+   * @param {{ all?: boolean }} [options]
+   * @returns {Promise<LogEntry[] | undefined>}
+   */
+  async read({ all = false } = {}) {
+    if (!this.factory) return [];
+    const read = () => this.#run(undefined, store => store.getAll(IDBKeyRange.lowerBound(all || this.#isNew ? 0 : this.#last.number, true)));
+    /** @type {LogEntry[]} */
+    let entries = await read().catch(() => (this.close(), read())) ?? [];
+    const isWhole = all || this.#isNew;
+    this.#isNew = false;
+    if (isWhole && !entries.some(({ start }) => start)) {
+      this.#last = { number: Math.max(this.#last.number, entries.at(-1)?.number ?? 0), id: undefined };
+      return undefined;
+    }
+    if (!all) entries = entries.slice(entries.findIndex(({ id }) => id === this.#last.id) + 1);
+    entries = entries.slice(Math.max(0, entries.map(({ start }) => Boolean(start)).lastIndexOf(true)));
+    this.isBehind = !all && Boolean(entries[0]?.start && entries[0].number <= this.#last.number);
+    const isKnown = !isWhole && entries[0]?.start === 'compacted' && entries[0].number === this.#last.number + 1;
+    for (const entry of entries) this.#count(entry);
+    return isKnown ? entries.slice(1) : entries;
+  }
+
+  /** @param {LogEntry} entry */
+  #count({ number, id, records, start }) {
+    const [bytes, sizes] = [records.reduce((sum, part) => sum + part.length, 0), this.#sizes];
+    this.#last = { number, id };
+    this.#sizes = start ? { start: bytes, count: 0, bytes: 0 } : { ...sizes, count: sizes.count + 1, bytes: sizes.bytes + bytes };
+  }
+
+  /**
+   * Appends an entry. Returns `false` if the caller has to read first, and then to try again.
+   * @param {Omit<LogEntry, 'number' | 'id'>} content
+   * @param {IDBTransactionDurability} durability
+   */
+  async append(content, durability) {
+    if (!this.factory) return true;
+    if (this.#isNew) return false;
+    const entry = { ...content, number: this.#last.number + 1, id: randomId() };
+    const next = IDBKeyRange.lowerBound(entry.number);
+    try {
+      const newer = await this.#run(durability, store => {
+        const found = store.getKey(next);
+        store.add(entry);
+        return found;
+      });
+      if (newer !== undefined) {
+        // A snapshot had freed the number. Readers ignore the entries before it.
+        if (newer !== entry.number) await this.#trim(entry.number).catch(() => {});
+        return false;
+      }
+    } catch (error) {
+      const { code, cause } = storageFailure(error);
+      if (code === 'storage_full') throw error;
+      const check = () => this.#run(undefined, store => store.get(next));
+      const found = await check().catch(() => (this.close(), check()));
+      if (found?.id !== entry.id) {
+        if (found || this.#isNew || /** @type {any} */ (cause)?.name === 'ConstraintError') return false;
+        this.close();
+        throw error;
+      }
+    }
+    this.#count(entry);
+    // The next snapshot makes up for a failure, but none follows a sign-out.
+    if (entry.start) await this.#trim(entry.number - 1).catch(error => { if (entry.start === 'erased') throw error; });
+    return true;
+  }
+
+  /**
+   * Deletes the entries up to a number.
+   * @param {number} last
+   */
+  async #trim(last) {
+    await this.#run('strict', store => store.delete(IDBKeyRange.upperBound(last)));
+  }
+
+  /** Deletes the database, which needs no room. It waits for frozen tabs in the background. */
+  delete() {
+    this.close();
+    return new Promise((resolve, reject) => Object.assign(this.factory?.deleteDatabase(this.name) ?? {}, {
+      onsuccess: resolve,
+      onblocked: resolve,
+      onerror: (/** @type {any} */ { target }) => reject(storageFailure(target.error)),
+    }));
+  }
+}
+
+export const erased = () => new MeshworkError('signed_out', 'The replica was erased, as by a sign-out: open it again.');

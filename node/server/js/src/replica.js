@@ -1,0 +1,252 @@
+// A replica of some prefixes in this browser.
+
+import { Collection, ListQuery, LiveList, keptKey } from './collection.js';
+import { entryOfListed } from './core.js';
+import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
+import { Engine, browserApi } from './engine.js';
+import { closed } from './errors.js';
+import { LocalChange } from './local-changes.js';
+import { operationsOf } from './order.js';
+import { subjectOf } from './socket.js';
+import { Store, deferred } from './store.js';
+/** @import { Meshwork } from './client.js' */
+/** @import { ListOptions } from './collection.js' */
+/** @import { Listed } from './core.js' */
+/** @import { MeshworkError } from './errors.js' */
+/** @import { Connection, Transport } from './transport.js' */
+/** @import { Data, Entry, Input, Operation, TokenSource } from './types.js' */
+
+/**
+ * @typedef {object} ReplicaOptions
+ * @property {string | URL | (string | URL)[]} [url] The addresses of nodes of one mesh. By default the origin of the page.
+ * @property {string | TokenSource} token
+ * @property {string[]} keep The prefixes to replicate, such as `users/ann/`. They add to those that the replica has.
+ * @property {string} [user] Each user has a replica. By default the subject of a JWT, or else the token itself.
+ * @property {string} [name] Separates the replicas of several meshes in one origin.
+ * @property {{ minMs: number, maxMs: number }} [backoff] The pauses between connections: 250 ms to 15 s by default.
+ */
+
+/**
+ * @typedef {object} ReplicaState
+ * @property {Connection | 'closed'} connection
+ * @property {MeshworkError | undefined} [error] The reason why the replica is not online.
+ * @property {boolean} upToDate Whether the replica is online, and has all changes that its node has reported.
+ * @property {boolean} hasSynced Whether the replica has ever had all keys. Before that, a missing key may exist.
+ * @property {readonly LocalChange[]} changes The changes of all tabs that are stored or refused.
+ * @property {{ prefix: Data, write: boolean }[]} grants The parts of `keep` that the token covers.
+ * @property {Data[]} oversized The keys that are not up to date, because the replica lacks more than 1 MiB of them.
+ * @property {'persistent' | 'evictable' | 'memory'} storage
+ * @property {MeshworkError | undefined} [storageError] The reason why the latest write to the storage has failed.
+ * @property {boolean} evicted Whether the browser has cleared the storage since this user last had it.
+ */
+
+/** The time that a start waits for a token, before it continues with the last user. */
+const TOKEN_WAIT_MS = 2_000;
+
+/**
+ * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
+ * @extends {Store<ReplicaState>}
+ */
+export class Replica extends Store {
+  #engine;
+  #lastUser;
+
+  /**
+   * @internal
+   * @param {Meshwork} remote
+   * @param {Transport} transport
+   * @param {string[]} urls
+   * @param {string} name
+   * @param {string} user
+   */
+  constructor(remote, transport, urls, name, user) {
+    super({ connection: 'connecting', upToDate: false, hasSynced: false, changes: [], grants: [], oversized: [], storage: 'evictable', evicted: false });
+    /** A client of the present node, for queries, strong keys, files and other prefixes. */
+    this.remote = remote;
+    /** The option `user` that opens this replica. */
+    this.user = user;
+    this.#lastUser = name;
+    this.#engine = new Engine(this, transport, urls, `${name} ${user}`);
+    this.subscribe(({ connection }) => connection === 'closed' && remote.close());
+    transport.closing.signal.addEventListener('abort', () => this.close());
+  }
+
+  /**
+   * @internal
+   * @param {Meshwork} remote
+   * @param {Transport} transport
+   * @param {string[]} urls
+   * @param {ReplicaOptions} options
+   */
+  static async open(remote, transport, urls, { keep, name: mesh = '', user }) {
+    if (!Array.isArray(keep) || !keep.length || !keep.every(prefix => /^[\w.-]{1,64}\//.test(prefix))) {
+      throw new TypeError('`keep` lists prefixes that begin with a namespace, such as ["notes/"].');
+    }
+    const [name, memory] = [`meshwork-replica ${encodeURIComponent(mesh)}`, browserApi('localStorage')];
+    const last = jsonOr(memory?.getItem(name), undefined);
+    const replica = new Replica(remote, transport, urls, name, user ?? await userOf(transport, last?.user));
+    const engine = replica.#engine;
+    if (user === undefined && transport.renewsToken && !replica.user.startsWith('token ')) engine.facts.subject = replica.user;
+    await engine.step(() => engine.start(keep));
+    const { store } = engine.facts;
+    replica.update(engine.log.factory ? { evicted: last?.user === replica.user && last.store !== store } : { storage: 'memory' });
+    try {
+      memory?.setItem(name, toJson({ user: replica.user, store }));
+    } catch {
+      // Without room for this user, the next start must not take the one before.
+      memory?.removeItem(name);
+    }
+    const manager = engine.log.factory && globalThis.navigator?.storage;
+    manager?.persist?.().then(isGranted => isGranted && replica.update({ storage: 'persistent' }), () => {});
+    return replica;
+  }
+
+  /**
+   * @template {object} [T=Record<string, any>]
+   * @param {string} prefix
+   * @returns {Collection<T>}
+   */
+  collection(prefix) {
+    return new Collection(this.#engine, this.#kept(prefix));
+  }
+
+  /**
+   * Reads a key of any kind, or returns `undefined` if it has no value.
+   * @template [T=any]
+   * @param {Input} key
+   * @returns {Promise<Entry<T> | undefined>}
+   */
+  get(key) {
+    return this.#engine.step(() => presentEntry(this.#engine.get(keptKey(this.#engine, key))));
+  }
+
+  /**
+   * @param {string} prefix
+   * @param {ListOptions<Entry>} [options]
+   * @returns {Promise<Entry[]>}
+   */
+  async list(prefix, options = {}) {
+    return new ListQuery(presentEntry, options).run(this.#engine, this.#kept(prefix));
+  }
+
+  /**
+   * @param {string} prefix
+   * @param {ListOptions<Entry>} [options]
+   * @returns {LiveList<Entry>}
+   */
+  live(prefix, options = {}) {
+    return new LiveList(this.#engine, this.#kept(prefix), new ListQuery(presentEntry, options));
+  }
+
+  /** @param {string} prefix */
+  #kept(prefix) {
+    return textOf(keptKey(this.#engine, prefix));
+  }
+
+  /**
+   * Writes text or bytes to a register.
+   * @param {Input} key
+   * @param {Input} value
+   */
+  put(key, value) {
+    return this.apply(key, { op: 'put', value });
+  }
+
+  /** @param {Input} key */
+  delete(key) {
+    return this.apply(key, { op: 'delete' });
+  }
+
+  /**
+   * Changes a counter, set, list, map or other value by an operation, or by several as one change.
+   * @param {Input} key
+   * @param {Operation | Operation[]} operations
+   * @returns {LocalChange}
+   */
+  apply(key, operations) {
+    return this.#engine.write(new LocalChange(this.#engine, keptKey(this.#engine, key), { ops: operationsOf(toJson(operations)) }));
+  }
+
+  /**
+   * Returns `refused` or `stored` if a key has such a change, and otherwise `saved`.
+   * @param {Input} key
+   */
+  stateOf(key) {
+    return this.#engine.changes.stateOf(textOf(dataOf(key)));
+  }
+
+  /**
+   * Waits until all earlier changes are saved or refused, and the replica has those of its node.
+   * @param {{ signal?: AbortSignal }} [options]
+   * @returns {Promise<void>}
+   */
+  async synced({ signal } = {}) {
+    await this.#engine.step(() => this.#engine.refresh());
+    const [earlier, { promise, resolve, reject }] = [this.current.changes, deferred()];
+    const abort = () => reject(signal?.reason);
+    signal?.throwIfAborted();
+    signal?.addEventListener('abort', abort);
+    const unsubscribe = this.subscribe(({ connection, error, upToDate }) => {
+      if (connection === 'closed') reject(error);
+      if (upToDate && earlier.every(({ state }) => state !== 'stored')) resolve(undefined);
+    });
+    this.remote.reconnect();
+    await promise.finally(() => {
+      unsubscribe();
+      signal?.removeEventListener('abort', abort);
+    });
+  }
+
+  /** Connects anew with the present token, for example after the grants of its user have changed. */
+  reconnect() {
+    this.#engine.socket.end();
+    this.remote.reconnect();
+  }
+
+  /**
+   * Removes a prefix of `keep` from this browser, for all tabs. Its unsent changes are refused.
+   * @param {string} prefix
+   */
+  forget(prefix) {
+    return this.#engine.step(() => this.#engine.keep(before => before.filter(kept => !kept.startsWith(prefix))));
+  }
+
+  /**
+   * Erases the replica, and closes it in all tabs. It fails with `unsent_changes` while there are
+   * stored or refused changes, unless `discard` is set.
+   * @param {{ discard?: boolean }} [options]
+   */
+  async signOut({ discard = false } = {}) {
+    await this.#engine.step(() => this.#engine.erase({ discard }));
+    browserApi('localStorage')?.removeItem(this.#lastUser);
+  }
+
+  /** Stores the pending changes, and closes the replica in this tab. */
+  async close() {
+    await this.#engine.step(() => this.#engine.end(closed())).catch(() => {});
+  }
+}
+
+/** @param {Listed} listed */
+function presentEntry(listed) {
+  const entry = entryOfListed(listed);
+  return entry.deleted ? undefined : entry;
+}
+
+/**
+ * Returns the user of the present token. Without a network there may be none, and the last user stays.
+ * @param {Transport} transport
+ * @param {string | undefined} last
+ * @returns {Promise<string>}
+ */
+async function userOf(transport, last) {
+  const late = deferred();
+  const timer = last === undefined ? undefined : setTimeout(late.resolve, TOKEN_WAIT_MS);
+  const token = await Promise.race([transport.currentToken(), late.promise]).catch(error => {
+    if (last === undefined || !transport.renewsToken) throw error;
+  }).finally(() => clearTimeout(timer));
+  const user = token ? subjectOf(token) : last;
+  if (user !== undefined) return user;
+  if (transport.renewsToken) throw new TypeError('These tokens do not name their user: set the option `user`.');
+  return `token ${senderOf(token) >>> 0}`;
+}

@@ -1,0 +1,284 @@
+// Sign-in with OpenID Connect.
+
+import { base64, claimsOf, jsonOr, randomId, toJson } from './data.js';
+import { MeshworkError } from './errors.js';
+import { SILENCE_MS } from './transport.js';
+
+/**
+ * @typedef {object} SignInOptions
+ * @property {string} issuer The address of the identity provider, as in the claim `iss`.
+ * @property {string} clientId The id of a public client.
+ * @property {string} [clientSecret] For Google, which requires it of pages too. Every visitor can read it.
+ * @property {string} [redirectUri] By default the address of the page, without its query.
+ * @property {string} [scope] By default `openid`, and `offline_access` if the provider supports it.
+ * @property {Record<string, string>} [parameters] Further parameters for the provider, such as `audience`.
+ * @property {'access_token' | 'id_token'} [use] The token for the node. By default the access token if it is a JWT, or else the ID token.
+ * @property {Pick<Storage, 'getItem' | 'setItem' | 'removeItem'>} [storage] By default `sessionStorage`, or else memory.
+ * @property {typeof fetch} [fetch]
+ */
+
+/** A token is renewed this long before it expires, or after half of a shorter lifetime. */
+const RENEW_MS = 30_000;
+/** The time that other tabs have to offer newer tokens before a renewal. */
+const OFFER_MS = 100;
+/** The refusals of a renewal that only a new sign-in can overcome. */
+const SIGNED_OUT = new Set(['invalid_grant', 'unauthorized_client', 'interaction_required', 'login_required', 'consent_required']);
+
+/** @type {Map<string, Promise<boolean>>} The sign-ins that this page is completing. */
+const finishing = new Map();
+
+/** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
+export class SignIn {
+  #options;
+  #storage;
+  #name;
+  /** @type {Record<string, any> | undefined} */
+  #provider;
+  /** @type {Promise<void> | undefined} */
+  #renewal;
+  /** @type {BroadcastChannel | undefined} */
+  #tabs;
+
+  /** @param {SignInOptions} options */
+  constructor(options) {
+    const memory = new Map();
+    this.#options = options;
+    this.#name = `meshwork-sign-in ${options.issuer} ${options.clientId}`;
+    this.#storage = options.storage ?? globalThis.sessionStorage
+      ?? { getItem: memory.get.bind(memory), setItem: memory.set.bind(memory), removeItem: memory.delete.bind(memory) };
+    if (!(options.storage ?? globalThis.sessionStorage) || !globalThis.BroadcastChannel) return;
+    // A duplicated tab has a copy of `sessionStorage`. If both tabs used its refresh token, a provider
+    // that rotates these tokens would end the sign-in. The channel keeps neither this object nor
+    // Node.js alive.
+    this.#tabs = SignIn.#listen(new BroadcastChannel(this.#name), new WeakRef(this));
+  }
+
+  /**
+   * @param {BroadcastChannel & { unref?: () => void }} channel
+   * @param {WeakRef<SignIn>} owner
+   */
+  static #listen(channel, owner) {
+    channel.onmessage = ({ data }) => {
+      const signIn = owner.deref();
+      if (signIn) signIn.#hear(data);
+      else channel.close();
+    };
+    channel.unref?.();
+    return channel;
+  }
+
+  /**
+   * Takes newer tokens of the same sign-in from another tab, and answers older ones.
+   * @param {Record<string, any>} offered
+   */
+  #hear(offered) {
+    const held = this.#load('tokens');
+    if (!held || held.user?.nonce !== offered?.user?.nonce) return;
+    const lead = (offered.renewals ?? 0) - (held.renewals ?? 0);
+    if (lead > 0) this.#save('tokens', offered);
+    if (lead < 0) this.#tabs?.postMessage(held);
+  }
+
+  /**
+   * The claims of the signed-in user, such as `sub`, or `undefined`.
+   * @returns {Record<string, any> | undefined}
+   */
+  get user() {
+    return this.#load('tokens')?.user;
+  }
+
+  /**
+   * Begins a sign-in, and returns the address of the provider's page for it.
+   * @returns {Promise<string>}
+   */
+  async begin() {
+    const { clientId, parameters } = this.#options;
+    if (!crypto.subtle) throw new MeshworkError('sign_in', 'Sign-in needs a page on HTTPS or on localhost.');
+    const redirectUri = this.#options.redirectUri ?? location.origin + location.pathname;
+    const flow = { state: randomId(), nonce: randomId(), verifier: randomId() + randomId(), redirectUri };
+    const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(flow.verifier));
+    const { authorization_endpoint: endpoint, scopes_supported: supported } = await this.#discover();
+    const { scope = !supported || supported.includes('offline_access') ? 'openid offline_access' : 'openid' } = this.#options;
+    const address = new URL(endpoint);
+    const query = {
+      ...parameters,
+      response_type: 'code',
+      client_id: clientId,
+      redirect_uri: redirectUri,
+      scope,
+      state: flow.state,
+      nonce: flow.nonce,
+      code_challenge: base64(new Uint8Array(digest)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', ''),
+      code_challenge_method: 'S256',
+    };
+    for (const [name, value] of Object.entries(query)) address.searchParams.set(name, value);
+    this.#save('flow', flow);
+    return address.href;
+  }
+
+  /**
+   * Completes a sign-in if the address has the provider's answer, and removes that answer from the
+   * address of the page. Returns whether a user is signed in.
+   * @param {string | URL} [address] By default the address of the page.
+   * @returns {Promise<boolean>}
+   */
+  async finish(address = location.href) {
+    // React calls effects twice, and the first call removes the answer from the address.
+    const running = finishing.get(this.#name);
+    if (running && !this.#load('flow')) return running.then(() => this.user !== undefined);
+    const own = this.#finish(address).finally(() => finishing.delete(this.#name));
+    finishing.set(this.#name, own);
+    return own;
+  }
+
+  /** @param {string | URL} address */
+  async #finish(address) {
+    const url = new URL(address);
+    const { code, state, iss, error, error_description: description } = Object.fromEntries(url.searchParams);
+    if (!state || !(code || error)) return this.user !== undefined;
+    if (url.href === globalThis.location?.href) {
+      for (const name of ['code', 'state', 'iss', 'session_state', 'error', 'error_description']) url.searchParams.delete(name);
+      history.replaceState(history.state, '', url);
+    }
+    const flow = this.#load('flow');
+    if (state !== flow?.state || (iss && iss !== this.#options.issuer)) {
+      throw new MeshworkError('sign_in', 'The answer does not belong to the sign-in that this page has begun.');
+    }
+    this.#save('flow', undefined);
+    if (!code) throw new MeshworkError(error ?? 'sign_in', description ?? `The provider refused the sign-in: ${error}.`);
+    const grant = { grant_type: 'authorization_code', code, code_verifier: flow.verifier, redirect_uri: flow.redirectUri };
+    const answer = await this.#grant(grant);
+    // The provider itself has sent the ID token, so its signature needs no check (OpenID Connect Core 3.1.3.7).
+    const user = claimsOf(answer.id_token ?? '');
+    // Google may name itself without the scheme.
+    const isOfIssuer = [user?.iss, `https://${user?.iss}`].includes(this.#options.issuer);
+    if (!user || user.nonce !== flow.nonce || !isOfIssuer || ![user.aud].flat().includes(this.#options.clientId)) {
+      throw new MeshworkError('sign_in', 'The ID token is missing, or belongs to another sign-in.');
+    }
+    this.#keep(answer, { user });
+    return true;
+  }
+
+  /**
+   * The option `token` of a client. It renews a token that expires soon or that the node has refused.
+   * @param {{ rejected?: string }} [hint]
+   * @returns {Promise<string | undefined>}
+   */
+  token = async ({ rejected } = {}) => {
+    const held = this.#load('tokens');
+    if (!held) return undefined;
+    // If the node also refuses the replacement of a refused token, as for a wrong audience, a further
+    // renewal would not help.
+    const isRefused = held.token === rejected;
+    if ((!isRefused || held.replacesRefused) && Date.now() < Math.min(held.renewAt, held.expiresAt)) return held.token;
+    try {
+      // A provider may accept a refresh token only once, so requests and tabs share one renewal.
+      const renew = () => this.#renew({ ...held, replacesRefused: isRefused });
+      const locks = globalThis.navigator?.locks;
+      await (this.#renewal ??= (async () => { await (locks ? locks.request(this.#name, renew) : renew()); })()
+        .finally(() => { this.#renewal = undefined; }));
+    } catch (error) {
+      if (isRefused || Date.now() >= held.expiresAt) throw error;
+      // The token is still valid, so the provider gets a pause of half its remaining time.
+      const present = this.#load('tokens');
+      if (present?.token === held.token) this.#save('tokens', { ...present, renewAt: (Date.now() + held.expiresAt) / 2 });
+    }
+    return this.#load('tokens')?.token;
+  };
+
+  /** Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. */
+  async signOut() {
+    const token = this.#load('tokens')?.refreshToken;
+    this.#save('tokens', undefined);
+    if (!token) return;
+    try {
+      const { revocation_endpoint: address } = await this.#discover();
+      if (address) await this.#ask(address, { token, ...this.#client });
+    } catch {
+      // The token expires at the provider, and this client no longer has it.
+    }
+  }
+
+  get #client() {
+    const { clientId, clientSecret } = this.#options;
+    return { client_id: clientId, ...clientSecret && { client_secret: clientSecret } };
+  }
+
+  /** @param {Record<string, any>} held */
+  async #renew(held) {
+    if (this.#tabs && held.refreshToken) {
+      this.#tabs.postMessage(held);
+      await new Promise(resolve => setTimeout(resolve, OFFER_MS));
+    }
+    // Another tab may renew the tokens in the meantime, and the user may sign out.
+    const isOutdated = () => ['token', 'refreshToken'].some(name => this.#load('tokens')?.[name] !== held[name]);
+    if (isOutdated()) return;
+    if (!held.refreshToken) return Date.now() < held.expiresAt ? undefined : this.#save('tokens', undefined);
+    const answer = await this.#grant({ grant_type: 'refresh_token', refresh_token: held.refreshToken })
+      .catch(error => { if (!SIGNED_OUT.has(error.code)) throw error; });
+    if (isOutdated()) return;
+    if (!answer) return this.#save('tokens', undefined);
+    this.#keep(answer, { ...held, renewals: (held.renewals ?? 0) + 1 });
+    this.#tabs?.postMessage(this.#load('tokens'));
+  }
+
+  /**
+   * @param {Record<string, any>} answer
+   * @param {Record<string, any>} held
+   */
+  #keep(answer, held) {
+    const { use = answer.id_token && !claimsOf(answer.access_token ?? '')?.iss ? 'id_token' : 'access_token' } = this.#options;
+    const token = answer[use];
+    if (typeof token !== 'string') throw new MeshworkError('sign_in', `The provider has sent no ${use}.`);
+    // The lifetime is a difference, so that a wrong clock of this machine does not matter.
+    const { exp, iat } = claimsOf(token) ?? {};
+    const lifetime = 1000 * (exp - iat || Number(answer.expires_in) || 300);
+    const expiresAt = Date.now() + lifetime;
+    const renewAt = expiresAt - Math.min(RENEW_MS, lifetime / 2);
+    this.#save('tokens', { ...held, token, refreshToken: answer.refresh_token ?? held.refreshToken, expiresAt, renewAt });
+  }
+
+  /** @param {Record<string, string>} grant */
+  async #grant(grant) {
+    const { parameters: { resource } = {} } = this.#options;
+    return this.#ask((await this.#discover()).token_endpoint, { ...grant, ...this.#client, ...resource && { resource } });
+  }
+
+  async #discover() {
+    const { issuer } = this.#options;
+    const provider = this.#provider ?? await this.#ask(`${issuer.replace(/\/$/, '')}/.well-known/openid-configuration`);
+    if (provider.issuer !== issuer) throw new MeshworkError('sign_in', `The provider calls itself ${provider.issuer}, not ${issuer}.`);
+    return this.#provider = provider;
+  }
+
+  /**
+   * @param {string} address
+   * @param {Record<string, string>} [form]
+   * @returns {Promise<Record<string, any>>}
+   */
+  async #ask(address, form) {
+    const request = { signal: AbortSignal.timeout(SILENCE_MS), ...form && { method: 'POST', body: new URLSearchParams(form) } };
+    const lost = (/** @type {unknown} */ cause) => {
+      throw new MeshworkError('unreachable', 'The identity provider did not answer.', { cause });
+    };
+    const response = await (this.#options.fetch ?? fetch)(address, request).catch(lost);
+    const answer = jsonOr(await response.text().catch(lost), undefined) ?? {};
+    if (response.ok) return answer;
+    const message = answer.error_description ?? `The identity provider answered with status ${response.status}.`;
+    throw new MeshworkError(answer.error ?? 'sign_in', message, { status: response.status, answer });
+  }
+
+  /** @param {string} part */
+  #load(part) {
+    return jsonOr(this.#storage.getItem(`${this.#name} ${part}`), undefined);
+  }
+
+  /**
+   * @param {string} part
+   * @param {object | undefined} value
+   */
+  #save(part, value) {
+    if (value) this.#storage.setItem(`${this.#name} ${part}`, toJson(value));
+    else this.#storage.removeItem(`${this.#name} ${part}`);
+  }
+}

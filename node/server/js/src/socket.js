@@ -1,0 +1,129 @@
+// The connection of a replica to one of its nodes.
+
+import { claimsOf, jsonOr, toJson, withQuery } from './data.js';
+import { MeshworkError, asFailure, closed, isOffline, unreachable } from './errors.js';
+import { deferred } from './store.js';
+import { STABLE_MS } from './streams.js';
+/** @import { Connection, Transport } from './transport.js' */
+
+/** The longest silence of a node, which sends a heartbeat every 15 s. It doubles for a slow network. */
+const SOCKET_SILENCE_MS = 35_000;
+/** The time for the first answer. After it, the next address is tried. */
+const SOCKET_OPENS_MS = 8_000;
+
+/** @returns {Promise<typeof WebSocket>} */
+async function socketClass() {
+  // The name is computed, so that bundlers leave this fallback for Node.js 20 alone.
+  return globalThis.WebSocket ?? (await import(/* @vite-ignore */ /* webpackIgnore: true */ 'WS'.toLowerCase()).catch(cause => {
+    throw new MeshworkError('client', 'This Node.js has no WebSocket: run `npm install ws`.', { cause });
+  })).default;
+}
+
+/**
+ * Returns the user of a token from an identity provider.
+ * @param {string | undefined} token
+ * @returns {string | undefined}
+ */
+export const subjectOf = token => claimsOf(token ?? '')?.sub?.toString();
+
+export class ReplicaSocket {
+  /** @type {((message: Uint8Array<ArrayBuffer>) => void) | undefined} */
+  send;
+  /** @type {(error?: MeshworkError) => void} Ends the connection. After an error, the next one goes to another node. */
+  end = () => {};
+  #slowness = 1;
+  #answeredAt = Infinity;
+
+  /**
+   * @param {Transport} transport
+   * @param {string[]} urls
+   * @param {object} engine
+   * @param {(token: string) => Promise<object>} engine.hello
+   * @param {(message: Uint8Array) => void} engine.receive
+   * @param {(connection: Connection, error?: MeshworkError) => void} engine.show
+   */
+  constructor(transport, urls, engine) {
+    this.transport = transport;
+    this.urls = urls;
+    this.engine = engine;
+  }
+
+  async run() {
+    const { transport, urls } = this;
+    const { signal } = transport.closing;
+    signal.addEventListener('abort', () => this.end());
+    // A change of the network leaves the socket half open.
+    for (const name of ['online', 'offline']) globalThis.addEventListener?.(name, () => this.end(), { signal });
+    for (let [turn, failures, rejected] = [0, 0, /** @type {string | undefined} */ (undefined)]; !signal.aborted;) {
+      const url = urls[turn % urls.length] ?? '';
+      this.#answeredAt = Infinity;
+      /** @type {string | undefined} */
+      let token;
+      const error = await (async () => {
+        token = await transport.currentToken(rejected);
+        return this.#connect(await socketClass(), url, token, await this.engine.hello(token));
+      })().catch(failure => this.#fail(asFailure(failure)));
+      rejected = error?.code === 'token' ? token : undefined;
+      const wasStable = performance.now() - this.#answeredAt > STABLE_MS;
+      if (wasStable) failures = 0;
+      // A token that has expired is no reason to leave its node.
+      if (!error || (wasStable && rejected)) continue;
+      turn += 1;
+      failures += 1;
+      if (failures % urls.length === 0) await transport.pause(failures / urls.length - 1, error, signal);
+    }
+  }
+
+  /** @param {MeshworkError} [error] */
+  #fail(error) {
+    const isRefused = error && !isOffline(error) && ['token', 'signed_out'].includes(error.code);
+    this.engine.show(!error ? 'connecting' : isRefused ? 'unauthorized' : 'offline', error);
+    return error;
+  }
+
+  /**
+   * @param {typeof WebSocket} Socket
+   * @param {string} url
+   * @param {string} token
+   * @param {object} hello
+   * @returns {Promise<MeshworkError | undefined>}
+   */
+  #connect(Socket, url, token, hello) {
+    if (this.transport.closing.signal.aborted) throw closed();
+    const socket = new Socket(withQuery(`${url.replace(/^http/, 'ws')}/replica`, { token }));
+    const { promise, resolve } = deferred();
+    const lost = () => this.end(this.send ? unreachable()
+      : new MeshworkError('unreachable', `No WebSocket opens at ${url}/replica. If the node runs, check its release, and that proxies pass WebSockets.`));
+    const silent = () => {
+      this.#slowness = Math.min(2 * this.#slowness, 8);
+      lost();
+    };
+    let timer = setTimeout(lost, SOCKET_OPENS_MS * (this.urls.length > 1 ? 1 : 4));
+    this.end = error => {
+      clearTimeout(timer);
+      this.end = socket.onopen = socket.onmessage = socket.onclose = socket.onerror = () => {};
+      this.send = undefined;
+      socket.close();
+      resolve(this.#fail(error));
+    };
+    socket.binaryType = 'arraybuffer';
+    socket.onopen = () => socket.send(toJson(hello));
+    socket.onclose = socket.onerror = lost;
+    socket.onmessage = ({ data }) => {
+      if (typeof data === 'string') {
+        const { code = 'unreachable', message = 'The answer is not from a node.' } = jsonOr(data, {}) ?? {};
+        return this.end(new MeshworkError(code, message));
+      }
+      clearTimeout(timer);
+      // A heartbeat has two bytes, and arrives only if no long message is in transit.
+      if (data.byteLength === 2) this.#slowness = 1;
+      timer = setTimeout(silent, SOCKET_SILENCE_MS * this.#slowness);
+      this.engine.receive(new Uint8Array(data));
+      if (this.send) return;
+      this.send = message => socket.send(message);
+      [this.transport.url, this.#answeredAt] = [url, performance.now()];
+      this.engine.show('online');
+    };
+    return promise;
+  }
+}

@@ -1,0 +1,274 @@
+// Replicas in Chromium: tabs, failing storage, the example, and random histories.
+//
+// MESHWORK_BROWSER_SEEDS  the seeds of the random test, with commas between them
+
+import assert from 'node:assert/strict';
+import { cpSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { IN_BROWSER, Profile, serve } from './chromium.js';
+import { TestNode, cable, until } from './node.js';
+
+const path = relative => fileURLToPath(new URL(relative, import.meta.url));
+const cleanups = [];
+let nodes, shared;
+before(async () => {
+  if (IN_BROWSER.skip) return;
+  nodes = [await TestNode.start('--origin', '*')];
+  nodes.push(await nodes[0].join('two'));
+  shared = new Profile({ after: cleanup => cleanups.push(cleanup) });
+});
+after(() => Promise.all([...cleanups.map(cleanup => cleanup()), ...nodes?.map(node => node.stop()) ?? []]));
+
+/** Returns a cut cable, and a function that opens a tab with `mesh`, its `items` and their `ids`. */
+async function app(t, prefix) {
+  const [site, link] = [await serve(t, path('..')), await cable(t, nodes[0])];
+  link.cut();
+  const open = async ({ profile = shared, prepare = () => {}, ...more } = {}) => {
+    const page = await profile.tab(`${site.url}/blank`);
+    t.after(() => page.close());
+    await page.evaluate(prepare);
+    await page.evaluate(async options => {
+      // Not all browsers have these.
+      delete window.SharedWorker;
+      delete Navigator.prototype.locks;
+      delete StorageManager.prototype.getDirectory;
+      const { Meshwork } = await import('/meshwork.js');
+      window.mesh = await Meshwork.open({ ...options, token: options.token ?? (() => undefined) });
+      window.items = mesh.collection(options.keep[0]);
+      items.live().subscribe(all => { window.ids = all.map(({ id }) => id).join(); });
+      window.write = (id, fields = {}) => items.update(id, fields).then(() => 'stored', ({ code }) => code);
+      window.add = amount => mesh.apply(`${options.keep[0]}sum`, { op: 'add', amount });
+    }, { url: link.url, token: nodes[0].token, keep: [prefix], backoff: { minMs: 20, maxMs: 200 }, ...more });
+    return page;
+  };
+  return { site, link, open };
+}
+
+const holds = (page, condition) => page.waitForFunction(condition, null, { polling: 20 });
+const is = async (page, code, expected) => assert.deepEqual(await page.evaluate(code), expected);
+const read = async (t, key) => (await nodes[0].client(t).get(key, { level: 'all' }))?.value;
+
+test('tabs share a store, and a frozen or killed tab blocks and loses nothing', IN_BROWSER, async t => {
+  const { link, open } = await app(t, 'tabs/');
+  const [frozen, killed, last] = [await open(), await open(), await open()];
+  await is(last, '[crossOriginIsolated, typeof SharedArrayBuffer]', [false, 'undefined']);
+  await Promise.all([frozen, killed, last].map(page => page.evaluate(async () => { for (let n = 0; n < 20; n += 1) await add(1); })));
+  await killed.evaluate('write("killed")');
+  await Promise.all([killed.waitForEvent('crash'), void killed.devtools.send('Page.crash').catch(() => {})]);
+  // This tab stops with an open transaction, and sleeps through a snapshot.
+  await frozen.devtools.send('Debugger.enable');
+  const paused = new Promise(resolve => frozen.devtools.once('Debugger.paused', resolve));
+  const late = frozen.evaluate(async () => {
+    const { commit } = IDBTransaction.prototype;
+    IDBTransaction.prototype.commit = function () {
+      commit.call(this);
+      if (this.mode === 'readwrite') { IDBTransaction.prototype.commit = commit; debugger; }
+    };
+    await add(100);
+    await add(1000);
+  });
+  await paused;
+  await last.evaluate(async () => { for (let n = 0; n < 3; n += 1) await write('long', { text: 'x'.repeat(100_000) }); });
+  await until(() => last.evaluate(async () => {
+    const result = request => new Promise(resolve => { request.onsuccess = () => resolve(request.result); });
+    const database = await result(indexedDB.open((await indexedDB.databases())[0].name));
+    return await result(database.transaction('log').objectStore('log').count()) === 1;
+  }));
+  link.isCut = false;
+  await last.evaluate('mesh.synced()');
+  await frozen.devtools.send('Debugger.resume');
+  await late;
+  await frozen.evaluate('mesh.synced()');
+  await is(frozen, '[ids, mesh.current.changes.length]', ['killed,long', 0]);
+  assert.equal(await read(t, 'tabs/sum'), 1160);
+});
+
+test('a write is flushed, and outlasts a lost connection to IndexedDB', IN_BROWSER, async t => {
+  const { open } = await app(t, 'lost/');
+  await is(await open(), async () => {
+    const [{ add: original }, modes] = [IDBObjectStore.prototype, []];
+    IDBObjectStore.prototype.add = function (entry) {
+      original.call(this, entry);
+      if (modes.push(this.transaction.durability) === 1) this.transaction.abort();
+      this.transaction.db.close();
+    };
+    await Promise.all([add(1), add(2)]);
+    return modes;
+  }, ['strict', 'strict', 'strict']);
+  await is(await open(), 'mesh.get("lost/sum").then(it => it.value)', 3);
+});
+
+test('a full storage is a typed error, and the queue still reaches the mesh', IN_BROWSER, async t => {
+  const { site, link, open } = await app(t, 'full/');
+  const { devtools } = await shared.tab(`${site.url}/blank`);
+  await devtools.send('Storage.overrideQuotaForOrigin', { origin: site.url, quotaSize: 300_000 });
+  const page = await open();
+  await is(page, async () => {
+    await add(1);
+    for (let n = 0; n < 100 && !mesh.current.storageError; n += 1) await write('long', { text: crypto.getRandomValues(new Uint8Array(30_000)) });
+    return mesh.current.changes.at(-1).error.code;
+  }, 'storage_full');
+  link.isCut = false;
+  await page.evaluate('mesh.synced()');
+  assert.equal(await read(t, 'full/sum'), 1);
+  await devtools.send('Storage.overrideQuotaForOrigin', { origin: site.url });
+  await is(page, 'mesh.current.changes[0].retry().saved.then(() => [mesh.current.changes, mesh.current.storageError])', [[], undefined]);
+});
+
+test('an eviction is visible, and an open tab restores its unsent changes', IN_BROWSER, async t => {
+  const { site, open } = await app(t, 'evicted/');
+  const evict = page => page.devtools.send('Storage.clearDataForOrigin', { origin: site.url, storageTypes: 'indexeddb' });
+  const first = await open({ prepare: () => { navigator.storage.persist = async () => true; } });
+  await first.evaluate('write("a")');
+  await evict(first);
+  await is(first, 'write("b").then(() => mesh.close()).then(() => [mesh.current.evicted, mesh.current.storage])', [true, 'persistent']);
+  await is(await open(), 'mesh.close().then(() => [ids, mesh.current.changes.length])', ['a,b', 2]);
+  await evict(first);
+  await is(await open(), '[ids, mesh.current.evicted, mesh.current.hasSynced]', ['', true, false]);
+});
+
+test('without IndexedDB a replica says that it is in memory', IN_BROWSER, async t => {
+  const { open } = await app(t, 'private/');
+  const page = await open({ prepare: () => { indexedDB.open = () => { throw new DOMException('', 'SecurityError'); }; } });
+  await is(page, 'write("a").then(() => [ids, mesh.current.storage])', ['a', 'memory']);
+});
+
+test('users stay apart, and a sign-out warns and then reaches all tabs', IN_BROWSER, async t => {
+  const { open } = await app(t, 'users/');
+  const [bob, ann] = [await open({ token: 'another' }), await open()];
+  await Promise.all([bob.evaluate('write("bob")'), ann.evaluate('write("ann")')]);
+  const withoutToken = await open({ token: undefined });
+  await is(withoutToken, 'ids', 'ann');
+  await is(ann, 'mesh.signOut().catch(error => error.code)', 'unsent_changes');
+  await ann.evaluate('mesh.signOut({ discard: true })');
+  await holds(withoutToken, 'mesh.current.connection === "closed" && ids === ""');
+  await assert.rejects(open({ token: undefined }), /No user is signed in/);
+  await is(await open(), '[ids, mesh.current.evicted]', ['', false]);
+  await is(await open({ token: 'another' }), 'ids', 'bob');
+});
+
+test('two tabs retry a refused change once', IN_BROWSER, async t => {
+  const { link, open } = await app(t, 'retry/');
+  const reader = await open({ user: 'ann', token: await nodes[0].run('token', 'create', 'reader', '--read', 'retry/') });
+  await reader.evaluate('add(1).then(() => {})');
+  link.isCut = false;
+  await is(reader, 'mesh.synced().then(() => mesh.get("retry/sum")).finally(() => mesh.close())', undefined);
+  const pages = [await open({ user: 'ann' }), await open({ user: 'ann' })];
+  for (const page of pages) await page.evaluate('mesh.synced().then(() => { window.refused = mesh.current.changes[0]; })');
+  const results = await Promise.all(pages.map(page => page.evaluate('refused.retry().saved.then(() => "saved", error => error.code)')));
+  assert.deepEqual([results.sort(), await read(t, 'retry/sum')], [['saved', 'withdrawn'], 1]);
+});
+
+test('an old tab makes way for a later release', IN_BROWSER, async t => {
+  const { open } = await app(t, 'old/');
+  await is(await open(), async () => {
+    const [{ name }] = await indexedDB.databases();
+    await new Promise(resolve => { indexedDB.open(name, 2).onsuccess = resolve; });
+    return mesh.current.error.code;
+  }, 'outdated');
+  await assert.rejects(open(), /reload the page/);
+});
+
+test('a copied profile neither loses nor doubles a change', IN_BROWSER, async t => {
+  const { link, open } = await app(t, 'clones/');
+  const profiles = [new Profile(t), new Profile(t)];
+  await (await open({ profile: profiles[0] })).evaluate('add(1).then(() => {})');
+  await profiles[0].close();
+  cpSync(profiles[0].folder, profiles[1].folder, { recursive: true });
+  const pages = [await open({ profile: profiles[0] }), await open({ profile: profiles[1] })];
+  for (const page of pages) await page.evaluate('add(10).then(() => {})');
+  link.isCut = false;
+  for (const page of [...pages, ...pages]) await page.evaluate('add(100).saved');
+  assert.equal(await read(t, 'clones/sum'), 421);
+});
+
+test('the example merges the edits of two users across a killed browser and another node', IN_BROWSER, async t => {
+  const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js'].map(async name => [name, await (await fetch(nodes[0].url + name)).text()]));
+  const site = await serve(t, path('../../../../examples/shopping'), Object.fromEntries(client));
+  const [links, laptop] = [await Promise.all(nodes.map(node => cable(t, node))), new Profile(t)];
+  const signIn = async (name, profile, addresses) => {
+    const page = await profile.tab(site.url);
+    await page.getByLabel('Token').fill(await nodes[0].run('token', 'create', name, '--write', 'lists/shopping/'));
+    await enter(page.getByLabel('Nodes'), addresses.map(({ url }) => url).join(' '));
+    await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
+    return page;
+  };
+  const enter = (input, text) => input.fill(text).then(() => input.press('Enter'));
+  const [title, box] = ['[name=title]', '[type=checkbox]'].map(input => (page, at) => page.locator(`#items ${input}`).nth(at));
+  const shows = (page, text) => holds(page, `[...document.querySelectorAll('#items li')].map(({ children: [box, title] }) => title.value + (box.checked ? '!' : '')).join() === '${text}'`);
+  let [ann, bob] = [await signIn('ann', laptop, links), await signIn('bob', shared, nodes)];
+  assert.deepEqual((await ann.devtools.send('Page.getInstallabilityErrors')).installabilityErrors, []);
+  for (const item of ['milk', 'tea']) await enter(ann.getByLabel('New item'), item);
+  await shows(bob, 'milk,tea');
+  await ann.getByText('Up to date').waitFor();
+  // Chromium writes the app's `localStorage` only after some seconds, or at its end.
+  await laptop.close();
+
+  site.isCut = true;
+  for (const link of links) link.cut();
+  ann = await laptop.tab(site.url);
+  await box(ann, 0).click();
+  await enter(title(ann, 1), 'green tea');
+  await enter(ann.getByLabel('New item'), '<b>jam');
+  await ann.getByText('Offline; changes to send: 3').waitFor();
+  for (const [at, text] of ['oat milk', 'black tea'].entries()) await enter(title(bob, at), text);
+  await laptop.kill();
+  ann = await laptop.tab(site.url);
+  await shows(ann, 'milk!,green tea,<b>jam');
+  links[1].isCut = false;
+  await bob.getByText('Keep “green tea”').click();
+  for (const page of [ann, bob]) await shows(page, 'oat milk!,green tea,<b>jam');
+});
+
+for (const seed of (process.env.MESHWORK_BROWSER_SEEDS ?? '1').split(',')) {
+  test(`three profiles end with exactly the values that no write has replaced, seed ${seed}`, IN_BROWSER, async t => {
+    let state = Number(seed);
+    const below = end => ((state = Math.imul(state, 1664525) + 1013904223) >>> 8) % end;
+    const { open } = await app(t, `random/${seed}/`);
+    const users = await Promise.all([0, 1, 2].map(async () => ({ profile: new Profile(t), links: await Promise.all(nodes.map(node => cable(t, node))), tabs: [] })));
+    const tabOf = async ({ profile, links, tabs }, at) => tabs[at] ??= await open({ profile, url: links.map(({ url }) => url) });
+    const valuesOf = async ([id, field]) => items.conflicts(id)[field] ?? [(await items.get(id))?.[field] ?? []].flat();
+    // The oracle: a value stays unless the author of a later one has seen it. A write while online may also replace values in transit.
+    const [places, mayStay, mustStay] = [['a', 'b'].flatMap(id => [...'xyz'].map(field => [id, field])), new Map(), new Set()];
+    let sum = 0;
+    for (let step = 1; step <= 150; step += 1) {
+      const [user, at, action] = [users[below(3)], below(2), below(50)];
+      const page = await tabOf(user, at);
+      if (action < 1) {
+        await user.profile.kill();
+        user.tabs = [];
+      } else if (action < 3) {
+        user.tabs[at] = void await page.close();
+      } else if (action < 13) {
+        for (const link of user.links) link.cut();
+      } else if (action < 21) {
+        user.links[below(2)].isCut = false;
+        if (below(2)) await page.evaluate('mesh.synced()');
+      } else if (action < 30) {
+        await Promise.all(user.tabs.map(tab => tab?.evaluate(`add(${step}).then(() => {})`, sum += step)));
+      } else {
+        const [place, isApart] = [places[below(places.length)], user.links.every(({ isCut }) => isCut)];
+        for (const tab of isApart ? [...user.tabs.filter(Boolean), page] : []) {
+          await holds(tab, 'mesh.current.connection === "offline"');
+          await tab.evaluate('add(0).then(() => {})');
+        }
+        for (const value of await page.evaluate(valuesOf, place)) mayStay.delete(value);
+        for (const [value, where] of mayStay) if (!isApart && where === place) mustStay.delete(value);
+        await is(page, `write('${place[0]}', { ${place[1]}: ${step} })`, 'stored');
+        mayStay.set(step, place);
+        mustStay.add(step);
+      }
+    }
+    for (const { links } of users) links[0].isCut = false;
+    for (const user of [...users, ...users]) for (const at of [0, 1]) await (await tabOf(user, at)).evaluate('mesh.synced()');
+    assert.equal(await read(t, `random/${seed}/sum`), sum);
+    for (const place of places) {
+      const [values, ...others] = await Promise.all(users.flatMap(({ tabs }) => tabs.map(tab => tab.evaluate(valuesOf, place))));
+      for (const other of others) assert.deepEqual(other, values);
+      assert.equal(JSON.parse(await read(t, `random/${seed}/${place[0]}`))[place[1]], values[0]);
+      for (const value of values) assert.equal(mayStay.get(value), place, `${value} has returned`);
+      for (const value of mustStay) assert.ok(mayStay.get(value) !== place || values.includes(value), `${value} is lost`);
+    }
+  });
+}

@@ -1,0 +1,57 @@
+// Installs the package from its tarball, and uses it as applications do.
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { readFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import { promisify } from 'node:util';
+import { gzipSync } from 'node:zlib';
+import { IN_BROWSER, Profile, scratch, serve } from './chromium.js';
+import { TestNode } from './node.js';
+
+test('the package works in Node.js, on a server, in a plain page, and in Vite with React', IN_BROWSER, async t => {
+  const [root, node, profile] = [scratch(), await TestNode.start('--origin', '*'), new Profile(t)];
+  t.after(() => node.stop());
+  const run = async (program, ...words) => (await promisify(execFile)(program, words, { cwd: root })).stdout.trim();
+  const files = {
+    'package.json': '{ "type": "module" }',
+    'notes.js': `import { Meshwork } from 'meshwork';
+      export const open = () => Meshwork.open(${JSON.stringify({ url: node.url, token: node.token, keep: ['notes/'] })});`,
+    'script.js': `import { open } from './notes.js';
+      const mesh = await open();
+      await mesh.collection('notes/').add({ title: 'green tea' }).saved;
+      await mesh.close();`,
+    'plain.html': `<script type="importmap">{ "imports": { "meshwork": "/node_modules/meshwork/meshwork.js" } }</script>
+      <script type="module">import { open } from './notes.js';
+      (await open()).collection('notes/').live().subscribe(notes => { document.body.textContent = notes[0]?.title; });</script>`,
+    'index.html': '<main></main><script type="module" src="main.jsx"></script>',
+    'main.jsx': `import { StrictMode, useSyncExternalStore } from 'react';
+      import { createRoot } from 'react-dom/client';
+      import { open } from './notes.js';
+      const live = (await open()).collection('notes/').live();
+      const Notes = () => useSyncExternalStore(live.subscribe, () => live.current).map(note => <p key={note.id}>{note.title}</p>);
+      createRoot(document.querySelector('main')).render(<StrictMode><Notes /></StrictMode>);`,
+    'size.html': '<script type="module">import * as all from "meshwork"; window.all = all;</script>',
+  };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(root, name), text);
+  const tarball = await run('npm', 'pack', '--silent', fileURLToPath(new URL('..', import.meta.url)));
+  await run('npm', 'install', '--no-audit', '--no-fund', '--ignore-scripts', `./${tarball}`, 'vite@8.4.6', 'react@19.3.1', 'react-dom@19.3.1');
+  await run('node', 'script.js');
+
+  const [vite, config] = [await import(pathToFileURL(join(root, 'node_modules/vite/dist/node/index.js'))), { root, logLevel: 'error' }];
+  const server = await (await vite.createServer({ ...config, server: { host: '127.0.0.1', port: 0, watch: null }, ssr: { noExternal: true } })).listen();
+  t.after(() => server.close());
+  assert.ok((await server.ssrLoadModule('/notes.js')).open);
+  await vite.build(config);
+  for (const url of [server.resolvedUrls.local[0], (await serve(t, join(root, 'dist'))).url, `${(await serve(t, root)).url}/plain.html`]) {
+    await (await profile.tab(url)).getByText('green tea').waitFor();
+  }
+
+  await vite.build({ ...config, build: { rollupOptions: { input: join(root, 'size.html') } } });
+  const assets = join(root, 'dist/assets');
+  const bytes = readdirSync(assets).reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0);
+  t.diagnostic(`${bytes} bytes with gzip`);
+  assert.ok(bytes <= 250_000, `the client has grown to ${bytes} bytes`);
+});

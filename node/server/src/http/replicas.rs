@@ -1,0 +1,162 @@
+//! `/replica`: the WebSocket over which a replica of the JavaScript client syncs, as a leaf.
+//!
+//! The first message of the client and a refusal of the node are JSON. All others are those of leaves.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use futures::{SinkExt, StreamExt};
+use meshwork_leaf_core::{Denial, LeafId, MESSAGE_BYTES_MAX, decode, encode};
+use meshwork_node::internals::access::{Access, AccessDenied, Authority};
+use meshwork_node::internals::fleet::{LeafHub, LeafSession};
+use meshwork_sync::{Grant, Prefix, Right};
+use serde::Deserialize;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::{Bytes, Message};
+
+use super::sockets::{ClientSocket, upgrade};
+use super::{Door, DoorFailure};
+
+#[derive(Deserialize)]
+struct ReplicaHello {
+    secret: [u8; 32],
+    keep: Vec<String>,
+}
+
+const PREFIXES_MAX: usize = 64;
+const HEARTBEAT: Duration = Duration::from_secs(15);
+const SENT_WITHIN: Duration = Duration::from_secs(300);
+
+pub(super) async fn open(door: Door, request: Request) -> Result<Response, DoorFailure> {
+    let bounds = WebSocketConfig::default()
+        .read_buffer_size(4 << 10)
+        .max_message_size(Some(MESSAGE_BYTES_MAX))
+        .max_frame_size(Some(MESSAGE_BYTES_MAX));
+    let own = door.clone();
+    upgrade(&door, request, bounds, |socket, access| {
+        serve(own, socket, access)
+    })
+    .await
+}
+
+async fn serve(door: Door, mut socket: ClientSocket, access: Access) {
+    let authority = Authority::new(access.clone(), None, &door.mesh);
+    let failure = tokio::select! {
+        () = door.stop.cancelled() => return,
+        ended = authority.ended() => ended.into(),
+        Err(failure) = sync(&door, &mut socket, &access) => failure,
+    };
+    let reason = serde_json::to_string(&failure.reason()).unwrap_or_default();
+    // Unread messages would reset the connection before the client has the reason.
+    let refusing = async {
+        send(&mut socket, Message::text(reason)).await.ok()?;
+        socket.close(None).await.ok()?;
+        while receive(&mut socket).await.is_ok() {}
+        Some(())
+    };
+    drop(timeout(Duration::from_secs(2), refusing).await);
+}
+
+async fn sync(
+    door: &Door,
+    socket: &mut ClientSocket,
+    access: &Access,
+) -> Result<Infallible, DoorFailure> {
+    access.check(&None)?;
+    if door.mesh.own_grants().await.is_some() {
+        let message = "a member with limits serves no replicas: use the address of another node";
+        return Err(AccessDenied::MemberLimited(message.into()).into());
+    }
+    let hello = timeout(HEARTBEAT, receive(socket))
+        .await
+        .map_err(|_late| broken())??;
+    let hello = serde_json::from_slice::<ReplicaHello>(&hello)
+        .ok()
+        .filter(|it| it.keep.len() <= PREFIXES_MAX);
+    let hello = hello.ok_or_else(|| denied(Denial::Malformed))?;
+    let keep = hello
+        .keep
+        .iter()
+        .map(|it| Prefix::parse(it))
+        .collect::<Result<Vec<_>, _>>()?;
+    let hub = LeafHub::of(&door.mesh).ok_or_else(DoorFailure::stopping)?;
+    let (id, grants) = (
+        LeafId::of_secret(&hello.secret),
+        grants_within(access, &keep),
+    );
+    let mut session = LeafSession::open_with_grants(&hub, id, grants)
+        .await
+        .map_err(denied)?;
+    let mut heartbeat = interval(HEARTBEAT);
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    heartbeat.reset();
+    loop {
+        while let Some(message) = session.poll_message() {
+            send(socket, Message::binary(encode(&message))).await?;
+        }
+        let handled = tokio::select! {
+            () = session.news() => session.handle_news().await,
+            _ = heartbeat.tick() => session.handle_heartbeat().await,
+            message = receive(socket) => match decode(&message?) {
+                Some(message) => Box::pin(session.handle_message(message)).await,
+                None => Err(Denial::Malformed),
+            },
+        };
+        handled.map_err(denied)?;
+    }
+}
+
+/// Returns the parts of the kept prefixes that a token may read or write.
+fn grants_within(access: &Access, keep: &[Prefix]) -> Vec<Grant> {
+    let granted = match access {
+        Access::Granted(_, token) | Access::SignedIn(_, token) => token.grants.as_slice(),
+        Access::Everything | Access::Nobody(_) => &[],
+    };
+    let is_kept = |inner: &&Prefix| {
+        keep.iter()
+            .any(|it| it.namespace == inner.namespace && inner.name.starts_with(&it.name))
+    };
+    let mut grants: Vec<Grant> = Vec::new();
+    for prefix in keep
+        .iter()
+        .chain(granted.iter().flat_map(|it| &it.within).filter(is_kept))
+    {
+        for right in [Right::Write, Right::Read] {
+            let grant = Some(Grant {
+                right,
+                within: Some(prefix.clone()),
+            });
+            if access.check(&grant).is_ok()
+                && !grants.iter().any(|it| it.allows(right, Some(prefix)))
+            {
+                grants.extend(grant);
+            }
+        }
+    }
+    grants
+}
+
+async fn receive(socket: &mut ClientSocket) -> Result<Bytes, DoorFailure> {
+    while let Some(Ok(message)) = socket.next().await {
+        if message.is_binary() || message.is_text() {
+            return Ok(message.into_data());
+        }
+    }
+    Err(broken())
+}
+
+async fn send(socket: &mut ClientSocket, message: Message) -> Result<(), DoorFailure> {
+    let sent = timeout(SENT_WITHIN, socket.send(message)).await;
+    sent.ok().and_then(Result::ok).ok_or_else(broken)
+}
+
+fn denied(denial: Denial) -> DoorFailure {
+    DoorFailure::unavailable("unavailable", denial)
+}
+
+fn broken() -> DoorFailure {
+    DoorFailure::unavailable("unavailable", "the connection is broken or too slow")
+}

@@ -1,0 +1,286 @@
+//! The calls of one tab to its copy of the replica.
+
+use std::mem::take;
+
+use meshwork_crdt::{Merges, Object};
+use meshwork_leaf_core::{
+    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, Replica, ReplicaSetup, decode,
+    encode,
+};
+use meshwork_sync::{Grant, Key, Prefix, Right};
+
+use crate::json::{Arguments, Failure, Json, list, object};
+use crate::operations::{content_of, operations_of};
+use crate::values::push_entry;
+
+pub(crate) struct Tab {
+    core: LeafCore,
+    /// The new states of changes, in JSON.
+    events: Vec<String>,
+}
+
+const QUEUE_BYTES_MAX: usize = 128 << 20;
+
+pub(crate) fn call(
+    tab: &mut Option<Tab>,
+    json: &[u8],
+    payload: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<String, Failure> {
+    let arguments = Arguments::parse(json)?;
+    if let Some(tab) = tab {
+        return tab.call(&arguments, payload, out);
+    }
+    let setup = ReplicaSetup {
+        run: arguments
+            .get::<Vec<u8>>("run")?
+            .try_into()
+            .or(Err(unreadable()))?,
+        merges: Merges::default(),
+        queue_bytes_max: QUEUE_BYTES_MAX,
+        identify: LeafId::of_secret,
+    };
+    let mut rest = payload;
+    let core = LeafCore::new(Replica::open(setup, records(&mut rest)));
+    tab.insert(Tab {
+        core,
+        events: Vec::new(),
+    })
+    .report_all();
+    rest.is_empty().then(String::new).ok_or_else(unreadable)
+}
+
+impl Tab {
+    fn call(
+        &mut self,
+        arguments: &Arguments<'_>,
+        mut payload: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<String, Failure> {
+        let (now_ms, replica) = (arguments.get("now")?, &mut self.core.replica);
+        let own = replica.identity().id.replica(replica.writer());
+        match arguments.get::<String>("call")?.as_str() {
+            "create" => replica.become_leaf(payload.try_into().or(Err(unreadable()))?),
+            "secret" => out.extend(replica.identity().secret),
+            "keep" => out.extend(encode(&self.grants_for(arguments)?)),
+            "dismiss" => out.extend(encode(&Record::Dismissed(arguments.get("number")?))),
+            "prepare" => return Ok(self.prepare_all(arguments, out)),
+            "unsaved" => return Ok(self.unsaved(out)),
+            "snapshot" => replica.snapshot().for_each(|it| out.extend(encode(&it))),
+            "stored" => {
+                for record in records(&mut payload) {
+                    self.report(&record);
+                    self.core.handle_stored(record);
+                }
+                payload.is_empty().then_some(()).ok_or_else(unreadable)?;
+            }
+            "receive" => self
+                .core
+                .handle_message(now_ms, decode(payload).ok_or(LinkEnd::Malformed)?)?,
+            "poll" => {
+                out.extend(self.core.poll_message(now_ms)?.iter().flat_map(encode));
+                return Ok(self
+                    .core
+                    .poll_timeout()
+                    .map(|at| at.saturating_sub(now_ms))
+                    .json());
+            }
+            "is_current" => return Ok(self.core.is_current().json()),
+            "refresh" => self.core.refresh(),
+            "disconnected" => self.core.handle_disconnected(),
+            "check" => drop(arguments.get::<Key>("key")?),
+            "get" => self.push_key(&arguments.get("key")?, out),
+            "list" => replica
+                .objects(&arguments.get("prefix")?)
+                .for_each(|(key, it)| push_entry(out, key, it, own)),
+            "news" => return Ok(self.news(arguments, out)),
+            other => return Err(Failure::new("client", other)),
+        }
+        Ok(String::new())
+    }
+
+    fn push_key(&self, key: &Key, out: &mut Vec<u8>) {
+        let replica = &self.core.replica;
+        let own = replica.identity().id.replica(replica.writer());
+        push_entry(out, key, replica.get(key).unwrap_or(&Object::new()), own);
+    }
+
+    /// Returns the grants within `keep`. An `added` prefix is writable until a node says otherwise.
+    fn grants_for(&self, arguments: &Arguments<'_>) -> Result<Record, Failure> {
+        let writable = |name| {
+            let grants = arguments.each(name).map(|it| {
+                Some(Grant {
+                    right: Right::Write,
+                    within: Some(Prefix::read(it)?),
+                })
+            });
+            grants
+                .collect::<Option<Vec<_>>>()
+                .ok_or_else(|| Failure::new("bad_key", "a prefix in `keep` is too long"))
+        };
+        let mut grants = writable("added")?;
+        for kept in writable("keep")? {
+            for grant in self.core.replica.grants() {
+                let covers =
+                    |outer: &Grant, inner: &Grant| outer.allows(Right::Read, inner.within.as_ref());
+                let narrow = if covers(&kept, grant) { grant } else { &kept };
+                let common = Grant {
+                    right: grant.right,
+                    within: narrow.within.clone(),
+                };
+                if covers(grant, &common) && !grants.contains(&common) {
+                    grants.push(common);
+                }
+            }
+        }
+        Ok(Record::Grants(grants))
+    }
+
+    /// Computes changes of different keys without applying them, and returns their numbers.
+    fn prepare_all(&mut self, arguments: &Arguments<'_>, out: &mut Vec<u8>) -> String {
+        let mut reverting = None;
+        let answers = list(arguments.each("changes").map(
+            |json| match self.prepare(arguments, json) {
+                Ok(change) => {
+                    reverting.get_or_insert(self.core.replica.reserve(&change));
+                    let number = change.number().json();
+                    out.extend(encode(&Record::Queued(change)));
+                    number
+                }
+                Err(failure) => failure.json(),
+            },
+        ));
+        reverting
+            .into_iter()
+            .for_each(|it| self.core.replica.apply(it));
+        answers
+    }
+
+    fn prepare(&mut self, clocks: &Arguments<'_>, json: &str) -> Result<QueuedChange, Failure> {
+        let change = Arguments::parse(json.as_bytes())?;
+        let retried: Option<u64> = change.get("replaces")?;
+        if retried.is_some_and(|number| self.core.replica.refused().all(|it| it.number != number)) {
+            return Err(Failure::new(
+                "withdrawn",
+                "another tab has retried or dismissed the change",
+            ));
+        }
+        let key = change.get("key")?;
+        let operations = operations_of(
+            &change,
+            self.core.replica.get(&key).unwrap_or(&Object::new()),
+        )?;
+        let hlc = self.core.timestamp(clocks.get("now")?, clocks.get("wall")?);
+        Ok(self.core.replica.prepare(key, operations, hlc)?)
+    }
+
+    /// Returns the records of the sync, and whether they may also follow records of other tabs.
+    fn unsaved(&mut self, out: &mut Vec<u8>) -> String {
+        let unsaved = self.core.replica.take_unsaved();
+        for record in &unsaved.records {
+            self.report(record);
+            out.extend(encode(record));
+        }
+        if unsaved.needs_snapshot {
+            self.report_all();
+        }
+        let commutes = |it: &Record| {
+            matches!(
+                it,
+                Record::Joined(..) | Record::Held(_) | Record::Saved(_) | Record::Position(_)
+            )
+        };
+        object(&[
+            ("needsSnapshot", unsaved.needs_snapshot.json()),
+            ("commutes", unsaved.records.iter().all(commutes).json()),
+        ])
+    }
+
+    fn report(&mut self, record: &Record) {
+        self.events.extend(match record {
+            Record::Queued(change) => queued(change),
+            Record::Refused(change) => Some(refused(change)),
+            Record::Saved(number) => Some(object(&[("saved", number.json())])),
+            Record::Dismissed(number) => Some(object(&[("dismissed", number.json())])),
+            _ => None,
+        });
+    }
+
+    fn report_all(&mut self) {
+        let replica = &self.core.replica;
+        let all = replica
+            .queued()
+            .filter_map(queued)
+            .chain(replica.refused().map(refused));
+        self.events.push(object(&[("all", list(all))]));
+    }
+
+    /// Returns the state of the sync, and lists the changed keys under the `watched` prefixes.
+    fn news(&mut self, arguments: &Arguments<'_>, out: &mut Vec<u8>) -> String {
+        let watched = Vec::from_iter(arguments.each("watched").filter_map(Prefix::read));
+        let changed = self.core.replica.take_changed();
+        let has_changed = !changed.is_empty();
+        for key in changed {
+            if watched.iter().any(|it| it.covers(&key)) {
+                self.push_key(&key, out);
+            }
+        }
+        let grant = |it: &Grant| {
+            object(&[
+                ("prefix", it.within.json()),
+                ("write", (it.right == Right::Write).json()),
+            ])
+        };
+        object(&[
+            ("events", list(take(&mut self.events).into_iter())),
+            ("hasChanged", has_changed.json()),
+            ("upToDate", self.core.is_current().json()),
+            ("grants", list(self.core.replica.grants().iter().map(grant))),
+            (
+                "oversized",
+                list(self.core.oversized().iter().map(Json::json)),
+            ),
+        ])
+    }
+}
+
+fn queued(change: &QueuedChange) -> Option<String> {
+    let operations = Some(change.operations()).filter(|it| !it.is_empty())?;
+    Some(object(&[
+        ("number", change.number().json()),
+        ("key", change.key().json()),
+        ("content", content_of(&operations)),
+    ]))
+}
+
+fn refused(change: &RefusedChange) -> String {
+    object(&[
+        ("number", change.number.json()),
+        ("key", change.key.json()),
+        ("content", content_of(&change.operations())),
+        ("uncertain", change.is_uncertain.json()),
+        ("error", Failure::from(change.reason).json()),
+    ])
+}
+
+/// Takes records from the start of a log, up to the first that is unreadable.
+fn records(log: &mut &[u8]) -> impl Iterator<Item = Record> {
+    std::iter::from_fn(|| {
+        let (record, rest) = postcard::take_from_bytes(log).ok()?;
+        *log = rest;
+        Some(record)
+    })
+}
+
+fn unreadable() -> Failure {
+    Failure::new(
+        "outdated",
+        "the stored replica is damaged, or from a later release: reload the page",
+    )
+}
+
+impl From<LinkEnd> for Failure {
+    fn from(end: LinkEnd) -> Self {
+        Self::new("unavailable", end)
+    }
+}
