@@ -23,9 +23,9 @@ pub enum LeafError {
     /// Another [`Leaf`](crate::Leaf) has the folder open.
     #[error("{0} is in use by another leaf: stop it, or use another folder")]
     InUse(PathBuf),
-    /// The file has lost the identity of the leaf, or has an unknown format. It was not changed.
+    /// The file has an unknown format, or has lost its identity and needs a ticket. It was not changed.
     #[error(
-        "{0} is damaged, or from a later release: upgrade, or move it away to join as a new leaf"
+        "{0} is from a later release (upgrade), or has lost its identity (open it with a ticket)"
     )]
     Unreadable(PathBuf),
     /// The disk or the operating system has failed. Reads continue, and later writes try again.
@@ -71,10 +71,18 @@ pub enum LeafError {
     #[error(transparent)]
     Denied(Denial),
     /// The leaf has synced, but this number of changes was [refused](crate::Leaf::refused).
-    #[error(
-        "the leaf has synced, apart from refused changes ({0}): read them with `Leaf::refused`, and dismiss them"
-    )]
+    #[error("the leaf has synced, apart from refused changes ({0}): read them, and dismiss them")]
     Refused(usize),
+    /// The leaf has synced, apart from this key and maybe [others](crate::LeafStatus::oversized).
+    #[error(
+        "{0} is not up to date, because a leaf receives at most 1 MiB of a key: split the value"
+    )]
+    Oversized(String),
+    /// The leaf has synced, but its file was damaged. This error occurs once, and names a copy.
+    #[error(
+        "the leaf has synced, but its file was damaged and may have lost changes: {0} is a copy"
+    )]
+    Damaged(PathBuf),
     /// The [`Leaf`](crate::Leaf) was dropped.
     #[error("the leaf was closed: open it again")]
     Closed,

@@ -43,7 +43,7 @@ pub struct LeafStatus {
     /// The reason why the leaf cannot write to its disk, or is not connected.
     pub problem: Option<String>,
     /// A copy of the store from when it was found damaged. The leaf went on without the changes
-    /// behind the damage.
+    /// in the damaged part.
     pub damaged: Option<PathBuf>,
 }
 
@@ -54,8 +54,7 @@ impl Leaf {
 
     /// Opens the leaf in a folder, or creates it. It works at once, and joins in the background.
     ///
-    /// A leaf that has joined keeps the rights of its first ticket, and uses only the addresses of
-    /// another one.
+    /// A leaf that has joined moves to another ticket if that is valid, and keeps its id.
     ///
     /// # Errors
     /// The ticket is invalid or for another mesh, or the folder is in use or cannot be read.
@@ -105,7 +104,8 @@ impl Leaf {
     /// member. The leaf also syncs without this call.
     ///
     /// # Errors
-    /// [`LeafError::NotSynced`] after the timeout, [`LeafError::Denied`], or [`LeafError::Refused`].
+    /// [`LeafError::NotSynced`] after the timeout, or [`LeafError::Denied`]. After a sync:
+    /// [`LeafError::Damaged`], [`LeafError::Refused`] or [`LeafError::Oversized`].
     pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
         let mut state = self.shared.lock();
         let last = state.core.replica.waiting().next_back();
@@ -132,10 +132,19 @@ impl Leaf {
             .denial
             .or(denial)
             .filter(|_| !state.core.is_connected());
-        match (denial, state.core.replica.refused().len()) {
+        let refused = state.core.replica.refused().len();
+        match (denial, refused) {
             (Some(denial), _) => Err(LeafError::Denied(denial)),
             _ if !is_synced(&state) => Err(LeafError::NotSynced(delay_of(&state))),
-            (None, 0) => Ok(()),
+            _ if let Some(store) = state.store.as_mut().filter(|it| it.is_damaged) => {
+                store.is_damaged = false;
+                Err(LeafError::Damaged(store.folder.join(DAMAGED)))
+            }
+            (None, 0) => state
+                .core
+                .oversized()
+                .first()
+                .map_or(Ok(()), |key| Err(LeafError::Oversized(key.to_string()))),
             (None, refused) => Err(LeafError::Refused(refused)),
         }
     }

@@ -134,6 +134,9 @@ impl LeafOptions {
         let stored = store.load(&mut replica)?;
         let mut header = stored.clone().unwrap_or_default();
         header.ticket = match (ticket, &stored) {
+            (None, None) if store.is_damaged => {
+                return Err(LeafError::Unreadable(folder.join(LOG)));
+            }
             (None, None) => return Err(LeafError::NotJoined(folder.into())),
             (Some(new), Some(old)) if new.mesh != old.ticket.mesh => {
                 return Err(LeafError::OtherMesh(folder.into()));

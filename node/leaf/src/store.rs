@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use meshwork_leaf_core::{Record, Replica, decode, encode};
@@ -23,6 +23,8 @@ pub(crate) struct Store {
     file: Option<File>,
     bytes: u64,
     snapshot_bytes: u64,
+    /// Whether the file was damaged, until the application is told.
+    pub(crate) is_damaged: bool,
     _lock: File,
 }
 
@@ -40,6 +42,7 @@ pub(crate) const LOG: &str = "leaf.log";
 pub(crate) const DAMAGED: &str = "leaf.log.damaged";
 const NEW: &str = "leaf.log.new";
 const FORMAT: &[u8] = b"meshwork leaf 1\n";
+const FRAME_HEAD_BYTES: usize = 16;
 /// The growth that the file may have beyond the double of its snapshot.
 const SLACK_BYTES: u64 = 64 << 10;
 
@@ -63,11 +66,12 @@ impl Store {
             file: None,
             bytes: 0,
             snapshot_bytes: 0,
+            is_damaged: false,
             _lock: lock,
         })
     }
 
-    /// Replays the file into a replica. Returns `None` if there is no file.
+    /// Replays the file into a replica. Returns `None` if there is no file, or its header is lost.
     pub(crate) fn load(&mut self, replica: &mut Replica) -> Result<Option<Header>, LeafError> {
         let path = self.folder.join(LOG);
         let (failed, unreadable) = (
@@ -84,34 +88,44 @@ impl Store {
             }
             read => read.map_err(failed)?,
         };
-        let (first, mut rest) = bytes
-            .strip_prefix(FORMAT)
-            .and_then(split_frame)
-            .ok_or_else(unreadable)?;
-        let (header, head): (Header, Vec<Record>) = decode(first).ok_or_else(unreadable)?;
-        head.into_iter().for_each(|it| replica.apply(it));
-        while let Some((frame, after)) = split_frame(rest) {
-            let records: Vec<Record> = decode(frame).ok_or_else(unreadable)?;
+        let (name, version) = FORMAT.split_at(FORMAT.len() - 2);
+        if bytes
+            .strip_prefix(name)
+            .is_some_and(|it| it.first() > version.first())
+        {
+            return Err(unreadable());
+        }
+        let (mut header, mut end) = (None, FORMAT.len());
+        // A damaged frame is like a lost message: the later records still merge.
+        while let Some((at, frame)) =
+            (end..bytes.len()).find_map(|at| Some((at, frame_at(&bytes, at)?)))
+        {
+            self.is_damaged |= at > end;
+            end = at + FRAME_HEAD_BYTES + frame.len();
+            let records: Vec<Record> = if at == FORMAT.len() {
+                let (first, head) = decode(frame).ok_or_else(unreadable)?;
+                header = Some(first);
+                head
+            } else {
+                decode(frame).ok_or_else(unreadable)?
+            };
             // An empty frame ends the snapshot.
             if records.is_empty() {
-                self.snapshot_bytes = (bytes.len() - after.len()) as u64;
+                self.snapshot_bytes = end as u64;
             }
             records.into_iter().for_each(|it| replica.apply(it));
-            rest = after;
         }
-        self.bytes = (bytes.len() - rest.len()) as u64;
-        let has_later_frame =
-            (1..rest.len()).any(|at| rest.get(at..).and_then(split_frame).is_some());
-        if has_later_frame || self.snapshot_bytes == 0 {
-            // The state before the damage is like a restored backup, which the sync can handle.
+        self.bytes = end as u64;
+        self.is_damaged |= self.snapshot_bytes == 0;
+        if self.is_damaged {
             let mut copy = create_private(&self.folder.join(DAMAGED)).map_err(failed)?;
             copy.write_all(&bytes)
                 .and_then(|()| copy.sync_all())
                 .map_err(failed)?;
-            return Ok(Some(header));
+            return Ok(header);
         }
         let file = File::options().write(true).open(&path).map_err(failed)?;
-        if !rest.is_empty() {
+        if end < bytes.len() {
             file.set_len(self.bytes).map_err(failed)?;
         }
         // A killed process may have left a frame that is not durable yet.
@@ -119,7 +133,7 @@ impl Store {
             .and_then(|()| flush_folder(&self.folder))
             .map_err(failed)?;
         self.file = Some(file);
-        Ok(Some(header))
+        Ok(header)
     }
 
     /// Makes the next [`save`](Self::save) write a snapshot.
@@ -148,7 +162,7 @@ impl Store {
 
     pub(crate) fn append(&mut self, records: &[Record]) -> io::Result<()> {
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let frame = frame(&records);
+        let frame = frame(self.bytes, &records);
         file.seek(SeekFrom::Start(self.bytes))?;
         let written = file.write_all(&frame).and_then(|()| file.sync_data());
         if written.is_ok() {
@@ -162,18 +176,18 @@ impl Store {
     }
 
     fn replace(&mut self, header: &Header, replica: &Replica) -> io::Result<()> {
-        let mut file = BufWriter::new(create_private(&self.folder.join(NEW))?);
+        let mut file = create_private(&self.folder.join(NEW))?;
         let mut records = replica.snapshot();
         let mut next = |count| records.by_ref().take(count).collect::<Vec<_>>();
-        file.write_all(&[FORMAT, &frame(&(header, next(2)))].concat())?;
+        file.write_all(&[FORMAT, &frame(FORMAT.len() as u64, &(header, next(2)))].concat())?;
         loop {
             let records = next(16);
-            file.write_all(&frame(&records))?;
+            let at = file.stream_position()?;
+            file.write_all(&frame(at, &records))?;
             if records.is_empty() {
                 break;
             }
         }
-        let mut file = file.into_inner()?;
         file.sync_all()?;
         self.outdate();
         fs::rename(self.folder.join(NEW), self.folder.join(LOG))?;
@@ -184,20 +198,20 @@ impl Store {
     }
 }
 
-fn frame(value: &impl Serialize) -> Vec<u8> {
+/// The checksum covers the place of a frame, so that no value within another can pass for one.
+fn frame(at: u64, value: &impl Serialize) -> Vec<u8> {
     let bytes = encode(value);
-    [
-        &(bytes.len() as u64).to_le_bytes(),
-        &checksum(&bytes),
-        bytes.as_slice(),
-    ]
-    .concat()
+    let head = [
+        bytes.len() as u64,
+        u64::from_le_bytes(checksum(&bytes)) ^ at,
+    ];
+    [head.map(u64::to_le_bytes).as_flattened(), &bytes].concat()
 }
 
-fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_first_chunk()?;
+fn frame_at(file: &[u8], at: usize) -> Option<&[u8]> {
+    let (length, rest) = file.get(at..)?.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;
-    let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
-    rest.split_at_checked(length)
-        .filter(|(frame, _)| checksum(frame) == *sum)
+    let frame = rest.get(..usize::try_from(u64::from_le_bytes(*length)).ok()?)?;
+    let is_intact = || u64::from_le_bytes(checksum(frame)) ^ at as u64 == u64::from_le_bytes(*sum);
+    (!frame.is_empty() && is_intact()).then_some(frame)
 }

@@ -72,14 +72,24 @@ fn damage_is_set_aside_and_named() {
     let status = open(folder.path()).status();
     assert_eq!(
         (status.waiting, &fs::read(status.damaged.unwrap()).unwrap()),
-        (1, &bytes)
+        (2, &bytes)
     );
+    assert_eq!(open(folder.path()).own().counter("n").get().unwrap(), 3);
     bytes[40] ^= 1;
     fs::write(folder.path().join(LOG), &bytes).unwrap();
     assert!(matches!(
         Leaf::open(folder.path()),
         Err(LeafError::Unreadable(_))
     ));
+    assert_eq!(open(folder.path()).refused().len(), 2);
+    for (file, opens) in [
+        (&[0; 999][..], true),
+        (b"", true),
+        (b"meshwork leaf 2\n", false),
+    ] {
+        fs::write(folder.path().join(LOG), file).unwrap();
+        assert_eq!(Leaf::open_or_join(&folder, ticket()).is_ok(), opens);
+    }
 }
 
 #[test]

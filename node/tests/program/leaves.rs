@@ -264,6 +264,28 @@ fn leaves_return_their_writes_to_a_restored_member() {
 }
 
 #[test]
+fn a_leaf_moves_to_a_new_ticket_and_names_a_key_that_is_too_large() {
+    let site = Site::founded("hub");
+    let (_, folder) = joined(&invite(&site, &[]));
+    let ticket = invite(&site, &["--read", "other/"]);
+    for field in 0..12 {
+        site.ok(&[
+            "map",
+            "set",
+            "other/large",
+            &field.to_string(),
+            &"x".repeat(100_000),
+        ]);
+    }
+    let leaf = eventually("the folder is free", || {
+        Leaf::open_or_join(&folder, &ticket).ok()
+    });
+    assert!(matches!(leaf.sync(PATIENCE), Err(LeafError::Oversized(key)) if key == "other/large"));
+    site.ok(&["del", "other/large"]);
+    leaf.sync(PATIENCE).unwrap();
+}
+
+#[test]
 fn a_clone_without_any_local_sign_becomes_a_new_leaf() {
     let site = Site::founded("hub");
     let (_, image) = joined(&invite(&site, &["--uses", "2"]));

@@ -116,7 +116,7 @@ impl From<RejectChange> for Failure {
             ),
             RejectChange::TooLarge => Self::new(
                 "too_large",
-                "a change can have 256 KiB: split the value over several keys",
+                "a change can have at most 256 KiB, and updated fields count twice: use several keys, or a file",
             ),
             RejectChange::Unsupported => Self::new("bad_json", "a change needs an operation"),
             RejectChange::Apply(error) => {

@@ -533,6 +533,8 @@ impl LeafCore {
         if link.symbols.is_none() && link.compare_at_ms <= now_ms {
             (link.compared_at_ms, link.compare_at_ms) = (Some(now_ms), now_ms + COMPARE_MS_MAX);
             (link.has_lapsed, link.is_complete) = (false, false);
+            // Such a key may have been deleted, or have left the grants.
+            link.wanted.extend(self.oversized.iter().cloned());
             if let Some(position) = &self.replica.position {
                 link.asked = Some(Request::Compare);
                 return Some(ToMember::Resume(position.clone()));

@@ -176,7 +176,7 @@ pub enum Refusal {
 pub enum Denial {
     #[error("the member cannot serve this leaf now")]
     Unavailable,
-    #[error("the member does not know the ticket: check it with `meshwork invite --list`")]
+    #[error("the member does not know the ticket: open the leaf with a new one")]
     UnknownTicket,
     #[error("the ticket has expired: open the leaf with a new one")]
     TicketExpired,
@@ -184,7 +184,9 @@ pub enum Denial {
     TicketUsedUp,
     #[error("the ticket was revoked: open the leaf with a new one")]
     TicketRevoked,
-    #[error("this leaf was revoked: to return, it needs an empty folder and a valid ticket")]
+    #[error(
+        "this leaf was revoked: to return, it needs a valid ticket and another device name or folder"
+    )]
     Revoked,
     #[error("a timestamp is ahead of the member's clock")]
     ClockAhead,

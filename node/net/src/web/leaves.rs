@@ -1,6 +1,7 @@
 //! The WebSockets of leaves, which arrive on the same port as members.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
@@ -24,6 +25,8 @@ impl LeafSocket {
             Either::Left(stream) => stream,
             Either::Right(secured) => secured.get_ref().get_ref().0.get_ref(),
         };
+        // A proxy before a slow link may accept no data for minutes.
+        meshwork_base::platform::notice_silence(stream, Duration::from_secs(180));
         // Heartbeats test the connection, and probes would double the traffic of an idle leaf.
         drop(SockRef::from(stream).set_keepalive(false));
         Self(

@@ -79,7 +79,7 @@ pub(super) struct Inbox {
     pub(super) arrived: Notify,
 }
 
-/// The connections of one leaf at one member. Broken ones take up to two minutes to end.
+/// The connections of one leaf at one member. Broken ones take up to four minutes to end.
 pub(super) const SESSIONS_OF_LEAF_MAX: usize = 8;
 /// Further objects of an index are only announced.
 const INLINE_BYTES_MAX: usize = 32 << 20;

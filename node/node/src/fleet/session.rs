@@ -118,6 +118,9 @@ impl LeafSession {
         let ticket = TicketId::from_bytes(known.as_ref().map_or(hello.ticket, |it| it.ticket));
         let mut session = Self::new(hub, id, ticket, None).await?;
         session.check_revocation().await?;
+        if hello.ticket != *ticket.as_bytes() {
+            session.change_ticket(&hello).await;
+        }
         let (ticket, welcome, instance) = session.review().await?;
         if let Some(ticket) = ticket.filter(|_| known.is_none()) {
             let secret = TicketSecret::from_bytes(hello.secret);
@@ -150,6 +153,25 @@ impl LeafSession {
         };
         hub.mesh.write_leaf(&key, &record, read).await?;
         Ok(session)
+    }
+
+    /// Moves a leaf to another ticket, if that admits it.
+    async fn change_ticket(&mut self, hello: &Hello) -> Option<()> {
+        let (id, secret) = (
+            TicketId::from_bytes(hello.ticket),
+            TicketSecret::from_bytes(hello.secret),
+        );
+        let found = self.hub.mesh.call(move |node, clock| {
+            Some((TicketRecord::find(node, &id.to_string())?, clock.wall_ms))
+        });
+        let (ticket, wall_ms) = found.await?.filter(|it| it.0.allowance.is_some())?;
+        self.hub
+            .mesh
+            .redeem(&ticket, &secret, encode(&self.id), wall_ms)
+            .await
+            .ok()?;
+        self.ticket = id;
+        Some(())
     }
 
     async fn check_revocation(&self) -> Result<(), Denial> {

@@ -204,7 +204,7 @@ impl LeafServer {
         // A short message gets through while long ones have taken all room.
         let _reserved = self.reserve(message.len().saturating_sub(8 << 10))?;
         for frame in channel.seal(&message) {
-            timeout(HEARTBEAT, socket.send(frame)).await.ok()??;
+            timeout(MESSAGE_WITHIN, socket.send(frame)).await.ok()??;
         }
         Some(())
     }
