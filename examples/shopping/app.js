@@ -6,11 +6,15 @@ const say = text => { $('[role=status]').textContent = text; };
 
 navigator.serviceWorker?.register('worker.js');
 
-async function start({ token, nodes }) {
-  const mesh = await Meshwork.open({ url: nodes.split(/[ ,]+/), token, keep: ['lists/shopping/'] });
-  localStorage.shopping = JSON.stringify({ token, nodes });
+let mesh;
+
+async function start({ user, token, nodes }) {
+  await mesh?.close();
+  mesh = await Meshwork.open({ url: nodes.split(/[ ,]+/), user, token, keep: ['lists/shopping/'] });
+  localStorage.shopping = JSON.stringify({ user, token, nodes });
   const items = mesh.collection('lists/shopping/');
-  [$('main').hidden, $('#sign-in').hidden] = [false, true];
+  $('main').hidden = false;
+  for (const [name, value] of Object.entries({ user, nodes })) $(`[name=${name}]`).value = value;
 
   $('#add').onsubmit = event => {
     event.preventDefault();
@@ -50,6 +54,8 @@ function showState({ connection, error, upToDate, changes, storageError }) {
     delete localStorage.shopping;
     location.reload();
   }
+  // A new token for the same name sends the changes that wait.
+  $('#sign-in').hidden = connection !== 'unauthorized';
   const waiting = changes.filter(({ state }) => state === 'stored').length;
   const problem = storageError ?? (connection === 'offline' ? undefined : error);
   say(problem?.message ?? (upToDate && !waiting ? 'Up to date' : `${connection === 'offline' ? 'Offline' : 'Syncing'}; changes to send: ${waiting}`));

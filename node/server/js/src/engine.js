@@ -3,12 +3,12 @@
 // A local change is stored before the core applies it. The records of the sync are applied first,
 // and then stored; if they are lost, the tab only repeats a part of its sync.
 
-import { Core, compileCore, listedIn, randomBytes, recordOf } from './core.js';
+import { Core, compileCore, entryOfListed, listedIn, randomBytes, recordOf } from './core.js';
 import { randomId, textOf, toJson } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { LocalChanges } from './local-changes.js';
 import { Log, erased } from './log.js';
-import { ReplicaSocket, subjectOf } from './socket.js';
+import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
 /** @import { LiveList } from './collection.js' */
 /** @import { Listed } from './core.js' */
 /** @import { ChangeContent, LocalChange } from './local-changes.js' */
@@ -22,6 +22,7 @@ import { ReplicaSocket, subjectOf } from './socket.js';
 const WRITES_AT_ONCE = 256;
 /** The time after which a step lets the page render. */
 const STEP_MS = 40;
+const NO_FACTS = { store: '', keep: [], hasSynced: false, written: 0 };
 
 export class Engine {
   core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
@@ -29,7 +30,7 @@ export class Engine {
   /** @type {Set<LiveList<any>>} */
   lists = new Set();
   /** @type {LogFacts} */
-  facts = { store: '', keep: [], hasSynced: false };
+  facts = { ...NO_FACTS };
   /** Grows whenever a list without subscribers may be outdated. */
   revision = 0;
   /** @type {MeshworkError | undefined} */
@@ -48,6 +49,8 @@ export class Engine {
   #timer;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #compaction;
+  /** @type {BroadcastChannel | undefined} */
+  tabs;
 
   /**
    * @param {Store<ReplicaState>} state
@@ -58,11 +61,12 @@ export class Engine {
   constructor(state, transport, urls, name) {
     this.state = state;
     this.log = new Log(browserApi('indexedDB'), name, error => error ? this.end(error) : this.#catchUpSoon());
-    this.tabs = this.log.factory && globalThis.BroadcastChannel && Object.assign(new BroadcastChannel(name), { onmessage: () => this.#catchUpSoon() });
     this.socket = new ReplicaSocket(transport, urls, {
       hello: token => this.step(() => this.#hello(token)),
       receive: message => {
         this.#inbox.push(message);
+        // A killed tab may not have announced its last write.
+        this.#due.read ||= isHeartbeat(message);
         this.syncSoon();
       },
       show: (connection, error) => {
@@ -74,10 +78,35 @@ export class Engine {
         state.update({ connection, error, upToDate: false });
       },
     });
+    if (this.log.factory) this.#followTabs(transport);
+  }
+
+  /** @param {Transport} transport */
+  #followTabs(transport) {
+    // A tab that leaves cannot announce its last write.
+    const onmessage = (/** @type {MessageEvent} */ { data }) => data === 'leaving' ? setTimeout(() => this.#catchUpSoon(), 500) : this.#catchUpSoon();
+    const listen = () => {
+      this.tabs ??= globalThis.BroadcastChannel && Object.assign(new BroadcastChannel(this.log.name), { onmessage });
+    };
     // A frozen tab may have missed messages of the others.
-    for (const event of ['resume', 'visibilitychange']) {
-      globalThis.document?.addEventListener(event, () => (this.#catchUpSoon(), transport.wake()), { signal: transport.closing.signal });
-    }
+    const wake = () => {
+      listen();
+      this.#catchUpSoon();
+      transport.wake();
+    };
+    const listeners = {
+      resume: wake,
+      pageshow: wake,
+      // A page that becomes hidden may have time for only one transaction, which is left to the application.
+      visibilitychange: () => document.hidden || wake(),
+      // A message would take the page out of the back/forward cache.
+      pagehide: () => {
+        this.tabs?.postMessage('leaving');
+        this.tabs = void this.tabs?.close();
+      },
+    };
+    listen();
+    for (const [name, listener] of Object.entries(listeners)) globalThis.addEventListener?.(name, listener, { capture: true, signal: transport.closing.signal });
   }
 
   /**
@@ -177,18 +206,30 @@ export class Engine {
     });
   }
 
+  /**
+   * Whether another tab has begun the log anew after an eviction, without some changes that this tab knows.
+   * @param {LogFacts} facts
+   */
+  #lacksOwn({ store, afterSignOut, restored }) {
+    if (store !== this.facts.store) return !afterSignOut;
+    return restored && restored.id !== this.facts.restored?.id && restored.written < this.facts.written;
+  }
+
   /** @param {LogEntry[] | undefined} entries */
   async #apply(entries) {
     if (entries?.length && !entries[0]?.start && (!this.#unsaved.commutes || this.#unsaved.needsSnapshot)) entries = await this.log.read({ all: true });
-    if (!entries) {
-      // This tab has the only copy of the unsent changes now.
+    const facts = entries?.at(-1)?.facts;
+    const lacksOwn = facts && this.#lacksOwn(facts);
+    if (!entries || lacksOwn) this.state.update({ evicted: true });
+    if (!entries || (lacksOwn && this.changes.byNumber.size)) {
+      // This tab has the only copy of its unsent changes. It must not replace newer ones of other tabs.
+      this.facts = { ...this.facts, afterSignOut: false, restored: { id: randomId(), written: this.facts.written } };
       this.#unsaved.needsSnapshot = true;
-      this.state.update({ evicted: true });
-    } else if (entries[0] && (entries[0].facts.store === this.facts.store ? this.log.isBehind : !entries[0].facts.afterSignOut)) {
-      // The new log lacks changes of this tab, which sends them from memory.
+      if (!facts || facts.written === (facts.restored?.written ?? 0) && (facts.store === this.facts.store || !facts.written)) return;
       this.log.factory = undefined;
-      this.state.update({ evicted: true, storage: 'memory' });
+      this.state.update({ storage: 'memory' });
     } else if (entries[0]?.start) {
+      if (lacksOwn) this.facts = facts;
       await this.#load(entries);
     } else {
       for (const { facts, records } of entries) {
@@ -204,7 +245,7 @@ export class Engine {
    */
   async #append(records, { facts = this.facts, start, durability = 'strict' }) {
     if (!await this.log.append({ records, facts, start }, durability)) return false;
-    if (!this.ended) this.tabs?.postMessage(0);
+    if (!this.ended) this.tabs?.postMessage('appended');
     if (start !== 'erased') this.#adopt(facts);
     return true;
   }
@@ -269,10 +310,13 @@ export class Engine {
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {
+      if (!this.log.factory && this.state.current.evicted) {
+        throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
+      }
       const { answer, bytes } = this.core.call('prepare', { changes });
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
-      return bytes.length ? { records: [bytes, ...records], facts } : undefined;
+      return bytes.length ? { records: [bytes, ...records], facts: { ...facts, written: Math.max(...answer.filter(Number)) } } : undefined;
     }).catch(error => {
       answers = writes.map(() => asFailure(error));
       this.#endIfFatal(error);
@@ -296,7 +340,10 @@ export class Engine {
    * @param {ChangeContent} content
    */
   #difference(key, { edits = {} }) {
-    const before = new Map(Object.entries(recordOf(this.get(key)) ?? {}).map(([name, value]) => [name, toJson(value)]));
+    const listed = this.get(key);
+    const fields = Object.entries(edits).flatMap(([name, json]) => json ? `${toJson(name)}:${json}` : []);
+    if (entryOfListed(listed).deleted) return { ops: [{ op: 'put', value: `{${fields}}` }] };
+    const before = new Map(Object.entries(recordOf(listed) ?? {}).map(([name, value]) => [name, toJson(value)]));
     const all = new Map([...[...before.keys()].map(name => /** @type {[string, string]} */ ([name, ''])), ...Object.entries(edits)]);
     return { edits: Object.fromEntries([...all].filter(([name, json]) => json !== (before.get(name) ?? ''))) };
   }
@@ -332,7 +379,12 @@ export class Engine {
   syncSoon() {
     if (this.#due.sync) return;
     this.#due.sync = true;
-    this.step(() => this.#sync()).catch(error => this.ended || this.state.update({ storageError: asFailure(error) }));
+    this.step(() => this.#sync()).catch(error => {
+      if (this.ended) return;
+      this.state.update({ storageError: asFailure(error) });
+      clearTimeout(this.#timer);
+      this.#timer = setTimeout(() => this.#catchUpSoon(), 2_000);
+    });
   }
 
   /** Makes the replica compare itself with its node again. */
@@ -435,7 +487,7 @@ export class Engine {
       if (!discard && changes.length + this.#writes.length) {
         throw new MeshworkError('unsent_changes', `Changes that the mesh does not have: ${changes.length + this.#writes.length}. Sync first, or sign out with { discard: true }.`);
       }
-    } while (!await this.#append([], { facts: { store: '', keep: [], hasSynced: false, afterSignOut: true }, start: 'erased' }).catch(error => {
+    } while (!await this.#append([], { facts: { ...NO_FACTS, afterSignOut: true }, start: 'erased' }).catch(error => {
       if (error.code !== 'storage_full') throw error;
       return this.log.delete();
     }));

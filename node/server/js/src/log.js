@@ -22,6 +22,8 @@ import { MeshworkError } from './errors.js';
  * @property {string} store The id of the replica.
  * @property {string[]} keep
  * @property {boolean} hasSynced
+ * @property {number} written The number of the latest change.
+ * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.
  * @property {string | undefined} [subject] The user at the identity provider.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.
  * @property {number[]} [dismissed] The latest refused changes that have left the log.
@@ -43,8 +45,8 @@ export class Log {
   #last = { number: 0, id: /** @type {string | undefined} */ (undefined) };
   /** Whether the connection is new, so that the database may be another one. */
   #isNew = true;
-  /** Whether a tab that was behind this one has restored the log after an eviction. */
-  isBehind = false;
+  /** @type {(error: unknown) => void} Fails the transaction in progress. */
+  #interrupt = () => {};
   /** The size of the first entry, and the number and size of the others. */
   #sizes = { start: 0, count: 0, bytes: 0 };
 
@@ -72,7 +74,11 @@ export class Log {
       request.onupgradeneeded = () => request.result.createObjectStore('log', { keyPath: 'number' });
       request.onerror = () => reject(request.error);
       request.onsuccess = () => {
-        request.result.onclose = () => this.onLost();
+        request.result.onclose = () => {
+          // Chromium never ends a transaction that was committed when it closed the connection.
+          this.#interrupt(new DOMException('The browser has closed the database.', 'AbortError'));
+          this.onLost();
+        };
         request.result.onversionchange = ({ newVersion }) => {
           request.result.close();
           this.onLost(newVersion ? storageFailure({ name: 'VersionError' }) : erased());
@@ -101,11 +107,29 @@ export class Log {
       const request = work(transaction.objectStore('log'));
       transaction.commit?.();
       return await new Promise((resolve, reject) => {
+        this.#interrupt = reject;
         transaction.oncomplete = () => resolve(request.result);
         transaction.onabort = () => reject(transaction.error);
       });
     } catch (error) {
       throw storageFailure(error);
+    }
+  }
+
+  /**
+   * Reads with several attempts, because no connection opens while the browser clears the storage.
+   * @template T
+   * @param {(store: IDBObjectStore) => IDBRequest<T>} work
+   */
+  async #ask(work) {
+    for (let pauseMs = 1; ; pauseMs *= 4) {
+      try {
+        return await this.#run(undefined, work);
+      } catch (error) {
+        this.close();
+        if (pauseMs > 500) throw error;
+        await new Promise(resolve => setTimeout(resolve, pauseMs));
+      }
     }
   }
 
@@ -116,18 +140,16 @@ export class Log {
    */
   async read({ all = false } = {}) {
     if (!this.factory) return [];
-    const read = () => this.#run(undefined, store => store.getAll(IDBKeyRange.lowerBound(all || this.#isNew ? 0 : this.#last.number, true)));
     /** @type {LogEntry[]} */
-    let entries = await read().catch(() => (this.close(), read())) ?? [];
+    let entries = await this.#ask(store => store.getAll(IDBKeyRange.lowerBound(all || this.#isNew ? 0 : this.#last.number, true))) ?? [];
     const isWhole = all || this.#isNew;
     this.#isNew = false;
     if (isWhole && !entries.some(({ start }) => start)) {
-      this.#last = { number: Math.max(this.#last.number, entries.at(-1)?.number ?? 0), id: undefined };
+      this.#last = { number: entries.at(-1)?.number ?? 0, id: undefined };
       return undefined;
     }
     if (!all) entries = entries.slice(entries.findIndex(({ id }) => id === this.#last.id) + 1);
     entries = entries.slice(Math.max(0, entries.map(({ start }) => Boolean(start)).lastIndexOf(true)));
-    this.isBehind = !all && Boolean(entries[0]?.start && entries[0].number <= this.#last.number);
     const isKnown = !isWhole && entries[0]?.start === 'compacted' && entries[0].number === this.#last.number + 1;
     for (const entry of entries) this.#count(entry);
     return isKnown ? entries.slice(1) : entries;
@@ -164,8 +186,7 @@ export class Log {
     } catch (error) {
       const { code, cause } = storageFailure(error);
       if (code === 'storage_full') throw error;
-      const check = () => this.#run(undefined, store => store.get(next));
-      const found = await check().catch(() => (this.close(), check()));
+      const found = await this.#ask(store => store.get(next));
       if (found?.id !== entry.id) {
         if (found || this.#isNew || /** @type {any} */ (cause)?.name === 'ConstraintError') return false;
         this.close();

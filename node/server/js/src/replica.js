@@ -4,7 +4,7 @@ import { Collection, ListQuery, LiveList, keptKey } from './collection.js';
 import { entryOfListed } from './core.js';
 import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
 import { Engine, browserApi } from './engine.js';
-import { closed } from './errors.js';
+import { MeshworkError, closed } from './errors.js';
 import { LocalChange } from './local-changes.js';
 import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
@@ -12,7 +12,6 @@ import { Store, deferred } from './store.js';
 /** @import { Meshwork } from './client.js' */
 /** @import { ListOptions } from './collection.js' */
 /** @import { Listed } from './core.js' */
-/** @import { MeshworkError } from './errors.js' */
 /** @import { Connection, Transport } from './transport.js' */
 /** @import { Data, Entry, Input, Operation, TokenSource } from './types.js' */
 
@@ -243,7 +242,8 @@ async function userOf(transport, last) {
   const late = deferred();
   const timer = last === undefined ? undefined : setTimeout(late.resolve, TOKEN_WAIT_MS);
   const token = await Promise.race([transport.currentToken(), late.promise]).catch(error => {
-    if (last === undefined || !transport.renewsToken) throw error;
+    if (!transport.renewsToken) throw error;
+    if (last === undefined) throw new MeshworkError(error.code, `${error.message} To open a replica before the first sign-in, set \`user\`.`);
   }).finally(() => clearTimeout(timer));
   const user = token ? subjectOf(token) : last;
   if (user !== undefined) return user;

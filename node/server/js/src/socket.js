@@ -11,6 +11,9 @@ const SOCKET_SILENCE_MS = 35_000;
 /** The time for the first answer. After it, the next address is tried. */
 const SOCKET_OPENS_MS = 8_000;
 
+/** @param {{ byteLength: number }} message */
+export const isHeartbeat = message => message.byteLength === 2;
+
 /** @returns {Promise<typeof WebSocket>} */
 async function socketClass() {
   // The name is computed, so that bundlers leave this fallback for Node.js 20 alone.
@@ -93,7 +96,7 @@ export class ReplicaSocket {
     const socket = new Socket(withQuery(`${url.replace(/^http/, 'ws')}/replica`, { token }));
     const { promise, resolve } = deferred();
     const lost = () => this.end(this.send ? unreachable()
-      : new MeshworkError('unreachable', `No WebSocket opens at ${url}/replica. If the node runs, check its release, and that proxies pass WebSockets.`));
+      : new MeshworkError('unreachable', `The node did not answer at ${url}/replica. It may be unreachable, or behind a proxy that passes no WebSockets.`));
     const silent = () => {
       this.#slowness = Math.min(2 * this.#slowness, 8);
       lost();
@@ -115,8 +118,8 @@ export class ReplicaSocket {
         return this.end(new MeshworkError(code, message));
       }
       clearTimeout(timer);
-      // A heartbeat has two bytes, and arrives only if no long message is in transit.
-      if (data.byteLength === 2) this.#slowness = 1;
+      // A heartbeat arrives only if no long message is in transit.
+      if (isHeartbeat(data)) this.#slowness = 1;
       timer = setTimeout(silent, SOCKET_SILENCE_MS * this.#slowness);
       this.engine.receive(new Uint8Array(data));
       if (this.send) return;

@@ -128,6 +128,29 @@ test('an eviction is visible, and an open tab restores its unsent changes', IN_B
   await is(await open(), '[ids, mesh.current.evicted, mesh.current.hasSynced]', ['', true, false]);
 });
 
+test('tabs keep every stored change through evictions in the middle of their work', IN_BROWSER, async t => {
+  const { site, link, open } = await app(t, 'cleared/');
+  const pages = [await open(), await open()];
+  for (let round = 0; round < 8; round += 1) {
+    link.isCut = round < 4;
+    await pages[round % 2].evaluate('add(1).then(() => {})');
+    await pages[0].devtools.send('Storage.clearDataForOrigin', { origin: site.url, storageTypes: 'all' });
+    for (const page of pages) await until(async () => await page.evaluate('mesh.get("cleared/sum").then(it => it?.value)') === round + 1);
+  }
+  await pages[0].evaluate('add(1).then(() => {})');
+  for (const page of pages) await page.close();
+  await (await open()).evaluate('mesh.synced()');
+  assert.equal(await read(t, 'cleared/sum'), 9);
+});
+
+test('a write while the tab closes reaches the other tabs', IN_BROWSER, async t => {
+  const { open } = await app(t, 'closing/');
+  const [other, closing] = [await open(), await open()];
+  await closing.evaluate(() => { document.onvisibilitychange = () => write('draft'); });
+  await closing.goto('about:blank');
+  await holds(other, 'ids === "draft"');
+});
+
 test('without IndexedDB a replica says that it is in memory', IN_BROWSER, async t => {
   const { open } = await app(t, 'private/');
   const page = await open({ prepare: () => { indexedDB.open = () => { throw new DOMException('', 'SecurityError'); }; } });
@@ -189,6 +212,7 @@ test('the example merges the edits of two users across a killed browser and anot
   const [links, laptop] = [await Promise.all(nodes.map(node => cable(t, node))), new Profile(t)];
   const signIn = async (name, profile, addresses) => {
     const page = await profile.tab(site.url);
+    await page.getByLabel('Name').fill(name);
     await page.getByLabel('Token').fill(await nodes[0].run('token', 'create', name, '--write', 'lists/shopping/'));
     await enter(page.getByLabel('Nodes'), addresses.map(({ url }) => url).join(' '));
     await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
