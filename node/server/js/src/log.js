@@ -108,7 +108,12 @@ export class Log {
       transaction.commit?.();
       return await new Promise((resolve, reject) => {
         this.#interrupt = reject;
-        transaction.oncomplete = () => resolve(request.result);
+        transaction.oncomplete = () => {
+          // Chromium reads values above 64 KiB from files, possibly after their transaction has ended.
+          const settle = () => request.error ? reject(request.error) : resolve(request.result);
+          if (request.readyState === 'done') settle();
+          else request.onsuccess = request.onerror = settle;
+        };
         transaction.onabort = () => reject(transaction.error);
       });
     } catch (error) {

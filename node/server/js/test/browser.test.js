@@ -84,6 +84,13 @@ test('tabs share a store, and a frozen or killed tab blocks and loses nothing', 
   assert.equal(await read(t, 'tabs/sum'), 1160);
 });
 
+test('long entries, which Chromium keeps as files, reach other tabs and later starts', IN_BROWSER, async t => {
+  const { open } = await app(t, 'long/');
+  const [writer, other] = [await open(), await open()];
+  await writer.evaluate(() => Promise.all([...'abc'].map(id => write(id, { noise: crypto.getRandomValues(new Uint8Array(50_000)) }))));
+  for (const page of [other, await open()]) await holds(page, 'ids === "a,b,c"');
+});
+
 test('a write is flushed, and outlasts a lost connection to IndexedDB', IN_BROWSER, async t => {
   const { open } = await app(t, 'lost/');
   await is(await open(), async () => {
