@@ -162,6 +162,7 @@ export class Engine {
       return { records: [this.core.call('keep', { keep, added }).bytes], facts };
     });
     this.#publish();
+    this.syncSoon();
   }
 
   /** @param {string} token */
@@ -464,10 +465,15 @@ export class Engine {
     for (const event of events) {
       const change = own?.get(event.number);
       if (change && !change.number) changes.add(change, event.number);
+      // The log has the content of a change in its operations and in its delta.
+      if (event.saved) this.log.outdate(4 * (toJson(changes.byNumber.get(event.saved)?.content)?.length ?? 0));
       changes.hear(event);
     }
     const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.upToDate })
       .filter(([name, value]) => toJson(value) !== toJson(/** @type {any} */ (state.current)[name]));
+    // Keys that the user may no longer read leave the disk, too.
+    const prefixes = sync.grants.map((/** @type {any} */ { prefix }) => textOf(prefix));
+    if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
     if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.unstored]]);
     const [changed, touched] = [listedIn(bytes), [...changes.touched]];
     changes.touched.clear();

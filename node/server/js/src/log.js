@@ -67,6 +67,14 @@ export class Log {
     return bytes + 2000 * count > start + 500_000;
   }
 
+  /**
+   * Notes that a snapshot would no longer have some bytes of the log.
+   * @param {number} bytes
+   */
+  outdate(bytes) {
+    this.#sizes.bytes += bytes;
+  }
+
   /** @param {IDBFactory} factory */
   #connect(factory) {
     return this.#database ??= new Promise((resolve, reject) => {

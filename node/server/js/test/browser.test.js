@@ -47,6 +47,11 @@ async function app(t, prefix) {
 
 const holds = (page, condition) => page.waitForFunction(condition, null, { polling: 20 });
 const is = async (page, code, expected) => assert.deepEqual(await page.evaluate(code), expected);
+const entrySizes = page => page.evaluate(async () => {
+  const result = request => new Promise(resolve => { request.onsuccess = () => resolve(request.result); });
+  const database = await result(indexedDB.open((await indexedDB.databases())[0].name));
+  return (await result(database.transaction('log').objectStore('log').getAll())).map(({ records }) => new Blob(records).size);
+});
 const read = async (t, key) => (await nodes[0].client(t).get(key, { level: 'all' }))?.value;
 
 test('tabs share a store, and a frozen or killed tab blocks and loses nothing', IN_BROWSER, async t => {
@@ -70,11 +75,7 @@ test('tabs share a store, and a frozen or killed tab blocks and loses nothing', 
   });
   await paused;
   await last.evaluate(async () => { for (let n = 0; n < 3; n += 1) await write('long', { text: 'x'.repeat(100_000) }); });
-  await until(() => last.evaluate(async () => {
-    const result = request => new Promise(resolve => { request.onsuccess = () => resolve(request.result); });
-    const database = await result(indexedDB.open((await indexedDB.databases())[0].name));
-    return await result(database.transaction('log').objectStore('log').count()) === 1;
-  }));
+  await until(async () => (await entrySizes(last)).length === 1);
   link.isCut = false;
   await last.evaluate('mesh.synced()');
   await frozen.devtools.send('Debugger.resume');
@@ -84,11 +85,15 @@ test('tabs share a store, and a frozen or killed tab blocks and loses nothing', 
   assert.equal(await read(t, 'tabs/sum'), 1160);
 });
 
-test('long entries, which Chromium keeps as files, reach other tabs and later starts', IN_BROWSER, async t => {
-  const { open } = await app(t, 'long/');
+test('long entries, which Chromium keeps as files, reach other tabs and leave with their prefix', IN_BROWSER, async t => {
+  const { link, open } = await app(t, 'long/');
   const [writer, other] = [await open(), await open()];
   await writer.evaluate(() => Promise.all([...'abc'].map(id => write(id, { noise: crypto.getRandomValues(new Uint8Array(50_000)) }))));
   for (const page of [other, await open()]) await holds(page, 'ids === "a,b,c"');
+  await until(async () => (await entrySizes(writer)).length === 1);
+  link.isCut = false;
+  await writer.evaluate('mesh.synced().then(() => mesh.forget("long/"))');
+  await until(async () => (await entrySizes(writer)).every(bytes => bytes < 1000));
 });
 
 test('a write is flushed, and outlasts a lost connection to IndexedDB', IN_BROWSER, async t => {
