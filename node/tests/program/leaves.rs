@@ -166,8 +166,9 @@ fn a_leaf_outlives_the_members_of_its_ticket() {
         (0..10).for_each(|_| assert!(leaf.counter("shared/n").add(1).is_ok()));
         leaf.sync(3 * PATIENCE).unwrap();
     };
-    add(&leaf);
+    leaf.sync(PATIENCE).unwrap();
     first.kill();
+    add(&leaf);
     add(&leaf);
     second.kill();
     add(&leaf);

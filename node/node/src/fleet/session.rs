@@ -320,7 +320,11 @@ impl LeafSession {
                 };
                 ToLeaf::Outcomes(uploader.run(self.ticket).await?)
             }
-            ToMember::Compare(summary) => self.compare(&summary).await,
+            ToMember::Compare(summary) => {
+                // A device that sleeps after its sync has to know the new members by then.
+                self.review().await?;
+                self.compare(&summary).await
+            }
             ToMember::Resume(position) => self
                 .resume(&position)
                 .await
