@@ -321,7 +321,13 @@ fn sources() -> Vec<PathBuf> {
 /// Returns all text files with their contents.
 fn texts() -> Vec<(PathBuf, String)> {
     let text = |path: PathBuf| fs::read_to_string(&path).ok().map(|text| (path, text));
-    files().into_iter().filter_map(text).collect()
+    // Its base64 contains short words by chance.
+    let is_text = |path: &PathBuf| !path.ends_with("meshwork-wasm.js");
+    files()
+        .into_iter()
+        .filter(is_text)
+        .filter_map(text)
+        .collect()
 }
 
 /// Returns all files of the project, except the output of builds and fuzzers.
