@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::namespaces::{
-    MirrorEnded, MirroredNamespace, MirroredNamespaces,
+    MirrorEnded, MirroredNamespace, MirrorsAnswer,
 };
 use meshwork_sync::{InvalidKey, Key};
 use ureq::http::Method;
@@ -78,7 +78,7 @@ pub(crate) fn run(folder: &Path, args: &KeepArgs) -> Result<(), Failure> {
     if args.namespace.is_some() && !args.json {
         return Ok(());
     }
-    let answer: WithJson<MirroredNamespaces> = door.get("kept")?;
+    let answer: WithJson<MirrorsAnswer> = door.get("kept")?;
     if args.json {
         return output::json(&answer);
     }
@@ -124,7 +124,7 @@ fn not_mirrored(door: &NodeClient, namespace: &str) -> Result<Failure, Failure> 
 
 /// Returns the node's report about a namespace, if the node mirrors it.
 fn kept(door: &NodeClient, namespace: &str) -> Result<Option<MirroredNamespace>, Failure> {
-    let MirroredNamespaces { kept, prefixes } = door.get("kept")?;
+    let MirrorsAnswer { kept, prefixes, .. } = door.get("kept")?;
     if let Some(is_complete) = prefixes.get(namespace) {
         let missing = if *is_complete { 0 } else { 4_096 };
         return Ok(Some(MirroredNamespace {

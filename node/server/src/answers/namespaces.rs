@@ -58,8 +58,20 @@ impl From<GatheredStatus> for NamespaceCopies {
 
 /// The namespaces that this node mirrors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MirroredNamespaces {
+    /// The namespaces.
+    pub kept: Vec<MirroredNamespace>,
+}
+
+/// The namespaces and prefixes that this node mirrors.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "MirroredNamespaces")
+)]
+#[non_exhaustive]
+pub struct MirrorsAnswer {
     /// The namespaces.
     pub kept: Vec<MirroredNamespace>,
     /// The mirrored prefixes, and whether all keys of each have arrived. Absent if there are none.

@@ -7,7 +7,7 @@ use super::request::is_one;
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Path};
 use crate::answers::Done;
-use crate::answers::namespaces::{MirrorEnded, MirroredNamespace, MirroredNamespaces};
+use crate::answers::namespaces::{MirrorEnded, MirroredNamespace, MirrorsAnswer};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -18,7 +18,7 @@ pub(super) struct MirrorQuery {
     files: Option<u8>,
 }
 
-pub(super) async fn list(door: Door) -> JsonResult<MirroredNamespaces> {
+pub(super) async fn list(door: Door) -> JsonResult<MirrorsAnswer> {
     let kept = door.mesh.kept().await.ok_or_else(DoorFailure::stopped)?;
     let contents = door.mesh.running.contents.as_ref();
     let files = |name: &str| contents?.kept().is_complete(name);
@@ -38,7 +38,7 @@ pub(super) async fn list(door: Door) -> JsonResult<MirroredNamespaces> {
             )
         })
         .collect();
-    Ok(Json(MirroredNamespaces { kept, prefixes }))
+    Ok(Json(MirrorsAnswer { kept, prefixes }))
 }
 
 pub(super) async fn keep(

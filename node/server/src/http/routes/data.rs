@@ -29,7 +29,7 @@ use crate::answers::logs::{AppendedEntry, EntriesPage};
 #[cfg(test)]
 use crate::answers::members::{DeliveryStatus, KeyPlaces};
 #[cfg(test)]
-use crate::answers::namespaces::{MirrorEnded, MirroredNamespaces, NamespaceAnswer};
+use crate::answers::namespaces::{MirrorEnded, MirrorsAnswer, NamespaceAnswer};
 
 routes! {
     /// Read a key
@@ -327,7 +327,7 @@ routes! {
 
     /// List the namespaces that this node mirrors
     GET "/v1/kept" => keeping::list, Keys, Everywhere(Read), About::default()
-        .answer::<MirroredNamespaces>("The namespaces, in the order of their names.")
+        .answer::<MirrorsAnswer>("The namespaces, in the order of their names.")
         .fails(&[400, 504]);
 
     /// Mirror a prefix on this node
