@@ -84,7 +84,7 @@ pub fn leaf_sends(bytes: &[u8]) {
             }
         }
         Some(ToMember::Compare(summary)) => drop(summary.difference(&(0..20).collect())),
-        Some(ToMember::Want(_)) | None => {}
+        Some(ToMember::Want(_) | ToMember::Resume(_)) | None => {}
     }
 }
 
