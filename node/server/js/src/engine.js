@@ -6,6 +6,7 @@
 import { Core, compileCore, entryOfListed, listedIn, randomBytes, recordOf } from './core.js';
 import { randomId, textOf, toJson } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
+import { lacksOwnChanges, mayRestoreLog, restoredFacts } from './eviction.js';
 import { LocalChanges } from './local-changes.js';
 import { Log, erased } from './log.js';
 import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
@@ -207,26 +208,17 @@ export class Engine {
     });
   }
 
-  /**
-   * Whether another tab has begun the log anew after an eviction, without some changes that this tab knows.
-   * @param {LogFacts} facts
-   */
-  #lacksOwn({ store, afterSignOut, restored }) {
-    if (store !== this.facts.store) return !afterSignOut;
-    return restored && restored.id !== this.facts.restored?.id && restored.written < this.facts.written;
-  }
-
   /** @param {LogEntry[] | undefined} entries */
   async #apply(entries) {
     if (entries?.length && !entries[0]?.start && (!this.#unsaved.commutes || this.#unsaved.needsSnapshot)) entries = await this.log.read({ all: true });
     const facts = entries?.at(-1)?.facts;
-    const lacksOwn = facts && this.#lacksOwn(facts);
+    const lacksOwn = facts && lacksOwnChanges(facts, this.facts);
     if (!entries || lacksOwn) this.state.update({ evicted: true });
     if (!entries || (lacksOwn && this.changes.byNumber.size)) {
-      // This tab has the only copy of its unsent changes. It must not replace newer ones of other tabs.
-      this.facts = { ...this.facts, afterSignOut: false, restored: { id: randomId(), written: this.facts.written } };
+      // This tab has the only copy of its unsent changes.
+      this.facts = restoredFacts(this.facts);
       this.#unsaved.needsSnapshot = true;
-      if (!facts || facts.written === (facts.restored?.written ?? 0) && (facts.store === this.facts.store || !facts.written)) return;
+      if (mayRestoreLog(facts, this.facts)) return;
       this.log.factory = undefined;
       this.state.update({ storage: 'memory' });
     } else if (entries[0]?.start) {

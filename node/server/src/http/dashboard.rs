@@ -1,6 +1,7 @@
 //! The dashboard, the placement that it draws, and the JavaScript client that it imports.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
@@ -52,8 +53,8 @@ macro_rules! modules {
 /// The modules of the JavaScript client, each after those that it imports.
 const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
-    "live-keys" "automerge" "core" "log" "socket" "local-changes" "engine" "collection" "replica"
-    "client" "sign-in"
+    "live-keys" "automerge" "core" "log" "socket" "local-changes" "eviction" "engine" "collection"
+    "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
@@ -79,12 +80,15 @@ pub(super) async fn page() -> Response {
 
 /// Serves the JavaScript client as one module, which applications can copy as one file.
 pub(super) async fn client() -> Response {
-    let own = MODULES.lines().filter(|it| !it.starts_with("import "));
-    let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
-    let exports = include_str!("../../js/meshwork.js")
-        .lines()
-        .filter_map(|it| it.split(" from './").next());
-    script(Vec::from_iter(exports.chain(own)).join("\n"))
+    static JOINED: LazyLock<String> = LazyLock::new(|| {
+        let own = MODULES.lines().filter(|it| !it.starts_with("import "));
+        let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
+        let exports = include_str!("../../js/meshwork.js")
+            .lines()
+            .filter_map(|it| it.split(" from './").next());
+        Vec::from_iter(exports.chain(own)).join("\n")
+    });
+    script(JOINED.as_str())
 }
 
 pub(super) async fn wasm() -> Response {
