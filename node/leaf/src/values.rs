@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_crdt::{ApplyOp, Kind, Object, Op, Value};
+use meshwork_leaf_core::{record_versions, shown_register};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -294,8 +295,8 @@ impl Register {
 
     /// Returns the latest value.
     pub fn latest(&self) -> Result<Option<Vec<u8>>, LeafError> {
-        if let Some(versions) = self.versions()? {
-            return Ok(versions.into_iter().next());
+        if let Some(shown) = self.merged(|it| shown_register(it).map(Vec::from))? {
+            return Ok(Some(shown));
         }
         Ok(if let Value::Register(it) = self.0.read(Kind::Register)? {
             it.latest().cloned()
@@ -310,18 +311,16 @@ impl Register {
             return Ok(Vec::new());
         };
         Ok(self
-            .versions()?
+            .merged(record_versions)?
             .unwrap_or_else(|| register.siblings().map(|(.., it)| it.clone()).collect()))
     }
 
-    /// Returns the merged versions of a record.
-    fn versions(&self) -> Result<Option<Vec<Vec<u8>>>, LeafError> {
+    /// Reads the key as a record. Returns `None` for a field of a map.
+    fn merged<T>(&self, show: impl FnOnce(&Object) -> Option<T>) -> Result<Option<T>, LeafError> {
         let state = self.0.shared.lock();
         let object = state.core.replica.get(&state.key(&self.0.place)?);
         let is_key = self.0.fields.as_ref().is_none_or(Vec::is_empty);
-        Ok(object
-            .filter(|_| is_key)
-            .and_then(meshwork_leaf_core::record_versions))
+        Ok(object.filter(|_| is_key).and_then(show))
     }
 }
 

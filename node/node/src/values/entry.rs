@@ -3,7 +3,7 @@
 use meshwork_crdt::{
     ApplyOp, CausalContext, Draft, EditText, Kind, MvRegister, Object, Op, OrMap, Value,
 };
-use meshwork_leaf_core::{record_versions, update_record};
+use meshwork_leaf_core::update_record;
 use meshwork_sync::{
     Expires, Found, InvalidKey, Key, PublishError, ReadError, WriteError, Written,
 };
@@ -146,15 +146,16 @@ impl ValueEntry {
         Ok(self.value(&object, S::KIND)?.and_then(S::of).map(show))
     }
 
-    /// Reads the values that `show` selects from a register, or else the versions of a record.
-    pub(super) async fn read_register(
+    /// Reads a record with `merged`. For a field of a map, or if that returns `None`, uses `plain`.
+    pub(super) async fn read_register<T>(
         &self,
-        show: impl FnOnce(&MvRegister<Vec<u8>>) -> Vec<Vec<u8>>,
-    ) -> Result<Vec<Vec<u8>>, ValueError> {
+        merged: impl FnOnce(&Object) -> Option<T>,
+        plain: impl FnOnce(&MvRegister<Vec<u8>>) -> Option<T>,
+    ) -> Result<Option<T>, ValueError> {
         let object = self.object().await?;
         let register = self.value(&object, Kind::Register)?.and_then(Stored::of);
-        let versions = record_versions(&object).filter(|_| self.path.is_empty());
-        Ok(versions.or_else(|| register.map(show)).unwrap_or_default())
+        let record = self.path.is_empty().then_some(&object).and_then(merged);
+        Ok(record.or_else(|| plain(register?)))
     }
 
     pub(super) async fn update_record(&self, json: Vec<u8>) -> Result<(), ValueError> {

@@ -1,6 +1,7 @@
 //! Registers, which hold single values.
 
-use meshwork_crdt::{MvRegister, Op};
+use meshwork_crdt::{MvRegister, Object, Op};
+use meshwork_leaf_core::{record_versions, shown_register};
 use meshwork_sync::Written;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -49,8 +50,10 @@ impl Register {
     /// # Errors
     /// [`ValueError`] if the value cannot be read, or is not a register.
     pub async fn latest(&self) -> Result<Option<Vec<u8>>, ValueError> {
-        let latest = |register: &MvRegister<Vec<u8>>| Vec::from_iter(register.latest().cloned());
-        Ok(self.0.read_register(latest).await?.into_iter().next())
+        let merged = |object: &Object| shown_register(object).map(Vec::from);
+        self.0
+            .read_register(merged, |it| it.latest().cloned())
+            .await
     }
 
     /// Returns all values that no later write has replaced.
@@ -62,9 +65,10 @@ impl Register {
     pub async fn siblings(&self) -> Result<Vec<Vec<u8>>, ValueError> {
         let siblings = |register: &MvRegister<Vec<u8>>| {
             let values = register.siblings().map(|(_, _, value)| value.clone());
-            values.collect()
+            Some(values.collect())
         };
-        self.0.read_register(siblings).await
+        let found = self.0.read_register(record_versions, siblings).await?;
+        Ok(found.unwrap_or_default())
     }
 
     /// Returns the latest value as text, or `None` if there is none.
