@@ -1,7 +1,7 @@
 //! Operations in the form of the HTTP API, and the updates of records.
 
-use meshwork_crdt::{ApplyOp, Dot, EDIT_MARK, Kind, Object, Op, ReplicaId, operations};
-use meshwork_leaf_core::{RecordFields, Refusal, RejectChange};
+use meshwork_crdt::{ApplyOp, Dot, Kind, Object, Op, ReplicaId, operations};
+use meshwork_leaf_core::{RecordFields, Refusal, RejectChange, edited_fields, is_edit};
 
 use crate::json::{Arguments, Failure, Json, data, list, object};
 
@@ -86,23 +86,12 @@ pub(crate) fn operations_of(change: &Arguments<'_>, before: &Object) -> Result<V
 
 /// Returns the `ops` and the `edits` of a change.
 pub(crate) fn content_of(operations: &[Op]) -> String {
-    let (mut plain, mut edits) = (Vec::new(), None);
-    for operation in operations {
-        if let Op::Field { name, op, .. } = operation
-            && let Some(name) = name.strip_prefix(EDIT_MARK)
-        {
-            let name = name.get(1..).and_then(|it| str::from_utf8(it).ok());
-            // Several values are a conflict that the update has only carried along.
-            let shown = Some(op.payload()).filter(|it| !it.contains(&0));
-            edits
-                .get_or_insert_with(Vec::new)
-                .extend(name.zip(shown.map(data)));
-        } else {
-            plain.push(write(operation));
-        }
+    let plain = operations.iter().filter(|it| !is_edit(it));
+    let mut fields = vec![("ops", list(plain.map(write)))];
+    if let Some(edits) = edited_fields(operations) {
+        let edits = Vec::from_iter(edits.into_iter().map(|(name, it)| (name, data(it))));
+        fields.push(("edits", object(&edits)));
     }
-    let mut fields = vec![("ops", list(plain.into_iter()))];
-    fields.extend(edits.map(|it| ("edits", object(&it))));
     object(&fields)
 }
 

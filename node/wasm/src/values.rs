@@ -1,7 +1,7 @@
 //! Values in the form of the HTTP API. A test of the client compares both for each kind.
 
 use meshwork_crdt::{Content, Object, OrMap, ReplicaId, Value};
-use meshwork_leaf_core::record_versions;
+use meshwork_leaf_core::{only_value, record_versions};
 use meshwork_sync::Key;
 
 use crate::json::{Json, data, list, object};
@@ -33,23 +33,6 @@ pub(crate) fn push_entry(listing: &mut Vec<u8>, key: &Key, found: &Object, repli
     });
     let entry = object(&[("key", key.json()), ("values", list(values))]);
     push(&[b"\0", entry.as_bytes(), b"\0"]);
-}
-
-fn only_value(found: &Object) -> Option<&Vec<u8>> {
-    let has_conflict = |(_, name, edit): (_, &[u8], &Value)| match edit {
-        Value::Register(edit) if name != meshwork_crdt::EDIT_MARK => edit
-            .siblings()
-            .zip(0..)
-            .any(|(it, rank)| rank > 0 || it.2.contains(&0)),
-        _ => false,
-    };
-    let mut siblings = found.as_register()?.siblings();
-    let (.., only) = siblings.next().filter(|_| siblings.next().is_none())?;
-    match found.values().count() {
-        1 => Some(only),
-        2 if !found.record_edits()?.fields().any(has_conflict) => Some(only),
-        _ => None,
-    }
 }
 
 fn shown(value: &Value, replica: ReplicaId) -> Vec<(&'static str, String)> {

@@ -65,6 +65,39 @@ pub fn shown_register(object: &Object) -> Option<Cow<'_, [u8]>> {
     }
 }
 
+/// Returns the value of a key that is only a register, without concurrent values or edits.
+pub fn only_value(found: &Object) -> Option<&Vec<u8>> {
+    let has_conflict = |(_, name, edit): (_, &[u8], &Value)| {
+        let Value::Register(edit) = edit else {
+            return false;
+        };
+        let mut ranked = edit.siblings().zip(0..);
+        name != EDIT_MARK && ranked.any(|(it, rank)| rank > 0 || it.2.contains(&BETWEEN))
+    };
+    let mut siblings = found.as_register()?.siblings();
+    let (.., only) = siblings.next().filter(|_| siblings.next().is_none())?;
+    match found.values().count() {
+        1 => Some(only),
+        2 if !found.record_edits()?.fields().any(has_conflict) => Some(only),
+        _ => None,
+    }
+}
+
+/// Returns the fields that the operations of a change edit, or `None` if it is not an update.
+pub fn edited_fields(operations: &[Op]) -> Option<Vec<(&str, &[u8])>> {
+    let mut edits = operations.iter().filter_map(as_edit).peekable();
+    edits.peek()?;
+    // Several values are a conflict that the update has only carried along.
+    let written = edits.filter(|it| !it.1.contains(&BETWEEN));
+    let fields = written.filter_map(|(name, it)| Some((str::from_utf8(name.get(1..)?).ok()?, it)));
+    Some(fields.collect())
+}
+
+/// Whether an operation writes to the edits of a record.
+pub fn is_edit(operation: &Op) -> bool {
+    as_edit(operation).is_some()
+}
+
 /// Returns the operations that write an object again. Those of a record write its merged versions.
 pub fn rewrite_merged(object: &Object) -> Option<Vec<Op>> {
     match record_versions(object).filter(|_| object.shown_values().count() == 1) {
@@ -219,6 +252,13 @@ impl<'a> RecordField<'a> {
             self.values.push(value);
         }
     }
+}
+
+fn as_edit(operation: &Op) -> Option<(&[u8], &[u8])> {
+    let Op::Field { name, op, .. } = operation else {
+        return None;
+    };
+    Some((name.strip_prefix(EDIT_MARK)?, op.payload()))
 }
 
 fn is_json(bytes: &[u8]) -> bool {

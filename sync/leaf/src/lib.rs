@@ -27,8 +27,8 @@ mod summary;
 pub use checks::{Allowance, Usage, unseen_dots};
 pub use claims::{Claim, Claims};
 pub use fields::{
-    JsonFields, RecordFields, json_fields, record_versions, rewrite_merged, shown_register,
-    update_record,
+    JsonFields, RecordFields, edited_fields, is_edit, json_fields, only_value, record_versions,
+    rewrite_merged, shown_register, update_record,
 };
 pub use identity::{
     ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_write, prefixes_of,
