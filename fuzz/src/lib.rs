@@ -9,6 +9,7 @@
 //! checked against the laws of merging and a plain model.
 
 pub mod doors;
+pub mod fields;
 pub mod leaves;
 pub mod identifiers;
 pub mod members;
@@ -62,6 +63,7 @@ pub const TARGETS: &[(&str, fn(&[u8]))] = &[
     ("reconcile_sets", |bytes| {
         typed(bytes, reconciliation::reconcile_sets)
     }),
+    ("record_merge", fields::record_merge),
     ("strong_backup", strong::strong_backup),
     ("strong_commands", |bytes| {
         typed(bytes, strong::strong_commands)
