@@ -71,7 +71,10 @@ impl Connector {
                 }
                 state.core.handle_disconnected();
                 if let Broken::Link(LinkEnd::Denied(denied)) = error
-                    && !matches!(denied, Denial::Unavailable | Denial::ClockAhead)
+                    && !matches!(
+                        denied,
+                        Denial::Unavailable | Denial::ClockAhead | Denial::DiskFull
+                    )
                 {
                     denial = Some(denied);
                 }

@@ -8,7 +8,9 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::site::{Site, eventually};
+use meshwork_leaf::Leaf;
+
+use crate::site::{PATIENCE, Site, eventually};
 
 const FOLDER: &str = "MESHWORK_TEST_SMALL_DISK";
 const LOG: &str = "MESHWORK_TEST_LOG";
@@ -98,6 +100,9 @@ fn child_fills_the_disk() {
         "--wait",
         "1m",
     ]);
+    let ticket = site.ok(&["invite", "--leaf", "--write", "notes/"]);
+    let leaf = Leaf::open_or_join(log.with_file_name("leaf"), ticket.trim()).unwrap();
+    leaf.sync(PATIENCE).unwrap();
     let mut ballast = Vec::new();
     let (code, said) = loop {
         let path = format!("{folder}/ballast{}", ballast.len());
@@ -119,6 +124,11 @@ fn child_fills_the_disk() {
         5,
         "cannot store changes",
     );
+    leaf.register("notes/leaf").put("waits").unwrap();
+    eventually("the leaf names the cause", || {
+        let error = leaf.sync(Duration::from_secs(1)).err()?;
+        error.to_string().contains("disk").then_some(())
+    });
     // Repeated warnings would fill the disk of the log as well.
     sleep(Duration::from_secs(4));
     let logged = std::fs::read_to_string(&log).unwrap();
@@ -132,6 +142,7 @@ fn child_fills_the_disk() {
         "writes are taken again",
         &["put", "notes/last", "kept as well"],
     );
+    leaf.sync(PATIENCE).unwrap();
     site.kill();
     site.up();
     assert_eq!(site.ok(&["get", "notes/first"]), "kept");

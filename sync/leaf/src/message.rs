@@ -192,6 +192,8 @@ pub enum Denial {
     ClockAhead,
     #[error("the member cannot read a message of this leaf")]
     Malformed,
+    #[error("the disk of the member is full")]
+    DiskFull,
 }
 
 impl Update {

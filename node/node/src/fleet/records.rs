@@ -5,7 +5,9 @@ use meshwork_base::admission::TicketId;
 use meshwork_crdt::{CausalContext, Object, Op};
 use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
-use meshwork_sync::{Expires, Key, KeyChange, Level, ReadError, Work, WorkFunction, WriteError};
+use meshwork_sync::{
+    Expires, Key, KeyChange, Level, ReadError, StoreFailure, Work, WorkFunction, WriteError,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::keys::names::Names;
@@ -63,6 +65,16 @@ pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
 pub(super) fn unavailable(error: impl std::fmt::Display) -> Denial {
     tracing::debug!(%error, "a leaf cannot be served");
     Denial::Unavailable
+}
+
+pub(super) fn unwritten(error: RequestError<WriteError>) -> Denial {
+    if matches!(
+        error,
+        RequestError::Refused(WriteError::Store(StoreFailure::Full))
+    ) {
+        return Denial::DiskFull;
+    }
+    unavailable(error)
 }
 
 impl LeafRecord {
@@ -155,7 +167,7 @@ impl Mesh {
     ) -> Result<Level, Denial> {
         let put = Op::Put(encode(record));
         let work = WorkFunction::new(move |draft| draft.apply_over(&put, &read).map(drop));
-        self.write_best(key, work.into()).await.map_err(unavailable)
+        self.write_best(key, work.into()).await.map_err(unwritten)
     }
 
     /// Returns up to `count` leaves in the order of their ids: those that begin with `begin`, and

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::sync::mpsc;
 
-use super::records::{USES, WITH_LEAVES, key_of, unavailable};
+use super::records::{USES, WITH_LEAVES, key_of, unavailable, unwritten};
 use crate::driver::admit::{AdmitCommand, Visitor};
 use crate::driver::{Command, DriverCommand, InviteError, reply};
 use crate::mesh::{Mesh, RequestError};
@@ -524,7 +524,7 @@ impl Mesh {
         });
         self.write_best(&key, insert.into())
             .await
-            .map_err(unavailable)?;
+            .map_err(unwritten)?;
         match uses.saturating_sub(others.load(Ordering::Relaxed)) {
             0 => Err(Denial::TicketUsedUp),
             // Of two members that give away the last use, at least one sees the other.
