@@ -39,6 +39,7 @@ pub mod files {
 
 pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
+    pub use crate::fleet::quotas::ReplicaQuota;
     pub use crate::fleet::session::LeafSession;
 }
 

@@ -55,6 +55,10 @@ const DETAILED_MAX: usize = 8;
 const WRITERS_MAX: usize = 128;
 
 impl Claims {
+    pub fn has_writer(&self, writer: u64) -> bool {
+        self.0.iter().any(|it| it.id == writer)
+    }
+
     pub fn judge(&self, writer: u64, change: &SentChange) -> Claim {
         let Some(writer) = self.0.iter().find(|it| it.id == writer) else {
             return if self.0.len() < WRITERS_MAX {

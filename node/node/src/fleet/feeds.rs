@@ -12,7 +12,9 @@ use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{KEYS_MAX, Update};
 use meshwork_sync::{Cursor, Key, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::quotas::NewReplicas;
 use super::records::{NAMESPACE, REVOKED};
 use crate::driver::Since;
 use crate::keys::Watch;
@@ -26,10 +28,12 @@ pub struct LeafHub {
     pub(super) counts: Arc<LeafCounts>,
     /// Permits for requests in progress, so that leaves leave room for other clients.
     pub(super) turns: Semaphore,
+    pub(super) new_replicas: Locked<NewReplicas>,
+    /// Held while a session reserves namespaces.
+    pub(super) reserving: Mutex<()>,
     feeds: Locked<Feeds>,
-    /// The namespaces that are watched. A watch for each prefix would slow down every write.
-    watched: Mutex<BTreeSet<String>>,
-    watches: mpsc::Sender<(Prefix, Watch, Cursor)>,
+    /// Held while a watch begins.
+    watches: Mutex<mpsc::Sender<(Prefix, Watch, Cursor, CancellationToken)>>,
 }
 
 /// The figures of a member about its leaves.
@@ -50,8 +54,9 @@ struct Feeds {
     by_prefix: BTreeMap<Prefix, PrefixFeed>,
     /// The lengths of the names in the prefixes.
     lengths: BTreeSet<usize>,
-    /// The cursor up to which the changes of each namespace are in the inboxes.
-    reported: BTreeMap<String, Cursor>,
+    /// The watch of each namespace, with the cursor up to which its changes are in the inboxes.
+    /// A watch for each prefix would slow down every write.
+    watched: BTreeMap<String, (Cursor, DropGuard)>,
 }
 
 #[derive(Debug, Default)]
@@ -95,14 +100,15 @@ impl LeafHub {
             counts: mesh.running.extensions.get(""),
             turns: Semaphore::new(64),
             feeds: Locked::default(),
-            watched: Mutex::default(),
-            watches,
+            new_replicas: Locked::default(),
+            reserving: Mutex::default(),
+            watches: Mutex::new(watches),
         });
         (Arc::clone(&hub), async move {
             let (hub, begun) = (&hub, stream::poll_fn(|context| begun.poll_recv(context)));
             begun
-                .for_each_concurrent(None, |(root, reports, cursor)| async move {
-                    hub.follow(&root, cursor).await;
+                .for_each_concurrent(None, |(root, reports, cursor, end)| async move {
+                    end.run_until_cancelled(hub.follow(&root, cursor)).await;
                     drop(reports);
                 })
                 .await;
@@ -126,8 +132,16 @@ impl LeafHub {
         session: u64,
         inbox: &Arc<Inbox>,
     ) -> Option<(usize, Arc<Mutex<()>>)> {
-        let mut watched = self.watched.lock().await;
-        if !watched.contains(&prefix.namespace) {
+        // The feed comes first, so that the end of another session does not end the watch.
+        let shared = {
+            let mut feeds = self.feeds.lock();
+            feeds.lengths.insert(prefix.name.len());
+            let feed = feeds.by_prefix.entry(prefix.clone()).or_default();
+            feed.inboxes.insert(session, Arc::clone(inbox));
+            (feed.inboxes.len(), Arc::clone(&feed.lock))
+        };
+        let watches = self.watches.lock().await;
+        if self.reported(&prefix.namespace).is_none() {
             let mut root = Prefix::whole(&prefix.namespace);
             if root.namespace == NAMESPACE {
                 root.name = REVOKED.into();
@@ -135,37 +149,42 @@ impl LeafHub {
             let reports = self.mesh.watch(root.clone()).await?;
             // A namespace that has become a strong one has no cursor.
             if let Some(Ok(now)) = self.mesh.changed_since(&root, Since::Now).await {
+                let (permit, end) = (watches.reserve().await.ok()?, CancellationToken::new());
+                let watch = (now.upto, end.clone().drop_guard());
                 self.feeds
                     .lock()
-                    .reported
-                    .insert(root.namespace.clone(), now.upto);
-                self.watches.send((root, reports, now.upto)).await.ok()?;
+                    .watched
+                    .insert(root.namespace.clone(), watch);
+                permit.send((root, reports, now.upto, end));
             }
-            watched.insert(prefix.namespace.clone());
         }
-        let mut feeds = self.feeds.lock();
-        feeds.lengths.insert(prefix.name.len());
-        let feed = feeds.by_prefix.entry(prefix.clone()).or_default();
-        feed.inboxes.insert(session, Arc::clone(inbox));
-        Some((feed.inboxes.len(), Arc::clone(&feed.lock)))
+        Some(shared)
     }
 
+    /// Ends a subscription. The watch of a namespace ends with its last subscription.
     pub(super) fn unsubscribe(&self, prefix: &Prefix, session: u64) {
-        let feeds = &mut self.feeds.lock().by_prefix;
-        if let Some(feed) = feeds.get_mut(prefix) {
+        let mut feeds = self.feeds.lock();
+        if let Some(feed) = feeds.by_prefix.get_mut(prefix) {
             feed.inboxes.remove(&session);
             if feed.inboxes.is_empty() {
-                feeds.remove(prefix);
+                feeds.by_prefix.remove(prefix);
             }
+        }
+        let first = feeds
+            .by_prefix
+            .range(Prefix::whole(&prefix.namespace)..)
+            .next();
+        // Every session needs the watch of revocations.
+        if prefix.namespace != NAMESPACE
+            && first.is_none_or(|it| it.0.namespace != prefix.namespace)
+        {
+            feeds.watched.remove(&prefix.namespace);
         }
     }
 
     async fn follow(&self, root: &Prefix, mut cursor: Cursor) -> Option<()> {
         loop {
-            self.feeds
-                .lock()
-                .reported
-                .insert(root.namespace.clone(), cursor);
+            self.feeds.lock().watched.get_mut(&root.namespace)?.0 = cursor;
             let Ok(changed) = self.mesh.changed_since(root, Since::Next(cursor)).await? else {
                 cursor = self.mesh.changed_since(root, Since::Now).await?.ok()?.upto;
                 let feeds = &mut self.feeds.lock().by_prefix;
@@ -188,7 +207,7 @@ impl LeafHub {
     }
 
     pub(super) fn reported(&self, namespace: &str) -> Option<Cursor> {
-        self.feeds.lock().reported.get(namespace).copied()
+        self.feeds.lock().watched.get(namespace).map(|it| it.0)
     }
 
     pub(super) async fn read(&self, key: Key) -> Arc<Update> {
@@ -306,6 +325,37 @@ impl PrefixFeed {
         for inbox in self.inboxes.values() {
             *inbox.news.lock() = (Versions::new(), true);
             inbox.arrived.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_watch_ends_with_its_last_subscription_and_begins_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let builder = Mesh::builder(folder.path()).or_found("home");
+        let mesh = builder.listen_on("127.0.0.1:0").start().await.unwrap();
+        let (hub, notes) = (
+            LeafHub::of(&mesh).unwrap(),
+            mesh.namespace("notes").unwrap(),
+        );
+        let [one, other] = ["notes/a", "notes/b"].map(|it| Prefix::parse(it).unwrap());
+        for session in 0..2 {
+            let inbox = Arc::default();
+            hub.subscribe(&one, session, &inbox).await.unwrap();
+            hub.subscribe(&other, session, &inbox).await.unwrap();
+            hub.unsubscribe(&one, session);
+            notes.register("b").put(vec![1]).await.unwrap();
+            tokio::time::timeout(Duration::from_secs(30), inbox.arrived.notified())
+                .await
+                .unwrap();
+            hub.unsubscribe(&other, session);
+            assert_eq!(hub.reported("notes"), None);
         }
     }
 }

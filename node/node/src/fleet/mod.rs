@@ -6,6 +6,7 @@
 
 pub(crate) mod feeds;
 mod positions;
+pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod sockets;

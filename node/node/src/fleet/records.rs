@@ -18,6 +18,8 @@ pub(super) const LEAF: &str = "leaf/";
 /// A browser gets its record with its first change, and is in no list.
 pub(super) const BROWSER: &str = "browser/";
 pub(super) const REVOKED: &str = "revoked/";
+/// The set of namespaces that keep their tombstones because of a token for all keys.
+pub(super) const RESERVED: &str = "namespaces";
 pub(super) const USES: &str = "uses/";
 
 /// The value of `leaf/ID`. The order of the fields is the stored format.

@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::feeds::{Inbox, LeafHub, SESSIONS_OF_LEAF_MAX};
 use super::positions::{Comparison, FeedCursors};
+use super::quotas::ReplicaQuota;
 use super::records::{BROWSER, LEAF, LeafRecord, REVOKED, WITH_LEAVES, key_of, unavailable};
 use super::tickets::{TicketRecord, fits_leaf, keep_tombstones, serving_addresses};
 use super::uploads::Uploader;
@@ -32,6 +33,7 @@ pub struct LeafSession {
     ticket: TicketId,
     /// The rights of a browser, which has a token instead of a ticket.
     token_grants: Option<Vec<Grant>>,
+    quota: Option<ReplicaQuota>,
     /// The comparison on which the positions for a browser build.
     compared: Option<Comparison>,
     settings: watch::Receiver<u64>,
@@ -71,6 +73,7 @@ impl LeafSession {
             number: hub.counts.sessions.fetch_add(1, Relaxed),
             ticket,
             token_grants,
+            quota: None,
             compared: None,
             settings: hub
                 .mesh
@@ -102,10 +105,12 @@ impl LeafSession {
         hub: &Arc<LeafHub>,
         id: LeafId,
         mut grants: Vec<Grant>,
+        quota: ReplicaQuota,
     ) -> Result<Self, Denial> {
         // The placeholder for the id would lead out of the token's prefix.
         grants.retain(|grant| grant.within.iter().all(|it| expand(it, id) == *it));
         let mut session = Self::new(hub, id, TicketId::from_bytes([0; 16]), Some(grants)).await?;
+        session.quota = Some(quota);
         session.review().await?;
         Ok(session)
     }
@@ -314,6 +319,7 @@ impl LeafSession {
                     record: self.record_key(),
                     grants,
                     allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
+                    quota: self.quota.as_ref(),
                     wall_ms,
                     link,
                     upload,

@@ -14,7 +14,8 @@ use meshwork_membership::NodeId;
 use meshwork_sync::{EntryId, Grant, Key, Level, Right, Work, WriteError};
 
 use super::feeds::LeafHub;
-use super::records::{LeafRecord, unavailable};
+use super::quotas::ReplicaQuota;
+use super::records::{LeafRecord, unwritten};
 use crate::mesh::{Options, RequestError};
 use crate::planted::{NodeBug, planted};
 
@@ -24,6 +25,7 @@ pub(super) struct Uploader<'a> {
     pub(super) record: Key,
     pub(super) grants: Vec<Grant>,
     pub(super) allowance: Allowance,
+    pub(super) quota: Option<&'a ReplicaQuota>,
     pub(super) wall_ms: u64,
     pub(super) link: (NodeId, u64, u64),
     pub(super) upload: Upload,
@@ -101,6 +103,12 @@ impl Uploader<'_> {
             waiting,
             ..
         } = self.upload;
+        if let Some(quota) = self.quota.filter(|_| !record.claims.has_writer(writer))
+            && let Err(wait_ms) = self.hub.new_replicas.lock().take(quota, contact_ms)
+        {
+            self.upload.changes.clear();
+            return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
+        }
         let stop = self.keep_until(|change| {
             let claim = record.claims.judge(writer, change);
             if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
@@ -192,7 +200,7 @@ impl Uploader<'_> {
             Err(RequestError::Refused(WriteError::Strong { .. })) => {
                 Outcome::Refused(Refusal::Invalid)
             }
-            Err(error) => return Err(unavailable(error)),
+            Err(error) => return Err(unwritten(error)),
         };
         if outcomes.first().is_some_and(|it| it.1.is_none())
             && !matches!(outcome, Outcome::Refused(_))
@@ -309,7 +317,7 @@ impl Uploader<'_> {
             };
             mesh.write_best(key, deadline.into())
                 .await
-                .map_err(unavailable)?;
+                .map_err(unwritten)?;
         }
         Ok(())
     }

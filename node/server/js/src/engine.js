@@ -466,6 +466,7 @@ export class Engine {
     // Keys that the user may no longer read leave the disk, too.
     const prefixes = sync.grants.map((/** @type {any} */ { prefix }) => textOf(prefix));
     if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
+    if (state.current.error?.code === 'busy' && events.some((/** @type {any} */ { saved }) => saved)) fields.push(['error', undefined]);
     if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.unstored]]);
     const [changed, touched] = [listedIn(bytes), [...changes.touched]];
     changes.touched.clear();

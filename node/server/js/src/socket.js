@@ -115,7 +115,9 @@ export class ReplicaSocket {
     socket.onmessage = ({ data }) => {
       if (typeof data === 'string') {
         const { code = 'unreachable', message = 'The answer is not from a node.' } = jsonOr(data, {}) ?? {};
-        return this.end(new MeshworkError(code, message));
+        const error = new MeshworkError(code, message);
+        // The node postpones the uploads of this replica, and still sends changes.
+        return code === 'busy' && this.send ? this.engine.show('online', error) : this.end(error);
       }
       clearTimeout(timer);
       // A heartbeat arrives only if no long message is in transit.

@@ -114,7 +114,7 @@ test('catching up costs the difference, also at another node', LIMIT, async t =>
   }
 });
 
-test('keys follow the grants of a sign-in, and a refused change is kept', LIMIT, async t => {
+async function nodeWithSignIn(t) {
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const keys = [{ ...publicKey.export({ format: 'jwk' }), kid: 'key', alg: 'ES256' }];
   const provider = createServer((_, response) => response.end(JSON.stringify({ issuer, jwks_uri: `${issuer}/keys`, keys })));
@@ -127,6 +127,51 @@ test('keys follow the grants of a sign-in, and a refused change is kept', LIMIT,
     const signed = [{ alg: 'ES256', kid: 'key' }, claims].map(part => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
     return `${signed}.${sign('sha256', Buffer.from(signed), { key: privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`;
   };
+  return { own, claims, token };
+}
+
+test('a replica beyond the quota of its user reads, and keeps its changes', LIMIT, async t => {
+  const { own, claims, token } = await nodeWithSignIn(t);
+  const another = () => open(t, 'lists/', { url: own.url, token });
+  const [, known] = await another();
+  await known.set('a/0', {}).saved;
+  for (let at = 1; at < 100; at += 1) {
+    const [mesh, items] = await another();
+    await items.set(`a/${at}`, {}).saved;
+    await mesh.close();
+  }
+  let shown = token();
+  const [mesh, items] = await open(t, 'lists/', { url: own.url, token: () => shown });
+  const [live, change] = [items.live(), items.set('a/late', {})];
+  await until(() => mesh.current.error?.code === 'busy');
+  await known.set('a/news', {}).saved;
+  await until(() => live.current.some(({ id }) => id === 'a/news'));
+  assert.deepEqual([change.state, mesh.current.connection], ['stored', 'online']);
+  claims.sub = 'bob';
+  await (await another())[1].set('a/bob', {}).saved;
+  shown = own.token;
+  mesh.reconnect();
+  await change.saved;
+  assert.equal(mesh.current.error, undefined);
+});
+
+test('tokens for all keys open a limited number of namespaces', LIMIT, async t => {
+  const own = await TestNode.start();
+  t.after(() => own.stop());
+  const options = { url: own.url, token: own.token };
+  for (const name of 'abcd') await open(t, `${name}0/`, { ...options, keep: Array.from({ length: 64 }, (_, at) => `${name}${at}/`) });
+  const mesh = await Meshwork.open({ ...options, keep: ['more/'] });
+  t.after(() => mesh.close());
+  const change = mesh.collection('more/').add({});
+  await until(() => mesh.current.error?.code === 'too_many');
+  await open(t, 'a0/', options);
+  await open(t, 'more/', { ...options, token: (await own.tokenFor('more/')).token });
+  mesh.reconnect();
+  await change.saved;
+});
+
+test('keys follow the grants of a sign-in, and a refused change is kept', LIMIT, async t => {
+  const { own, claims, token } = await nodeWithSignIn(t);
   await own.client(t).batch([...'abc'].map(list => ({ key: `lists/${list}/1`, put: '{}' })));
   const link = await cable(t, own);
   const [mesh, items] = await open(t, 'lists/', { url: link.url, token });

@@ -8,9 +8,9 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{SinkExt, StreamExt};
-use meshwork_leaf_core::{Denial, LeafId, MESSAGE_BYTES_MAX, decode, encode};
+use meshwork_leaf_core::{Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, decode, encode};
 use meshwork_node::internals::access::{Access, AccessDenied, Authority};
-use meshwork_node::internals::fleet::{LeafHub, LeafSession};
+use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota};
 use meshwork_sync::{Grant, Prefix, Right};
 use serde::Deserialize;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -27,6 +27,9 @@ struct ReplicaHello {
 }
 
 const PREFIXES_MAX: usize = 64;
+const REPLICAS_OF_USER_PER_DAY: u64 = 100;
+/// All browsers of an application may share a token.
+const REPLICAS_OF_TOKEN_PER_DAY: u64 = 10_000;
 const HEARTBEAT: Duration = Duration::from_secs(15);
 const SENT_WITHIN: Duration = Duration::from_secs(300);
 
@@ -49,10 +52,9 @@ async fn serve(door: Door, mut socket: ClientSocket, access: Access) {
         ended = authority.ended() => ended.into(),
         Err(failure) = sync(&door, &mut socket, &access) => failure,
     };
-    let reason = serde_json::to_string(&failure.reason()).unwrap_or_default();
     // Unread messages would reset the connection before the client has the reason.
     let refusing = async {
-        send(&mut socket, Message::text(reason)).await.ok()?;
+        send(&mut socket, refusal(&failure)).await.ok()?;
         socket.close(None).await.ok()?;
         while receive(&mut socket).await.is_ok() {}
         Some(())
@@ -82,19 +84,17 @@ async fn sync(
         .iter()
         .map(|it| Prefix::parse(it))
         .collect::<Result<Vec<_>, _>>()?;
-    let hub = LeafHub::of(&door.mesh).ok_or_else(DoorFailure::stopping)?;
-    let (id, grants) = (
-        LeafId::of_secret(&hello.secret),
-        grants_within(access, &keep),
-    );
-    let mut session = LeafSession::open_with_grants(&hub, id, grants)
-        .await
-        .map_err(denied)?;
+    let mut session = open_session(door, access, LeafId::of_secret(&hello.secret), &keep).await?;
     let mut heartbeat = interval(HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     heartbeat.reset();
     loop {
         while let Some(message) = session.poll_message() {
+            if matches!(&message, ToLeaf::Outcomes(it) if matches!(it[..], [Outcome::Later { .. }]))
+            {
+                let reason = "too many new replicas use this token or user: the changes stay stored, and are sent later";
+                send(socket, refusal(&DoorFailure::busy(reason))).await?;
+            }
             send(socket, Message::binary(encode(&message))).await?;
         }
         let handled = tokio::select! {
@@ -107,6 +107,40 @@ async fn sync(
         };
         handled.map_err(denied)?;
     }
+}
+
+async fn open_session(
+    door: &Door,
+    access: &Access,
+    id: LeafId,
+    keep: &[Prefix],
+) -> Result<LeafSession, DoorFailure> {
+    let hub = LeafHub::of(&door.mesh).ok_or_else(DoorFailure::stopping)?;
+    let grants = grants_within(access, keep);
+    let all_keys = Some(Grant {
+        right: Right::Write,
+        within: None,
+    });
+    if access.check(&all_keys).is_ok()
+        && !hub
+            .reserve_namespaces(grants.clone())
+            .await
+            .map_err(denied)?
+    {
+        let reason = "tokens for all keys have opened too many namespaces to replicas: use a token for the prefixes in `keep`";
+        return Err(DoorFailure::full("too_many", reason));
+    }
+    let quota = ReplicaQuota {
+        client: access.client().to_owned(),
+        per_day: if matches!(access, Access::SignedIn(..)) {
+            REPLICAS_OF_USER_PER_DAY
+        } else {
+            REPLICAS_OF_TOKEN_PER_DAY
+        },
+    };
+    LeafSession::open_with_grants(&hub, id, grants, quota)
+        .await
+        .map_err(denied)
 }
 
 /// Returns the parts of the kept prefixes that a token may read or write.
@@ -151,6 +185,10 @@ async fn receive(socket: &mut ClientSocket) -> Result<Bytes, DoorFailure> {
 async fn send(socket: &mut ClientSocket, message: Message) -> Result<(), DoorFailure> {
     let sent = timeout(SENT_WITHIN, socket.send(message)).await;
     sent.ok().and_then(Result::ok).ok_or_else(broken)
+}
+
+fn refusal(failure: &DoorFailure) -> Message {
+    Message::text(serde_json::to_string(&failure.reason()).unwrap_or_default())
 }
 
 fn denied(denial: Denial) -> DoorFailure {
