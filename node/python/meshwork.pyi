@@ -24,14 +24,14 @@ class MeshworkError(RuntimeError):
     The message contains the reason, and a possible solution. An invalid call raises ValueError.
     """
 
-def open(folder: str, mesh: str, listen: Optional[str] = None) -> Node:
+def open(folder: str, mesh: str, listen: Optional[str] = None, *, key: Optional[bytes] = None) -> Node:
     """Starts the node in a folder. If there is none yet, creates one, which founds a mesh with this name.
 
     `listen` is the address and port for other nodes, such as "127.0.0.1:0". By default, it is that
-    in the folder's settings.
+    in the folder's settings. With `key`, 32 random bytes, the folder is encrypted.
     """
 
-def join(folder: str, ticket: str, name: Optional[str] = None, listen: Optional[str] = None) -> Node:
+def join(folder: str, ticket: str, name: Optional[str] = None, listen: Optional[str] = None, *, key: Optional[bytes] = None) -> Node:
     """Joins a mesh with a ticket from another node, and starts the new node. Later, `open` starts it.
 
     `name` is a name for people; by default that of the machine.

@@ -68,6 +68,13 @@ int meshwork_open(const char *folder, const char *mesh, const char *listen, mesh
  */
 int meshwork_join(const char *folder, const char *ticket, const char *name, const char *listen, meshwork_node **node);
 
+/*
+ * The same two functions for an encrypted folder, with a key of 32 random bytes. A new folder is
+ * encrypted. A plain folder with a node is refused until `meshwork store encrypt` has converted it.
+ */
+int meshwork_open_encrypted(const char *folder, const unsigned char key[32], const char *mesh, const char *listen, meshwork_node **node);
+int meshwork_join_encrypted(const char *folder, const unsigned char key[32], const char *ticket, const char *name, const char *listen, meshwork_node **node);
+
 /* Creates a ticket that admits one node, and is valid for this number of seconds. */
 int meshwork_invite(const meshwork_node *node, unsigned valid_seconds, char **ticket);
 

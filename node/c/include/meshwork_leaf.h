@@ -40,6 +40,8 @@ typedef struct {
  * NULL or a lasting name, such as a serial number. Under another name, the store becomes a new leaf.
  */
 int meshwork_leaf_open(const char *folder, const char *ticket, const char *device, meshwork_leaf **leaf);
+/* The same, and encrypts the file of the leaf with a key of 32 random bytes. */
+int meshwork_leaf_open_encrypted(const char *folder, const unsigned char key[32], const char *ticket, const char *device, meshwork_leaf **leaf);
 /* Closes the leaf, after all other calls with it have returned. */
 void meshwork_leaf_close(meshwork_leaf *leaf);
 /* The caller frees the id. */

@@ -126,11 +126,26 @@ unsafe extern "C" fn meshwork_leaf_open(
     leaf: *mut *mut Leaf,
 ) -> c_int {
     // SAFETY: the caller's pointers are valid, as the header requires.
+    unsafe { meshwork_leaf_open_encrypted(folder, None, ticket, device, leaf) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn meshwork_leaf_open_encrypted(
+    folder: *const c_char,
+    key: Option<&[u8; 32]>,
+    ticket: *const c_char,
+    device: *const c_char,
+    leaf: *mut *mut Leaf,
+) -> c_int {
+    // SAFETY: the caller's pointers are valid, as the header requires.
     call(|| unsafe {
         set(leaf, ptr::null_mut())?;
-        let options = text_or_none("device", device)?
+        let mut options = text_or_none("device", device)?
             .map(|it| Leaf::options().device(it))
             .unwrap_or_default();
+        if let Some(key) = key {
+            options = options.encryption_key(*key);
+        }
         let opened = options.open_or_join(text("folder", folder)?, text("ticket", ticket)?)?;
         set(leaf, Box::into_raw(opened.into())).map(|()| OK)
     })

@@ -5,6 +5,7 @@ use core::ptr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
 use meshwork_node::{BlockingMesh, Namespace, Prefix, Ticket, Watch, WatchEvent};
 
@@ -88,6 +89,46 @@ pub unsafe extern "C" fn meshwork_join(
         let joined = BlockingMesh::join(folder, &ticket, &options);
         hand_out(joined.map_err(Failure::failed)?, node)
     })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_open_encrypted(
+    folder: *const c_char,
+    key: Option<&[u8; 32]>,
+    mesh_name: *const c_char,
+    listen: *const c_char,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(node, ptr::null())?;
+        let _unlocked = unlock(text("folder", folder)?, key)?;
+        Ok(meshwork_open(folder, mesh_name, listen, node))
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_join_encrypted(
+    folder: *const c_char,
+    key: Option<&[u8; 32]>,
+    ticket: *const c_char,
+    name: *const c_char,
+    listen: *const c_char,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        set(node, ptr::null())?;
+        let _unlocked = unlock(text("folder", folder)?, key)?;
+        Ok(meshwork_join(folder, ticket, name, listen, node))
+    })
+}
+
+fn unlock(folder: &str, key: Option<&[u8; 32]>) -> Result<UnlockedFolder, Failure> {
+    let key = key.ok_or_else(|| Failure::invalid("there is no key"))?;
+    UnlockedFolder::open_or_create(folder, &(*key).into()).map_err(Failure::failed)
 }
 
 /// See the header.

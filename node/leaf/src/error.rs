@@ -28,6 +28,9 @@ pub enum LeafError {
         "{0} is from a later release (upgrade), or has lost its identity (open it with a ticket)"
     )]
     Unreadable(PathBuf),
+    /// The file is encrypted, and the key is missing or wrong. The file was not changed.
+    #[error("{0} is encrypted, and the key is missing or wrong: open the leaf with its key")]
+    WrongKey(PathBuf),
     /// The disk or the operating system has failed. Reads continue, and later writes try again.
     #[error("{0} cannot be read or written: {1}")]
     Io(PathBuf, #[source] io::Error),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar};
 use std::time::Instant;
 use std::{fs, io, thread};
 
+use meshwork_cipher::Cipher;
 use meshwork_crdt::Merges;
 use meshwork_leaf_core::{LeafCore, Record, Replica, ReplicaSetup};
 
@@ -35,6 +36,7 @@ pub struct LeafOptions {
     proxy: Option<String>,
     queue_bytes: Option<usize>,
     merges: Merges,
+    cipher: Option<Cipher>,
 }
 
 impl LeafOptions {
@@ -65,6 +67,14 @@ impl LeafOptions {
     /// small changes.
     pub const fn queue_bytes(mut self, bytes: usize) -> Self {
         self.queue_bytes = Some(bytes);
+        self
+    }
+
+    /// Encrypts the file of the leaf, including the names of its keys, with 32 random bytes.
+    ///
+    /// An existing plain file is rewritten. From then on, the leaf opens only with this key.
+    pub fn encryption_key(mut self, key: [u8; 32]) -> Self {
+        self.cipher = Some(Cipher::new(&key));
         self
     }
 
@@ -130,7 +140,10 @@ impl LeafOptions {
             queue_bytes_max: self.queue_bytes.unwrap_or(16 << 20),
             identify,
         };
-        let (mut store, mut replica) = (Store::lock(folder)?, Replica::open(setup, []));
+        let (mut store, mut replica) = (
+            Store::lock(folder, self.cipher.clone())?,
+            Replica::open(setup, []),
+        );
         let stored = store.load(&mut replica)?;
         let mut header = stored.clone().unwrap_or_default();
         header.ticket = match (ticket, &stored) {

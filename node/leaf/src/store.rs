@@ -2,13 +2,14 @@
 //!
 //! The first frame has the [`Header`], and the others have records. Each frame is flushed before the
 //! next is appended, so a power cut can tear only the last. A snapshot replaces the file by a
-//! rename once the file has doubled.
+//! rename once the file has doubled. With a key, the contents of each frame are encrypted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use meshwork_cipher::{Cipher, Place};
 use meshwork_leaf_core::{Record, Replica, decode, encode};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,7 @@ pub(crate) struct Store {
     snapshot_bytes: u64,
     /// Whether the file was damaged, until the application is told.
     pub(crate) is_damaged: bool,
+    cipher: Option<Cipher>,
     _lock: File,
 }
 
@@ -42,12 +44,13 @@ pub(crate) const LOG: &str = "leaf.log";
 pub(crate) const DAMAGED: &str = "leaf.log.damaged";
 const NEW: &str = "leaf.log.new";
 const FORMAT: &[u8] = b"meshwork leaf 1\n";
+const ENCRYPTED_FORMAT: &[u8] = b"meshwork leaf E\n";
 const FRAME_HEAD_BYTES: usize = 16;
 /// The growth that the file may have beyond the double of its snapshot.
 const SLACK_BYTES: u64 = 64 << 10;
 
 impl Store {
-    pub(crate) fn lock(folder: &Path) -> Result<Self, LeafError> {
+    pub(crate) fn lock(folder: &Path, cipher: Option<Cipher>) -> Result<Self, LeafError> {
         let failed = |error| LeafError::Io(folder.into(), error);
         fs::create_dir_all(folder).map_err(failed)?;
         let lock = File::options()
@@ -67,6 +70,7 @@ impl Store {
             bytes: 0,
             snapshot_bytes: 0,
             is_damaged: false,
+            cipher,
             _lock: lock,
         })
     }
@@ -74,10 +78,7 @@ impl Store {
     /// Replays the file into a replica. Returns `None` if there is no file, or its header is lost.
     pub(crate) fn load(&mut self, replica: &mut Replica) -> Result<Option<Header>, LeafError> {
         let path = self.folder.join(LOG);
-        let (failed, unreadable) = (
-            |error| LeafError::Io(path.clone(), error),
-            || LeafError::Unreadable(path.clone()),
-        );
+        let failed = |error| LeafError::Io(path.clone(), error);
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // The folder may be new. A folder above it that cannot be opened is not.
@@ -88,20 +89,65 @@ impl Store {
             }
             read => read.map_err(failed)?,
         };
+        let (header, is_encrypted) = self.replay(&bytes, replica)?;
+        self.is_damaged |= self.snapshot_bytes == 0;
+        if self.is_damaged {
+            let mut copy = create_private(&self.folder.join(DAMAGED)).map_err(failed)?;
+            copy.write_all(&bytes)
+                .and_then(|()| copy.sync_all())
+                .map_err(failed)?;
+            return Ok(header);
+        }
+        let file = File::options().write(true).open(&path).map_err(failed)?;
+        if self.bytes < bytes.len() as u64 {
+            file.set_len(self.bytes).map_err(failed)?;
+        }
+        // A killed process may have left a frame that is not durable yet.
+        file.sync_data()
+            .and_then(|()| flush_folder(&self.folder))
+            .map_err(failed)?;
+        self.file = Some(file).filter(|_| is_encrypted == self.cipher.is_some());
+        Ok(header)
+    }
+
+    /// Applies the frames of a file. Returns its header, and whether it is encrypted.
+    fn replay(
+        &mut self,
+        bytes: &[u8],
+        replica: &mut Replica,
+    ) -> Result<(Option<Header>, bool), LeafError> {
+        let path = self.folder.join(LOG);
+        let unreadable = || LeafError::Unreadable(path.clone());
+        let decrypt = |at: usize, frame: &[u8]| {
+            self.cipher
+                .as_ref()?
+                .decrypt(place(&(at as u64).to_le_bytes()), frame.into())
+        };
+        // One frame proves the key, so damage to any other part is not taken for a wrong key.
+        let is_encrypted =
+            self.cipher.is_some() && frames(bytes).any(|(at, frame)| decrypt(at, frame).is_some());
         let (name, version) = FORMAT.split_at(FORMAT.len() - 2);
-        if bytes
-            .strip_prefix(name)
-            .is_some_and(|it| it.first() > version.first())
+        if bytes.starts_with(ENCRYPTED_FORMAT) {
+            if !is_encrypted && (self.cipher.is_none() || frames(bytes).next().is_some()) {
+                return Err(LeafError::WrongKey(path));
+            }
+        } else if !is_encrypted
+            && bytes
+                .strip_prefix(name)
+                .is_some_and(|it| it.first() > version.first())
         {
             return Err(unreadable());
         }
         let (mut header, mut end) = (None, FORMAT.len());
-        // A damaged frame is like a lost message: the later records still merge.
-        while let Some((at, frame)) =
-            (end..bytes.len()).find_map(|at| Some((at, frame_at(&bytes, at)?)))
-        {
-            self.is_damaged |= at > end;
-            end = at + FRAME_HEAD_BYTES + frame.len();
+        for (at, stored) in frames(bytes) {
+            let frame = if is_encrypted {
+                decrypt(at, stored)
+            } else {
+                Some(stored.into())
+            };
+            self.is_damaged |= at > end || frame.is_none();
+            end = at + FRAME_HEAD_BYTES + stored.len();
+            let Some(frame) = &frame else { continue };
             let records: Vec<Record> = if at == FORMAT.len() {
                 let (first, head) = decode(frame).ok_or_else(unreadable)?;
                 header = Some(first);
@@ -116,24 +162,20 @@ impl Store {
             records.into_iter().for_each(|it| replica.apply(it));
         }
         self.bytes = end as u64;
-        self.is_damaged |= self.snapshot_bytes == 0;
-        if self.is_damaged {
-            let mut copy = create_private(&self.folder.join(DAMAGED)).map_err(failed)?;
-            copy.write_all(&bytes)
-                .and_then(|()| copy.sync_all())
-                .map_err(failed)?;
-            return Ok(header);
+        Ok((header, is_encrypted))
+    }
+
+    /// The checksum covers the place of a frame, so that no value within another can pass for one.
+    fn frame(&self, at: u64, value: &impl Serialize) -> Vec<u8> {
+        let mut bytes = encode(value);
+        if let Some(cipher) = &self.cipher {
+            bytes = cipher.encrypt(place(&at.to_le_bytes()), &bytes);
         }
-        let file = File::options().write(true).open(&path).map_err(failed)?;
-        if end < bytes.len() {
-            file.set_len(self.bytes).map_err(failed)?;
-        }
-        // A killed process may have left a frame that is not durable yet.
-        file.sync_data()
-            .and_then(|()| flush_folder(&self.folder))
-            .map_err(failed)?;
-        self.file = Some(file);
-        Ok(header)
+        let head = [
+            bytes.len() as u64,
+            u64::from_le_bytes(checksum(&bytes)) ^ at,
+        ];
+        [head.map(u64::to_le_bytes).as_flattened(), &bytes].concat()
     }
 
     /// Makes the next [`save`](Self::save) write a snapshot.
@@ -161,8 +203,8 @@ impl Store {
     }
 
     pub(crate) fn append(&mut self, records: &[Record]) -> io::Result<()> {
+        let frame = self.frame(self.bytes, &records);
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let frame = frame(self.bytes, &records);
         file.seek(SeekFrom::Start(self.bytes))?;
         let written = file.write_all(&frame).and_then(|()| file.sync_data());
         if written.is_ok() {
@@ -179,11 +221,12 @@ impl Store {
         let mut file = create_private(&self.folder.join(NEW))?;
         let mut records = replica.snapshot();
         let mut next = |count| records.by_ref().take(count).collect::<Vec<_>>();
-        file.write_all(&[FORMAT, &frame(FORMAT.len() as u64, &(header, next(2)))].concat())?;
+        let format = self.cipher.as_ref().map_or(FORMAT, |_| ENCRYPTED_FORMAT);
+        file.write_all(&[format, &self.frame(FORMAT.len() as u64, &(header, next(2)))].concat())?;
         loop {
             let records = next(16);
             let at = file.stream_position()?;
-            file.write_all(&frame(at, &records))?;
+            file.write_all(&self.frame(at, &records))?;
             if records.is_empty() {
                 break;
             }
@@ -198,14 +241,20 @@ impl Store {
     }
 }
 
-/// The checksum covers the place of a frame, so that no value within another can pass for one.
-fn frame(at: u64, value: &impl Serialize) -> Vec<u8> {
-    let bytes = encode(value);
-    let head = [
-        bytes.len() as u64,
-        u64::from_le_bytes(checksum(&bytes)) ^ at,
-    ];
-    [head.map(u64::to_le_bytes).as_flattened(), &bytes].concat()
+const fn place(at: &[u8]) -> Place<'_> {
+    Place {
+        kind: "leaf",
+        name: at,
+    }
+}
+
+/// Returns the intact frames with their places. A damaged frame is like a lost message: the later
+/// records still merge.
+fn frames(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let first_from = |start| (start..file.len()).find_map(|at| Some((at, frame_at(file, at)?)));
+    std::iter::successors(first_from(FORMAT.len()), move |(at, frame)| {
+        first_from(at + FRAME_HEAD_BYTES + frame.len())
+    })
 }
 
 fn frame_at(file: &[u8], at: usize) -> Option<&[u8]> {

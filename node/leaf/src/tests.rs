@@ -145,3 +145,40 @@ fn a_copy_becomes_another_leaf_and_a_moved_folder_does_not() {
     let on = |device| Leaf::options().device(device).open(&moved).unwrap().id() == id;
     assert_eq!(["one", "one", "two"].map(on), [true, true, false]);
 }
+
+#[test]
+fn an_encrypted_file_hides_its_data_and_tells_a_wrong_key_from_damage() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = || fs::read(folder.path().join(LOG)).unwrap();
+    let has_mark = || file().windows(6).any(|it| it == b"marked");
+    let with = |key| Leaf::options().encryption_key([key; 32]).open(&folder);
+    open(folder.path())
+        .own()
+        .register("a")
+        .put("marked")
+        .unwrap();
+    assert!(has_mark());
+    with(1)
+        .unwrap()
+        .own()
+        .register("marked")
+        .put("marked")
+        .unwrap();
+    assert!(!has_mark());
+    let before = file();
+    for opened in [with(2), Leaf::open_or_join(&folder, ticket())] {
+        assert!(matches!(opened, Err(LeafError::WrongKey(_))));
+    }
+    assert_eq!(file(), before);
+    with(1).unwrap().own().counter("n").add(1).unwrap();
+    let mut damaged = file();
+    damaged[before.len() - 1] ^= 1;
+    fs::write(folder.path().join(LOG), damaged).unwrap();
+    let leaf = with(1).unwrap();
+    assert!(leaf.status().damaged.is_some());
+    assert_eq!(
+        leaf.own().register("a").latest().unwrap().unwrap(),
+        b"marked"
+    );
+    assert_eq!(leaf.own().counter("n").get().unwrap(), 1);
+}

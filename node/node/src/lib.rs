@@ -16,6 +16,7 @@ mod access;
 mod admin;
 pub mod config;
 mod driver;
+pub mod encryption;
 pub mod errors;
 mod event_log;
 mod files;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
 use meshwork_node::{BlockingMesh, Files, Namespace, Prefix, Ticket, ViewDefinition, WatchEvent};
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
@@ -94,21 +95,29 @@ impl Node {
 const LOOKS_UP: Duration = Duration::from_millis(100);
 
 #[pyfunction]
-#[pyo3(signature = (folder, mesh, listen=None))]
-fn open(py: Python<'_>, folder: &str, mesh: &str, listen: Option<&str>) -> PyResult<Node> {
+#[pyo3(signature = (folder, mesh, listen=None, *, key=None))]
+fn open(
+    py: Python<'_>,
+    folder: &str,
+    mesh: &str,
+    listen: Option<&str>,
+    key: Option<&[u8]>,
+) -> PyResult<Node> {
     let listen = listen.map(str::parse).transpose().map_err(invalid)?;
+    let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
     let opened = py.detach(|| BlockingMesh::open_or_found(folder, mesh, listen));
     Ok(Node(Arc::new(opened.map_err(failed)?)))
 }
 
 #[pyfunction]
-#[pyo3(signature = (folder, ticket, name=None, listen=None))]
+#[pyo3(signature = (folder, ticket, name=None, listen=None, *, key=None))]
 fn join(
     py: Python<'_>,
     folder: &str,
     ticket: &str,
     name: Option<String>,
     listen: Option<&str>,
+    key: Option<&[u8]>,
 ) -> PyResult<Node> {
     let ticket: Ticket = ticket.parse().map_err(invalid)?;
     let options = SetupOptions {
@@ -116,8 +125,14 @@ fn join(
         listen: listen.map(str::parse).transpose().map_err(invalid)?,
         ..SetupOptions::default()
     };
+    let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
     let joined = py.detach(|| BlockingMesh::join(folder, &ticket, &options));
     Ok(Node(Arc::new(joined.map_err(failed)?)))
+}
+
+fn unlock(folder: &str, key: &[u8]) -> PyResult<UnlockedFolder> {
+    let key = <[u8; 32]>::try_from(key).map_err(|_length| invalid("a key must have 32 bytes"))?;
+    UnlockedFolder::open_or_create(folder, &key.into()).map_err(failed)
 }
 
 #[pymethods]

@@ -1,6 +1,5 @@
 //! The rights that the token of a client grants.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
@@ -9,6 +8,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::access::Access;
+use meshwork_store::encryption::DataFiles;
 
 use super::failure::DoorFailure;
 use super::sign_in::{SignIn, SignInConfig, is_signed_in};
@@ -31,7 +31,11 @@ const DASHBOARD_MS: u64 = 24 * 3_600_000;
 const DASHBOARDS_MAX: usize = 64;
 
 impl ShownTokens {
-    pub(super) fn new(owner: Token, sign_in: Option<SignInConfig>, folder: Option<&Path>) -> Self {
+    pub(super) fn new(
+        owner: Token,
+        sign_in: Option<SignInConfig>,
+        folder: Option<&DataFiles>,
+    ) -> Self {
         let sign_in = sign_in.map(|config| SignIn::new(config, folder));
         Self {
             owner,

@@ -1,7 +1,8 @@
 //! The secret token of the data folder.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use data_encoding::HEXLOWER;
 use meshwork_base::admission::{NoEntropy, random};
@@ -38,6 +39,26 @@ impl Token {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::make(path),
             Err(error) => Err(LoadToken::file(path, error)),
         }
+    }
+
+    /// Writes the token of an encrypted folder. It is valid only while this process runs, so local
+    /// programs need no key, and a finder of the disk gains nothing.
+    pub(super) fn for_this_process(folder: &Path, node: &[u8]) -> Result<Self, LoadToken> {
+        static SECRET: LazyLock<Result<Zeroizing<[u8; 32]>, NoEntropy>> = LazyLock::new(random);
+        let secret = SECRET.clone().map_err(LoadToken::Entropy)?;
+        let text = Zeroizing::new(blake3::keyed_hash(&secret, node).to_string());
+        let path = folder.join("door.token");
+        // A full disk has room only in the place of the last token.
+        let overwrite = || {
+            std::fs::File::options()
+                .write(true)
+                .open(&path)?
+                .write_all(text.as_bytes())
+        };
+        let written =
+            write_atomically(&path, text.as_bytes()).or_else(|error| overwrite().or(Err(error)));
+        written.map_err(|error| LoadToken::file(path, error))?;
+        Ok(Self(text))
     }
 
     fn make(path: PathBuf) -> Result<Self, LoadToken> {

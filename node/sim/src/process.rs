@@ -62,7 +62,7 @@ impl Inner {
             id: target.id,
             mesh_name: "simulated".into(),
             is_ephemeral: target.role == MemberRole::Ephemeral,
-            folder: None,
+            files: None,
             mesh_key: MESH_KEY,
             merges: self.merges.clone(),
             replica: target.replica,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use meshwork::encryption::{FolderKey, UnlockedFolder};
 use meshwork::setup::{self, LoadMember, Member, SetupOptions};
 use tokio::time::sleep;
 
@@ -32,12 +33,24 @@ impl FirstStart {
     pub(crate) async fn prepare(
         &self,
         folder: &Path,
+        key: Option<&FolderKey>,
         signals: &mut Signals,
     ) -> Result<bool, Failure> {
         if !is_nobodys(folder) {
             return Ok(true);
         }
+        // A later `meshwork join` then needs the key, too, and writes nothing in plain text.
+        let key = key.filter(|_| self.found.is_some() || self.wait);
+        let unlocked = key
+            .map(|key| UnlockedFolder::open_or_create(folder, key))
+            .transpose()?;
         if let Some(mesh) = &self.found {
+            if unlocked.is_some() {
+                // The output of a service goes to a log on the same disk.
+                output::note(
+                    "the data folder is encrypted: `meshwork store encrypt` prints its recovery key",
+                );
+            }
             let founded = setup::found(folder, mesh, &SetupOptions::default());
             return founded.map(|_| true).map_err(cli_setup::failure);
         }
@@ -78,6 +91,6 @@ pub(crate) fn failure(folder: &Path, error: &LoadMember) -> Failure {
     ))
 }
 
-fn is_nobodys(folder: &Path) -> bool {
+pub(super) fn is_nobodys(folder: &Path) -> bool {
     matches!(Member::load(folder), Err(LoadMember::NoMember { .. }))
 }

@@ -1,11 +1,12 @@
 //! The command line. Most commands are thin clients: they check the arguments, send a request to
 //! the running node, and print the answer.
 //!
-//! Only `init`, `join`, `up` and `service install` read the private keys in the data folder
+//! Only `init`, `join`, `up`, `store` and `service install` read the private keys in the data folder
 //! themselves.
 //!
 //! The recipe "Add a command" in `docs/recipes.md` lists all places that a new command needs.
 
+mod age_file;
 pub(crate) mod api_path;
 pub(crate) mod backup;
 pub(crate) mod child;
@@ -28,6 +29,7 @@ mod files_get;
 mod files_put;
 pub(crate) mod first_start;
 pub(crate) mod folder;
+mod folder_key;
 mod folder_trash;
 pub(crate) mod history;
 pub(crate) mod hold;
@@ -76,6 +78,7 @@ pub(crate) mod span;
 mod spreadsheet;
 pub(crate) mod status;
 pub(crate) mod store;
+mod store_encryption;
 pub(crate) mod strong;
 pub(crate) mod strong_backup;
 mod strong_recover;

@@ -11,6 +11,7 @@ use meshwork::setup::Member;
 
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
+use super::folder_key::FolderKeyArgs;
 use super::{first_start, folder, output};
 
 #[derive(Debug, Subcommand)]
@@ -25,10 +26,10 @@ pub(crate) enum ServiceCommand {
     Remove,
     /// Start the supervisor in the background
     #[command(hide = true)]
-    Detach,
+    Detach(FolderKeyArgs),
     /// Run the node, and restart it after a failure
     #[command(hide = true)]
-    Supervise,
+    Supervise(FolderKeyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -45,20 +46,22 @@ pub(crate) struct InstallArgs {
     /// Print the definition of the service, and change nothing
     #[arg(long)]
     print: bool,
+    #[command(flatten)]
+    key: FolderKeyArgs,
 }
 
 pub(crate) fn run(folder: &Path, command: &ServiceCommand) -> Result<(), Failure> {
-    let service = service_of(folder)?;
+    let service = |key: &FolderKeyArgs| service_of(folder, key);
     match command {
-        ServiceCommand::Install(args) => install(&service, args),
-        ServiceCommand::Remove => remove(&service),
-        ServiceCommand::Detach => Ok(service.detach()?),
-        ServiceCommand::Supervise => Ok(service.supervise()?),
+        ServiceCommand::Install(args) => install(&service(&args.key)?, args),
+        ServiceCommand::Remove => remove(&service(&FolderKeyArgs::default())?),
+        ServiceCommand::Detach(key) => Ok(service(key)?.detach()?),
+        ServiceCommand::Supervise(key) => Ok(service(key)?.supervise()?),
     }
 }
 
 /// Returns the service for a data folder. The one for the default folder is called `meshwork`.
-fn service_of(folder: &Path) -> Result<UserService, Failure> {
+fn service_of(folder: &Path, key: &FolderKeyArgs) -> Result<UserService, Failure> {
     let (program, folder) = (env::current_exe()?, path::absolute(folder)?);
     let name = match folder::choose(None)? == folder {
         true => "meshwork".to_owned(),
@@ -71,11 +74,19 @@ fn service_of(folder: &Path) -> Result<UserService, Failure> {
         name,
         program,
         folder,
+        key: key.for_service()?,
     })
 }
 
 fn install(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
     let UserService { name, folder, .. } = service;
+    if service.key.is_none() && args.key.applies_to(folder) {
+        let message = "a service cannot ask for the passphrase of an encrypted data folder";
+        return Err(
+            Failure::new(Exit::Usage, message).hint("add --key-file FILE or --key-command COMMAND")
+        );
+    }
+    let _unlocked = args.key.unlock(folder)?;
     Member::load(folder).map_err(|error| first_start::failure(folder, &error))?;
     if args.print {
         return output::line(service.definition()?.trim_end());

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use clap::Args;
 use meshwork::MemberRole;
-use meshwork::internals::admission::{RefuseTicket, Ticket};
+use meshwork::encryption::UnlockedFolder;
+use meshwork::errors::KeyFile;
+use meshwork::internals::admission::{KeyPurpose, RefuseTicket, Ticket};
 use meshwork::internals::net::{Address, JoinMesh};
 use meshwork::setup::{self, Member, SetUp, SetupOptions};
 use serde_json::json;
 
 use super::confirm::Consent;
 use super::exit::{Exit, Failure};
+use super::folder_key::{FolderKeyArgs, print_recovery_key};
 use super::input::{self, read_stdin};
 use super::signals::thread_runtime;
 use super::{keep, output, span, unfounded};
@@ -29,6 +32,7 @@ no remaining member can run `meshwork invite`. Removing or limiting the founder 
 Examples:
   meshwork init --mesh home
   meshwork init --mesh home --server --name cellar --zone house --dir /srv/meshwork
+  meshwork init --mesh home --encrypt --key-file /run/credentials/meshwork
   meshwork init --mesh home --mesh-key /media/safe/mesh.key")]
 pub(crate) struct InitArgs {
     /// The name of the new mesh
@@ -93,6 +97,11 @@ struct NodeArgs {
     /// Let this node vote on strong keys and locks: for machines that are always on
     #[arg(long)]
     voter: bool,
+    /// Encrypt the data folder. Asks for a passphrase, unless one of the next two options names a key
+    #[arg(long)]
+    encrypt: bool,
+    #[command(flatten)]
+    key: FolderKeyArgs,
     /// Print the new node as JSON
     #[arg(long)]
     json: bool,
@@ -100,6 +109,7 @@ struct NodeArgs {
 
 pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     let (mesh, options) = (args.mesh.as_deref().unwrap_or("mesh"), args.node.options());
+    let unlocked = args.node.unlock(folder)?;
     let member = match &args.mesh_key {
         Some(key_file) => setup::continue_mesh(folder, mesh, key_file, &options),
         None => setup::found(folder, mesh, &options),
@@ -107,13 +117,15 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     let member = member.map_err(failure)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
-        return json(folder, &member);
+        return json(folder, &member, unlocked.as_ref());
     }
+    unlocked.iter().try_for_each(print_recovery_key)?;
     let (shown, name) = (folder.display(), output::one_line(&member.settings.name));
     let (mesh, id) = (
         output::one_line(&member.mesh_name),
         member.keypair.node_id(),
     );
+    let export = unlocked.map_or("", |_| ": `meshwork store export mesh.key FILE`");
     if args.mesh_key.is_some() {
         return output::line(format_args!(
             "Continued mesh {mesh} with node {name}.
@@ -124,7 +136,7 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     }
     output::line(format_args!(
         "Founded mesh {mesh} with node {name}.
-  mesh key   {shown}/mesh.key   keep a copy somewhere safe
+  mesh key   {shown}/mesh.key   keep a copy somewhere safe{export}
   node key   {shown}/node.key   never copy it to another machine
   store      {shown}/store
   settings   {shown}/settings.toml
@@ -159,14 +171,16 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
         keep: args.keep.clone(),
         ..args.node.options()
     };
+    let unlocked = args.node.unlock(folder)?;
     let consent = Consent::from(args.yes);
     let has_stopped = unfounded::leave(folder, &ticket, consent)?;
     let joining = setup::join(folder, &ticket, &options, args.timeout);
     let member = thread_runtime()?.block_on(joining).map_err(failure)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
-        return json(folder, &member);
+        return json(folder, &member, unlocked.as_ref());
     }
+    unlocked.iter().try_for_each(print_recovery_key)?;
     let (mesh, name) = (&member.mesh_name, &member.settings.name);
     let (mesh, name) = (output::one_line(mesh), output::one_line(name));
     output::line(format_args!("Joined mesh {mesh} as {name}."))?;
@@ -178,18 +192,34 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     })
 }
 
-fn json(folder: &Path, member: &Member) -> Result<(), Failure> {
-    output::json(&json!({
+fn json(folder: &Path, member: &Member, unlocked: Option<&UnlockedFolder>) -> Result<(), Failure> {
+    let mut node = json!({
         "mesh": member.mesh_name,
         "name": member.settings.name,
         "id": member.keypair.node_id().to_string(),
         "folder": folder.display().to_string(),
         "listen": member.settings.listen.to_string(),
         "http": member.settings.http.to_string(),
-    }))
+    });
+    if let (Some(unlocked), Some(node)) = (unlocked, node.as_object_mut()) {
+        node.insert("recovery_key".into(), unlocked.recovery_key().into());
+    }
+    output::json(&node)
 }
 
 impl NodeArgs {
+    fn unlock(&self, folder: &Path) -> Result<Option<UnlockedFolder>, Failure> {
+        let unlock = || {
+            Ok(UnlockedFolder::open_or_create(
+                folder,
+                &self.key.key_for(folder)?,
+            )?)
+        };
+        (self.encrypt || self.key.applies_to(folder))
+            .then(unlock)
+            .transpose()
+    }
+
     fn write_role(&self, folder: &Path, member: &Member) -> Result<(), Failure> {
         if self.server {
             let written = member.settings.write_with_role(folder, MemberRole::Server);
@@ -222,6 +252,13 @@ impl NodeArgs {
 pub(super) fn failure(error: SetUp) -> Failure {
     let (exit, hint) = match &error {
         SetUp::Name => (Exit::Usage, ""),
+        SetUp::Key(KeyFile::Malformed {
+            purpose: KeyPurpose::Mesh,
+            ..
+        }) => (
+            Exit::Failed,
+            "take the mesh key from an encrypted folder with `meshwork store export mesh.key FILE`",
+        ),
         SetUp::Member { .. } | SetUp::MemberElsewhere { .. } => (Exit::Refused, ""),
         SetUp::Join(JoinMesh::Refused(RefuseTicket::Unavailable)) => (
             Exit::Unavailable,

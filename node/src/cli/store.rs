@@ -9,6 +9,7 @@ use meshwork::internals::store::{DataDir, Remains, check_store, salvage_store};
 
 use super::exit::{Exit, Failure};
 use super::output;
+use super::store_encryption::{self, ConvertArgs, ExportArgs, RekeyArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -20,6 +21,14 @@ pub(crate) enum StoreCommand {
     Check(CheckArgs),
     /// Copy all readable records of a damaged store into a new one
     Salvage(SalvageArgs),
+    /// Encrypt the data folder of a stopped node, and print its recovery key
+    Encrypt(ConvertArgs),
+    /// Turn an encrypted data folder into a plain one
+    Decrypt(ConvertArgs),
+    /// Replace the key or passphrase of an encrypted data folder
+    Rekey(RekeyArgs),
+    /// Write a plain copy of the mesh key, or of another small file in an encrypted data folder
+    Export(ExportArgs),
 }
 
 #[derive(Debug, Args)]
@@ -55,16 +64,19 @@ pub(crate) fn run(folder: &Path, command: &StoreCommand) -> Result<(), Failure> 
         let message = format!("there is no store in {}", folder.display());
         return Err(Failure::new(Exit::NotFound, message).hint("name the data folder with --dir"));
     }
+    let (read, json): (fn(&Path) -> _, _) = match command {
+        StoreCommand::Check(args) => (check_store, args.json),
+        StoreCommand::Salvage(args) => (salvage_store, args.json),
+        StoreCommand::Encrypt(args) => return store_encryption::encrypt(folder, args),
+        StoreCommand::Decrypt(args) => return store_encryption::decrypt(folder, args),
+        StoreCommand::Rekey(args) => return store_encryption::rekey(folder, args),
+        StoreCommand::Export(args) => return store_encryption::export(folder, args),
+    };
     // The folder stays locked until the end, so that no node starts meanwhile.
     let opened = DataDir::open(folder).map_err(|error| {
         Failure::from_error(Exit::Failed, &error).hint("if the node is running, stop it first")
     })?;
-    let store = opened.dir.store_folder();
-    let (remains, json) = match command {
-        StoreCommand::Check(args) => (check_store(&store), args.json),
-        StoreCommand::Salvage(args) => (salvage_store(&store), args.json),
-    };
-    let remains = remains?;
+    let remains = read(&opened.dir.store_folder())?;
     if json {
         output::json(&remains)?;
     } else {

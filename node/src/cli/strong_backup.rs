@@ -9,16 +9,17 @@ use meshwork::internals::doors::answers::strong::AgreedRevision;
 use meshwork::strong::{BACKUP_BYTES_MAX, Backup};
 use serde_json::{Value as Json, json};
 
+use super::age_file::{IdentityArgs, RecipientArgs};
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
-use super::output_file::{OutputFile, Overwrite, unwritable};
+use super::output_file::{Overwrite, unwritable};
 use super::{input, output};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Saves the strong group as it is at one moment: strong namespaces, their keys, sequences and the \
 last fencing token. It leaves out locks, elections and keys that end with a session. Any node can \
-do this while a majority of the voters answers. The file is not encrypted; only its owner may read \
+do this while a majority of the voters answers. The file is encrypted only with --encrypt-to; only its owner may read \
 it. If the command is interrupted, no file is left behind.
 
 Example:
@@ -28,6 +29,8 @@ pub(crate) struct BackupArgs {
     file: PathBuf,
     #[command(flatten)]
     overwrite: Overwrite,
+    #[command(flatten)]
+    recipients: RecipientArgs,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -45,6 +48,8 @@ Example, in a new mesh:
   meshwork up                                    leave it running, and use another terminal
   meshwork strong restore bank-today.strong")]
 pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    identities: IdentityArgs,
     /// The backup to read; `-` reads standard input
     file: PathBuf,
     /// Print the result as JSON
@@ -54,12 +59,14 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
-    let mut file = OutputFile::create(&args.file, args.overwrite)?;
-    let (read, backup) = fetch(&door)?;
-    let written = file.write_all(&read).and_then(|()| file.flush());
-    written.map_err(|error| unwritable(file.name(), &error))?;
+    let file = args.recipients.create(&args.file, args.overwrite)?;
     let (name, is_printed) = (file.name().to_owned(), file.is_standard_output());
-    file.finish()?;
+    let mut file = args.recipients.wrap(file)?;
+    let (read, backup) = fetch(&door)?;
+    let written = file.write_all(&read).and_then(|()| file.finish());
+    written
+        .map_err(|error| unwritable(&name, &error))?
+        .finish()?;
     let revision = backup.revision.0;
     let said = match args.json {
         true => shown(&backup, revision).to_string(),
@@ -90,7 +97,10 @@ pub(crate) fn fetch(door: &NodeClient) -> Result<(Vec<u8>, Backup), Failure> {
 pub(crate) fn restore(folder: &Path, args: &RestoreArgs) -> Result<(), Failure> {
     let name = input::name(&args.file);
     let mut bytes = Vec::new();
-    let from = input::open(&args.file)?;
+    let from = args
+        .identities
+        .load()?
+        .open(&name, input::open(&args.file)?)?;
     let read = from
         .take(BACKUP_BYTES_MAX as u64 + 1)
         .read_to_end(&mut bytes);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use meshwork::encryption::{FolderKey, UnlockedFolder};
 use meshwork::internals::doors::http::{
     AppsConfig, Http, HttpConfig, InvalidSignIn, SignInConfig, StartHttp,
 };
@@ -21,6 +22,7 @@ use super::child::spawn;
 use super::collector_choice::choose;
 use super::exit::{Exit, Failure};
 use super::first_start::{self, FirstStart};
+use super::folder_key::FolderKeyArgs;
 use super::logging::LogForm;
 use super::otlp::Collector;
 use super::signals::Signals;
@@ -48,6 +50,8 @@ Examples:
 pub(crate) struct UpArgs {
     #[command(flatten)]
     first: FirstStart,
+    #[command(flatten)]
+    key: FolderKeyArgs,
     /// The address for other nodes (UDP and TCP); as in settings.toml by default
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
@@ -128,16 +132,25 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
         false => LogForm::Text,
     };
     logging::start(&args.log, form)?;
+    let key = args
+        .key
+        .applies_to(folder)
+        .then(|| args.key.key_for(folder))
+        .transpose()?;
     if args.stop_at_eof {
         stop_at_eof()?;
     }
     platform::raise_descriptor_limit();
-    limit_query_memory(QUERY_BYTES_MAX);
+    // The views of an encrypted folder are in memory.
+    let for_views = key
+        .as_ref()
+        .and_then(|_| usize::try_from(platform::memory_bytes()? / 2).ok());
+    limit_query_memory(QUERY_BYTES_MAX.saturating_add(for_views.unwrap_or(0)));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers())
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(start(folder, args));
+    let ended = runtime.block_on(start(folder, args, key));
     // The node has stopped. Only the lookup of a name may still be running, and could take long.
     runtime.shutdown_background();
     match ended {
@@ -149,11 +162,19 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     }
 }
 
-async fn start(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
+async fn start(folder: &Path, args: &UpArgs, key: Option<FolderKey>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    if !args.first.prepare(folder, &mut signals).await? {
+    if !args
+        .first
+        .prepare(folder, key.as_ref(), &mut signals)
+        .await?
+    {
         return Ok(());
     }
+    let key = key.filter(|_| !first_start::is_nobodys(folder));
+    let _unlocked = key
+        .map(|key| UnlockedFolder::open(folder, &key))
+        .transpose()?;
     // The folder is checked before anything is created, so that a mistyped one stays absent.
     let member = Member::load(folder);
     let member = member.map_err(|error| first_start::failure(folder, &error))?;

@@ -128,6 +128,7 @@ fn show(list: &ViewList, folder: &Path) -> Result<(), Failure> {
             indexes.join("; "),
             match view.state == ViewState::Absent {
                 true => String::new(),
+                false if meshwork::encryption::is_encrypted(folder) => "in memory".into(),
                 false => file.display().to_string(),
             },
         ]);

@@ -130,7 +130,7 @@ pub(crate) enum Command {
     Keeper(keeper::KeeperArgs),
     /// Show and repair the group of voters; get sequence numbers and ids
     Strong(Sub<strong::StrongCommand>),
-    /// Check the store of a stopped node, and repair a damaged one
+    /// Check, repair or encrypt the data folder of a stopped node
     Store(Sub<store::StoreCommand>),
     /// Print completions for a shell
     Completions(completions::CompletionsArgs),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 
+use meshwork_cipher::Cipher;
 use meshwork_sync::{Batch, Change};
 
 use super::engine::{Engine, EngineLoad};
@@ -160,10 +161,18 @@ impl Committer {
         engine: Arc<dyn Engine>,
         free_space: Arc<dyn FreeSpace>,
         limits: CommitLimits,
+        cipher: Option<Cipher>,
         on_outcome: OnOutcome,
     ) -> std::io::Result<Self> {
         let (queue, waiting) = sync_channel(limits.queue_batches);
-        let worker = Worker::new(engine.clone(), free_space, limits, waiting, on_outcome);
+        let worker = Worker::new(
+            engine.clone(),
+            free_space,
+            limits,
+            waiting,
+            cipher,
+            on_outcome,
+        );
         let shared = worker.shared();
         let thread = thread::Builder::new()
             .name("meshwork-store".into())

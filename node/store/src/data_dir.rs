@@ -5,11 +5,13 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use meshwork_base::platform::{PID_FILE, create_private_folder, explained, write_atomically};
+use meshwork_base::platform::{PID_FILE, create_private_folder, explained};
 use meshwork_sync::{Batch, ReadStore, Space, Store};
 
+use super::encryption::{EncryptionError, discard_store_copy};
 use super::existing::if_exists;
 use super::fjall_journal::LOST;
+use super::folder_format::{FORMAT_FILE, FolderFormat};
 use super::marker::{CopySign, MARKER, Marker, STORE, witnessed};
 
 /// A data folder that this process has locked until the value is dropped.
@@ -41,7 +43,7 @@ pub struct DataDir {
 
 /// The lock on a data folder.
 #[derive(Debug)]
-struct FolderLock(File);
+pub(super) struct FolderLock(File);
 
 impl Drop for FolderLock {
     /// Closing the file is not enough, because child processes may have inherited it.
@@ -97,7 +99,7 @@ pub enum OpenDataDir {
     },
     /// The folder was written by another version of this program, or is not a data folder.
     #[error(
-        "data folder {} has the format {found:?}, and this program reads {FORMAT:?}: use the release that wrote it",
+        "data folder {} has the format {found:?}, which this program does not read: use the release that wrote it",
         folder.display()
     )]
     Format {
@@ -106,6 +108,9 @@ pub enum OpenDataDir {
         /// The contents of its format file, at most 64 bytes.
         found: String,
     },
+    /// The folder is partly encrypted.
+    #[error(transparent)]
+    Encryption(Box<EncryptionError>),
     /// The operating system returned an error.
     #[error("data folder {} cannot be used: {source}", folder.display())]
     Io {
@@ -124,11 +129,13 @@ impl DataDir {
     /// # Errors
     /// See [`OpenDataDir`].
     pub fn open(folder: &Path) -> Result<Opened, OpenDataDir> {
-        create_private_folder(folder).map_err(failed(folder, folder))?;
-        let lock = take_lock(folder)?;
-        check_format(folder)?;
+        let (lock, format) = lock_folder(folder)?;
+        if let Some(error) = EncryptionError::unfinished(folder, format) {
+            return Err(OpenDataDir::Encryption(Box::new(error)));
+        }
         let store = folder.join(STORE);
         create_private_folder(&store).map_err(failed(folder, &store))?;
+        discard_store_copy(&store).map_err(failed(folder, &store))?;
         let in_marker = failed(folder, &folder.join(MARKER));
         let read = || {
             let marker = Marker::read(folder)?;
@@ -281,6 +288,12 @@ fn failed(folder: &Path, path: &Path) -> impl Fn(io::Error) -> OpenDataDir + use
     }
 }
 
+/// Locks a data folder, and returns its format. An absent or empty folder becomes a plain one.
+pub(super) fn lock_folder(folder: &Path) -> Result<(FolderLock, FolderFormat), OpenDataDir> {
+    create_private_folder(folder).map_err(failed(folder, folder))?;
+    Ok((take_lock(folder)?, check_format(folder)?))
+}
+
 fn take_lock(folder: &Path) -> Result<FolderLock, OpenDataDir> {
     let path = folder.join("lock");
     let failed = failed(folder, &path);
@@ -322,16 +335,17 @@ fn write_pid(folder: &Path) -> io::Result<()> {
     writeln!(file, "{}", std::process::id())
 }
 
-fn check_format(folder: &Path) -> Result<(), OpenDataDir> {
-    let path = folder.join("format");
+fn check_format(folder: &Path) -> Result<FolderFormat, OpenDataDir> {
+    let path = folder.join(FORMAT_FILE);
     let failed = failed(folder, &path);
     let found = if_exists(fs::read(&path)).map_err(&failed)?;
     if found.is_none() && is_fresh(folder) {
-        return write_atomically(&path, FORMAT.as_bytes()).map_err(failed);
+        FolderFormat::Plain.write(folder).map_err(failed)?;
+        return Ok(FolderFormat::Plain);
     }
     let found = found.unwrap_or_default();
-    if found == FORMAT.as_bytes() {
-        return Ok(());
+    if let Some(format) = FolderFormat::parse(&found) {
+        return Ok(format);
     }
     let found = found.get(..FORMAT_BYTES_SHOWN).unwrap_or(&found);
     Err(OpenDataDir::Format {
@@ -372,7 +386,6 @@ const OF_VOLUMES: &[&str] = &[
     "$RECYCLE.BIN",
 ];
 
-const FORMAT: &str = "meshwork data 1\n";
 const FORMAT_BYTES_SHOWN: usize = 64;
 const PID_BYTES_MAX: u64 = 20;
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use meshwork_cipher::Cipher;
 use meshwork_sync::{Batch, Change, Space};
 
-use super::seal::{SEAL_BYTES, seal_into};
+use super::seal::{SEAL_BYTES, encrypt_into, seal_into};
 
 /// Several batches combined into one.
 ///
@@ -20,6 +21,7 @@ pub struct Group {
     /// The changes, ordered by space and key.
     changes: Vec<GroupChange>,
     freed: BTreeMap<Space, u64>,
+    cipher: Option<Cipher>,
 }
 
 /// The places of a key and its value among the bytes of a group.
@@ -34,9 +36,28 @@ struct GroupChange {
 impl Group {
     /// Combines batches in their order.
     pub fn of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Self {
-        let mut group = Self::default();
+        Self::with_cipher(None, batches)
+    }
+
+    /// Combines batches, and encrypts their values if there is a cipher.
+    pub(super) fn with_cipher<'a>(
+        cipher: Option<&Cipher>,
+        batches: impl IntoIterator<Item = &'a Batch>,
+    ) -> Self {
+        let mut group = Self {
+            cipher: cipher.cloned(),
+            ..Self::default()
+        };
         group.add_all(&Vec::from_iter(batches));
         group
+    }
+
+    /// Adds a record with a wrong checksum, so that a converted store still reports the damage.
+    pub(super) fn add_damaged(&mut self, space: Space, key: &[u8]) {
+        let (start, middle) = (self.bytes.len(), self.bytes.len() + key.len());
+        self.bytes.extend(key.iter().chain(&[0; SEAL_BYTES]));
+        let (key, value) = (start..middle, Some(middle..self.bytes.len()));
+        self.changes.push(GroupChange { space, key, value });
     }
 
     /// Adds a batch.
@@ -49,7 +70,9 @@ impl Group {
     /// Adds batches in their order. This sorts the changes only once.
     fn add_all(&mut self, batches: &[&Batch]) {
         let changes = || batches.iter().flat_map(|batch| &batch.changes);
-        self.bytes.reserve(changes().map(sealed_bytes).sum());
+        let overhead = self.cipher.as_ref().map_or(0, |_| Cipher::OVERHEAD_BYTES);
+        self.bytes
+            .reserve(changes().map(|it| sealed_bytes(it) + overhead).sum());
         self.changes.reserve(changes().count());
         changes().for_each(|change| self.append(change));
         let place = |change: &GroupChange| (change.space, part(&self.bytes, &change.key));
@@ -78,7 +101,10 @@ impl Group {
         self.bytes.extend_from_slice(key);
         let middle = self.bytes.len();
         let value = value.map(|value| {
-            seal_into(space, key, value, &mut self.bytes);
+            match &self.cipher {
+                Some(cipher) => encrypt_into(cipher, space, key, value, &mut self.bytes),
+                None => seal_into(space, key, value, &mut self.bytes),
+            }
             middle..self.bytes.len()
         });
         let key = start..middle;

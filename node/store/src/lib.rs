@@ -29,6 +29,7 @@
 mod committer;
 pub mod content;
 mod data_dir;
+pub mod encryption;
 mod engine;
 mod existing;
 pub mod file_value;
@@ -42,6 +43,7 @@ mod fjall_memtables;
 mod fjall_remains;
 mod fjall_settling;
 mod fjall_sums;
+mod folder_format;
 mod free_space;
 mod group;
 mod load_watch;

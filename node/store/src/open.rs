@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use meshwork_base::platform::{self, explained, sync_folder};
+use meshwork_cipher::Cipher;
 use meshwork_sync::{Space, Store};
 
 use super::committer::{BATCH_BYTES_MAX, Committer, Outcome};
@@ -161,13 +162,23 @@ impl OpenStore {
         config: StoreConfig,
         on_outcome: impl FnMut(Outcome) + Send + 'static,
     ) -> Result<(Arc<dyn Store + Send + Sync>, Committer), OpenStoreError> {
+        Self::open_with(folder, &config, None, on_outcome)
+    }
+
+    /// Does the same as [`open`](Self::open), with the cipher of an encrypted data folder.
+    pub fn open_with(
+        folder: &Path,
+        config: &StoreConfig,
+        cipher: Option<Cipher>,
+        on_outcome: impl FnMut(Outcome) + Send + 'static,
+    ) -> Result<(Arc<dyn Store + Send + Sync>, Committer), OpenStoreError> {
         let free_space: Arc<dyn FreeSpace> = if config.engine == EngineKind::Memory {
             Arc::new(Boundless)
         } else {
             Arc::new(OfFolder::new(folder.to_path_buf()))
         };
-        let engine = open_engine(folder, &config)?;
-        Self::over(engine, free_space, &config, Box::new(on_outcome))
+        let engine = open_engine(folder, config)?;
+        Self::over(engine, free_space, config, cipher, Box::new(on_outcome))
     }
 
     /// Creates a store over an existing engine, such as a [`Memory`] with faults.
@@ -181,13 +192,20 @@ impl OpenStore {
         config: StoreConfig,
         on_outcome: impl FnMut(Outcome) + Send + 'static,
     ) -> Result<(Arc<dyn Store + Send + Sync>, Committer), OpenStoreError> {
-        Self::over(engine, Arc::new(Boundless), &config, Box::new(on_outcome))
+        Self::over(
+            engine,
+            Arc::new(Boundless),
+            &config,
+            None,
+            Box::new(on_outcome),
+        )
     }
 
     pub(super) fn over(
         engine: Arc<dyn Engine>,
         free_space: Arc<dyn FreeSpace>,
         config: &StoreConfig,
+        cipher: Option<Cipher>,
         on_outcome: OnOutcome,
     ) -> Result<(Arc<dyn Store + Send + Sync>, Committer), OpenStoreError> {
         let limits = CommitLimits {
@@ -198,9 +216,18 @@ impl OpenStore {
             load: load_max(config),
         };
         let headroom = Headroom::new(Arc::clone(&free_space), config.reserve_bytes);
-        let committer = Committer::start(engine.clone(), free_space, limits, on_outcome)
-            .map_err(|source| OpenStoreError::NoThread { source })?;
-        Ok((Arc::new(Records::within(engine, headroom)), committer))
+        let committer = Committer::start(
+            engine.clone(),
+            free_space,
+            limits,
+            cipher.clone(),
+            on_outcome,
+        )
+        .map_err(|source| OpenStoreError::NoThread { source })?;
+        Ok((
+            Arc::new(Records::within(engine, headroom).with_cipher(cipher)),
+            committer,
+        ))
     }
 }
 
@@ -225,7 +252,14 @@ pub(super) fn open_engine(
         folder: folder.to_path_buf(),
         source,
     })?;
-    let folder = folder.join(name);
+    open_engine_in(folder.join(name), config)
+}
+
+/// Opens or creates an engine in a folder of its own.
+pub(super) fn open_engine_in(
+    folder: PathBuf,
+    config: &StoreConfig,
+) -> Result<Arc<dyn Engine>, OpenStoreError> {
     create_folder(&folder).map_err(|source| OpenStoreError::Folder {
         folder: folder.clone(),
         source: explained(&folder, source),
@@ -272,6 +306,6 @@ const fn load_max(config: &StoreConfig) -> EngineLoad {
 }
 
 /// The folders of all engines, whether they are compiled in or not.
-const ENGINE_FOLDERS: [&str; 2] = ["fjall", "sled"];
+pub(super) const ENGINE_FOLDERS: [&str; 2] = ["fjall", "sled"];
 
 const MIB: u64 = 1024 * 1024;

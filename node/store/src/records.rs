@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use meshwork_cipher::Cipher;
 use meshwork_sync::{ReadStore, Record, Space, Store};
 
 use super::engine::{Engine, ReadEngine};
 use super::free_space::Headroom;
-use super::seal::unseal;
+use super::seal::value_of;
 
 /// The records of an engine.
 ///
@@ -21,6 +22,7 @@ use super::seal::unseal;
 pub struct Records {
     engine: Arc<dyn Engine>,
     headroom: Option<Headroom>,
+    cipher: Option<Cipher>,
 }
 
 impl Records {
@@ -28,13 +30,30 @@ impl Records {
     #[must_use]
     pub fn new(engine: Arc<dyn Engine>) -> Self {
         let headroom = None;
-        Self { engine, headroom }
+        Self {
+            engine,
+            headroom,
+            cipher: None,
+        }
     }
 
     /// Creates verified reads of `engine` on a disk with limited space.
     pub fn within(engine: Arc<dyn Engine>, headroom: Headroom) -> Self {
         let headroom = Some(headroom);
-        Self { engine, headroom }
+        Self {
+            engine,
+            headroom,
+            cipher: None,
+        }
+    }
+
+    /// Decrypts the values, if there is a cipher.
+    pub(super) fn with_cipher(self, cipher: Option<Cipher>) -> Self {
+        Self { cipher, ..self }
+    }
+
+    fn checked(&self, space: Space, key: &[u8], sealed: Vec<u8>) -> Result<Vec<u8>, ReadStore> {
+        value_of(self.cipher.as_ref(), space, key, sealed).ok_or_else(|| damaged(space, key))
     }
 }
 
@@ -49,7 +68,9 @@ impl Store for Records {
             ReadEngine::Damaged { .. } => damaged(space, key),
             ReadEngine::Failed { reason } => ReadStore::Engine { reason },
         })?;
-        sealed.map(|sealed| checked(space, key, sealed)).transpose()
+        sealed
+            .map(|sealed| self.checked(space, key, sealed))
+            .transpose()
     }
 
     fn scan(
@@ -73,7 +94,7 @@ impl Store for Records {
         sealed
             .into_iter()
             .map(|(key, sealed)| {
-                let value = checked(space, &key, sealed)?;
+                let value = self.checked(space, &key, sealed)?;
                 Ok((key, value))
             })
             .collect()
@@ -82,10 +103,6 @@ impl Store for Records {
 
 /// The advice if a part of the files is lost.
 const MOVE_AWAY: &str = "a part of the store is damaged: stop the node, run `meshwork store salvage`, which keeps all readable records, and start the node again. It fetches the rest from other members";
-
-fn checked(space: Space, key: &[u8], sealed: Vec<u8>) -> Result<Vec<u8>, ReadStore> {
-    unseal(space, key, sealed).ok_or_else(|| damaged(space, key))
-}
 
 fn damaged(space: Space, key: &[u8]) -> ReadStore {
     tracing::warn!(space = space.name(), key = ?key, "record is damaged");

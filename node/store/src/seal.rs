@@ -7,7 +7,11 @@
 //! uses it, and with 64 bits, one of 2^64 damaged records is not detected. The checksum covers
 //! space and key, so that an intact record in the wrong place is detected as well. An *old* intact
 //! record in its own place is not.
+//!
+//! In an encrypted store, the checksum covers the encrypted value with its tag. The tag detects
+//! deliberate changes, and the checksum lets a journal be repaired and salvaged without the key.
 
+use meshwork_cipher::{Cipher, Place};
 use meshwork_sync::Space;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -28,6 +32,41 @@ pub(super) fn unseal(space: Space, key: &[u8], mut sealed: Vec<u8>) -> Option<Ve
     }
     sealed.truncate(value.len());
     Some(sealed)
+}
+
+/// Appends an encrypted value and its checksum to `sealed`.
+pub(super) fn encrypt_into(
+    cipher: &Cipher,
+    space: Space,
+    key: &[u8],
+    value: &[u8],
+    sealed: &mut Vec<u8>,
+) {
+    let start = sealed.len();
+    cipher.encrypt_into(place_of(space, key), value, sealed);
+    let sum = checksum(space, key, sealed.split_at(start).1);
+    sealed.extend_from_slice(&sum.to_le_bytes());
+}
+
+/// Returns the plain value of a record, or `None` if its checksum or its tag is wrong.
+pub(super) fn value_of(
+    cipher: Option<&Cipher>,
+    space: Space,
+    key: &[u8],
+    sealed: Vec<u8>,
+) -> Option<Vec<u8>> {
+    let stored = unseal(space, key, sealed)?;
+    match cipher {
+        Some(cipher) => cipher.decrypt(place_of(space, key), stored),
+        None => Some(stored),
+    }
+}
+
+const fn place_of(space: Space, name: &[u8]) -> Place<'_> {
+    Place {
+        kind: space.name(),
+        name,
+    }
 }
 
 /// Computes the checksum. The hash of the key is the seed for that of the value, so that the

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use meshwork_cipher::Cipher;
 use meshwork_sync::{Batch, Change, Space};
 
 use super::committer::{Outcome, StoreFailure};
@@ -45,6 +46,7 @@ enum Health {
 
 /// The state of the thread.
 pub(super) struct Worker {
+    cipher: Option<Cipher>,
     engine: Arc<dyn Engine>,
     free_space: Arc<dyn FreeSpace>,
     limits: CommitLimits,
@@ -106,6 +108,7 @@ impl Worker {
         free_space: Arc<dyn FreeSpace>,
         limits: CommitLimits,
         waiting: Receiver<QueuedBatch>,
+        cipher: Option<Cipher>,
         on_outcome: OnOutcome,
     ) -> Self {
         let shared = StoreShared {
@@ -114,6 +117,7 @@ impl Worker {
             bytes_needed: AtomicU64::new(0),
         };
         Self {
+            cipher,
             engine,
             free_space,
             limits,
@@ -273,7 +277,7 @@ impl Worker {
             }
             answers.push((one.id, result));
         }
-        let group = Group::of(admitted);
+        let group = Group::with_cipher(self.cipher.as_ref(), admitted);
         drop(round);
         self.lull.frees |= group.freed().values().sum::<u64>() >= LULL_BYTES;
         if !group.is_empty()

@@ -14,6 +14,7 @@ mod bench;
 mod bridge;
 mod browsers;
 mod demo;
+mod encryption;
 mod expiry;
 mod files;
 mod folder_users;

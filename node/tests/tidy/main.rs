@@ -30,7 +30,7 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 17] = [
+const LAYERS: [(&str, u8); 18] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
@@ -38,6 +38,7 @@ const LAYERS: [(&str, u8); 17] = [
     ("sync", 2),
     ("sync/strong", 3),
     ("sync/leaf", 3),
+    ("node/cipher", 3),
     ("node/leaf", 4),
     ("node/wasm", 4),
     ("node/base", 4),

@@ -130,10 +130,7 @@ impl Keypair {
     /// # Errors
     /// [`KeyFile::Exists`] if the file exists, and [`KeyFile::Io`] for any other failure.
     pub fn save_new(&self, path: &Path, purpose: KeyPurpose) -> Result<(), KeyFile> {
-        let mut text = Zeroizing::new(String::from(purpose.header()));
-        BASE64URL_NOPAD.encode_append(self.secret().as_slice(), &mut text);
-        text.push('\n');
-        let written = write_new(path, text.as_bytes());
+        let written = write_new(path, purpose.text_of(self).as_bytes());
         written.map_err(
             |source| match source.kind() == io::ErrorKind::AlreadyExists {
                 true => KeyFile::Exists { path: path.into() },
@@ -184,7 +181,16 @@ impl KeyPurpose {
         }
     }
 
-    fn parse(self, text: &str) -> Option<Keypair> {
+    /// Returns the contents of a key file.
+    pub fn text_of(self, key: &Keypair) -> Zeroizing<String> {
+        let mut text = Zeroizing::new(String::from(self.header()));
+        BASE64URL_NOPAD.encode_append(key.secret().as_slice(), &mut text);
+        text.push('\n');
+        text
+    }
+
+    /// Reads the contents of a key file.
+    pub fn parse(self, text: &str) -> Option<Keypair> {
         let digits = text.trim_end().strip_prefix(self.header())?;
         let bytes = Zeroizing::new(BASE64URL_NOPAD.decode(digits.as_bytes()).ok()?);
         let secret = Zeroizing::new(<[u8; 32]>::try_from(bytes.as_slice()).ok()?);

@@ -68,7 +68,7 @@ pub use {
     service::*,
     system::{
         DEFAULT_EDITOR, DESCRIPTOR_PATHS, STDOUT_PATHS, StopSignals, URL_OPENER, editor_command,
-        expand_wildcards, keeper, local_data_folder, shell_quoted, with_large_stack,
+        expand_wildcards, keeper, local_data_folder, shell_command, shell_quoted, with_large_stack,
     },
 };
 

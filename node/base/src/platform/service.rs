@@ -14,6 +14,8 @@ pub struct UserService {
     pub program: PathBuf,
     /// The full path of the data folder.
     pub folder: PathBuf,
+    /// The option of `meshwork up` that names the key of an encrypted folder, and its value.
+    pub key: Option<(&'static str, PathBuf)>,
 }
 
 /// Returns a path as text for the definition of a service.
@@ -21,7 +23,7 @@ pub(super) fn plain_text(path: &Path) -> io::Result<&str> {
     let text = path.to_str().filter(|it| !it.contains(char::is_control));
     text.ok_or_else(|| {
         io::Error::other(format!(
-            "a service cannot have the path {}; use plain letters and digits",
+            "a service cannot have the argument {}; use plain letters and digits",
             path.display()
         ))
     })

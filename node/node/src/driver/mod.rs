@@ -20,7 +20,7 @@ mod request_spans;
 mod run;
 pub(crate) mod unsettled;
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,6 +35,7 @@ pub(crate) use followers::{Follower, Since};
 use meshwork_crdt::{ActorSeed, Merges, ReplicaId};
 use meshwork_membership::NodeId;
 use meshwork_net::Net;
+use meshwork_store::encryption::DataFiles;
 pub(crate) use read_ahead::TimedStore;
 pub(crate) use removing::Removal;
 pub use removing::RemoveError;
@@ -56,7 +57,7 @@ pub struct Running {
     pub mesh_name: String,
     pub is_ephemeral: bool,
     /// The data folder, or `None` in a simulated mesh.
-    pub folder: Option<PathBuf>,
+    pub files: Option<DataFiles>,
     /// A key that is the same for all members of a mesh, and that only they know.
     pub mesh_key: [u8; 32],
     pub merges: Merges,
@@ -81,6 +82,16 @@ pub struct Running {
 }
 
 impl Running {
+    pub fn folder(&self) -> Option<&Path> {
+        Some(&self.files.as_ref()?.folder)
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.files
+            .as_ref()
+            .is_some_and(|files| files.cipher.is_some())
+    }
+
     /// Returns a name that no node has used or will use.
     pub fn unused_name(&self) -> String {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);

@@ -459,7 +459,7 @@ impl Mesh {
     pub async fn depart(&self, patience: Duration) -> Option<Departure> {
         let departure = self.hand_over(patience).await?;
         // The driver records no departure of a worker, because a worker leaves at each stop.
-        if let Some(folder) = &self.running.folder
+        if let Some(folder) = self.running.folder()
             && self.running.is_ephemeral
             && departure.handed_over
         {

@@ -82,6 +82,7 @@ pub enum FailView {
 const FREE_BYTES_MIN: u64 = 96 << 20;
 /// The format of the file. A file with another format is created anew.
 const FORMAT: i64 = 2;
+const IN_MEMORY: &str = "?vfs=memdb";
 /// Settings of the connection. After a power failure, the file may lack its last transactions, with
 /// their cursors. Triggers are disabled separately.
 const SETTINGS: &str =
@@ -100,6 +101,9 @@ impl ViewFile {
         namespace: &str,
         definition: &ViewDefinition,
     ) -> Result<Self, FailView> {
+        if is_in_memory(path) {
+            return Self::create(path, namespace, definition);
+        }
         check_room(path)?;
         let seal = Seal::take(path);
         let is_untouched = seal.is_some() && seal == Seal::of(path);
@@ -286,8 +290,8 @@ impl ViewFile {
     }
 
     /// Whether the file may contain text of deleted or overwritten values.
-    pub(super) const fn has_remains(&self) -> bool {
-        self.statements.has_remains || self.erasure.is_some()
+    pub(super) fn has_remains(&self) -> bool {
+        (self.statements.has_remains || self.erasure.is_some()) && !is_in_memory(&self.path)
     }
 
     /// Does one step to erase such text. Returns whether it was the last one. SQLite overwrites
@@ -502,6 +506,7 @@ fn word_statements(tables: &ViewTables, definition: &ViewDefinition) -> Option<(
 fn connect(path: &Path) -> Result<Connection, FailView> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
         | OpenFlags::SQLITE_OPEN_CREATE
+        | OpenFlags::SQLITE_OPEN_URI
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
     connection.execute_batch(SETTINGS)?;
@@ -552,7 +557,20 @@ fn commits_of_others(connection: &Connection) -> rusqlite::Result<i64> {
     read.query_row([], |row| row.get(0))
 }
 
+/// Returns the path of a view that stays in memory, because its data folder is encrypted. The
+/// connections of this process share the database, which ends with the last of them.
+pub(super) fn memory_path(name: &str) -> PathBuf {
+    format!("file:/{name}{IN_MEMORY}").into()
+}
+
+pub(super) fn is_in_memory(path: &Path) -> bool {
+    path.to_str().is_some_and(|path| path.ends_with(IN_MEMORY))
+}
+
 fn number_of(path: &Path) -> Option<(u64, u64)> {
+    if is_in_memory(path) {
+        return Some((0, 0));
+    }
     meshwork_base::platform::file_number(path).ok()
 }
 
@@ -560,7 +578,7 @@ fn check_room(path: &Path) -> Result<(), FailView> {
     let folder = path.parent().unwrap_or(path);
     // If the system cannot report the free space, SQLite notices a full disk.
     let free = meshwork_base::platform::available_space(folder).unwrap_or(u64::MAX);
-    match free < FREE_BYTES_MIN {
+    match free < FREE_BYTES_MIN && !is_in_memory(path) {
         true => Err(FailView::Full),
         false => Ok(()),
     }
@@ -580,6 +598,9 @@ pub(super) fn is_view(path: &Path, namespace: &str) -> bool {
 
 /// Deletes the file of a view, with the files that SQLite and this module keep beside it.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
+    if is_in_memory(path) {
+        return Ok(());
+    }
     for ending in ["", "-wal", "-shm", Seal::ENDING] {
         match fs::remove_file(beside(path, ending)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -64,6 +64,8 @@ const BATCH: usize = 256;
 const OPEN_AGAIN: Duration = Duration::from_secs(1);
 /// Pause before the view is tried again after another error, such as a full disk.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
+/// Pause before a view that did not fit into memory is filled again.
+const FILL_MEMORY_AGAIN: Duration = Duration::from_mins(5);
 /// Time without progress after which a view is filled although its mirror still lacks keys.
 const MIRROR_STALLS: Duration = Duration::from_secs(3);
 /// The interval at which the progress of the mirror is checked.
@@ -85,6 +87,11 @@ impl ViewFeed {
                     tracing::warn!(%namespace, "{end}: it is created again");
                     self.remove().await;
                     sleep(OPEN_AGAIN).await;
+                }
+                FeedEnd::File(FailView::Sqlite { .. }) if self.view.is_in_memory() => {
+                    self.stall(&end.to_string());
+                    self.remove().await;
+                    sleep(FILL_MEMORY_AGAIN).await;
                 }
                 FeedEnd::File(FailView::Sqlite { .. }) => {
                     self.stall(&end.to_string());

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::answer::RowSet;
 use super::definition::ViewDefinition;
 use super::error::QueryError;
-use super::file::{FailView, ViewFile, remove};
+use super::file::{FailView, ViewFile, is_in_memory, remove};
 use super::own_rows::RowCopies;
 use super::places::QueryPlaces;
 use super::reader::{QueryScope, ReadRows, ViewQuery, ViewReader};
@@ -32,6 +32,8 @@ pub struct LocalView {
     /// The writer. Absent until the file is open.
     file: Locked<Option<ViewFile>>,
     readers: Locked<IdleReaders>,
+    /// A view in memory has no write-ahead log, so its queries and its writer take turns.
+    turn: RwLock<()>,
     progress: watch::Sender<ViewProgress>,
     /// The reason why the writer has to check the file.
     doubt: Locked<Option<FailView>>,
@@ -116,6 +118,7 @@ impl LocalView {
             path,
             file: Locked::default(),
             readers: Locked::default(),
+            turn: RwLock::default(),
             progress: watch::Sender::new(progress),
             doubt: Locked::default(),
             doubted: Notify::new(),
@@ -175,14 +178,23 @@ impl LocalView {
         Ok(opened)
     }
 
+    pub(super) fn is_in_memory(&self) -> bool {
+        is_in_memory(&self.path)
+    }
+
+    fn turn_to_write(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        is_in_memory(&self.path).then(|| self.turn.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn open_now(&self) -> Result<Option<Cursor>, FailView> {
+        let _turn = self.turn_to_write();
         let mut file = self.file.lock();
         // SQLite deletes the journal when the last connection is closed, so all connections to an
         // earlier file have to be closed first.
         drop(file.take());
         self.readers.lock().idle.clear();
         drop(self.doubt.lock().take());
-        if let Some(folder) = self.path.parent() {
+        if let Some(folder) = self.path.parent().filter(|_| !is_in_memory(&self.path)) {
             fs::create_dir_all(folder).map_err(FailView::io)?;
         }
         let opened = ViewFile::open(&self.path, &self.namespace, &self.definition)?;
@@ -200,6 +212,7 @@ impl LocalView {
         + 'static,
     ) -> Result<(), FailView> {
         self.on_disk(move |view| {
+            let _turn = view.turn_to_write();
             let mut file = view.file.lock();
             let open = file.as_mut().ok_or(FailView::Gone)?;
             let changed = change(open, &view.definition)?;
@@ -274,6 +287,10 @@ impl LocalView {
     ) -> Result<T, FailView> {
         let view = Arc::clone(self);
         let done = blocking(move || work(&view)).await;
+        if self.is_in_memory() && matches!(done, Some(Err(FailView::Full))) {
+            let reason = "on an encrypted node, a view has at most 1 GiB".into();
+            return Err(FailView::Sqlite { reason });
+        }
         done.unwrap_or_else(|| {
             let reason = "the writer of the view has panicked".to_owned();
             Err(FailView::Sqlite { reason })
@@ -324,6 +341,7 @@ impl LocalView {
         day_ms: i64,
         cancelled: CancellationToken,
     ) -> Result<Option<RowSet>, QueryError> {
+        let turn = self.turn.read().unwrap_or_else(PoisonError::into_inner);
         let (opened, idle) = {
             let mut readers = self.readers.lock();
             (readers.opened, readers.idle.pop())
@@ -345,7 +363,7 @@ impl LocalView {
             return Ok(None);
         }
         readers.idle.push(reader);
-        drop(readers);
+        drop((readers, turn));
         if !self.is_intact() {
             return Ok(None);
         }
@@ -385,6 +403,7 @@ impl LocalView {
     }
 
     fn expire(&self, day_ms: i64) {
+        let _turn = self.turn_to_write();
         let mut file = self.file.lock();
         let expired = file.as_mut().ok_or(FailView::Gone);
         match expired.and_then(|file| file.expire(day_ms)) {

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::definition::ViewDefinition;
 use super::error::QueryError;
-use super::file::{is_view, remove};
+use super::file::{is_view, memory_path, remove};
 use super::follow::ViewFeed;
 use super::local::LocalView;
 use super::reader::TIMEOUT;
@@ -106,7 +106,7 @@ impl NodeViews {
 ///
 /// `show` returns the values of a key as the HTTP API shows them.
 pub(crate) fn start(mesh: &Mesh) {
-    let Some(folder) = &mesh.running.folder else {
+    let Some(folder) = mesh.running.folder() else {
         return;
     };
     let mut keeper = ViewKeeper {
@@ -191,7 +191,10 @@ impl ViewKeeper {
     }
 
     fn begin(&self, namespace: &str, definition: ViewDefinition) -> RunningView {
-        let path = self.folder.join(distinct_name(namespace) + ENDING);
+        let path = match self.mesh.running.is_encrypted() {
+            true => memory_path(&self.mesh.running.unused_name()),
+            false => self.folder.join(distinct_name(namespace) + ENDING),
+        };
         let view = Arc::new(LocalView::new(namespace.to_owned(), definition, path));
         let mut views = self.views.views.lock();
         views.insert(namespace.to_owned(), Arc::clone(&view));

@@ -89,9 +89,14 @@ impl<'a> OwnRows<'a> {
         })
     }
 
-    /// Copies the rows. SQLite moves a large copy from memory to a file without a name.
+    /// Copies the rows. SQLite moves a large copy from memory to a file without a name, unless the
+    /// view itself has no file.
     pub(super) fn copy(&self, is_over: impl Fn() -> bool) -> rusqlite::Result<ViewReader> {
-        let copy = Connection::open("")?;
+        let has_file = self.view.path().is_some_and(|path| path.ends_with(".db"));
+        let copy = Connection::open(if has_file { "" } else { ":memory:" })?;
+        if !has_file {
+            copy.execute_batch("PRAGMA temp_store = MEMORY")?;
+        }
         copy.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
         copy.execute_batch(&format!("BEGIN; {}", self.tables.create(&self.definition)))?;
         let mut tables = vec![(&self.tables.rows, "id", FIXED_COLUMNS.map(quoted).to_vec())];

@@ -91,7 +91,9 @@ impl ViewReader {
         namespace: &str,
         definition: &ViewDefinition,
     ) -> rusqlite::Result<Self> {
-        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
+            | OpenFlags::SQLITE_OPEN_URI
+            | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         Self::over(
             Connection::open_with_flags(path, flags)?,
             namespace,

@@ -3,6 +3,7 @@
 pub(crate) mod contacts;
 pub(crate) mod first_kept;
 pub(crate) mod invites;
+mod key_files;
 pub(crate) mod listen;
 mod rejoin;
 pub(crate) mod settings;
@@ -25,8 +26,10 @@ pub use meshwork_base::admission::{Credential, Keypair, MeshId};
 use meshwork_base::wall_clock;
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::JoinMesh;
-use meshwork_store::{DataDir, OpenDataDir, explained, write_atomically};
+use meshwork_store::encryption::{DataFiles, EncryptionError};
+use meshwork_store::{DataDir, OpenDataDir, explained};
 
+use self::key_files::{load_or_make, node_key};
 use self::rejoin::Former;
 #[doc(hidden)]
 pub use self::unused::{is_unused, leave_unused};
@@ -137,6 +140,9 @@ pub enum SetUp {
     /// The mesh was not joined.
     #[error("could not join the mesh: {}", chain(.0))]
     Join(#[source] JoinMesh),
+    /// The folder is encrypted, and is not [unlocked](crate::encryption::UnlockedFolder).
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
 }
 
 /// The folder does not belong to a member, or its contents cannot be used.
@@ -191,6 +197,9 @@ pub enum LoadMember {
         /// The reason.
         source: RejectCredential,
     },
+    /// The folder is encrypted, and is not [unlocked](crate::encryption::UnlockedFolder).
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
 }
 
 /// Names of the files in a data folder.
@@ -209,7 +218,7 @@ const HTTP_PORT: u16 = 7118;
 /// [`SetUp`]. The folder of an existing member is left unchanged.
 pub fn found(folder: &Path, mesh_name: &str, options: &SetupOptions) -> Result<Member, SetUp> {
     let opened = claim(folder)?;
-    let mesh_key = load_or_make(&folder.join(file::MESH_KEY), KeyPurpose::Mesh)?;
+    let mesh_key = load_or_make(folder, file::MESH_KEY, KeyPurpose::Mesh)?;
     certify(&opened, &mesh_key, MAY_ADMIT, mesh_name, options)
 }
 
@@ -241,7 +250,7 @@ fn certify(
     options: &SetupOptions,
 ) -> Result<Member, SetUp> {
     let folder = opened.folder();
-    let keypair = load_or_make(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
+    let keypair = load_or_make(folder, file::NODE_KEY, KeyPurpose::Node)?;
     let settings = options.settings(folder);
     let credential = Credential::issue_by_mesh(
         mesh_key,
@@ -292,7 +301,7 @@ pub async fn join(
         .is_some_and(|former| former.mesh != ticket.mesh);
     let (keypair, settings) = match &former {
         None => (
-            load_or_make(&folder.join(file::NODE_KEY), KeyPurpose::Node)?,
+            load_or_make(folder, file::NODE_KEY, KeyPurpose::Node)?,
             options.settings(folder),
         ),
         Some(former) => {
@@ -381,7 +390,12 @@ const RECORD_VERSION: u8 = 1;
 impl Record {
     fn read(folder: &Path) -> Result<Self, LoadMember> {
         let path = folder.join(file::MEMBER);
-        let bytes = match std::fs::read(&path) {
+        // A folder without a node needs no key.
+        let read = match path.metadata() {
+            Ok(_) => DataFiles::of(folder)?.file(file::MEMBER).read(),
+            Err(error) => Err(error),
+        };
+        let bytes = match read {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(LoadMember::NoMember {
@@ -424,7 +438,7 @@ impl Member {
         if let Some(former) = Former::read(folder, &record) {
             return Err(former.refusal(folder));
         }
-        let keypair = Keypair::load(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
+        let keypair = node_key(&DataFiles::of(folder)?)?;
         let credential = Credential::decode(&record.credential)
             .ok()
             .ok_or_else(damaged)?;
@@ -466,8 +480,8 @@ impl Member {
         let bytes = postcard::to_extend(&record, vec![RECORD_VERSION])
             .expect("encoding into a growing vector cannot fail");
         // This file is written last, because it turns the folder into that of a member.
-        let path = folder.join(file::MEMBER);
-        write_atomically(&path, &bytes).map_err(SetUp::write(&path))
+        let file = DataFiles::of(folder)?.file(file::MEMBER);
+        file.write(&bytes).map_err(SetUp::write(file.path()))
     }
 }
 
@@ -541,6 +555,7 @@ fn claim_again(folder: &Path) -> Result<(DataDir, Option<Former>), SetUp> {
             let former = record.and_then(|record| Former::read(folder, &record));
             Ok((opened.dir, former))
         }
+        Err(LoadMember::Encryption(error)) => Err(error.into()),
         // A damaged folder still belongs to a member, so nothing is overwritten.
         member => Err(SetUp::Member {
             folder: folder.to_path_buf(),
@@ -563,22 +578,6 @@ fn elsewhere(folder: &Path, ticket: &Ticket, error: SetUp) -> SetUp {
         },
         Ok(_) | Err(_) => error,
     }
-}
-
-/// Reads the key that an earlier attempt has created, or creates one.
-fn load_or_make(path: &Path, purpose: KeyPurpose) -> Result<Keypair, SetUp> {
-    match std::fs::metadata(path) {
-        // Release 0.1.0 created the file before it wrote the key, and may have been killed in
-        // between. No other node can know a key that was never written.
-        Ok(found) if found.len() == 0 => {
-            std::fs::remove_file(path).map_err(SetUp::write(path))?;
-        }
-        Ok(_) => return Ok(Keypair::load(path, purpose)?),
-        Err(_) => {}
-    }
-    let keypair = Keypair::generate()?;
-    keypair.save_new(path, purpose)?;
-    Ok(keypair)
 }
 
 fn checked_name(name: &str) -> Result<String, SetUp> {

@@ -8,8 +8,9 @@
 use std::path::Path;
 
 use meshwork_base::admission::{Credential, KeyPurpose, Keypair, MeshId};
+use meshwork_store::encryption::DataFiles;
 
-use super::{LoadMember, Record, SetUp, file, load_or_make};
+use super::{LoadMember, Record, SetUp, file, load_or_make, node_key};
 use crate::setup::standing;
 
 /// The former member in a folder.
@@ -37,12 +38,12 @@ impl Former {
 
     /// Returns the key with which the node returns.
     pub(super) fn next_key(&self, folder: &Path) -> Result<Keypair, SetUp> {
-        let key = Keypair::load(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
+        let key = node_key(&DataFiles::of(folder)?)?;
         if key.node_id() != self.id {
             // An earlier attempt has already replaced the key.
             return Ok(key);
         }
-        load_or_make(&folder.join(NEXT_KEY), KeyPurpose::Node)
+        load_or_make(folder, NEXT_KEY, KeyPurpose::Node)
     }
 
     /// Replaces the old key by the next one, which has a certificate.

@@ -6,11 +6,12 @@
 use std::path::Path;
 use std::{fs, io};
 
-use meshwork_base::admission::{KeyPurpose, Keypair, MeshId};
+use meshwork_base::admission::MeshId;
+use meshwork_store::encryption::DataFiles;
 use meshwork_store::{DataDir, OpenStore, StoreConfig};
 use meshwork_sync::{Space, Store, stored_names};
 
-use super::{LoadMember, Member, Record, SetUp, file};
+use super::{LoadMember, Member, Record, SetUp, file, node_key};
 use crate::setup::settings::Settings;
 use crate::setup::standing::{self, Out};
 
@@ -34,7 +35,7 @@ pub fn leave_unused(folder: &Path) -> Result<bool, SetUp> {
     if !is_unused(folder)? {
         return Ok(false);
     }
-    let key = Keypair::load(&folder.join(file::NODE_KEY), KeyPurpose::Node)?;
+    let key = node_key(&DataFiles::of(folder)?)?;
     let marked = standing::mark(folder, key.node_id(), Out::Left);
     marked.map_err(SetUp::write(folder))?;
     Ok(true)
@@ -47,7 +48,10 @@ pub(super) fn is_empty(dir: &DataDir, settings: &Settings) -> bool {
         engine: settings.store.into(),
         ..StoreConfig::default()
     };
-    let opened = OpenStore::open(&dir.store_folder(), config, |_| ());
+    let Ok(files) = DataFiles::of(dir.folder()) else {
+        return false;
+    };
+    let opened = OpenStore::open_with(&dir.store_folder(), &config, files.cipher, |_| ());
     let Ok((store, committer)) = opened else {
         return false;
     };

@@ -17,15 +17,14 @@ use meshwork_membership::{MemberRole, Meta, NodeId, Time};
 use meshwork_net::{Address, Net, NetConfig, NetEvents, NetLimits, StartNet, WebCertificate};
 use meshwork_protocol::node_clock::NodeClock;
 use meshwork_protocol::{Battery, Node, NodeConfig, NodeSetup, OpenNode, roles};
-use meshwork_store::{
-    Committer, DataDir, OpenDataDir, OpenStore, OpenStoreError, Opened, Origin, Outcome,
-    StoreConfig,
-};
-use meshwork_sync::{Config, ReadStore, Space, Store, Terms};
+use meshwork_store::encryption::{DataFiles, EncryptionError, FolderKey, UnlockedFolder};
+use meshwork_store::{DataDir, OpenDataDir, OpenStoreError, Opened};
+use meshwork_sync::{Config, ReadStore, Store, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
+use super::store::{OpenedStore, adopt};
 use crate::driver::extensions::Extensions;
 use crate::driver::limits::{Limits, object_cache_bytes};
 use crate::driver::unsettled::UnsettledReferences;
@@ -75,6 +74,7 @@ pub struct Builder {
     /// The way in which an empty folder becomes a node.
     first_start: Option<FirstStart>,
     spans: Option<SpanSink>,
+    key: Option<FolderKey>,
 }
 
 /// The way in which a folder without a node becomes one.
@@ -130,6 +130,9 @@ pub enum StartMesh {
     /// The operating system has no random bytes.
     #[error(transparent)]
     Entropy(#[from] NoEntropy),
+    /// The key is missing or wrong, or the folder is not encrypted. Nothing has changed.
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
 }
 
 fn net_text(error: &StartNet) -> String {
@@ -212,6 +215,7 @@ impl Builder {
             role: MemberRole::Member,
             first_start: None,
             spans: None,
+            key: None,
         }
     }
 
@@ -248,6 +252,16 @@ impl Builder {
         let text = Zeroizing::new(ticket.to_string());
         let ticket = text.parse::<Ticket>().map(Box::new);
         self.first_start = Some(FirstStart::Join(ticket));
+        self
+    }
+
+    /// Sets the key of an encrypted data folder: 32 random bytes, or another [`FolderKey`].
+    ///
+    /// The first start creates an encrypted folder. An existing plain folder is refused until
+    /// [`encrypt`](crate::encryption::encrypt) has converted it.
+    #[must_use]
+    pub fn encryption_key(mut self, key: impl Into<FolderKey>) -> Self {
+        self.key = Some(key.into());
         self
     }
 
@@ -439,7 +453,12 @@ impl Builder {
 
     /// Opens the data folder. If it contains no node, the first start creates one as the
     /// application has requested.
-    async fn open_folder(&mut self) -> Result<Opened, StartMesh> {
+    async fn open_folder(&mut self) -> Result<(Opened, DataFiles, Member), StartMesh> {
+        let unlock = |key: FolderKey| match self.first_start {
+            Some(_) => UnlockedFolder::open_or_create(&self.folder, &key),
+            None => UnlockedFolder::open(&self.folder, &key),
+        };
+        let _unlocked = self.key.take().map(unlock).transpose()?;
         if let Some(first_start) = self.first_start.take()
             && !setup::is_member(&self.folder)
         {
@@ -455,7 +474,9 @@ impl Builder {
                 }
             }
         }
-        Ok(DataDir::open(&self.folder)?)
+        let opened = DataDir::open(&self.folder)?;
+        let folder = std::path::absolute(&self.folder).unwrap_or_else(|_| self.folder.clone());
+        Ok((opened, DataFiles::of(&folder)?, self.load()?))
     }
 
     /// Returns the addresses on which the node listens for members.
@@ -502,9 +523,8 @@ impl Builder {
     /// Outside a tokio runtime with time and I/O enabled.
     pub async fn start(mut self) -> Result<Mesh, StartMesh> {
         let listen = self.listen.take().transpose().map_err(StartMesh::Address)?;
-        let opened = self.open_folder().await?;
-        let member = self.load()?;
-        let mut disk = OpenedStore::open(&opened, &member.settings)?;
+        let (opened, files, member) = self.open_folder().await?;
+        let mut disk = OpenedStore::open(&opened, &files, &member.settings)?;
         let adopted = adopt(opened, &mut disk, &member).await?;
         first_kept::forget(&self.folder);
         let instance = random_u64()?;
@@ -530,14 +550,13 @@ impl Builder {
         look_at_contacts(&net, &self.folder);
         let (commands, received) = mpsc::channel(COMMANDS);
         let (report, ended) = watch::channel(None);
-        let folder = std::path::absolute(&self.folder).unwrap_or(self.folder);
         let running = Arc::new(Running {
             id,
             mesh_name: member.mesh_name.clone(),
             is_ephemeral: self.role == MemberRole::Ephemeral,
-            contents: Some(Contents::start(&folder, net.clone(), &member.settings)),
+            contents: Some(Contents::start(&files, net.clone(), &member.settings)),
             unsettled: UnsettledReferences::default(),
-            folder: Some(folder),
+            files: Some(files),
             mesh_key: *member.mesh.as_bytes(),
             merges: self.merges,
             replica: adopted.replica,
@@ -664,128 +683,10 @@ fn roles_of(settings: &Settings) -> u32 {
     storage | voter
 }
 
-/// An open store, with the channels for writes and their results.
-struct OpenedStore {
-    store: Arc<dyn Store + Send + Sync>,
-    committer: Committer,
-    outcomes: mpsc::Receiver<Outcome>,
-}
-
-impl OpenedStore {
-    fn open(opened: &Opened, settings: &Settings) -> Result<Self, OpenStoreError> {
-        // All batches of one flush fit, so that the next flush does not wait for the driver.
-        let (stored, outcomes) = mpsc::channel(2 * meshwork_sync::SMALL_BATCHES_MAX);
-        let config = StoreConfig {
-            engine: settings.store.into(),
-            cache_bytes: settings.cache_mib << 20,
-            ..StoreConfig::default()
-        };
-        // The channel closes only after the driver has stopped listening.
-        let on_outcome = move |outcome: Outcome| drop(stored.blocking_send(outcome));
-        let (store, committer) = OpenStore::open(&opened.dir.store_folder(), config, on_outcome)?;
-        Ok(Self {
-            store,
-            committer,
-            outcomes,
-        })
-    }
-}
-
-/// A store whose records are confirmed to belong to this node.
-struct Adopted {
-    replica: ReplicaId,
-    origin: meshwork_sync::Origin,
-    dir: DataDir,
-}
-
-/// Finds out to which node the records in the store belong, and draws a new replica id if they are
-/// not this folder's own.
-async fn adopt(
-    mut opened: Opened,
-    disk: &mut OpenedStore,
-    member: &Member,
-) -> Result<Adopted, StartMesh> {
-    let found = opened.origin(&*disk.store)?;
-    let recorded = match disk.store.get(Space::Meta, REPLICA) {
-        Ok(bytes) => bytes.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok()),
-        Err(ReadStore::Damaged { .. }) => None,
-        Err(error) => return Err(error.into()),
-    };
-    let others = disk
-        .store
-        .scan(Space::Members, &[], None, 2)
-        .map_or(0, |found| found.len());
-    // A node that returned to its mesh is a new member with the store of the old one.
-    let me = member.keypair.node_id();
-    let came_back = others > 0 && matches!(disk.store.get(Space::Members, me.as_bytes()), Ok(None));
-    let replica = match (found, recorded) {
-        _ if came_back => random_u64()?.to_be_bytes(),
-        (Origin::Here, Some(bytes)) => bytes,
-        (Origin::Copied(sign), _) => {
-            tracing::warn!(
-                %sign,
-                "the data folder looks like a copy, so this node gets a new replica id, and does not vote: see `meshwork strong status`"
-            );
-            random_u64()?.to_be_bytes()
-        }
-        (Origin::New | Origin::Here, _) => random_u64()?.to_be_bytes(),
-    };
-    let origin = match (found, member.founder) {
-        _ if came_back => meshwork_sync::Origin::Restored,
-        // No member has admitted this node, so there may be none left that could send the list.
-        _ if others == 0 && member.continues_mesh() => meshwork_sync::Origin::Restored,
-        // Without other members, no node can have writes that an older state of the store lacks.
-        (Origin::Copied(_), founder) if !founder || others > 1 => meshwork_sync::Origin::Restored,
-        (Origin::New | Origin::Here | Origin::Copied(_), true) => meshwork_sync::Origin::Founder,
-        (Origin::New | Origin::Here | Origin::Copied(_), false) => meshwork_sync::Origin::Joiner,
-    };
-    let mut batch = opened.dir.next_generation();
-    batch.put(Space::Meta, REPLICA, replica);
-    for namespace in first_kept::read(opened.dir.folder()) {
-        meshwork_sync::keep_from_start(&mut batch, &namespace);
-    }
-    if origin == meshwork_sync::Origin::Restored {
-        // From the next start on, the store counts as this node's own. This batch therefore removes
-        // its claims to complete copies, which would otherwise count towards quorums after a crash.
-        if came_back {
-            meshwork_sync::forget_owner(&mut batch);
-        } else {
-            meshwork_sync::forget_complete(&mut batch);
-        }
-        let sign = match found {
-            Origin::Copied(sign) => sign.to_string(),
-            Origin::New | Origin::Here => String::new(),
-        };
-        meshwork_strong::set_group_aside(&*disk.store, &mut batch, &sign)?;
-    }
-    disk.committer
-        .submit_first(0, batch)
-        .map_err(|error| StartMesh::Write(error.to_string()))?;
-    match disk.outcomes.recv().await {
-        Some(Outcome::Stored { .. }) => {}
-        Some(Outcome::StoreFailed { reason, .. }) => {
-            return Err(StartMesh::Write(reason.to_string()));
-        }
-        None => return Err(StartMesh::Write("the storage thread has ended".into())),
-    }
-    let mut dir = opened.dir;
-    let folder = dir.folder().to_path_buf();
-    dir.confirm()
-        .map_err(|source| OpenDataDir::Io { folder, source })?;
-    Ok(Adopted {
-        replica: ReplicaId::from_bytes(replica),
-        origin,
-        dir,
-    })
-}
-
-/// The key of the record with the replica id.
-const REPLICA: &[u8] = b"replica";
-
 fn texts(addresses: &[SocketAddr]) -> Vec<String> {
     addresses.iter().map(SocketAddr::to_string).collect()
 }
 
-fn random_u64() -> Result<u64, NoEntropy> {
+pub(super) fn random_u64() -> Result<u64, NoEntropy> {
     meshwork_base::admission::random().map(|bytes| u64::from_be_bytes(*bytes))
 }

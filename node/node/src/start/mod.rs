@@ -3,3 +3,4 @@
 #[cfg(feature = "blocking")]
 pub(crate) mod blocking;
 pub(crate) mod builder;
+mod store;

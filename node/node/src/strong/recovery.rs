@@ -1,9 +1,9 @@
 //! Recovery of the strong group from the copy of one voter.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use meshwork_base::platform::write_atomically;
 use meshwork_base::wall_clock;
+use meshwork_store::encryption::DataFiles;
 
 use super::{Backup, RecoverStrong, StrongCopy, ids};
 use crate::mesh::{Mesh, RequestError};
@@ -47,7 +47,7 @@ impl Mesh {
     /// [`RecoverStrong`]. The group is then unchanged.
     pub async fn recover_strong(&self) -> Result<RecoveredStrong, RequestError<RecoverStrong>> {
         let copy = self.strong_copy().await?;
-        let backup = match &self.running.folder {
+        let backup = match &self.running.files {
             Some(folder) => Some(save(folder, &copy).await?),
             None => None,
         };
@@ -63,11 +63,11 @@ impl Mesh {
 }
 
 /// Writes the backup into the data folder. The name of the file depends only on the copy.
-async fn save(folder: &Path, copy: &StrongCopy) -> Result<PathBuf, RecoverStrong> {
+async fn save(folder: &DataFiles, copy: &StrongCopy) -> Result<PathBuf, RecoverStrong> {
     let group: String = copy.id.group.to_string().chars().take(8).collect();
-    let path = folder.join(format!("strong-{group}-{}.backup", copy.id.last));
-    let (to, bytes) = (path.clone(), copy.backup.clone());
-    let written = tokio::task::spawn_blocking(move || write_atomically(&to, &bytes)).await;
+    let file = folder.file(&format!("strong-{group}-{}.backup", copy.id.last));
+    let (path, bytes) = (file.path().to_owned(), copy.backup.clone());
+    let written = tokio::task::spawn_blocking(move || file.write(&bytes)).await;
     let reason = match written {
         Ok(Ok(())) => return Ok(path),
         Ok(Err(error)) => error.to_string(),

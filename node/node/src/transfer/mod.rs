@@ -28,7 +28,6 @@ pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -45,6 +44,7 @@ use meshwork_net::{ContentStream, Net};
 use meshwork_store::content::{
     ContentId, ContentStore, GroupRanges, KeptNamespaces, NewContent, StoreContent,
 };
+use meshwork_store::encryption::DataFiles;
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
 pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
@@ -104,9 +104,9 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 impl Contents {
     /// Opens the contents in a data folder, and serves them to other members until the network
     /// stops.
-    pub(crate) fn start(data_folder: &Path, net: Net, settings: &Settings) -> Self {
+    pub(crate) fn start(files: &DataFiles, net: Net, settings: &Settings) -> Self {
         let stop = net.stopping();
-        let store = Arc::new(ContentStore::new(data_folder));
+        let store = Arc::new(ContentStore::of(files));
         store.clean_uploads();
         let (errands, new_errands) = mpsc::channel(ERRANDS_MAX);
         let figures = Arc::new(ContentFigures::default());
@@ -130,7 +130,7 @@ impl Contents {
             leaving: Locked::default(),
             figures,
             traffic,
-            kept: KeptNamespaces::read(data_folder),
+            kept: KeptNamespaces::read(&files.folder),
             members_changed: Notify::new(),
             stop,
         }))

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use meshwork_base::platform::{explained, write_atomically};
+use meshwork_base::platform::explained;
+use meshwork_store::encryption::DataFiles;
 use serde::{Deserialize, Serialize};
 
 /// A folder in the list.
@@ -25,25 +26,26 @@ pub(super) struct ListedFolder {
 pub(super) type FolderList = BTreeMap<PathBuf, ListedFolder>;
 
 /// Reads the list of a data folder.
-pub(super) fn read(data_folder: &Path) -> io::Result<FolderList> {
-    let path = path_in(data_folder);
-    match std::fs::read(&path) {
+pub(super) fn read(data_folder: &DataFiles) -> io::Result<FolderList> {
+    let file = data_folder.file(NAME);
+    let path = file.path();
+    match file.read() {
         Ok(text) => serde_json::from_slice(&text).map_err(|error| {
             let message = format!("{} is damaged: {error}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, message)
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(FolderList::new()),
-        Err(error) => Err(explained(&path, error)),
+        Err(error) => Err(explained(path, error)),
     }
 }
 
-pub(super) fn write(data_folder: &Path, list: &FolderList) -> io::Result<()> {
-    write_atomically(&path_in(data_folder), &serde_json::to_vec_pretty(list)?)
+pub(super) fn write(data_folder: &DataFiles, list: &FolderList) -> io::Result<()> {
+    data_folder
+        .file(NAME)
+        .write(&serde_json::to_vec_pretty(list)?)
 }
 
-fn path_in(data_folder: &Path) -> PathBuf {
-    data_folder.join("folders.json")
-}
+const NAME: &str = "folders.json";
 
 #[cfg(test)]
 mod tests {
@@ -51,8 +53,9 @@ mod tests {
 
     #[test]
     fn the_list_survives_a_restart() {
-        let data = tempfile::tempdir().unwrap();
-        assert_eq!(read(data.path()).unwrap(), FolderList::new());
+        let root = tempfile::tempdir().unwrap();
+        let data = DataFiles::of(root.path()).unwrap();
+        assert_eq!(read(&data).unwrap(), FolderList::new());
         let folder = ListedFolder {
             target: "photos/".into(),
             on_demand: true,
@@ -60,10 +63,10 @@ mod tests {
             paused: false,
         };
         let list = FolderList::from([(PathBuf::from("/album \"1\""), folder)]);
-        write(data.path(), &list).unwrap();
-        assert_eq!(read(data.path()).unwrap(), list);
-        std::fs::write(path_in(data.path()), "{").unwrap();
-        let error = read(data.path()).unwrap_err();
+        write(&data, &list).unwrap();
+        assert_eq!(read(&data).unwrap(), list);
+        std::fs::write(data.file(NAME).path(), "{").unwrap();
+        let error = read(&data).unwrap_err();
         assert!(error.to_string().contains("folders.json"), "{error}");
     }
 }

@@ -65,6 +65,7 @@ use meshwork_base::platform::blocking;
 use meshwork_base::platform::real_path;
 use meshwork_folder::{FileForm, FolderPath};
 use meshwork_node::{Mesh, RequestError};
+use meshwork_store::encryption::DataFiles;
 use meshwork_sync::Prefix;
 use open::{check_marker, id_of, open_beneath, text_of};
 pub(crate) use problem::FolderFailure;
@@ -337,7 +338,7 @@ fn prepare(
 ) -> Result<PathBuf, FolderFailure> {
     let path = absolute(path)?;
     let contains = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
-    if contains(&path, &data_folder(mesh)?) {
+    if contains(&path, &real_path(&data_folder(mesh)?.folder)?) {
         return Err(FolderFailure::DataFolder(path));
     }
     let mut others = others.iter().filter(|other| **other != path);
@@ -426,9 +427,8 @@ fn absolute(path: &Path) -> Result<PathBuf, FolderFailure> {
     }
 }
 
-fn data_folder(mesh: &Mesh) -> Result<PathBuf, FolderFailure> {
-    let folder = mesh.running.folder.as_ref().ok_or(FolderFailure::Stopped)?;
-    Ok(real_path(folder)?)
+fn data_folder(mesh: &Mesh) -> Result<DataFiles, FolderFailure> {
+    mesh.running.files.clone().ok_or(FolderFailure::Stopped)
 }
 
 async fn read_list(mesh: &Mesh) -> Result<FolderList, FolderFailure> {

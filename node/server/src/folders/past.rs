@@ -5,11 +5,10 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::io;
 
-use meshwork_base::platform::write_atomically;
 use meshwork_folder::{AgreedFile, Content, FolderAge, FolderPast, FolderPath};
+use meshwork_store::encryption::{DataFile, DataFiles};
 
 use super::content::is_short;
 
@@ -20,7 +19,7 @@ pub(super) struct PastVersions {
     known: HashSet<[u8; 8]>,
     /// The fingerprints that the file lacks.
     unsaved: Vec<[u8; 8]>,
-    path: PathBuf,
+    file: DataFile,
 }
 
 /// Maximum number of fingerprints. At the limit, the older half is dropped.
@@ -29,18 +28,16 @@ const FINGERPRINTS_MAX: usize = 4 << 20;
 impl PastVersions {
     /// Reads the fingerprints for a target. Those of another store do not count, because a restored
     /// mesh may lack versions that no user has deleted.
-    pub(super) fn open(data_folder: &Path, replica: &str, target: &str) -> io::Result<Self> {
+    pub(super) fn open(data_folder: &DataFiles, replica: &str, target: &str) -> io::Result<Self> {
         let name = blake3::hash(format!("{replica} {target}").as_bytes());
-        let path = data_folder
-            .join("folder-versions")
-            .join(name.to_hex().as_str());
-        let bytes = match fs::read(&path) {
+        let file = data_folder.file(&format!("folder-versions/{name}"));
+        let bytes = match file.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read?,
         };
         Ok(Self {
             known: bytes.as_chunks().0.iter().copied().collect(),
-            path,
+            file,
             ..Self::default()
         })
     }
@@ -72,23 +69,27 @@ impl PastVersions {
         if self.unsaved.is_empty() {
             return Ok(());
         }
-        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        self.file
+            .path()
+            .parent()
+            .map_or(Ok(()), fs::create_dir_all)?;
         // Windows does not shorten a file that is open for appending.
-        let mut file = File::options()
+        let file = File::options()
             .write(true)
             .create(true)
             .truncate(false)
-            .open(&self.path)?;
+            .open(self.file.path())?;
         // A crash or a full disk may have left a part of a fingerprint.
-        file.set_len(file.metadata()?.len() / 8 * 8)?;
-        file.seek(SeekFrom::End(0))?;
-        file.write_all(self.unsaved.as_flattened())?;
+        if !self.file.is_encrypted() {
+            file.set_len(file.metadata()?.len() / 8 * 8)?;
+        }
         drop(file);
+        self.file.append(self.unsaved.as_flattened())?;
         self.unsaved = Vec::new();
         if self.known.len() > FINGERPRINTS_MAX {
-            let bytes = fs::read(&self.path)?;
+            let bytes = self.file.read()?;
             let (_, newer) = bytes.split_at(bytes.len() / 16 * 8);
-            write_atomically(&self.path, newer)?;
+            self.file.write(newer)?;
             self.known = newer.as_chunks().0.iter().copied().collect();
         }
         Ok(())

@@ -254,7 +254,10 @@ impl Http {
     }
 
     fn open(mesh: &Mesh, opening: Opening) -> Result<Self, StartHttp> {
-        let token = Token::load_or_make(&opening.folder)?;
+        let token = match mesh.running.is_encrypted() {
+            true => Token::for_this_process(&opening.folder, mesh.id().as_bytes())?,
+            false => Token::load_or_make(&opening.folder)?,
+        };
         let (listener, address) = listen(opening.listen)?;
         let url = url(address, opening.tls.as_ref().map_or("http", |_| "https"));
         let notice = Notice::write(&opening.folder.join(opening.notice), &url)?;

@@ -107,7 +107,7 @@ impl Door {
         let mesh = mesh.without_session();
         let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
         Ok(Self(Arc::new(DoorState {
-            tokens: ShownTokens::new(plan.token, plan.sign_in, mesh.running.folder.as_deref()),
+            tokens: ShownTokens::new(plan.token, plan.sign_in, mesh.running.files.as_ref()),
             url: plan.url,
             faults: plan.faults,
             started_s: wall_clock::now_s(),

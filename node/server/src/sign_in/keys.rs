@@ -3,7 +3,6 @@
 //! They are found by discovery, kept for an hour, and fetched again when a token names a new key.
 //! The data folder has a copy, because the node may restart while the issuer is unreachable.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +12,10 @@ use http_body_util::Full;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::{blocking, write_atomically};
+use meshwork_base::platform::blocking;
 use meshwork_base::wall_clock;
 use meshwork_net::web_client::{FailAsk, WebClient};
+use meshwork_store::encryption::{DataFile, DataFiles};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub(super) struct IssuerKeys {
     issuer: String,
     discovery: Uri,
     web: WebClient,
-    file: Option<PathBuf>,
+    file: Option<DataFile>,
     known: Locked<Arc<KnownKeys>>,
     /// Held by the request that fetches the keys.
     fetching: tokio::sync::Mutex<()>,
@@ -100,11 +100,11 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 const KEYS_MAX: usize = 64;
 
 impl IssuerKeys {
-    pub(super) fn new(config: &SignInConfig, folder: Option<&Path>) -> Self {
-        let file = folder.map(|folder| folder.join(FILE));
+    pub(super) fn new(config: &SignInConfig, folder: Option<&DataFiles>) -> Self {
+        let file = folder.map(|folder| folder.file(FILE));
         let stored = file
             .as_ref()
-            .and_then(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok());
+            .and_then(|file| serde_json::from_slice(&file.read().ok()?).ok());
         let stored = stored.filter(|stored: &StoredKeySet| stored.issuer == config.issuer);
         Self {
             issuer: config.issuer.clone(),
@@ -182,8 +182,7 @@ impl IssuerKeys {
     async fn store(&self, set: &StoredKeySet) {
         let text = serde_json::to_vec(set);
         if let Some(file) = self.file.clone()
-            && let Ok(Err(error)) | Err(error) =
-                blocking(move || write_atomically(&file, &text?)).await
+            && let Ok(Err(error)) | Err(error) = blocking(move || file.write(&text?)).await
         {
             tracing::warn!(%error, "the keys of an identity provider were not stored");
         }

@@ -11,7 +11,6 @@ mod config;
 mod keys;
 mod rule;
 
-use std::path::Path;
 use std::sync::Arc;
 
 pub use config::{InvalidSignIn, SignInConfig};
@@ -20,6 +19,7 @@ use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation, decode, decode_header};
 use keys::{FindKey, IssuerKeys};
 use meshwork_node::internals::access::Access;
+use meshwork_store::encryption::DataFiles;
 use meshwork_sync::TokenRecord;
 use serde_json::{Map, Value};
 
@@ -44,7 +44,7 @@ const LEEWAY_S: u64 = 30;
 const SUBJECT_BYTES_MAX: usize = 255;
 
 impl SignIn {
-    pub(super) fn new(config: SignInConfig, folder: Option<&Path>) -> Self {
+    pub(super) fn new(config: SignInConfig, folder: Option<&DataFiles>) -> Self {
         // `jsonwebtoken` needs a default provider if the program that embeds this node has enabled
         // a second one and chosen neither.
         if CryptoProvider::try_get_default().is_none() {

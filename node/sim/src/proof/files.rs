@@ -135,6 +135,11 @@ impl FileHost {
     /// Opens the contents on a disk.
     fn open(disk: SimContentDisk, id: NodeId, run: u64) -> Self {
         let store = ContentStore::on(Arc::new(disk.clone()), Path::new("/"), |_| Ok(u64::MAX));
+        // The ciphertext is random, but no decision depends on it.
+        let is_encrypted = id.as_bytes().iter().fold(0, |sum, byte| sum ^ byte) % 2 == 0;
+        let store = store.with_cipher(
+            is_encrypted.then(|| meshwork_store::encryption::Cipher::new(id.as_bytes())),
+        );
         store.clean_uploads();
         store.clean_parts();
         let mut plan = HolderPlan::new(id);

@@ -14,8 +14,9 @@ use serde::Deserialize;
 use serde_json::de::IoRead;
 use serde_json::{StreamDeserializer, Value as Json, json};
 
+use crate::cli::age_file::{BackupWriter, Identities, RecipientArgs};
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::output_file::{OutputFile, Overwrite, unwritable};
+use crate::cli::output_file::{Overwrite, unwritable};
 use crate::cli::{input, key};
 
 /// The name and version of the format, in the first line.
@@ -30,17 +31,23 @@ pub(super) struct NewFile {
 }
 
 enum Packing {
-    None(BufWriter<OutputFile>),
-    Gzip(Box<GzEncoder<BufWriter<OutputFile>>>),
+    None(BufWriter<BackupWriter>),
+    Gzip(Box<GzEncoder<BufWriter<BackupWriter>>>),
 }
 
 impl NewFile {
     /// Creates the file, compressed if its name ends with `.gz`.
-    pub(super) fn create(path: &Path, overwrite: Overwrite) -> Result<Self, Failure> {
-        let file = OutputFile::create(path, overwrite)?;
+    pub(super) fn create(
+        path: &Path,
+        overwrite: Overwrite,
+        recipients: &RecipientArgs,
+    ) -> Result<Self, Failure> {
+        let file = recipients.create(path, overwrite)?;
         let (name, is_standard_output) = (file.name().to_owned(), file.is_standard_output());
-        let to = BufWriter::new(file);
-        let is_packed = path.extension().is_some_and(|last| last == "gz");
+        let to = BufWriter::new(recipients.wrap(file)?);
+        let is_packed = [".gz", ".gz.age"]
+            .iter()
+            .any(|ending| name.ends_with(ending));
         let mut new = Self {
             name,
             is_standard_output,
@@ -84,7 +91,7 @@ impl NewFile {
             Packing::None(to) => Ok(to),
             Packing::Gzip(to) => to.finish(),
         };
-        let file = file.and_then(|to| Ok(to.into_inner()?));
+        let file = file.and_then(|to| to.into_inner()?.finish());
         file.map_err(|error| unwritable(&self.name, &error))?
             .finish()
     }
@@ -94,6 +101,7 @@ impl NewFile {
 pub(super) struct SavedFile {
     name: String,
     file: File,
+    identities: Identities,
     /// Whether the file may end anywhere.
     pub(super) is_partial: bool,
 }
@@ -126,10 +134,11 @@ pub(super) struct SavedEnd {
 }
 
 impl SavedFile {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path, identities: Identities) -> Result<Self, Failure> {
         Ok(Self {
             name: input::name(path),
             file: input::open_seekable(path)?,
+            identities,
             is_partial: false,
         })
     }
@@ -142,7 +151,9 @@ impl SavedFile {
     /// Reads the file from its first line. Only one reader can be in use at a time, because all
     /// share the position in the file.
     pub(super) fn lines(&self) -> Result<SavedLines, Failure> {
-        let text = self.text();
+        let mut file = self.file.try_clone()?;
+        file.rewind()?;
+        let text = Self::text(self.identities.open(&self.name, file)?);
         let text = text.map_err(|error| input::unreadable(&self.name)(error))?;
         let mut lines = SavedLines {
             name: self.name.clone(),
@@ -169,9 +180,7 @@ impl SavedFile {
 
     /// Returns the text as UTF-8, even if another tool has compressed the file or changed its
     /// encoding.
-    fn text(&self) -> io::Result<Box<dyn BufRead>> {
-        let mut file = self.file.try_clone()?;
-        file.rewind()?;
+    fn text(file: Box<dyn Read>) -> io::Result<Box<dyn BufRead>> {
         let mut file = BufReader::new(file);
         let mut text: Box<dyn BufRead> = match file.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
             true => Box::new(BufReader::new(MultiGzDecoder::new(file))),

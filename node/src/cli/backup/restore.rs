@@ -18,6 +18,7 @@ use super::file::{SavedFile, SavedLine};
 use super::ops::{changes, ops, ops_beside_document, values};
 use super::save::strong_namespaces;
 use super::{REACH, is_meant, progress};
+use crate::cli::age_file::IdentityArgs;
 use crate::cli::api_path::ApiPath;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
@@ -40,12 +41,15 @@ Examples:
   meshwork restore home.json.gz --prefix notes/pap     all keys that begin with notes/pap
   meshwork restore home.json.gz                        everything, into this mesh or a new one
   meshwork restore home.json.gz --dry-run              list the keys that differ now
+  meshwork restore home.gz.age --identity key.txt      an encrypted backup
   ssh nas 'cat home.json' | meshwork restore -")]
 pub(crate) struct RestoreKeysArgs {
     /// The backup; `-` reads standard input
     file: PathBuf,
     #[command(flatten)]
     only: SelectionArgs,
+    #[command(flatten)]
+    identities: IdentityArgs,
     /// Restore the readable part of a file that is cut off
     #[arg(long)]
     partial: bool,
@@ -91,7 +95,7 @@ struct SavedContent {
 }
 
 pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failure> {
-    let mut file = SavedFile::open(&args.file)?;
+    let mut file = SavedFile::open(&args.file, args.identities.load()?)?;
     file.is_partial = args.partial;
     let only = args.only.all();
     let content = SavedContent::read(&file, &only)?;

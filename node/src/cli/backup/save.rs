@@ -14,6 +14,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::file::NewFile;
 use super::{REACH, ops, progress};
+use crate::cli::age_file::RecipientArgs;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::key::{self, prefix_bytes};
@@ -28,7 +29,7 @@ use crate::cli::{output, values};
 #[command(after_help = "\
 The mesh stays in use during the backup: each key is saved as it is at that moment, and the state \
 of the strong group (strong keys, sequences) as a whole. The file has one line of JSON per key. It \
-is not encrypted; only its owner may read it. `meshwork restore` restores all of it, one namespace \
+is encrypted only with --encrypt-to; only its owner may read it. `meshwork restore` restores all of it, one namespace \
 or one key.
 
 The state of the strong group needs a majority of the voters. Without it, the backup has all \
@@ -38,9 +39,10 @@ Examples:
   meshwork backup home.json.gz             everything
   meshwork backup notes.json notes/        one namespace
   meshwork backup notes.json notes/2026    all keys that begin with notes/2026
+  meshwork backup home.gz.age --encrypt-to age1...
   meshwork backup - | ssh nas 'cat > home.json'")]
 pub(crate) struct BackupKeysArgs {
-    /// The file to write, compressed if its name ends with .gz; `-` writes to standard output
+    /// The file to write, compressed if its name ends with .gz or .gz.age; `-` writes to standard output
     file: PathBuf,
     /// Only keys that begin with this, such as notes/ or notes/2026
     #[arg(value_parser = selection::prefix, value_name = "PREFIX")]
@@ -50,6 +52,8 @@ pub(crate) struct BackupKeysArgs {
     partial: bool,
     #[command(flatten)]
     overwrite: Overwrite,
+    #[command(flatten)]
+    recipients: RecipientArgs,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -93,7 +97,7 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
     }
     let mut saving = Saving {
         door: &door,
-        file: NewFile::create(&args.file, args.overwrite)?,
+        file: NewFile::create(&args.file, args.overwrite, &args.recipients)?,
         keys: 0,
         missing: 0,
         stale: false,

@@ -12,6 +12,7 @@ mod disk;
 mod id;
 mod kept;
 mod part;
+mod pieces;
 mod plan;
 mod ranges;
 mod store;

@@ -1,5 +1,7 @@
 //! The folder with the contents of a node.
 
+mod convert;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,12 +12,14 @@ use data_encoding::HEXLOWER;
 use meshwork_base::locked::Locked;
 use tokio::sync::watch;
 
-use super::disk::{ContentDisk, MachineDisk};
+use super::disk::{ContentDisk, ContentFile, MachineDisk};
 use super::id::{CONTENT_BYTES_MAX, ContentId};
+use super::pieces::{Piece, PieceFile};
 use super::stored::{
     ContentPaths, DamagedContents, OpenContent, StoredContent, decode_map, forget_damage,
 };
 use super::upload::{NewContent, UploadFiles};
+use crate::encryption::{Cipher, DataFiles};
 
 /// The contents on the disk of this node.
 ///
@@ -31,6 +35,7 @@ pub struct ContentStore {
     pins: Locked<ContentPins>,
     damaged: DamagedContents,
     measure: MeasureFreeSpace,
+    cipher: Option<Cipher>,
 }
 
 /// The contents that must not be removed, and those that may be.
@@ -89,6 +94,17 @@ impl ContentStore {
         Self::on(Arc::new(MachineDisk), data_folder, measure)
     }
 
+    /// Uses the contents in a data folder that may be encrypted.
+    pub fn of(files: &DataFiles) -> Self {
+        Self::new(&files.folder).with_cipher(files.cipher.clone())
+    }
+
+    /// Encrypts the contents, if there is a cipher.
+    #[must_use]
+    pub fn with_cipher(self, cipher: Option<Cipher>) -> Self {
+        Self { cipher, ..self }
+    }
+
     /// Uses the contents on another disk.
     pub fn on(disk: Arc<dyn ContentDisk>, data_folder: &Path, measure: MeasureFreeSpace) -> Self {
         Self {
@@ -98,6 +114,7 @@ impl ContentStore {
             pins: Locked::default(),
             damaged: DamagedContents::default(),
             measure,
+            cipher: None,
         }
     }
 
@@ -125,8 +142,8 @@ impl ContentStore {
             return Ok(known);
         }
         let paths = self.paths(id);
-        let file = self.disk.create(&paths.part)?;
-        file.set_length(id.shape().file_bytes())?;
+        let file = self.pieces(self.disk.create(&paths.part)?);
+        file.raw.set_length(file.position(Piece::end(id.shape())))?;
         let files = OpenContent {
             disk: Arc::clone(&self.disk),
             paths,
@@ -336,6 +353,13 @@ impl ContentStore {
         Ok(())
     }
 
+    pub(super) fn pieces(&self, raw: Box<dyn ContentFile>) -> PieceFile {
+        PieceFile {
+            raw,
+            cipher: self.cipher.clone(),
+        }
+    }
+
     /// Returns the paths of a content.
     pub(super) fn paths(&self, id: ContentId) -> ContentPaths {
         let name = format!("{id}-{}", id.bytes);
@@ -369,7 +393,8 @@ impl ContentStore {
             let Some(file) = self.disk.open(path)? else {
                 continue;
             };
-            if file.length()? != id.shape().file_bytes() {
+            let file = self.pieces(file);
+            if file.raw.length()? != file.position(Piece::end(id.shape())) {
                 tracing::warn!(path = %path.display(), "a file in the data folder has a wrong length, and is not used");
                 continue;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use meshwork_base::locked::Locked;
 use meshwork_membership::planted::{Bug, planted};
 use tokio::sync::watch;
 
-use super::disk::{ContentDisk, ContentFile};
+use super::disk::ContentDisk;
 use super::id::ContentId;
+use super::pieces::{Piece, PieceFile, in_memory};
 use super::ranges::GroupRanges;
 use super::tree::{GROUP_BYTES, HASHED_GROUPS, HashPage, PageId, TreeShape, group_hash};
 
@@ -27,6 +28,9 @@ pub struct StoredContent {
     state: Locked<ContentState>,
     /// Held during a flush, because a later map must not be replaced by an earlier one.
     flushing: Locked<()>,
+    /// Held while pieces are added. A present piece is not written again: its encrypted bytes would
+    /// differ, so a reader or a crash could find a mix of both.
+    adding: Locked<()>,
     progress: watch::Sender<ContentProgress>,
 }
 
@@ -47,7 +51,7 @@ pub(super) type DamagedContents = watch::Sender<BTreeSet<ContentId>>;
 pub(super) struct OpenContent {
     pub(super) disk: Arc<dyn ContentDisk>,
     pub(super) paths: ContentPaths,
-    pub(super) file: Box<dyn ContentFile>,
+    pub(super) file: PieceFile,
     /// The list of the store, to which the content adds itself after a loss.
     pub(super) damaged: DamagedContents,
 }
@@ -121,6 +125,7 @@ impl StoredContent {
                 pages: Vec::new(),
             }),
             flushing: Locked::new(()),
+            adding: Locked::new(()),
             progress,
         }
     }
@@ -163,7 +168,10 @@ impl StoredContent {
         if !self.has(&groups) {
             return Err(ReadContent::Missing);
         }
-        let bytes = self.read_unverified(&groups)?;
+        let bytes = self
+            .files
+            .file
+            .read(Piece::group(groups.start), self.shape.bytes_of(&groups))?;
         let wrong = self.wrong_groups(groups.start, &bytes);
         if wrong.is_empty() {
             return Ok(bytes);
@@ -189,7 +197,13 @@ impl StoredContent {
 
     /// Verifies groups, and appends them to a file. The copy takes no space if both files are on the
     /// same disk, and its file system can share it.
-    pub fn copy_to(&self, target: &File, groups: Range<u64>) -> Result<(), ReadContent> {
+    pub fn copy_to(&self, mut target: &File, groups: Range<u64>) -> Result<(), ReadContent> {
+        if self.files.file.cipher.is_some() {
+            for first in groups.clone().step_by(in_memory(HASHED_GROUPS)?) {
+                target.write_all(&self.read(first..groups.end.min(first + HASHED_GROUPS))?)?;
+            }
+            return Ok(());
+        }
         self.verify(groups.clone())?;
         let OpenContent { disk, paths, .. } = &self.files;
         // Several threads may copy the same content. Each of them needs a position of its own.
@@ -209,16 +223,7 @@ impl StoredContent {
 
     /// Says that the first bytes will not be read soon, so that they need not stay in memory.
     pub fn uncache(&self, bytes: u64) {
-        self.files.file.uncache(bytes);
-    }
-
-    /// Reads groups without verifying them.
-    fn read_unverified(&self, groups: &Range<u64>) -> io::Result<Vec<u8>> {
-        let length = usize::try_from(self.shape.bytes_of(groups)).map_err(io::Error::other)?;
-        let mut bytes = vec![0; length];
-        let position = groups.start * GROUP_BYTES;
-        self.files.file.read_at(&mut bytes, position)?;
-        Ok(bytes)
+        self.files.file.raw.uncache(bytes);
     }
 
     /// Returns a verified page in the form for [`add_page`](Self::add_page), or `None` if this node
@@ -235,9 +240,13 @@ impl StoredContent {
         if !self.belongs(page, &found) {
             return Err(AddContent::Wrong);
         }
-        let position = self.shape.position_of(page);
-        self.files.file.write_at(bytes, position)?;
-        self.remember(page, Arc::new(found));
+        let _turn = self.adding.lock();
+        if self.page(page).is_none() {
+            self.files
+                .file
+                .write(Piece::page(self.shape, page), bytes)?;
+            self.remember(page, Arc::new(found));
+        }
         Ok(())
     }
 
@@ -249,11 +258,15 @@ impl StoredContent {
             let length = usize::try_from((wrong - first) * GROUP_BYTES).unwrap_or(usize::MAX);
             bytes.get(..length).unwrap_or_default()
         });
-        if !right.is_empty() {
-            self.files.file.write_at(right, first * GROUP_BYTES)?;
-            let groups = (right.len() as u64).div_ceil(GROUP_BYTES);
+        let end = first + (right.len() as u64).div_ceil(GROUP_BYTES);
+        let missing = || self.state.lock().present.first_gap(first..end);
+        let _turn = self.adding.lock();
+        while let Some(gap) = missing() {
+            let (_, rest) = right.split_at(in_memory((gap.start - first) * GROUP_BYTES)?);
+            let (new, _) = rest.split_at(in_memory(self.shape.bytes_of(&gap))?);
+            self.files.file.write(Piece::group(gap.start), new)?;
             let mut state = self.state.lock();
-            state.present.insert(first..first + groups);
+            state.present.insert(gap);
             let groups = state.present.count();
             self.progress.send_modify(|known| known.groups = groups);
         }
@@ -274,9 +287,9 @@ impl StoredContent {
         // Planted bug: the map is durable before the bytes that it names.
         if planted(Bug::MapBeforeBytes) {
             self.write_present(&written)?;
-            return self.files.file.sync();
+            return self.files.file.raw.sync();
         }
-        self.files.file.sync()?;
+        self.files.file.raw.sync()?;
         self.write_present(&written)
     }
 
@@ -303,9 +316,12 @@ impl StoredContent {
         if known.is_some() {
             return known;
         }
-        let mut bytes = vec![0; self.shape.page_bytes(page)?];
-        let position = self.shape.position_of(page);
-        self.files.file.read_at(&mut bytes, position).ok()?;
+        let length = self.shape.page_bytes(page)? as u64;
+        let bytes = self
+            .files
+            .file
+            .read(Piece::page(self.shape, page), length)
+            .ok()?;
         let found = HashPage::decode(&bytes).filter(|found| self.belongs(page, found))?;
         let found = Arc::new(found);
         self.remember(page, Arc::clone(&found));

@@ -117,6 +117,22 @@ impl TreeShape {
         self.bytes + hashes * HASH_BYTES
     }
 
+    /// Returns the number of pages that precede a page in the file.
+    pub(crate) fn pages_before(self, page: PageId) -> u64 {
+        (1..=page.level)
+            .map(|level| self.hashes(level))
+            .sum::<u64>()
+            + page.number
+    }
+
+    /// Returns all pages with their lengths, in the order of the file.
+    pub(crate) fn pages(self) -> impl Iterator<Item = (PageId, usize)> {
+        (0..=self.top().level).flat_map(move |level| {
+            let pages = (0..).map(move |number| PageId { level, number });
+            pages.map_while(move |page| Some((page, self.page_bytes(page)?)))
+        })
+    }
+
     /// Returns the number of bytes in consecutive groups. The last group may be shorter.
     pub fn bytes_of(self, groups: &std::ops::Range<u64>) -> u64 {
         let position = |group: u64| (group.saturating_mul(GROUP_BYTES)).min(self.bytes);

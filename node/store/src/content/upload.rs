@@ -1,17 +1,20 @@
 //! Uploads: contents whose hash is known only after their last byte.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use meshwork_base::admission::{NoEntropy, random};
 
-use super::disk::{ContentDisk, ContentFile};
+use super::disk::ContentDisk;
 use super::id::{CONTENT_BYTES_MAX, ContentId};
+use super::pieces::{Piece, PieceFile, in_memory};
 use super::store::{ContentStore, PinnedContent, StoreContent};
-use super::tree::{GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, TreeBuilder, group_hash};
+use super::tree::{
+    GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, PAGE_HASHES, TreeBuilder, TreeShape, group_hash,
+};
 
 /// A content that is being uploaded. All methods block.
 ///
@@ -21,8 +24,8 @@ use super::tree::{GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, TreeBuilder, group_has
 #[derive(Debug)]
 pub struct NewContent {
     store: Arc<ContentStore>,
-    data: Box<dyn ContentFile>,
-    hashes: Box<dyn ContentFile>,
+    data: PieceFile,
+    hashes: PieceFile,
     tree: TreeBuilder,
     bytes: u64,
     /// The bytes of the last group, which is not complete.
@@ -101,9 +104,9 @@ impl NewContent {
             return Err(StoreContent::Busy);
         }
         let mut new = Self {
+            hashes: store.pieces(hashes),
+            data: store.pieces(files.disk.create(&files.data)?),
             store,
-            hashes,
-            data: files.disk.create(&files.data)?,
             tree: TreeBuilder::default(),
             bytes: 0,
             rest: Vec::new(),
@@ -124,14 +127,19 @@ impl NewContent {
         if self.bytes + bytes.len() as u64 > CONTENT_BYTES_MAX {
             return Err(StoreContent::TooLarge);
         }
-        self.data.write_at(bytes, self.bytes)?;
+        if self.data.cipher.is_none() {
+            self.data.raw.write_at(bytes, self.bytes)?;
+        }
         self.add(bytes)
     }
 
     /// Adds the next bytes of a file, at most 8 MiB, and returns their number. The copy takes no
     /// space if both files are on the same disk, and its file system can share it.
     pub fn copy_from(&mut self, file: &File) -> Result<u64, StoreContent> {
-        let copied = self.data.copy_from(file, self.bytes, SHARED_BYTES)?;
+        if self.data.cipher.is_some() {
+            return self.read_from(file);
+        }
+        let copied = self.data.raw.copy_from(file, self.bytes, SHARED_BYTES)?;
         if self.bytes + copied > CONTENT_BYTES_MAX {
             return Err(StoreContent::TooLarge);
         }
@@ -140,13 +148,27 @@ impl NewContent {
         while self.bytes < end {
             let length = (end - self.bytes).min(HASHED_GROUPS * GROUP_BYTES);
             bytes.resize(usize::try_from(length).map_err(io::Error::other)?, 0);
-            self.data.read_at(&mut bytes, self.bytes)?;
+            self.data.raw.read_at(&mut bytes, self.bytes)?;
             self.add(&bytes)?;
         }
         Ok(copied)
     }
 
-    /// Adds bytes to the hash tree that are in the file already.
+    /// Adds the next bytes of a file through memory.
+    fn read_from(&mut self, file: &File) -> Result<u64, StoreContent> {
+        let (mut file, mut bytes) = (
+            file.take(SHARED_BYTES),
+            vec![0; in_memory(HASHED_GROUPS * GROUP_BYTES)?],
+        );
+        loop {
+            match file.read(&mut bytes)? {
+                0 => return Ok(SHARED_BYTES - file.limit()),
+                length => self.write(bytes.split_at(length).0)?,
+            }
+        }
+    }
+
+    /// Adds bytes to the hash tree. A plain file has them already.
     fn add(&mut self, bytes: &[u8]) -> Result<(), StoreContent> {
         let group_bytes = usize::try_from(GROUP_BYTES).unwrap_or(usize::MAX);
         let missing = (group_bytes - self.rest.len()) % group_bytes;
@@ -154,14 +176,11 @@ impl NewContent {
         self.rest.extend_from_slice(first);
         if self.rest.len() == group_bytes {
             let group = std::mem::take(&mut self.rest);
-            self.add_group(&group);
+            self.add_groups(&group)?;
         }
-        for group in others.chunks(group_bytes) {
-            match group.len() == group_bytes {
-                true => self.add_group(group),
-                false => self.rest = group.to_vec(),
-            }
-        }
+        let (complete, rest) = others.split_at(others.len() / group_bytes * group_bytes);
+        self.add_groups(complete)?;
+        self.rest.extend_from_slice(rest);
         self.bytes += bytes.len() as u64;
         if self.fresh.len() as u64 >= FLUSH_GROUPS * HASH_BYTES {
             self.flush()?;
@@ -181,9 +200,8 @@ impl NewContent {
     pub fn finish(mut self) -> Result<PinnedContent, StoreContent> {
         if !self.rest.is_empty() {
             let group = std::mem::take(&mut self.rest);
-            self.add_group(&group);
+            self.add_groups(&group)?;
         }
-        let hashes_bytes = self.groups() * HASH_BYTES;
         let tree = std::mem::take(&mut self.tree).end();
         let tree = tree.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
         let id = ContentId {
@@ -194,36 +212,48 @@ impl NewContent {
         let known = self.store.find(id)?;
         // A user may upload a file again because the disk has damaged its content.
         if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
-            // The last hashes need no file of their own, so that one flush serves a short upload.
-            let stored = hashes_bytes - self.fresh.len() as u64;
-            self.append_hashes(stored)?;
-            self.data.write_at(&self.fresh, self.bytes + stored)?;
-            let above = self.bytes + hashes_bytes;
-            self.data.write_at(&tree.above, above)?;
-            self.data.sync()?;
+            self.append_pages(id.shape(), &tree.above)?;
+            self.data.raw.sync()?;
             self.store.take_in(id, &self.files.data)?;
         }
         self.files.remove()?;
         Ok(content)
     }
 
-    /// Copies the hashes of the groups behind the bytes.
-    fn append_hashes(&self, length: u64) -> io::Result<()> {
-        let mut position = 0;
-        while position < length {
-            let count = (length - position).min(COPIED_BYTES);
-            let mut hashes = vec![0; usize::try_from(count).map_err(io::Error::other)?];
-            self.hashes.read_at(&mut hashes, position)?;
-            self.data.write_at(&hashes, self.bytes + position)?;
-            position += count;
+    /// Writes the hash tree behind the bytes. The last hashes need no file of their own, so that one
+    /// flush serves a short upload.
+    fn append_pages(&self, shape: TreeShape, above: &[u8]) -> io::Result<()> {
+        let mut stored = shape.groups() * HASH_BYTES - self.fresh.len() as u64;
+        let mut others = self.fresh.as_slice().chain(above);
+        for (page, length) in shape.pages() {
+            let from_file = stored.min(length as u64);
+            stored -= from_file;
+            let mut bytes = match from_file {
+                0 => Vec::new(),
+                _ => self
+                    .hashes
+                    .read(Piece::hash(page.number * PAGE_HASHES), from_file)?,
+            };
+            others
+                .by_ref()
+                .take(length as u64 - from_file)
+                .read_to_end(&mut bytes)?;
+            self.data.write(Piece::page(shape, page), &bytes)?;
         }
         Ok(())
     }
 
-    fn add_group(&mut self, bytes: &[u8]) {
-        let hash = group_hash(self.groups(), bytes);
-        self.tree.add(hash);
-        self.fresh.extend_from_slice(&hash);
+    /// Adds groups to the tree, and to an encrypted file, which takes only whole groups.
+    fn add_groups(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.data.cipher.is_some() {
+            self.data.write(Piece::group(self.groups()), bytes)?;
+        }
+        for group in bytes.chunks(in_memory(GROUP_BYTES)?) {
+            let hash = group_hash(self.groups(), group);
+            self.tree.add(hash);
+            self.fresh.extend_from_slice(&hash);
+        }
+        Ok(())
     }
 
     /// Returns the number of groups that were added to the tree.
@@ -236,13 +266,13 @@ impl NewContent {
         if self.fresh.is_empty() {
             return Ok(());
         }
-        self.data.sync()?;
+        self.data.raw.sync()?;
         if self.bytes > CACHED_BYTES {
-            self.data.uncache(self.bytes);
+            self.data.raw.uncache(self.bytes);
         }
-        let stored = self.groups() * HASH_BYTES - self.fresh.len() as u64;
-        self.hashes.write_at(&self.fresh, stored)?;
-        self.hashes.sync()?;
+        let stored = self.groups() - self.fresh.len() as u64 / HASH_BYTES;
+        self.hashes.write(Piece::hash(stored), &self.fresh)?;
+        self.hashes.raw.sync()?;
         self.fresh.clear();
         Ok(())
     }
@@ -250,24 +280,22 @@ impl NewContent {
     /// Takes over the groups of an earlier request. The last ones are verified, because a crash may
     /// have left the end of the second file with a length and without its bytes.
     fn resume(&mut self) -> io::Result<()> {
-        let length = self.hashes.length()? / HASH_BYTES;
-        let groups = length.min(self.data.length()? / GROUP_BYTES);
-        let mut group = vec![0; usize::try_from(GROUP_BYTES).map_err(io::Error::other)?];
+        let length = self.hashes.raw.length()? / self.hashes.position(Piece::hash(1));
+        let groups = length.min(self.data.raw.length()? / self.data.position(Piece::group(1)));
         let mut page: Vec<u8> = Vec::new();
         for number in 0..groups {
             let (place, left) = (number % FLUSH_GROUPS, groups - number);
             if place == 0 {
                 let count = left.min(FLUSH_GROUPS) * HASH_BYTES;
-                page = vec![0; usize::try_from(count).map_err(io::Error::other)?];
-                self.hashes.read_at(&mut page, number * HASH_BYTES)?;
+                page = self.hashes.read(Piece::hash(number), count)?;
             }
             let hashes = page.as_chunks::<32>().0;
             let hash = usize::try_from(place).ok().and_then(|at| hashes.get(at));
-            let Some(hash) = hash.copied() else {
+            let Some(hash) = hash.copied().filter(|hash| *hash != [0; 32]) else {
                 break;
             };
             if left <= FLUSH_GROUPS {
-                self.data.read_at(&mut group, number * GROUP_BYTES)?;
+                let group = self.data.read(Piece::group(number), GROUP_BYTES)?;
                 if group_hash(number, &group) != hash {
                     break;
                 }
@@ -276,17 +304,20 @@ impl NewContent {
         }
         let groups = self.tree.groups();
         self.bytes = groups * GROUP_BYTES;
-        self.data.set_length(self.bytes)?;
-        self.hashes.set_length(groups * HASH_BYTES)
+        self.data
+            .raw
+            .set_length(self.data.position(Piece::group(groups)))?;
+        self.hashes
+            .raw
+            .set_length(self.hashes.position(Piece::hash(groups)))
     }
 }
 
 /// The length from which an upload does not stay in the cache of the system, where it would displace
 /// all other files.
 const CACHED_BYTES: u64 = 1 << 30;
-/// The number of bytes that are copied in one step.
-const COPIED_BYTES: u64 = 1 << 20;
-/// The same for a file of the user. File systems share only blocks of a few KiB and more.
+/// The number of bytes of a user's file that are copied in one step.
+/// File systems share only blocks of a few KiB and more.
 const SHARED_BYTES: u64 = 8 << 20;
 /// The beginning of the names of uploads that can be continued.
 const NAMED: &str = "named-";

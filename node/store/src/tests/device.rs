@@ -203,6 +203,11 @@ impl Device {
             return;
         }
         let folder = path.parent().unwrap().to_path_buf();
+        // Unsynced entries of a moved folder are lost, and those of its predecessor do not apply to it.
+        if let Renaming::Move(from, to) = &renaming {
+            self.pending
+                .retain(|within, _| !within.starts_with(from) && !within.starts_with(to));
+        }
         renaming.carry_out(&mut self.seen);
         self.pending.entry(folder).or_default().push(renaming);
     }
@@ -234,8 +239,16 @@ impl Renaming {
             Self::Put(path, node) => drop(names.insert(path.clone(), node.clone())),
             Self::Remove(path) => names.retain(|name, _| !name.starts_with(path)),
             Self::Move(from, to) => {
-                if let Some(node) = names.remove(from) {
-                    names.insert(to.clone(), node);
+                let moved: Names = names
+                    .extract_if(.., |name, _| name.starts_with(from))
+                    .collect();
+                for (name, node) in moved {
+                    let name: PathBuf = to.iter().chain(name.strip_prefix(from).unwrap()).collect();
+                    let node = match node {
+                        Node::Folder(_) => Node::Folder(name.clone()),
+                        file @ Node::File(_) => file,
+                    };
+                    names.insert(name, node);
                 }
             }
         }
@@ -390,7 +403,7 @@ pub(super) fn bytes_in(argument: &str) -> Vec<u8> {
 }
 
 /// Decodes a path, which is a string or belongs to a descriptor such as `3<\x2f>`.
-fn path_in(argument: &str) -> PathBuf {
+pub(super) fn path_in(argument: &str) -> PathBuf {
     let inside = argument.split_once('<').map_or(argument, |(_, path)| {
         path.split_once('>').map_or(path, |(path, _)| path)
     });

@@ -7,6 +7,7 @@ pub(crate) mod damage;
 mod data_dir;
 #[cfg(target_os = "linux")]
 mod device;
+mod encryption;
 mod full_disk;
 mod kill;
 mod load;
@@ -196,7 +197,7 @@ impl Opened {
     /// Opens a store on a disk that reports this free space.
     fn within(engine: Arc<dyn Engine>, free: Arc<AtomicU64>, config: &StoreConfig) -> Self {
         let free = Arc::new(ChosenSpace(free));
-        Self::with(|on_outcome| OpenStore::over(engine, free, config, on_outcome))
+        Self::with(|on_outcome| OpenStore::over(engine, free, config, None, on_outcome))
     }
 
     fn with(open: impl FnOnce(OnOutcome) -> Result<OpenedStore, OpenStoreError>) -> Self {

@@ -13,9 +13,12 @@ use std::process::{Command, Output};
 
 use meshwork_sync::{Batch, Space, Store};
 
-use super::device::{Device, bytes_in, play_trace};
-use super::{Opened, as_child, config, durable_kinds, given_to_child};
-use crate::{EngineKind, Outcome, Settled, StoreConfig, StoreFailure, check_store};
+use super::device::{Device, bytes_in, path_in, play_trace};
+use super::{Opened, as_child, config, durable_kinds, encryption, given_to_child};
+use crate::encryption::Cipher;
+use crate::{
+    EngineKind, Group, OpenStore, Outcome, Settled, StoreConfig, StoreFailure, check_store,
+};
 
 const CHILD: &str = "tests::torture::child_writes_while_it_is_recorded";
 /// Number of records in a batch. All of them have the same value, so that a torn batch is detected.
@@ -65,7 +68,9 @@ fn child_writes_while_it_is_recorded() {
         return;
     };
     for run in 1..=2 {
-        let opened = Opened::open(&folder, small(kind));
+        let opened = Opened::with(|on_outcome| {
+            OpenStore::open_with(&folder, &small(kind), cipher_in(&folder), on_outcome)
+        });
         for submitted in 0..BATCHES {
             // The fate of a failed batch is known, because the engine was opened again before the
             // failure was reported.
@@ -101,6 +106,14 @@ fn rest(folder: &Path, kind: EngineKind) -> Result<(), String> {
 }
 
 /// Returns the last batch in the store, or 0 if there is none.
+/// A test asks for an encrypted store with an empty file in its folder.
+fn cipher_in(folder: &Path) -> Option<Cipher> {
+    folder
+        .join("encrypted")
+        .exists()
+        .then(|| Cipher::new(&[7; 32]))
+}
+
 fn last(store: &dyn Store) -> u64 {
     let last = store.get(Space::Meta, b"last").unwrap();
     last.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()))
@@ -120,13 +133,19 @@ struct Recording {
     trace: String,
 }
 
-fn child(program: &mut Command, folder: &Path, kind: EngineKind) -> Output {
-    let child = as_child(program, CHILD, folder, kind);
+fn child(program: &mut Command, test: &str, folder: &Path, kind: EngineKind) -> Output {
+    let child = as_child(program, test, folder, kind);
     child.output().expect("the program runs")
 }
 
 /// Runs the child under the recorder, and makes some of its calls fail if requested.
-fn record(folder: &Path, kind: EngineKind, acknowledged: u64, fault: Option<&str>) -> Recording {
+fn record(
+    test: &str,
+    folder: &Path,
+    kind: EngineKind,
+    acknowledged: u64,
+    fault: Option<&str>,
+) -> Recording {
     let device = Device::holding(folder);
     let log = tempfile::NamedTempFile::new().unwrap();
     let mut strace = Command::new("strace");
@@ -141,7 +160,7 @@ fn record(folder: &Path, kind: EngineKind, acknowledged: u64, fault: Option<&str
         strace.args(["sh", "-c", r#""$0" "$@"; exec "$0" "$@""#]);
     }
     strace.arg(std::env::current_exe().unwrap());
-    child(&mut strace, folder, kind);
+    child(&mut strace, test, folder, kind);
     Recording {
         device,
         acknowledged,
@@ -186,7 +205,7 @@ fn check(folder: &Path, kind: EngineKind, acknowledged: u64, what: &str) {
         !folder.join("fjall/lost").exists(),
         "{what}: a loss is reported"
     );
-    let store = crate::Records::new(opened.clone());
+    let store = crate::Records::new(opened.clone()).with_cipher(cipher_in(folder));
     let last = last(&store);
     assert!(
         last >= acknowledged,
@@ -201,7 +220,12 @@ fn check(folder: &Path, kind: EngineKind, acknowledged: u64, what: &str) {
     let kept = last.saturating_sub(KEPT) + 1..=last;
     let expected: BTreeMap<u64, u8> = kept.map(|id| (id, RECORDS)).collect();
     assert_eq!(found, expected, "{what}: the last is {last}");
-    opened.commit(&batch(last + 1).into()).unwrap();
+    opened
+        .commit(&Group::with_cipher(
+            cipher_in(folder).as_ref(),
+            [&batch(last + 1)],
+        ))
+        .unwrap();
     opened.close().unwrap();
 }
 
@@ -214,13 +238,7 @@ fn cut_power(recording: Recording, kind: EngineKind, cuts: u64, fault: &str) {
     } = recording;
     let trace = trace.as_str();
     let seed = number("MESHWORK_TORTURE", 1);
-    let mut random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let mut draw = move |bound: usize| {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        (random >> 11) as usize % bound
-    };
+    let mut draw = dice(seed);
     let mut calls = 0;
     play_trace(trace, |_| calls += 1);
     let mut moments: Vec<usize> = (0..cuts).map(|_| draw(calls)).collect();
@@ -252,10 +270,79 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 #[test]
 fn power_cuts_lose_nothing_acknowledged_and_every_store_opens() {
     for kind in durable_kinds().into_iter().filter(|_| can_record()) {
+        for form in ["plain", "encrypted"] {
+            let folder = tempfile::tempdir().unwrap();
+            std::fs::write(folder.path().join(form), "").unwrap();
+            let recording = record(CHILD, folder.path(), kind, 0, None);
+            assert!(recording.trace.len() > 100_000, "the child has not worked");
+            cut_power(
+                recording,
+                kind,
+                number("MESHWORK_TORTURE_CUTS", 25),
+                &format!(", {form}"),
+            );
+        }
+    }
+}
+
+#[test]
+fn child_converts_while_it_is_recorded() {
+    if let Some((folder, _)) = given_to_child() {
+        for step in 0..encryption::STEPS {
+            encryption::convert(&folder, step);
+            say(&format!("acknowledged {}\n", step + 1));
+        }
+        std::process::exit(0);
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/run includes it"]
+fn each_conversion_continues_after_a_power_cut_at_every_step() {
+    for kind in durable_kinds().into_iter().filter(|_| can_record()) {
         let folder = tempfile::tempdir().unwrap();
-        let recording = record(folder.path(), kind, 0, None);
-        assert!(recording.trace.len() > 100_000, "the child has not worked");
-        cut_power(recording, kind, number("MESHWORK_TORTURE_CUTS", 25), "");
+        encryption::fill(folder.path(), kind);
+        let test = "tests::torture::child_converts_while_it_is_recorded";
+        let Recording {
+            mut device, trace, ..
+        } = record(test, folder.path(), kind, 0, None);
+        let (mut draw, mut step, mut cuts) = (dice(number("MESHWORK_TORTURE", 1)), 0, 0);
+        play_trace(&trace, |call| {
+            if let Some(next) = acknowledged(call.name, &call.arguments) {
+                step = next;
+                return;
+            }
+            device.play(call);
+            let is_step = ["rename", "unlink", "rmdir", "mkdir", "fsync", "fdatasync"]
+                .iter()
+                .any(|it| call.name.starts_with(it));
+            // The other tests cover the steps within an engine, so a sample of them is enough.
+            let path = path_in(call.arguments[0]).display().to_string();
+            let is_inner = path
+                .split_once("/store/")
+                .is_some_and(|(_, rest)| rest.contains('/'));
+            if is_step && call.result == 0 && (!is_inner || draw(40) == 0) {
+                let left = tempfile::tempdir().unwrap();
+                device.power_cut(left.path(), &mut draw);
+                encryption::convert(left.path(), step);
+                encryption::check(left.path(), kind, step);
+                cuts += 1;
+            }
+        });
+        assert!(
+            step == encryption::STEPS && cuts > 50,
+            "{step} steps, {cuts} cuts"
+        );
+    }
+}
+
+fn dice(seed: u64) -> impl FnMut(usize) -> usize {
+    let mut random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
+    move |bound| {
+        random ^= random << 13;
+        random ^= random >> 7;
+        random ^= random << 17;
+        (random >> 11) as usize % bound
     }
 }
 
@@ -272,13 +359,13 @@ fn a_disk_that_fails_once_or_is_full_for_a_while_loses_nothing_acknowledged() {
     for fault in faults.into_iter().filter(|_| can_record()) {
         let folder = tempfile::tempdir().unwrap();
         let mut program = Command::new(std::env::current_exe().unwrap());
-        let filled = child(&mut program, folder.path(), EngineKind::Fjall);
+        let filled = child(&mut program, CHILD, folder.path(), EngineKind::Fjall);
         let text = String::from_utf8(filled.stdout).unwrap();
         let mut said = text
             .lines()
             .filter_map(|line| line.strip_prefix("acknowledged "));
         let last = said.next_back().unwrap().parse().unwrap();
-        let recording = record(folder.path(), EngineKind::Fjall, last, Some(fault));
+        let recording = record(CHILD, folder.path(), EngineKind::Fjall, last, Some(fault));
         let cuts = number("MESHWORK_TORTURE_CUTS", 6);
         cut_power(recording, EngineKind::Fjall, cuts, &format!(", {fault}"));
     }

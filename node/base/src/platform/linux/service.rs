@@ -12,7 +12,7 @@ use crate::platform::unix::manage_service;
 impl UserService {
     /// Returns the systemd unit.
     pub fn definition(&self) -> io::Result<String> {
-        unit(&self.program, &self.folder)
+        unit(&self.program, &self.folder, self.key.as_ref())
     }
 
     /// Installs and starts the service. Returns when it starts again, as the end of a sentence.
@@ -66,17 +66,21 @@ fn lingers() -> bool {
     asked.is_ok_and(|told| told.stdout.trim_ascii() == b"yes")
 }
 
-fn unit(program: &Path, folder: &Path) -> io::Result<String> {
+fn unit(program: &Path, folder: &Path, key: Option<&(&str, PathBuf)>) -> io::Result<String> {
     let (program, folder) = (quoted(program)?, quoted(folder)?);
     // A dollar sign has a special meaning only in arguments, not in the path of the program.
     let folder = folder.replace('$', "$$");
+    let key = match key {
+        Some((option, value)) => format!(" {option} {}", quoted(value)?.replace('$', "$$")),
+        None => String::new(),
+    };
     Ok(format!(
         "\
 [Unit]
 Description=Meshwork node
 
 [Service]
-ExecStart={program} --dir {folder} up
+ExecStart={program} --dir {folder} up{key}
 Restart=on-failure
 RestartSec=2
 # It has left its mesh, or was removed.
@@ -101,7 +105,12 @@ mod tests {
 
     #[test]
     fn paths_stay_what_they_are() {
-        let unit = unit(Path::new("/a b/mesh%work"), Path::new(r#"/data/$x "y" \z"#)).unwrap();
+        let unit = unit(
+            Path::new("/a b/mesh%work"),
+            Path::new(r#"/data/$x "y" \z"#),
+            None,
+        )
+        .unwrap();
         let start = unit.lines().find(|line| line.starts_with("ExecStart="));
         let expected = r#"ExecStart="/a b/mesh%%work" --dir "/data/$$x \"y\" \\z" up"#;
         assert_eq!(start, Some(expected));

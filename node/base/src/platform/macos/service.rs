@@ -14,6 +14,12 @@ impl UserService {
     /// Returns the property list.
     pub fn definition(&self) -> io::Result<String> {
         let (name, program, folder) = (&self.name, xml(&self.program)?, xml(&self.folder)?);
+        let key = match &self.key {
+            Some((option, value)) => {
+                format!("<string>{option}</string><string>{}</string>", xml(value)?)
+            }
+            None => String::new(),
+        };
         Ok(format!(
             r#"<?xml version="1.0" encoding="UTF-8"?>
 <plist version="1.0">
@@ -23,7 +29,7 @@ impl UserService {
   <array>
     <string>{program}</string>
     <string>--dir</string><string>{folder}</string>
-    <string>up</string><string>--as-service</string>
+    <string>up</string><string>--as-service</string>{key}
   </array>
   <key>RunAtLoad</key><true/>
   <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>

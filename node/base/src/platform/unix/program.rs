@@ -71,6 +71,13 @@ pub fn editor_command(editor: &str, file: &Path) -> Command {
     shell
 }
 
+/// Returns the command that runs a line in the shell.
+pub fn shell_command(line: &str) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", line]);
+    shell
+}
+
 /// Quotes an argument for the user's shell, if necessary.
 pub fn shell_quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+".contains(letter);

@@ -54,11 +54,15 @@ pub fn editor_command(editor: &str, file: &Path) -> Command {
     } else {
         ""
     };
-    let mut shell = Command::new("cmd");
-    shell.raw_arg(format!(
-        r#"/d /s /c "{quote}{editor}{quote} "%MESHWORK_FILE%"""#
-    ));
+    let mut shell = shell_command(&format!(r#"{quote}{editor}{quote} "%MESHWORK_FILE%""#));
     shell.env("MESHWORK_FILE", file);
+    shell
+}
+
+/// Returns the command that runs a line in the shell.
+pub fn shell_command(line: &str) -> Command {
+    let mut shell = Command::new("cmd");
+    shell.raw_arg(format!(r#"/d /s /c "{line}""#));
     shell
 }
 

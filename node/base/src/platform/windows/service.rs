@@ -37,7 +37,11 @@ impl UserService {
     fn command(&self, verb: &str) -> io::Result<String> {
         let (program, folder) = (plain_text(&self.program)?, plain_text(&self.folder)?);
         let folder = super::shell_quoted(folder);
-        let command = format!(r#""{program}" --dir {folder} service {verb}"#);
+        let mut command = format!(r#""{program}" --dir {folder} service {verb}"#);
+        if let Some((option, value)) = &self.key {
+            let value = super::shell_quoted(&plain_text(value)?.replace('"', "\\\""));
+            command.push_str(&format!(" {option} {value}"));
+        }
         match command.encode_utf16().count() < COMMAND_LENGTH_MAX {
             true => Ok(command),
             false => Err(io::Error::other(
@@ -145,6 +149,11 @@ impl UserService {
             .arg("--dir")
             .arg(&self.folder)
             .args(["up", "--stop-at-eof"])
+            .args(
+                self.key
+                    .iter()
+                    .flat_map(|(option, value)| [option.as_ref(), value.as_os_str()]),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log().map_or(Stdio::null(), Stdio::from))

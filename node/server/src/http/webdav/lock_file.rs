@@ -1,10 +1,10 @@
 //! Stores the locks, because clients keep their files open while the node restarts.
 
-use std::path::Path;
 use std::time::Instant;
 
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::{blocking, write_atomically};
+use meshwork_base::platform::blocking;
+use meshwork_store::encryption::DataFiles;
 use tokio::sync::{Mutex, OnceCell};
 
 use super::locks::LockTable;
@@ -19,12 +19,12 @@ impl LockFile {
     /// Restores the locks of the last run, once.
     pub(super) async fn restore(
         &self,
-        folder: &Path,
+        folder: &DataFiles,
         locks: &Locked<LockTable>,
     ) -> &Mutex<LockTable> {
-        let path = folder.join(NAME);
+        let file = folder.file(NAME);
         let restore = || async {
-            let read = blocking(move || serde_json::from_slice(&std::fs::read(path).ok()?).ok());
+            let read = blocking(move || serde_json::from_slice(&file.read().ok()?).ok());
             let mut stored: LockTable = read.await.ok().flatten().unwrap_or_default();
             stored.resume(Instant::now());
             locks.lock().clone_from(&stored);
@@ -34,16 +34,15 @@ impl LockFile {
     }
 
     /// Stores the locks if they have changed. On a full disk they work until the next restart.
-    pub(super) async fn save(&self, folder: &Path, locks: &Locked<LockTable>) {
+    pub(super) async fn save(&self, folder: &DataFiles, locks: &Locked<LockTable>) {
         let mut stored = self.restore(folder, locks).await.lock().await;
         locks.lock().expire(Instant::now());
         if *stored == *locks.lock() {
             return;
         }
         stored.clone_from(&locks.lock());
-        let (path, text) = (folder.join(NAME), serde_json::to_vec(&*stored));
-        if let Ok(Err(error)) | Err(error) = blocking(move || write_atomically(&path, &text?)).await
-        {
+        let (file, text) = (folder.file(NAME), serde_json::to_vec(&*stored));
+        if let Ok(Err(error)) | Err(error) = blocking(move || file.write(&text?)).await {
             tracing::debug!(%error, "the locks of WebDAV clients were not stored");
         }
     }

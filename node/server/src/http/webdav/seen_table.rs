@@ -5,12 +5,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::path::Path;
+use std::fs;
+use std::io;
 
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::{blocking, write_atomically};
+use meshwork_store::encryption::{DataFile, DataFiles};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OnceCell};
 
@@ -168,8 +168,8 @@ impl SeenTable {
             .collect()
     }
 
-    fn read(path: &Path) -> Self {
-        let (mut table, text) = (Self::default(), fs::read(path));
+    fn read(file: &DataFile) -> Self {
+        let (mut table, text, path) = (Self::default(), file.read(), file.path());
         let marker = path.with_file_name(INCOMPLETE);
         table.is_incomplete = marker.exists() || text.is_err() && path.exists();
         if table.is_incomplete {
@@ -192,10 +192,10 @@ impl SeenTable {
 
 impl SeenFiles {
     /// Restores the records of the last run, once.
-    pub(super) async fn restore(&self, folder: &Path) -> &Mutex<Option<usize>> {
-        let path = folder.join(NAME);
+    pub(super) async fn restore(&self, folder: &DataFiles) -> &Mutex<Option<usize>> {
+        let file = folder.file(NAME);
         let restore = || async {
-            let stored = blocking(move || SeenTable::read(&path)).await;
+            let stored = blocking(move || SeenTable::read(&file)).await;
             *self.table.lock() = stored.unwrap_or_default();
             Mutex::new(None)
         };
@@ -205,7 +205,7 @@ impl SeenFiles {
     /// Stores the changed records. On a full disk they stay in memory, and a later change stores them.
     ///
     /// An error means that the disk has neither the records nor the marker of their loss.
-    pub(super) async fn save(&self, folder: Option<&Path>) -> io::Result<()> {
+    pub(super) async fn save(&self, folder: Option<&DataFiles>) -> io::Result<()> {
         let Some(folder) = folder else {
             self.table.lock().unsaved.clear();
             return Ok(());
@@ -227,7 +227,7 @@ impl SeenFiles {
                 kept => (kept, changes),
             }
         };
-        let (path, marker) = (folder.join(NAME), folder.join(INCOMPLETE));
+        let (file, marker) = (folder.file(NAME), folder.folder.join(INCOMPLETE));
         let write = move || -> io::Result<usize> {
             let mut text = Vec::new();
             for change in &changes {
@@ -235,12 +235,8 @@ impl SeenFiles {
                 text.push(b'\n');
             }
             match kept {
-                Some(_) => {
-                    let mut file = OpenOptions::new().append(true).open(&path)?;
-                    file.write_all(&text)?;
-                    file.sync_data()?;
-                }
-                None => write_atomically(&path, &text)?,
+                Some(_) => file.append(&text)?.sync_data()?,
+                None => file.write(&text)?,
             }
             Ok(kept.unwrap_or_default() + changes.len())
         };

@@ -20,13 +20,16 @@ struct Disk {
 impl Disk {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(ContentStore::new(folder.path()));
+        let store = Arc::new(
+            ContentStore::new(folder.path()).with_cipher(CIPHER.with_borrow(Clone::clone)),
+        );
         Self { folder, store }
     }
 
     /// Starts again, as after a crash: without the state in memory.
     fn restart(&mut self) {
-        self.store = Arc::new(ContentStore::new(self.folder.path()));
+        self.store =
+            Arc::new(ContentStore::new(self.folder.path()).with_cipher(self.store.cipher.clone()));
         self.store.clean_uploads();
         self.store.clean_parts();
     }
@@ -63,7 +66,10 @@ fn an_upload_is_found_by_its_hash_and_stored_once() {
     let groups = id.shape().groups();
     assert_eq!(stored.read(0..groups).unwrap(), bytes);
     let file = fs::metadata(disk.store.paths(id).whole).unwrap();
-    assert_eq!(file.len(), id.shape().file_bytes());
+    assert_eq!(
+        file.len(),
+        Piece::end(id.shape()).stored_at(disk.store.cipher.as_ref())
+    );
     let new = fs::read_dir(disk.folder.path().join("content/new"));
     assert_eq!(new.unwrap().count(), 0);
     let other = ContentId { bytes: 7, ..id };
@@ -292,4 +298,39 @@ fn a_full_disk_refuses_before_a_byte_is_written() {
         Err(StoreContent::Full { needed, free }) => assert_eq!((needed, free), (1_001, 1_000)),
         other => panic!("{other:?}"),
     }
+}
+
+thread_local! {
+    /// The cipher of the disks that a test creates.
+    static CIPHER: std::cell::RefCell<Option<Cipher>> = const { std::cell::RefCell::new(None) };
+}
+
+#[test]
+fn an_upload_with_several_flushes_has_all_its_pages() {
+    let (disk, bytes) = (Disk::new(), content(1_000_003).repeat(70));
+    let id = disk.upload(&bytes);
+    assert_eq!(id.root, *blake3::hash(&bytes).as_bytes());
+    disk.store
+        .find(id)
+        .unwrap()
+        .unwrap()
+        .verify(0..id.shape().groups())
+        .unwrap();
+}
+
+#[test]
+fn encrypted_contents_behave_like_plain_ones() {
+    CIPHER.set(Some(Cipher::new(&[7; 32])));
+    an_upload_is_found_by_its_hash_and_stored_once();
+    only_flushed_groups_survive_a_crash();
+    a_part_without_a_map_counts_as_empty_and_is_removed();
+    wrong_bytes_of_a_peer_are_refused_and_those_before_them_kept();
+    a_group_that_the_disk_has_damaged_is_fetched_again();
+    a_verification_finds_all_damage_and_reports_it();
+    the_same_upload_again_replaces_a_damaged_content();
+    an_interrupted_upload_continues_after_its_last_flushed_group();
+    a_file_of_the_user_is_copied_into_the_store_and_from_it();
+    a_content_is_copied_while_a_flush_renames_its_file();
+    an_upload_with_several_flushes_has_all_its_pages();
+    CIPHER.set(None);
 }

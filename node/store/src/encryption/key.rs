@@ -1,0 +1,258 @@
+//! The key of the user, and the data key that it wraps.
+
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use argon2::{Algorithm, Argon2, Params, Version};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use icu_normalizer::ComposingNormalizerBorrowed;
+use meshwork_base::admission::random;
+use meshwork_base::platform::write_atomically;
+use meshwork_base::text::decode_text;
+use meshwork_cipher::{Cipher, Place};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+use zeroize::Zeroizing;
+
+use super::EncryptionError;
+use crate::existing::if_exists;
+use crate::folder_format::KeyId;
+
+/// The secret that opens an encrypted data folder: 32 random bytes, a passphrase, or the recovery
+/// key.
+#[derive(Clone)]
+pub struct FolderKey {
+    bytes: Zeroizing<Vec<u8>>,
+    form: KeyForm,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyForm {
+    Random,
+    Passphrase,
+    Recovery,
+}
+
+/// The key that encrypts the data of a folder. Its text is the recovery key.
+pub(super) struct DataKey(Zeroizing<[u8; 32]>);
+
+/// The contents of `data.key`. A checksum follows them, which tells damage from a wrong key.
+#[derive(Serialize, Deserialize)]
+struct WrappedKey {
+    id: KeyId,
+    derivation: KeyDerivation,
+    encrypted: Vec<u8>,
+}
+
+/// The way from the user's key to the wrapping key. Other costs need a new variant.
+#[derive(Serialize, Deserialize)]
+enum KeyDerivation {
+    Direct,
+    /// 64 MiB, 3 passes and 4 lanes: the second choice in RFC 9106, section 4.
+    Argon2id {
+        salt: [u8; 16],
+    },
+}
+
+pub(super) const KEY_FILE: &str = "data.key";
+const RECOVERY_PREFIX: &str = "meshwork-recovery-";
+const WRAPPED: Place<'_> = Place {
+    kind: "data key",
+    name: b"",
+};
+
+impl FolderKey {
+    /// Reads a passphrase, a recovery key, or the contents of a key file.
+    ///
+    /// 32 binary bytes and 64 hexadecimal digits are a random key, and all other input is a
+    /// passphrase. The encoding of a text, its line ends and the white space around it do not count.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Self {
+        // Random bytes can begin like UTF-16.
+        let may_be_random = bytes.len() == 32 && str::from_utf8(bytes).is_err();
+        let text = decode_text(bytes.to_vec()).ok().map(Zeroizing::new);
+        let is_text = |text: &str| !may_be_random || text.is_ascii() || text.ends_with('\n');
+        let latin = Zeroizing::new(String::from_iter(bytes.iter().copied().map(char::from)));
+        let (bytes, form) = match text {
+            Some(text) if is_text(&text) => parse_text(text.trim()),
+            _ if may_be_random => (bytes.to_vec(), KeyForm::Random),
+            _ if latin
+                .chars()
+                .all(|it| it.is_ascii_whitespace() || !it.is_control()) =>
+            {
+                parse_text(latin.trim())
+            }
+            _ => (bytes.to_vec(), KeyForm::Passphrase),
+        };
+        Self {
+            bytes: bytes.into(),
+            form,
+        }
+    }
+
+    /// Checks whether this key can protect a folder.
+    pub(super) fn check_new(&self) -> Result<(), EncryptionError> {
+        match self.form == KeyForm::Recovery || self.bytes.len() < 8 {
+            true => Err(EncryptionError::WeakKey),
+            false => Ok(()),
+        }
+    }
+}
+
+impl From<[u8; 32]> for FolderKey {
+    fn from(bytes: [u8; 32]) -> Self {
+        Self {
+            bytes: bytes.to_vec().into(),
+            form: KeyForm::Random,
+        }
+    }
+}
+
+impl fmt::Debug for FolderKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FolderKey(..)")
+    }
+}
+
+fn parse_text(text: &str) -> (Vec<u8>, KeyForm) {
+    let hex = |digits: &str| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok();
+    if let Some(digits) = text.to_ascii_lowercase().strip_prefix(RECOVERY_PREFIX) {
+        let digits = digits.replace(|it: char| it == '-' || it.is_whitespace(), "");
+        return (hex(&digits).unwrap_or_default(), KeyForm::Recovery);
+    }
+    match hex(text).filter(|bytes| bytes.len() == 32) {
+        Some(bytes) => (bytes, KeyForm::Random),
+        None => {
+            let text = ComposingNormalizerBorrowed::new_nfc().normalize(text);
+            (text.replace("\r\n", "\n").into_bytes(), KeyForm::Passphrase)
+        }
+    }
+}
+
+impl DataKey {
+    pub(super) fn generate() -> io::Result<Self> {
+        random().map(Self).map_err(io::Error::other)
+    }
+
+    pub(super) fn id(&self) -> KeyId {
+        xxh3_64(&blake3::derive_key(
+            "meshwork 2026-12 id of a data key",
+            self.0.as_slice(),
+        ))
+    }
+
+    pub(super) fn cipher(&self) -> Cipher {
+        Cipher::new(&self.0)
+    }
+
+    pub(super) fn recovery_text(&self) -> String {
+        let groups: Vec<String> = self.0.chunks(4).map(|it| HEXLOWER.encode(it)).collect();
+        format!("{RECOVERY_PREFIX}{}", groups.join("-"))
+    }
+
+    /// Wraps this key with the user's key, and replaces `data.key` atomically.
+    pub(super) fn save(&self, folder: &Path, key: &FolderKey) -> io::Result<()> {
+        let derivation = match key.form == KeyForm::Random {
+            true => KeyDerivation::Direct,
+            false => KeyDerivation::Argon2id {
+                salt: *random().map_err(io::Error::other)?,
+            },
+        };
+        let encrypted = derivation.cipher(key)?.encrypt(WRAPPED, self.0.as_slice());
+        let wrapped = WrappedKey {
+            id: self.id(),
+            derivation,
+            encrypted,
+        };
+        let mut bytes = postcard::to_allocvec(&wrapped).map_err(io::Error::other)?;
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        write_atomically(&folder.join(KEY_FILE), &bytes)
+    }
+
+    /// Returns the data key with this id, if the user's key opens the folder.
+    pub(super) fn load(folder: &Path, id: KeyId, key: &FolderKey) -> Result<Self, EncryptionError> {
+        let bytes = match key.form == KeyForm::Recovery {
+            true => Some(key.bytes.clone()),
+            false => {
+                let wrapped = WrappedKey::read(folder, Some(id))?;
+                let cipher = wrapped
+                    .derivation
+                    .cipher(key)
+                    .map_err(EncryptionError::io(folder))?;
+                cipher
+                    .decrypt(WRAPPED, wrapped.encrypted)
+                    .map(Zeroizing::new)
+            }
+        };
+        let found = bytes.and_then(|it| Some(Self(Zeroizing::new(it.as_slice().try_into().ok()?))));
+        found
+            .filter(|it| it.id() == id)
+            .ok_or_else(|| EncryptionError::WrongKey {
+                folder: folder.into(),
+            })
+    }
+}
+
+/// Returns the id of the data key in a folder's `data.key`.
+pub(super) fn saved_key_id(folder: &Path) -> Option<KeyId> {
+    Some(WrappedKey::read(folder, None).ok()?.id)
+}
+
+impl WrappedKey {
+    fn read(folder: &Path, id: Option<KeyId>) -> Result<Self, EncryptionError> {
+        let file =
+            if_exists(fs::read(folder.join(KEY_FILE))).map_err(EncryptionError::io(folder))?;
+        file.unwrap_or_default()
+            .split_last_chunk()
+            .filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum)
+            .and_then(|(body, _)| postcard::from_bytes::<Self>(body).ok())
+            .filter(|wrapped| id.is_none_or(|id| wrapped.id == id))
+            .ok_or_else(|| EncryptionError::DamagedKey {
+                folder: folder.into(),
+            })
+    }
+}
+
+impl KeyDerivation {
+    fn cipher(&self, key: &FolderKey) -> io::Result<Cipher> {
+        let mut derived = Zeroizing::new([0; 32]);
+        match self {
+            Self::Direct => {
+                *derived = blake3::derive_key("meshwork 2026-12 wrapping key", &key.bytes)
+            }
+            Self::Argon2id { salt } => {
+                let costs = Params::new(64 << 10, 3, 4, None).map_err(io::Error::other)?;
+                Argon2::new(Algorithm::Argon2id, Version::V0x13, costs)
+                    .hash_password_into(&key.bytes, salt, derived.as_mut_slice())
+                    .map_err(io::Error::other)?;
+            }
+        }
+        Ok(Cipher::new(&derived))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_the_same_however_an_editor_saves_it() {
+        let bytes = |text: &[u8]| FolderKey::parse(text).bytes.to_vec();
+        let wide = "\u{feff}grüner Tee 12\r\n"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes);
+        for saved in [
+            wide.collect(),
+            b"gr\xfcner Tee 12\n".into(),
+            Vec::from("\u{feff}gru\u{308}ner Tee 12\n"),
+        ] {
+            assert_eq!(bytes(&saved), "grüner Tee 12".as_bytes());
+        }
+        assert_eq!(
+            bytes(format!("{}\n", "Ab".repeat(32)).as_bytes()),
+            [0xab; 32]
+        );
+        let binary = [&[0xff, 0xfe][..], &[0x80; 29], b"\n"].concat();
+        assert_eq!(bytes(&binary), binary);
+    }
+}

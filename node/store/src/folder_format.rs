@@ -1,0 +1,64 @@
+//! The file `format`, which says whether a data folder is encrypted, and with which data key.
+//!
+//! Releases without encryption refuse every text but that of a plain folder.
+
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use meshwork_base::platform::write_atomically;
+
+use super::existing::if_exists;
+
+/// The state of a data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FolderFormat {
+    Plain,
+    /// The encrypted copy of the store is complete. Other files are in either form.
+    Encrypting(KeyId),
+    Encrypted(KeyId),
+    /// The plain copy of the store is complete. Other files are in either form.
+    Decrypting(KeyId),
+}
+
+/// A hash of a data key.
+pub(crate) type KeyId = u64;
+
+pub(crate) const FORMAT_FILE: &str = "format";
+
+impl FolderFormat {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(bytes).ok()?;
+        let id = KeyId::from_str_radix(text.split_whitespace().next_back()?, 16).ok()?;
+        let known = [
+            Self::Plain,
+            Self::Encrypting(id),
+            Self::Encrypted(id),
+            Self::Decrypting(id),
+        ];
+        known.into_iter().find(|format| format.to_string() == text)
+    }
+
+    /// Returns `None` if the file is absent, or has an unknown text.
+    pub(crate) fn read(folder: &Path) -> io::Result<Option<Self>> {
+        Ok(if_exists(fs::read(folder.join(FORMAT_FILE)))?.and_then(|bytes| Self::parse(&bytes)))
+    }
+
+    pub(crate) fn write(self, folder: &Path) -> io::Result<()> {
+        write_atomically(&folder.join(FORMAT_FILE), self.to_string().as_bytes())
+    }
+}
+
+impl fmt::Display for FolderFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Plain => writeln!(f, "meshwork data 1"),
+            Self::Encrypting(id) => {
+                writeln!(f, "meshwork data 1, being encrypted with key {id:016x}")
+            }
+            Self::Encrypted(id) => writeln!(f, "meshwork data 1, encrypted with key {id:016x}"),
+            Self::Decrypting(id) => {
+                writeln!(f, "meshwork data 1, being decrypted with key {id:016x}")
+            }
+        }
+    }
+}
