@@ -11,6 +11,7 @@ use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
 use crate::config::Config;
+use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
 use crate::history::keeping::History;
 use crate::identity::Identity;
@@ -347,6 +348,9 @@ impl LocalNode {
         if is_replica && is_kept && !is_own(key.namespace()) {
             self.history.keep_superseded(key, delta, io, storage);
         }
+        let is_claim = written.is_none() && policies.may_claim(&io.me, key);
+        let claim = is_claim
+            .then(|| Some(decided_value(&storage.entry(&key.position(), io)?.object)?.to_vec()));
         let applied = storage.merge(key, delta, written, io);
         let applied = applied.map_err(|error| io.store_broke(error))?;
         if applied.changed() {
@@ -357,8 +361,29 @@ impl LocalNode {
                 let (key, object) = (key.clone(), delta.encode());
                 self.forward(Item { key, object });
             }
+            if let Some(before) = claim {
+                self.check_claim(key, before);
+            }
         }
         Ok(applied)
+    }
+
+    /// Checks a claim after a peer's change. `before` is its earlier decided value.
+    fn check_claim(&mut self, key: &Key, before: Option<Vec<u8>>) {
+        let position = key.position();
+        let Some(entry) = self.storage.entry(&position, &self.io) else {
+            return;
+        };
+        let is_sound = match decided_count(&entry.object) {
+            None => false,
+            Some(0) => before.is_none(),
+            Some(1) => true,
+            // If each replica merged the duplicates, their writes would be duplicates again.
+            Some(_) => self.holdings.replicas(&position).first() != Some(&self.io.me),
+        };
+        if !is_sound {
+            self.io.add_task(Task::RestoreClaim(key.clone(), before));
+        }
     }
 
     /// Queues a change that a peer has sent for the other replicas of its key.

@@ -214,7 +214,8 @@ pub(crate) type Slot = (Vec<u8>, Option<Vec<u8>>);
 
 /// Reads a page of records like [`Store::scan`]. A damaged record has no value, instead of ending
 /// the whole page with an error.
-pub(crate) fn scan_slots(
+#[doc(hidden)]
+pub fn scan_slots(
     store: &dyn Store,
     space: Space,
     prefix: &[u8],

@@ -14,6 +14,7 @@
 
 mod access;
 mod admin;
+pub mod claims;
 pub mod config;
 mod driver;
 pub mod encryption;

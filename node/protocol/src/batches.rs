@@ -1,4 +1,4 @@
-//! Assigns numbers to the batches of replication and of the strong group, which share one store.
+//! Assigns numbers to the batches of replication, the strong group and claims, which share one store.
 
 use std::collections::VecDeque;
 
@@ -9,6 +9,7 @@ use meshwork_strong::Stored;
 pub(super) enum Whose {
     Replication(u64),
     Strong(Stored),
+    Claims,
 }
 
 /// The batches that were lost in a failure of the store.
@@ -18,6 +19,7 @@ pub(super) struct Failed {
     pub(super) replication: Option<u64>,
     /// Whether any batch of the strong group was lost.
     pub(super) strong: bool,
+    pub(super) claims: bool,
 }
 
 /// Batches that the store has received and not yet reported as durable, in the order of submission.
@@ -47,6 +49,7 @@ impl SharedBatches {
             match whose {
                 Whose::Replication(id) => failed.replication = Some(id),
                 Whose::Strong(_) => failed.strong = true,
+                Whose::Claims => failed.claims = true,
             }
         }
         failed
@@ -68,6 +71,7 @@ mod tests {
         let failed = Failed {
             replication: Some(8),
             strong: true,
+            claims: false,
         };
         assert_eq!(batches.failed(second), failed);
         assert_eq!(batches.failed(second), Failed::default(), "once");

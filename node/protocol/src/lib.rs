@@ -5,6 +5,7 @@
 mod availability;
 mod batches;
 mod battery;
+mod claims;
 mod class;
 mod clock;
 mod config;
@@ -32,6 +33,7 @@ mod views;
 
 pub use availability::{Availability, MemberShare, ReplicaProblem};
 pub use battery::{Battery, NetworkCost};
+pub use claims::EPOCH_NAMESPACE;
 pub use class::Class;
 pub use clock::Clock;
 pub use config::{NodeConfig, roles};

@@ -378,11 +378,15 @@ impl Node {
     fn begin_link(&mut self, now: Time, peer: NodeId, terms: Terms) {
         self.replication.handle_connected(now, peer, terms);
         self.strong.handle_connected(now, peer, terms);
+        if terms.speaks(Terms::V4) {
+            self.claims.handle_connected(peer);
+        }
     }
 
     fn end_link(&mut self, now: Time, peer: NodeId) {
         self.replication.handle_disconnected(now, peer);
         self.strong.handle_disconnected(now, peer);
+        self.claims.handle_disconnected(peer);
     }
 
     /// Starts anti-entropy over the distant links of a node whose disk accepts writes again, as after

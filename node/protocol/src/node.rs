@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use meshwork_claims::{self as claims, ClaimDone, ClaimError, Claims, RejectClaims};
 use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_dht::Placement;
 use meshwork_membership::{Event, InvalidMeta, Membership, Meta, NodeId, Remembered, Spared, Time};
 use meshwork_strong::{
-    self as strong, Ability, RejectStrong, SessionId, Strong, StrongDone, StrongError,
+    self as strong, Ability, RejectStrong, RosterStamp, SessionId, Strong, StrongDone, StrongError,
     StrongOutput, StrongSetup,
 };
 use meshwork_sync::{
@@ -15,6 +16,7 @@ use meshwork_sync::{
 };
 
 use super::batches::{SharedBatches, Whose};
+use super::claims::EPOCH_REQUEST;
 use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
@@ -37,7 +39,10 @@ pub struct Node {
     pub(super) membership: Membership,
     pub(super) replication: Replication,
     pub(super) strong: Strong,
-    batches: SharedBatches,
+    pub(super) claims: Claims,
+    /// The state of the strong group that `claims` knows.
+    pub(super) roster: Option<RosterStamp>,
+    pub(super) batches: SharedBatches,
     pub(super) links: Links,
     /// Members to which this node introduces itself when they first connect. They come from a
     /// ticket, a command line or an earlier run.
@@ -168,6 +173,13 @@ pub enum Output {
     Spare(Spared),
     /// The members have changed. This is for logs and metrics.
     Member(Event),
+    /// A request about claims has finished.
+    Claim {
+        /// The request.
+        id: RequestId,
+        /// The result.
+        result: Result<ClaimDone, ClaimError>,
+    },
 }
 
 /// A frame was refused because of a fault of the peer.
@@ -185,6 +197,9 @@ pub enum RejectFrame {
     /// The strong group refused it.
     #[error(transparent)]
     Strong(#[from] RejectStrong),
+    /// The core of claims refused it.
+    #[error(transparent)]
+    Claims(#[from] RejectClaims),
 }
 
 /// A node cannot start from its initial state.
@@ -255,13 +270,14 @@ impl Node {
         }
         members.restore(now, remembered);
         let lineages = Lineages::restore(&*store, setup.mesh_key)?;
-        let strong = Strong::open(strong, Arc::clone(&store), now);
 
         let mut node = Self {
             me: setup.id,
             membership: members,
             replication,
-            strong,
+            strong: Strong::open(strong, Arc::clone(&store), now),
+            claims: Claims::open(&identity, Arc::clone(&store), setup.random_seed, now),
+            roster: None,
             batches: SharedBatches::default(),
             links: Links::new(config.links, now),
             seeds,
@@ -327,6 +343,10 @@ impl Node {
                 .membership
                 .handle_message(now, from, frame)
                 .map_err(RejectFrame::from),
+            Class::Data | Class::Bulk if claims::is_frame(frame) => self
+                .claims
+                .handle_frame(now, from, frame, self.replication.policies())
+                .map_err(RejectFrame::from),
             Class::Data | Class::Bulk if strong::is_frame(frame) => {
                 self.strong.set_wall(now, wall_ms);
                 let taken = match self.replication.policies().grants_of(&from) {
@@ -349,6 +369,7 @@ impl Node {
     pub fn handle_stored(&mut self, now: Time, id: u64) {
         match self.batches.stored(id) {
             Some(Whose::Replication(id)) => self.replication.handle_stored(id),
+            Some(Whose::Claims) => self.claims.handle_stored(now, Ok(())),
             Some(Whose::Strong(stored)) => {
                 self.strong.handle_stored(now, stored);
                 self.after(now);
@@ -362,6 +383,9 @@ impl Node {
     /// All batches that were submitted after it are lost as well.
     pub fn handle_store_failed(&mut self, now: Time, id: u64, failure: StoreFailure) {
         let failed = self.batches.failed(id);
+        if failed.claims {
+            self.claims.handle_stored(now, Err(&failure));
+        }
         if failed.strong {
             self.strong.handle_store_failed(now, &failure);
         }
@@ -383,6 +407,7 @@ impl Node {
         if self.strong.poll_timeout().is_some_and(|at| at <= now) {
             self.strong.handle_timeout(now);
         }
+        self.claims.handle_timeout(now);
         self.take_place(now);
         self.say_steady(now);
         self.say_disk(now);
@@ -400,6 +425,7 @@ impl Node {
             self.membership.poll_timeout(),
             self.replication.poll_timeout(),
             self.strong.poll_timeout(),
+            self.claims.poll_timeout(),
             self.links.poll_timeout(),
         ];
         times.into_iter().flatten().min()
@@ -411,7 +437,9 @@ impl Node {
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             let output = self.outputs.pop_front().or_else(|| self.poll_strong());
-            let output = output.or_else(|| self.poll_replication())?;
+            let output = output
+                .or_else(|| self.poll_claims())
+                .or_else(|| self.poll_replication())?;
             let Output::Send { to, class, frame } = output else {
                 return Some(output);
             };
@@ -493,6 +521,7 @@ impl Node {
             && (outbox.entries, outbox.partitions) == (0, 0)
             && self.replication.objects_len() == 0
             && self.strong.is_handed_over()
+            && !self.claims.is_acceptor()
     }
 
     /// Tells all members that this node leaves.
@@ -569,7 +598,7 @@ impl Node {
     }
 
     /// Returns the next output of the strong group that concerns the driver.
-    fn poll_strong(&mut self) -> Option<Output> {
+    pub(super) fn poll_strong(&mut self) -> Option<Output> {
         loop {
             let output = match self.strong.poll_output()? {
                 StrongOutput::Namespaces(namespaces) => {
@@ -585,6 +614,10 @@ impl Node {
                     id: self.batches.hand_over(Whose::Strong(stored)),
                     batch,
                 },
+                StrongOutput::Done(EPOCH_REQUEST, result) => {
+                    self.handle_epoch_record(result);
+                    continue;
+                }
                 StrongOutput::Done(id, result) => Output::Strong { id, result },
                 StrongOutput::Lost(session) => Output::SessionLost(session),
             };

@@ -49,6 +49,11 @@ impl Node {
                 let result = Err(StrongError::NotAllowed { may });
                 self.outputs.push_back(Output::Strong { id, result });
             }
+            _ if super::claims::changes_epoch(&request) => {
+                let namespace = super::claims::EPOCH_NAMESPACE.into();
+                let result = Err(meshwork_strong::Refusal::Reserved { namespace }.into());
+                self.outputs.push_back(Output::Strong { id, result });
+            }
             Some(_) | None => self.strong.request(now, id, request, timeout),
         }
         self.after(now);

@@ -876,6 +876,14 @@ export class Meshwork extends Store<ClientState> {
      */
     watch(prefix: string, listener: (event: WatchEvent) => void, options?: WatchOptions): Watch;
     /**
+     * Claims a key, whose first value wins for good. A claim needs a connection, and is never queued.
+     * After an error, repeat it with the same value.
+     */
+    claim(key: Input, value: Input, { timeoutMs, ...options }?: Omit<ReadOptions, "level">): Promise<{
+        won: boolean;
+        value: Data;
+    }>;
+    /**
      * Sends a message to the clients that listen now. The message is neither stored nor repeated.
      */
     publish(topic: Input, message: Input): Promise<void>;

@@ -249,7 +249,9 @@ impl From<WriteError> for DoorFailure {
             WriteError::Strong { .. } => Self::conflict(STRONG_NAMESPACE, error),
             WriteError::Lasting { .. } => Self::conflict("never_expires", error),
             WriteError::Reserved { .. } => Self::conflict("reserved", error),
-            WriteError::WrittenOnce => Self::conflict("written_once", error),
+            WriteError::WrittenOnce | WriteError::Claims { .. } => {
+                Self::conflict("written_once", error)
+            }
             WriteError::NotAllowed { .. } => Self::not_allowed(error),
             WriteError::Busy => Self::busy(error),
             WriteError::OutboxFull { .. } => Self::full("outbox_full", error),
@@ -393,7 +395,9 @@ impl From<Refusal> for DoorFailure {
             Refusal::NotBlank => Self::conflict("not_blank", refusal),
             Refusal::Restoring { .. } => Self::conflict("restoring", refusal),
             Refusal::BadBackup(_) => Self::bad("bad_backup", refusal),
-            Refusal::Reserved { .. } => Self::conflict("reserved", refusal),
+            Refusal::Reserved { .. } | Refusal::Claims { .. } => {
+                Self::conflict("reserved", refusal)
+            }
             Refusal::Ordinary { .. } => Self::missing("no_namespace", refusal),
             Refusal::Deadlock { .. } => Self::conflict("deadlock", refusal),
             Refusal::Forgotten { .. }

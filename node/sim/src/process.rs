@@ -309,6 +309,7 @@ impl Inner {
             // The dispatcher takes the answers. Simulated nodes store no records of a driver, and
             // exchange no certificates.
             Output::Replication(_)
+            | Output::Claim { .. }
             | Output::Strong { .. }
             | Output::SessionLost(_)
             | Output::Unadmitted(_) => {}

@@ -37,7 +37,7 @@ impl Inner {
         known.max_by_key(|voters| voters.index)
     }
 
-    fn has_disk_of(&self, voter: VoterId) -> bool {
+    pub(crate) fn has_disk_of(&self, voter: VoterId) -> bool {
         let mut stay = self.machines.iter().filter(|machine| !machine.retired);
         stay.any(|machine| voter_id(machine) == voter)
     }

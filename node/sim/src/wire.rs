@@ -89,6 +89,7 @@ pub(super) fn unreadable(carried: &Carried, terms: Terms) -> Option<String> {
                 || meshwork_membership::Message::decode(frame)
                     .is_ok_and(|message| message.encode() == frame)
         }
+        Class::Data | Class::Bulk if meshwork_claims::is_frame(frame) => terms.speaks(Terms::V4),
         Class::Data | Class::Bulk if strong::is_frame(frame) => {
             strong::known_since(frame).is_some_and(|version| terms.speaks(version))
         }

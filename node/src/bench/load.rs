@@ -28,6 +28,13 @@ pub(super) trait Keys: Send + Sync {
         self.put(client, name).await
     }
 
+    /// Writes a key if it does not exist, and checks that this has succeeded.
+    async fn claim(&self, _client: usize, _name: &str) -> Result<(), BenchFailed> {
+        Err(BenchFailed(
+            "claims are not measured for this product".into(),
+        ))
+    }
+
     /// Reads a key, and checks that it has [`VALUE`]. By default, the read sees every write that was
     /// answered before.
     async fn get(&self, client: usize, name: &str) -> Result<(), BenchFailed>;
@@ -237,7 +244,7 @@ pub(super) fn middle(numbers: impl Iterator<Item = f64>) -> f64 {
     numbers.get(numbers.len() / 2).copied().unwrap_or_default()
 }
 
-fn as_f64(count: usize) -> f64 {
+pub(super) fn as_f64(count: usize) -> f64 {
     u32::try_from(count).map_or(f64::MAX, f64::from)
 }
 

@@ -5,6 +5,7 @@
 //! The result shows medians.
 
 mod args;
+mod claims;
 mod compare;
 mod fleet;
 mod http2;
@@ -42,6 +43,8 @@ pub(crate) enum BenchCommand {
     Mesh(MeshArgs),
     /// Strong keys: speed of durable writes and linearizable reads, and time to replace a lost leader
     Strong(StrongArgs),
+    /// Measure claims, beside create-if-absent of etcd
+    Claims(claims::ClaimsArgs),
     /// The store: whether memory, journals and latency stay level under minutes of writes
     Store(SoakArgs),
     /// Leaves: the cost of each, the time until a change reaches all, and the loss of a member
@@ -62,6 +65,7 @@ pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
             let (against, failovers) = (against.as_slice(), args.failovers);
             compare(KeyKind::Strong, against, &args.load, failovers)
         }
+        BenchCommand::Claims(args) => claims::run(args),
         BenchCommand::Fleet(args) => fleet::run(args),
         BenchCommand::Store(args) => soak::run(args),
     }

@@ -67,6 +67,7 @@ pub(super) struct HandleKeys {
 }
 
 const NAMESPACE: &str = "bench";
+const CLAIMS: &str = "claims";
 const NODES: usize = 3;
 
 impl KeyKind {
@@ -145,6 +146,15 @@ impl NodeGroup {
         let this = Self { kind, nodes };
         this.wait(stage)?;
         Ok(this)
+    }
+
+    /// Creates the namespace for claims, at each node so that none has to wait for gossip.
+    pub(super) fn create_claims(&self) -> Result<(), Failure> {
+        self.nodes.iter().try_for_each(|node| {
+            node.door()?
+                .post::<Done>("claims", &json!({ "name": CLAIMS }))
+                .map(drop)
+        })
     }
 
     fn is_ready(&self) -> bool {
@@ -240,6 +250,21 @@ impl DoorKeys {
 
 #[async_trait]
 impl Keys for DoorKeys {
+    async fn claim(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        let answer = self
+            .ask(
+                client,
+                Method::PUT,
+                format!("/v1/claims/{CLAIMS}/{name}"),
+                VALUE,
+            )
+            .await?;
+        answer
+            .starts_with(br#"{"won":true"#)
+            .then_some(())
+            .ok_or_else(|| BenchFailed(format!("{name} was not won")))
+    }
+
     async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
         let put = self.ask(client, Method::PUT, self.kind.path(name), VALUE);
         put.await.map(drop)

@@ -38,6 +38,10 @@ pub(super) enum BackupWriter {
 pub(super) struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
 
 impl RecipientArgs {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.encrypt_to.is_empty()
+    }
+
     /// Creates the file of a backup, and warns if its name promises an encryption that is not requested.
     pub(super) fn create(&self, path: &Path, overwrite: Overwrite) -> Result<OutputFile, Failure> {
         if self.encrypt_to.is_empty() && path.extension().is_some_and(|it| it == "age") {

@@ -10,6 +10,7 @@ mod age_file;
 pub(crate) mod api_path;
 pub(crate) mod backup;
 pub(crate) mod child;
+pub(crate) mod claim;
 pub(crate) mod client;
 pub(crate) mod collections;
 mod collector_choice;

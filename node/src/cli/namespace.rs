@@ -18,7 +18,7 @@ use super::api_path::percent;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::missing::check_namespace;
-use super::{output, span, until};
+use super::{claim, output, span, until};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -35,10 +35,10 @@ Examples:
   meshwork namespace set logs --together         let some machines store all of it
   meshwork namespace show logs")]
 pub(crate) enum NamespaceCommand {
-    /// Create a strong namespace
+    /// Create a strong namespace, or one for claims
     #[command(visible_aliases = ["add", "make"])]
     Create(CreateArgs),
-    /// List the strong namespaces
+    /// List the strong namespaces, or those for claims
     #[command(visible_alias = "ls")]
     List(NamespaceListArgs),
     /// Set a namespace's key lifetime, history and replication
@@ -61,6 +61,9 @@ pub(crate) struct CreateArgs {
     /// Make it strong: a majority of the voters agrees on each write
     #[arg(long)]
     strong: bool,
+    /// Reserve it for `meshwork claim`: the first value of each key wins for good
+    #[arg(long, conflicts_with = "strong")]
+    claims: bool,
     /// Print whether it was created or existed before, as JSON
     #[arg(long)]
     json: bool,
@@ -71,6 +74,9 @@ pub(crate) struct NamespaceListArgs {
     /// Also list ordinary namespaces that are stored on additional machines
     #[arg(long, conflicts_with = "json")]
     all: bool,
+    /// List the namespaces for claims instead
+    #[arg(long, conflicts_with = "all")]
+    claims: bool,
     /// Print the names as JSON
     #[arg(long)]
     json: bool,
@@ -186,29 +192,36 @@ pub(crate) fn run(folder: &Path, command: &NamespaceCommand) -> Result<(), Failu
 }
 
 fn create(folder: &Path, args: &CreateArgs) -> Result<(), Failure> {
-    if !args.strong {
+    if !args.strong && !args.claims {
         let message = "an ordinary namespace needs no command: it exists from its first write";
         return Err(Failure::new(Exit::Usage, message).hint(format!(
             "to create a strong namespace: `meshwork namespace create {} --strong`",
             args.name
         )));
     }
+    let (path, kind) = if args.claims {
+        ("claims", "claim")
+    } else {
+        ("strong/namespaces", "strong")
+    };
     let body = json!({"name": args.name});
-    let answer: WithJson<NamespaceCreated> =
-        NodeClient::open(folder)?.post("strong/namespaces", &body)?;
+    let answer: WithJson<NamespaceCreated> = NodeClient::open(folder)?.post(path, &body)?;
     if args.json {
         return output::json(&answer);
     }
     let name = output::one_line(&args.name);
     match answer.created {
-        true => output::line(format_args!("Created the strong namespace {name}.")),
-        false => output::line(format_args!("The strong namespace {name} exists already.")),
+        true => output::line(format_args!("Created the {kind} namespace {name}.")),
+        false => output::line(format_args!("The {kind} namespace {name} exists already.")),
     }
 }
 
 fn list(folder: &Path, args: &NamespaceListArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
-    let StrongStatus { namespaces, .. } = door.get("strong/status")?;
+    let namespaces = match args.claims {
+        true => claim::report(&door)?.namespaces,
+        false => door.get::<StrongStatus>("strong/status")?.namespaces,
+    };
     if args.json {
         return output::json(&namespaces);
     }
@@ -289,6 +302,9 @@ fn show(folder: &Path, args: &NamespaceShowArgs) -> Result<(), Failure> {
     }
     if known.strong {
         return output::line("a strong namespace: a majority of the voters agrees on each write");
+    }
+    if claim::report(&door)?.namespaces.contains(&args.name) {
+        output::line("a namespace for claims: the first value of each key wins for good")?;
     }
     // A namespace can have settings before its first key, so they are shown in any case.
     if let Err(missing) = check_namespace(&door, &args.name) {

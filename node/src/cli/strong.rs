@@ -159,6 +159,7 @@ fn status(folder: &Path, args: &StrongStatusArgs) -> Result<(), Failure> {
     for line in summary(&status.strong, &status.members) {
         output::line(line)?;
     }
+    super::claim::print_acceptors(&super::claim::report(&door)?, &status.members)?;
     if status.strong.members.is_empty() {
         return Ok(());
     }

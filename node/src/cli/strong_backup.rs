@@ -67,6 +67,9 @@ pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
     written
         .map_err(|error| unwritable(&name, &error))?
         .finish()?;
+    if !super::claim::report(&door)?.namespaces.is_empty() {
+        output::note("# this file has no claims: save them with `meshwork backup FILE`");
+    }
     let revision = backup.revision.0;
     let said = match args.json {
         true => shown(&backup, revision).to_string(),

@@ -11,11 +11,11 @@ use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
-use super::confirm;
 use super::exit::Failure;
 use super::output;
 use super::status;
 use super::strong::name;
+use super::{claim, confirm};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -34,6 +34,9 @@ returns, it joins as a new one; its old state is kept in its data folder and not
 Example, on a remaining voter:
   meshwork strong recover")]
 pub(crate) struct RecoverArgs {
+    /// Recover only claims, if the group works and `meshwork strong status` shows that they wait
+    #[arg(long)]
+    claims: bool,
     /// Recover without asking for confirmation; needed in scripts
     #[arg(long, short)]
     yes: bool,
@@ -46,6 +49,7 @@ impl RecoverArgs {
     /// The arguments for a recovery that the operator has already confirmed.
     pub(super) const fn confirmed() -> Self {
         Self {
+            claims: false,
             yes: true,
             json: false,
         }
@@ -57,12 +61,34 @@ pub(super) fn has_copy(door: &NodeClient) -> bool {
     look(door).is_ok()
 }
 
+const LOST_CLAIMS: &str = "A claim that only unreachable machines have stored can be won again. Delete their folders before they start again.";
+
+fn recover_claims(door: &NodeClient, args: &RecoverArgs) -> Result<(), Failure> {
+    if !args.yes {
+        confirm::ask(format_args!("{LOST_CLAIMS} Continue without them?"))?;
+    }
+    let report = door.post(
+        ApiPath::from("strong/recover-claims").within(Duration::from_mins(1)),
+        &json!({}),
+    )?;
+    match args.json {
+        true => output::json(&report),
+        false => claim::print_acceptors(&report, &status::members(door)),
+    }
+}
+
 pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
+    if args.claims {
+        return recover_claims(&door, args);
+    }
     let CopyAnswer { copy } = look(&door)?;
     if !args.json {
         for line in losses(&copy, &status::members(&door)) {
             output::line(line)?;
+        }
+        if !claim::report(&door)?.namespaces.is_empty() {
+            output::line(LOST_CLAIMS)?;
         }
     }
     if !args.yes {

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
-    backup, collections, completions, connect, doctor, document, elect, files, history, keep,
-    keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open, query,
-    queue, receipts, saga, schedule, service, setup, sim, status, store, strong, synced_folder,
-    token, txn, undelete, up, values, view, watch,
+    backup, claim, collections, completions, connect, doctor, document, elect, files, history,
+    keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open,
+    query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
+    synced_folder, token, txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -108,8 +108,10 @@ pub(crate) enum Command {
     Backup(backup::BackupKeysArgs),
     /// Restore a backup: everything, a namespace, or one key
     Restore(backup::RestoreKeysArgs),
-    /// Create strong namespaces; set lifetime and replication
+    /// Create strong and claim namespaces; set lifetime and replication
     Namespace(Sub<namespace::NamespaceCommand>),
+    /// Claim a key: the first value wins for good
+    Claim(claim::ClaimArgs),
     /// Write a strong key if it has an expected value
     Cas(txn::CasArgs),
     /// Read and change several strong keys in one transaction

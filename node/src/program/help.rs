@@ -15,7 +15,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Strong keys and locks (agreed on by a majority of the voters)",
-        "strong cas txn lock elect",
+        "strong claim cas txn lock elect",
     ),
     ("Jobs", "queue schedule saga"),
     ("Tools", "demo store completions laws sim bench"),

@@ -14,10 +14,10 @@ use clap::{CommandFactory, FromArgMatches};
 use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
-    backup, collections, completions, connect, doctor, document, elect, files, folder, history,
-    keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open,
-    output, query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
-    synced_folder, token, txn, undelete, up, values, view, watch,
+    backup, claim, collections, completions, connect, doctor, document, elect, files, folder,
+    history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
+    open, output, query, queue, receipts, saga, schedule, service, setup, sim, status, store,
+    strong, synced_folder, token, txn, undelete, up, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -94,6 +94,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Restore(args) => backup::restore(&folder, args),
         Command::Watch(args) => watch::run(&folder, args),
         Command::Namespace(args) => namespace::run(&folder, &args.command),
+        Command::Claim(args) => claim::run(&folder, args),
         Command::Cas(args) => txn::cas(&folder, args),
         Command::Txn(args) => txn::run(&folder, args),
         // These commands choose their exit codes themselves.

@@ -13,6 +13,7 @@ mod backup;
 mod bench;
 mod bridge;
 mod browsers;
+mod claims;
 mod demo;
 mod encryption;
 mod expiry;

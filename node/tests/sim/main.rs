@@ -9,6 +9,7 @@
 
 mod asleep;
 mod battery;
+mod claims;
 mod files;
 mod keeping;
 mod leaves;

@@ -53,7 +53,11 @@ const FOUND_BY: [(Bug, u64); 35] = [
 
 /// Bugs that take hundreds of seeds. The tests of the engine, or those of one fault here and in
 /// [`files`](crate::files), prove that they are detected.
-const TOO_RARE: [Bug; 9] = [
+const TOO_RARE: [Bug; 12] = [
+    // The model of `meshwork-claims` finds these three.
+    Bug::PromiseNotFlushed,
+    Bug::VoteIgnored,
+    Bug::CarryOverSkipped,
     Bug::GapCovered,
     Bug::OldCopyBelieved,
     Bug::DisplacedCounts,

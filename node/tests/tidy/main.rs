@@ -30,13 +30,14 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 18] = [
+const LAYERS: [(&str, u8); 19] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
     ("dht", 1),
     ("sync", 2),
     ("sync/strong", 3),
+    ("sync/claims", 3),
     ("sync/leaf", 3),
     ("node/cipher", 3),
     ("node/leaf", 4),

@@ -15,6 +15,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::pending::PendingWrite;
 use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
+use crate::decided::decision;
 use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::io::answers::not_stored;
@@ -28,7 +29,7 @@ use crate::output::Output;
 use crate::policy::namespaces::is_kept_by_nodes;
 use crate::policy::tokens::Right;
 use crate::request::lifetime::Expires;
-use crate::request::work::Work;
+use crate::request::work::{Work, WorkFunction};
 use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError, Written};
 use crate::store::ReadStore;
 
@@ -85,6 +86,10 @@ impl Coordinator {
         if node.policies.is_strong(namespace) {
             let namespace = namespace.to_owned();
             return Err(WriteError::Strong { namespace });
+        }
+        if node.policies.has_claims(namespace) && !write.work.is_decision() {
+            let namespace = namespace.to_owned();
+            return Err(WriteError::Claims { namespace });
         }
         let allowed = node
             .policies
@@ -237,7 +242,7 @@ impl Coordinator {
         let first = Stamp {
             dot: node.storage.free_dot(),
             claim_after: written.map(|written| node.storage.claim_after(written)),
-            hlc: node.io.next_stamp(),
+            hlc: work.stamp(node.io.next_stamp()),
         };
         let expires_ms = deadline_ms(change, node)?;
         let mut draft = Draft::new(&object, first, &self.merges);
@@ -263,7 +268,7 @@ impl Coordinator {
         if draft.operations() == 0 {
             return Ok((Dot::new(dot.replica, 0), None));
         }
-        if changes_entry(key, &object, &draft) {
+        if changes_entry(key, &object, &draft) && !work.is_decision() {
             return Err(WriteError::WrittenOnce);
         }
         let (brought, delta) = (draft.bytes(), draft.into_delta());
@@ -436,21 +441,49 @@ impl Coordinator {
 
     /// Deletes an expired key like any client would.
     pub(crate) fn delete(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
+        node.io.counts.expired +=
+            u64::from(self.write_unasked(key, Op::Delete.into(), node, cache));
+    }
+
+    /// Leaves a claim with its decided value alone, which is `before` if a peer has removed it.
+    pub(crate) fn restore_claim(
+        &mut self,
+        key: Key,
+        before: Option<Vec<u8>>,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) {
+        let Some(entry) = node.storage.entry(&key.position(), &node.io) else {
+            return;
+        };
+        let (decided_at, value) = decision(&entry.object).unzip();
+        let value = value.map(<[u8]>::to_vec).or(before);
+        let work = value.map_or(Op::Delete.into(), |value| {
+            let mut again = WorkFunction::decision(value);
+            again.decided_at = decided_at;
+            again.into()
+        });
+        self.write_unasked(key, work, node, cache);
+    }
+
+    /// Makes a change for which no client waits. Returns whether it succeeded.
+    fn write_unasked(
+        &mut self,
+        key: Key,
+        work: Work,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) -> bool {
         let change = KeyChange {
             key,
-            work: Op::Delete.into(),
+            work,
             expires: Expires::Never,
             level: Level::Local,
             timeout: Duration::ZERO,
         };
         node.io.assume_clock();
-        if self
-            .apply(&change, CopyQuality::Current, node, cache)
-            .is_ok()
-        {
-            node.io.counts.expired += 1;
-            node.delivery.wake();
-        }
+        let applied = self.apply(&change, CopyQuality::Current, node, cache);
+        applied.inspect(|_| node.delivery.wake()).is_ok()
     }
 
     /// Answers all requests that wait for batches which may never become durable.

@@ -18,6 +18,8 @@ pub(crate) enum Task {
     Damaged(Vec<u8>),
     /// An object has changed: take its cached copy into account, and the checksums of mirrors.
     Merged(Key, Applied),
+    /// A peer has changed a claim: restore its decided value, or its absence.
+    RestoreClaim(Key, Option<Vec<u8>>),
     /// Partitions have become complete on this node: drop the cached copies of their keys.
     DropOutgrown,
     /// The names of all objects are recorded: record those of mirrored copies.

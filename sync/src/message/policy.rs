@@ -57,6 +57,9 @@ impl Policy {
     /// is no view.
     pub(crate) const VIEW: u16 = 12;
 
+    /// The keys are claims. The field has no value, and stays for good.
+    pub(crate) const CLAIMS: u16 = 13;
+
     /// The name of the role that an administrator has assigned to a member.
     pub(crate) const ROLE: u16 = 24;
 
@@ -76,6 +79,12 @@ impl Policy {
     #[must_use]
     pub fn is_strong(&self) -> bool {
         self.0.contains_key(&Self::STRONG)
+    }
+
+    /// Whether the keys of the namespace are write-once claims.
+    #[must_use]
+    pub fn has_claims(&self) -> bool {
+        self.0.contains_key(&Self::CLAIMS) && !self.is_strong()
     }
 
     /// The lifetime of keys after a write, unless the write sets another one.

@@ -143,7 +143,10 @@ impl Policies {
         let of_namespace = || {
             let keys = Prefix::whole(name);
             let writes = self.rights.allow_all(from, Right::Write, Some(&keys));
-            writes && !is_own(name) && !policy.is_strong()
+            writes
+                && !is_own(name)
+                && !policy.is_strong()
+                && (!policy.has_claims() || self.has_claims(name))
         };
         !self.rights.are_limited(from) || of_namespace()
     }

@@ -14,6 +14,7 @@
 //! good.
 
 pub(crate) mod access;
+mod claims;
 pub(crate) mod enrolments;
 pub(crate) mod gossip;
 pub(crate) mod members;

@@ -56,7 +56,7 @@ pub enum SetNamespace {
     /// The setting is a lifetime, and the namespace belongs to the strong group or to the mesh
     /// itself.
     #[error(
-        "the keys of {namespace} cannot expire: it is a strong namespace, or reserved for the mesh"
+        "the keys of {namespace} cannot expire: it is a strong namespace, holds claims, or is reserved for the mesh"
     )]
     Lasting {
         /// The namespace.
@@ -139,7 +139,11 @@ impl Policies {
         let is_ordinary = !self.is_strong(namespace) && !is_own(namespace);
         let name = || namespace.to_owned();
         match setting {
-            NamespaceSetting::Lifetime(_) if is_ordinary => return Ok(()),
+            NamespaceSetting::Lifetime(lifetime)
+                if is_ordinary && (lifetime.is_none() || !self.has_claims(namespace)) =>
+            {
+                return Ok(());
+            }
             NamespaceSetting::Lifetime(_) => {
                 return Err(SetNamespace::Lasting { namespace: name() });
             }
@@ -252,7 +256,7 @@ impl Administration<'_> {
     }
 
     /// Checks whether this node may change the settings of a namespace, and makes room for them.
-    fn admit_settings(&mut self, namespace: &str) -> Result<(), SetNamespace> {
+    pub(super) fn admit_settings(&mut self, namespace: &str) -> Result<(), SetNamespace> {
         let keys = Prefix::whole(namespace);
         let allowed = self
             .policies

@@ -20,6 +20,9 @@ impl Replication {
             match task {
                 Task::Damaged(record) => self.handle_damaged(&record),
                 Task::Merged(key, applied) => cache.merged(&key, &applied, node),
+                Task::RestoreClaim(key, value) => {
+                    coordinator.restore_claim(key, value, node, cache)
+                }
                 Task::DropOutgrown => cache.drop_outgrown_copies(node),
                 Task::NameMirrored => cache.name_all_kept(node),
                 Task::SyncWhereDue => anti_entropy.sync_where_due(node, gc),

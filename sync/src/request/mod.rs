@@ -315,6 +315,14 @@ pub enum WriteError {
     /// at fault, and nothing has changed.
     #[error("this key is an entry of a log, and cannot be changed: append another entry")]
     WrittenOnce,
+    /// The namespace holds claims, which cannot be changed.
+    #[error(
+        "{namespace} holds claims, which cannot be written, deleted or given an expiry: use `meshwork claim`"
+    )]
+    Claims {
+        /// The namespace.
+        namespace: String,
+    },
 }
 
 /// The result of a read.

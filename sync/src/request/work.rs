@@ -3,7 +3,7 @@
 use core::fmt;
 use std::sync::Arc;
 
-use meshwork_crdt::{ApplyOp, Draft, Object, Op};
+use meshwork_crdt::{ApplyOp, Draft, Hlc, Object, Op};
 
 /// The change that a write makes.
 #[derive(Clone, Debug)]
@@ -27,7 +27,12 @@ pub enum Work {
 /// changes the object. The engine may call the function again if it has found more of the key on
 /// other nodes. Only the last call counts.
 #[derive(Clone)]
-pub struct WorkFunction(Arc<CarryOut>);
+pub struct WorkFunction {
+    function: Arc<CarryOut>,
+    is_decision: bool,
+    /// The original timestamp of a decision that is written again.
+    pub(crate) decided_at: Option<Hlc>,
+}
 
 type CarryOut = dyn Fn(&mut Draft<'_>) -> Result<(), ApplyOp> + Send + Sync;
 
@@ -36,7 +41,21 @@ impl WorkFunction {
     pub fn new(
         function: impl Fn(&mut Draft<'_>) -> Result<(), ApplyOp> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(function))
+        Self {
+            function: Arc::new(function),
+            is_decision: false,
+            decided_at: None,
+        }
+    }
+
+    /// Returns the only change that a namespace for claims accepts: that to a decided value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn decision(value: Vec<u8>) -> Self {
+        Self {
+            is_decision: true,
+            ..Self::new(move |draft| crate::decided::publish(draft, &value))
+        }
     }
 }
 
@@ -62,9 +81,29 @@ impl Work {
     pub(crate) fn carry_out(&self, draft: &mut Draft<'_>) -> Result<(), ApplyOp> {
         match self {
             Self::Operation(op) => draft.apply(op).map(drop),
-            Self::Function(WorkFunction(function)) => function(draft),
+            Self::Function(WorkFunction { function, .. }) => function(draft),
             Self::Merge(_) => Ok(()),
         }
+    }
+
+    /// Returns the timestamp for the values of this change.
+    pub(crate) fn stamp(&self, now: Hlc) -> Hlc {
+        match self {
+            Self::Function(it) if it.is_decision => {
+                it.decided_at.unwrap_or(crate::decided::decided_stamp(now))
+            }
+            Self::Function(_) | Self::Operation(_) | Self::Merge(_) => now,
+        }
+    }
+
+    pub(crate) const fn is_decision(&self) -> bool {
+        matches!(
+            self,
+            Self::Function(WorkFunction {
+                is_decision: true,
+                ..
+            })
+        )
     }
 
     /// Whether the change only deletes the key.

@@ -543,6 +543,12 @@ pub enum Refusal {
         /// The name of the namespace.
         namespace: String,
     },
+    /// The namespace holds claims. The node of the caller refuses this, so no peer receives it.
+    #[error("{namespace} holds claims, and cannot become a strong namespace: choose another name")]
+    Claims {
+        /// The namespace.
+        namespace: String,
+    },
 }
 
 /// The parts of a request or result that have a maximum size.

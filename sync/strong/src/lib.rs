@@ -58,7 +58,7 @@ pub use request::{StrongDone, StrongError, StrongRequest};
 pub use sessions::Answer;
 pub use stale::Stale;
 pub use state::{ReadSnapshot, State};
-pub use status::{GroupMember, StrongStatus, Voters};
+pub use status::{GroupMember, RosterStamp, StrongStatus, Voters};
 pub use strong::{
     Ability, CopyId, Electorate, FoundingAuthority, RecoverStrong, RejectStrong, ResetStrong,
     ResumeStrong, Stored, Strong, StrongCopy, StrongOutput, StrongSetup,

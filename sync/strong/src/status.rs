@@ -1,13 +1,13 @@
 //! The status of the strong group on a node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::NodeId;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::group::{Group, Heard};
 use super::leader::leader_of;
-use super::records::VoterId;
+use super::records::{GroupId, VoterId};
 use super::strong::Strong;
 
 /// The strong group as one node sees it.
@@ -99,7 +99,46 @@ pub struct Voters {
     pub majorities: [BTreeSet<VoterId>; 2],
 }
 
+/// A node's knowledge of the group, in a form that is cheap to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RosterStamp {
+    /// The id of the group.
+    pub group: GroupId,
+    /// The number of earlier groups.
+    pub era: u64,
+    /// The voter id of this node's store.
+    pub own_id: VoterId,
+    /// Whether this node leads the group.
+    pub leads: bool,
+    index: u64,
+}
+
 impl Strong {
+    /// Returns a value that changes with the voters, the namespaces and this node's role.
+    pub fn roster_stamp(&self) -> Option<RosterStamp> {
+        let roster = self.roster()?;
+        let leads = roster.is_formed() && self.group().is_some_and(|group| group.standing().leads);
+        Some(RosterStamp {
+            group: roster.group,
+            era: roster.era,
+            own_id: self.voter(),
+            leads,
+            index: roster.index,
+        })
+    }
+
+    /// Returns the nodes of the voters. Unlike [`voters`](Self::voters), this works on every member.
+    pub fn voter_nodes(&self) -> BTreeMap<VoterId, NodeId> {
+        let voters = self.roster().into_iter().flat_map(|roster| {
+            roster
+                .nodes
+                .iter()
+                .filter(|(id, _)| roster.voters.contains(id))
+        });
+        voters.map(|(id, node)| (*id, *node)).collect()
+    }
+
     /// Returns the voters, if this node is a voter or learner.
     pub fn voters(&self) -> Option<Voters> {
         let config = self.group()?.log().config();

@@ -411,7 +411,7 @@ impl Strong {
 
     /// Returns the voter id of this node. A voter that was resumed keeps its id even if the store
     /// has a new replica id.
-    fn voter(&self) -> VoterId {
+    pub(crate) fn voter(&self) -> VoterId {
         let drawn = VoterId::from_be_bytes(self.setup.replica.to_bytes());
         self.group().map_or(drawn, |group| group.log().head.me)
     }

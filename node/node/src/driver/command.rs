@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use meshwork_base::admission::Ticket;
+use meshwork_claims::{ClaimDone, ClaimError, ClaimRequest};
 use meshwork_crdt::CausalContext;
 use meshwork_membership::NodeId;
 use meshwork_net::{Address, FailContact};
@@ -81,6 +82,11 @@ impl fmt::Debug for NodeCall {
 /// A request that the node answers after it has heard from other nodes or its disk.
 #[derive(Debug)]
 pub enum NodeRequest {
+    Claim {
+        request: ClaimRequest,
+        timeout: Duration,
+        answer: oneshot::Sender<Result<ClaimDone, ClaimError>>,
+    },
     Write {
         change: KeyChange,
         /// The version of the key that this node must have before it writes.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meshwork_claims::{ClaimDone, ClaimError};
 use meshwork_membership::Time;
 use meshwork_protocol::{Clock, Node, Output};
 use meshwork_strong::{Outcome, Request, SessionId, StrongDone, StrongError, StrongRequest};
@@ -33,6 +34,7 @@ pub struct Dispatcher {
     lists: Waiting<Listed, ReadError>,
     locates: Waiting<Located, ReadError>,
     histories: Waiting<HistoryPage, ReadError>,
+    claims: Waiting<ClaimDone, ClaimError>,
     strong: Waiting<StrongDone, StrongError>,
     opens: Waiting<OpenedSession, StrongError>,
     /// The flags that turn true when a session ends.
@@ -81,6 +83,7 @@ impl Dispatcher {
             Command::Request(request, context) => {
                 let traced = context.map(|context| (context, TracedRequest::of(&request)));
                 let id = self.request(node, clock, *request);
+                self.last_request = id.unwrap_or(self.last_request);
                 if let Some((id, (context, traced))) = id.zip(traced) {
                     self.spans.begin(id, context, traced);
                 }
@@ -116,7 +119,7 @@ impl Dispatcher {
         clock: Clock,
         request: NodeRequest,
     ) -> Option<RequestId> {
-        let (now, id) = (clock.now, self.last_request + 1);
+        let (Clock { now, wall_ms }, id) = (clock, self.last_request + 1);
         match request {
             NodeRequest::Write {
                 change,
@@ -124,8 +127,8 @@ impl Dispatcher {
                 answer,
             } => {
                 self.writes.insert(id, answer);
-                let replication = node.replication_mut();
-                replication.write_after((now, clock.wall_ms), id, change, seen);
+                node.replication_mut()
+                    .write_after((now, wall_ms), id, change, seen);
             }
             NodeRequest::Read {
                 read,
@@ -168,6 +171,14 @@ impl Dispatcher {
                 self.strong.insert(id, answer);
                 node.ask_strong(now, id, request, timeout);
             }
+            NodeRequest::Claim {
+                request,
+                timeout,
+                answer,
+            } => {
+                self.claims.insert(id, answer);
+                node.ask_claims(now, id, request, timeout);
+            }
             NodeRequest::OpenSession {
                 ttl,
                 timeout,
@@ -177,7 +188,6 @@ impl Dispatcher {
                 node.ask_strong(now, id, StrongRequest::Open { ttl }, timeout);
             }
         }
-        self.last_request = id;
         Some(id)
     }
 
@@ -222,6 +232,7 @@ impl Dispatcher {
                 Some(answer) => reply(answer, self.opened(result)),
                 None => tell(&mut self.strong, id, result),
             },
+            Output::Claim { id, result } => tell(&mut self.claims, id, result),
             Output::SessionLost(session) => {
                 if let Some(told) = self.sessions.remove(&session) {
                     told.send_replace(true);

@@ -77,6 +77,7 @@ fn request_key(request: &NodeRequest) -> Option<&Key> {
         NodeRequest::Locate { key, .. } => Some(key),
         NodeRequest::List { .. }
         | NodeRequest::History { .. }
+        | NodeRequest::Claim { .. }
         | NodeRequest::Strong { .. }
         | NodeRequest::OpenSession { .. } => None,
     }

@@ -49,6 +49,7 @@ impl TracedRequest {
             NodeRequest::Read { read, .. } => ("read", Some(&read.key)),
             NodeRequest::Locate { key, .. } => ("locate", Some(key)),
             NodeRequest::History { .. } => ("history", None),
+            NodeRequest::Claim { .. } => ("claim", None),
             NodeRequest::List { .. } => ("list", None),
             NodeRequest::Strong { .. } => ("ask the strong group", None),
             NodeRequest::OpenSession { .. } => ("open a session", None),
@@ -98,6 +99,7 @@ impl RequestSpans {
             Output::Replication(Replicated::Listed { id, result }) => (id, failure(result)),
             Output::Replication(Replicated::Located { id, result }) => (id, failure(result)),
             Output::Replication(Replicated::History { id, result }) => (id, failure(result)),
+            Output::Claim { id, result } => (id, failure(result)),
             Output::Strong { id, result } => (id, failure(result)),
             _ => return,
         };

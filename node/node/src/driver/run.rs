@@ -357,7 +357,10 @@ impl Driver {
                 Output::Unadmitted(peers) => self.net.set_unadmitted(peers),
                 Output::Spare(spared) => self.net.spare(spared),
                 Output::Member(event) => self.note_member(event),
-                Output::Replication(_) | Output::Strong { .. } | Output::SessionLost(_) => {
+                Output::Replication(_)
+                | Output::Claim { .. }
+                | Output::Strong { .. }
+                | Output::SessionLost(_) => {
                     unreachable!("the dispatcher takes answers")
                 }
                 _ => unreachable!("the layers have the same version"),

@@ -174,6 +174,10 @@ impl FileEntry {
         let namespace = self.key.namespace();
         let policy = self.mesh.policy(namespace).await;
         let policy = policy.ok_or(RequestError::<WriteError>::Stopped)?;
+        if policy.has_claims() {
+            let namespace = namespace.to_owned();
+            return Err(RequestError::Refused(WriteError::Claims { namespace }).into());
+        }
         if policy.is_strong() {
             let namespace = namespace.to_owned();
             return Err(RequestError::Refused(WriteError::Strong { namespace }).into());

@@ -197,7 +197,7 @@ impl Uploader<'_> {
                 | WriteError::VersionTooLarge
                 | WriteError::NeedsUpgrade,
             )) => Outcome::Refused(Refusal::TooLarge),
-            Err(RequestError::Refused(WriteError::Strong { .. })) => {
+            Err(RequestError::Refused(WriteError::Strong { .. } | WriteError::Claims { .. })) => {
                 Outcome::Refused(Refusal::Invalid)
             }
             Err(error) => return Err(unwritten(error)),

@@ -36,6 +36,12 @@ impl Refused for ReadError {
     }
 }
 
+impl Refused for meshwork_claims::ClaimError {
+    fn is_busy(&self) -> bool {
+        *self == Self::Busy
+    }
+}
+
 impl Refused for StrongError {
     fn is_busy(&self) -> bool {
         *self == Self::Busy

@@ -152,6 +152,11 @@ async fn find(mesh: &Mesh, key: &Key) -> Result<(Object, Option<u64>), StepEnd> 
         return Err(StepEnd::Refused(problem));
     }
     let policy = mesh.policy(namespace).await.ok_or_else(stopped)?;
+    if policy.has_claims() {
+        return Err(StepEnd::Refused(format!(
+            "{key} is a claim, and cannot be written"
+        )));
+    }
     if policy.is_strong() {
         let problem = format!("{key} is a strong key: change it in `then`, not in `write`");
         return Err(StepEnd::Refused(problem));

@@ -20,6 +20,20 @@ pub(crate) const ONCE: &str = "meshwork.once";
 const GLANCE: usize = 20_000;
 
 impl Mesh {
+    /// Returns a lower bound for the ordinary keys in a namespace, or `None` if the node has stopped.
+    pub(crate) async fn count_ordinary(&self, namespace: &str, timeout: Duration) -> Option<u64> {
+        let mut keys = self.running.copies.count(namespace, usize::MAX).await;
+        if keys == 0 {
+            let ask = StrongRequest::Ordinary(namespace.to_owned());
+            let asked = self.begin_strong(ask, timeout).await;
+            let answer = asked?.await;
+            if let Ok(Ok(StrongDone::Ordinary { keys: elsewhere })) = answer {
+                keys = elsewhere;
+            }
+        }
+        Some(keys)
+    }
+
     /// Refuses to create a strong namespace in which this node or a reachable member holds ordinary
     /// keys.
     pub(super) async fn check_ordinary(
@@ -41,15 +55,18 @@ impl Mesh {
                 .then_some(())
                 .ok_or_else(|| reserved.into());
         }
-        let mut keys = self.running.copies.count(namespace, usize::MAX).await;
-        if keys == 0 {
-            let ask = StrongRequest::Ordinary(namespace.clone());
-            let asked = self.begin_strong(ask, timeout).await;
-            let answer = asked.ok_or(RequestError::Stopped)?.await;
-            if let Ok(Ok(StrongDone::Ordinary { keys: elsewhere })) = answer {
-                keys = elsewhere;
-            }
+        if self
+            .policy(namespace)
+            .await
+            .is_some_and(|policy| policy.has_claims())
+        {
+            let namespace = namespace.clone();
+            return Err(StrongError::Refused(Refusal::Claims { namespace }).into());
         }
+        let keys = self
+            .count_ordinary(namespace, timeout)
+            .await
+            .ok_or(RequestError::Stopped)?;
         if keys == 0 {
             return Ok(());
         }

@@ -404,6 +404,20 @@ export class Meshwork extends Store {
   }
 
   /**
+   * Claims a key, whose first value wins for good. A claim needs a connection, and is never queued.
+   * After an error, repeat it with the same value.
+   * @param {Input} key
+   * @param {Input} value
+   * @param {Omit<ReadOptions, 'level'>} [options]
+   * @returns {Promise<{ won: boolean, value: Data }>}
+   */
+  async claim(key, value, { timeoutMs, ...options } = {}) {
+    const path = withQuery(`claims/${keyPath(key)}`, { timeout_ms: timeoutMs });
+    const body = /** @type {Uint8Array<ArrayBuffer>} */ (bytesOf(dataOf(value)));
+    return this.#transport.json('PUT', path, { ...options, body, silenceMs: SILENCE_MS + 2 * (timeoutMs ?? 5000) });
+  }
+
+  /**
    * Sends a message to the clients that listen now. The message is neither stored nor repeated.
    * @param {Input} topic
    * @param {Input} message

@@ -321,6 +321,15 @@ test('a watch of a strong namespace reports its keys', LIMIT, async t => {
   assert.deepEqual([watch.strong, events[1]], [true, { type: 'changed', key: 'bank/a' }]);
 });
 
+test('the first claim wins, and its key refuses changes', LIMIT, async t => {
+  const mesh = node.client(t);
+  await mesh.change('POST', 'claims', { name: 'handles' });
+  const value = new Uint8Array([255]);
+  assert.deepEqual(await mesh.claim('handles/a b', value), { won: true, value });
+  assert.deepEqual(await mesh.claim('handles/a b', 'late'), { won: false, value });
+  await assert.rejects(async () => mesh.delete('handles/a b'), { code: 'written_once' });
+});
+
 test('documents, files and messages', LIMIT, async t => {
   const mesh = node.client(t);
   assert.equal(await mesh.getDocument('more/paper'), undefined);

@@ -7,6 +7,7 @@
 //! A type parameter stands for JSON that the server writes without a copy of the data, and that a
 //! client reads by the default type.
 
+pub mod claims;
 pub mod documents;
 pub mod failures;
 pub mod files;

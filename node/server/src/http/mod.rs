@@ -18,6 +18,7 @@ mod answer;
 mod batch;
 mod body;
 mod changes;
+mod claims;
 mod clients;
 mod conditions;
 mod connection_tasks;

@@ -28,7 +28,7 @@ pub(super) async fn status(door: Door) -> JsonResult<StrongStatus> {
 pub(super) struct NamespaceName {
     /// The name: letters, digits, dots, underscores and hyphens.
     #[cfg_attr(test, schemars(regex(pattern = "^[A-Za-z0-9._-]{1,64}$")))]
-    name: String,
+    pub(super) name: String,
 }
 
 pub(super) async fn create(

@@ -2,6 +2,7 @@
 
 mod act;
 mod asleep;
+mod claims;
 mod expiring;
 mod fault;
 mod files;

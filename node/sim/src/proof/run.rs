@@ -11,6 +11,7 @@ use meshwork_protocol::{Battery, LinkConfig};
 use meshwork_sync::Level;
 use rand::RngExt;
 
+use super::claims::ClaimBook;
 use super::expiring::ExpiringKeys;
 use super::fault::Fault;
 use super::files::FileBook;
@@ -104,6 +105,7 @@ struct GoodEnd {
 
 /// Additional clients, which only some seeds have.
 struct BesideLoad {
+    claims: Option<Rc<ClaimBook>>,
     expiring: ExpiringKeys,
     files: Option<Rc<FileBook>>,
     jobs: Option<Rc<JobBook>>,
@@ -121,6 +123,9 @@ impl BesideLoad {
 
     /// Runs the final checks for which the strong group must be available.
     async fn reckon(self, world: &World) -> Result<(), Violation> {
+        if let Some(claims) = self.claims {
+            Box::pin(world.reckon_claims(&claims)).await?;
+        }
         if let Some(jobs) = self.jobs {
             world.reckon_jobs(&jobs).await?;
         }
@@ -426,6 +431,7 @@ impl Plan {
         let is_usual = !self.faults.iter().any(recovers);
         let (seed, lasts) = (self.seed, self.lasts);
         BesideLoad {
+            claims: (seed % 16 == 1).then(|| world.run_claims(seed, lasts)),
             expiring,
             files,
             jobs: (is_usual && seed % 4 == 3).then(|| world.work_on_jobs(seed, lasts)),
@@ -589,7 +595,7 @@ impl World {
     }
 
     /// The machines that have not left the mesh.
-    fn members(&self) -> Vec<usize> {
+    pub(super) fn members(&self) -> Vec<usize> {
         let inner = self.inner.borrow();
         let all = 0..inner.machines.len();
         all.filter(|n| !inner.machines[*n].retired).collect()

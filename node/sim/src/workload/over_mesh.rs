@@ -112,6 +112,7 @@ fn failed(error: WriteError) -> Failure {
         | WriteError::Strong { .. }
         | WriteError::Reserved { .. }
         | WriteError::WrittenOnce
+        | WriteError::Claims { .. }
         | WriteError::Lasting { .. }
         | WriteError::NoClock
         | WriteError::NotAllowed { .. }

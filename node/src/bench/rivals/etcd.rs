@@ -102,6 +102,27 @@ impl EtcdKeys {
 
 #[async_trait]
 impl Keys for EtcdKeys {
+    async fn claim(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
+        // A comparison with the target `CREATE` (field 2) and the revision 0 (field 5).
+        let [mut absent, mut put, mut step, mut transaction] =
+            [vec![2 << 3, 1, 5 << 3, 0], vec![], vec![], vec![]];
+        field(&mut absent, 3, name.as_bytes());
+        field(&mut put, 1, name.as_bytes());
+        field(&mut put, 2, VALUE.as_bytes());
+        field(&mut step, 2, &put);
+        field(&mut transaction, 1, &absent);
+        field(&mut transaction, 2, &step);
+        let answer = self.call(client, "Txn", &transaction).await?;
+        // `succeeded` (field 2) follows the header.
+        let behind = answer
+            .get(1)
+            .and_then(|header| answer.get(2 + usize::from(*header)..));
+        behind
+            .filter(|it| it.starts_with(&[2 << 3, 1]))
+            .map(drop)
+            .ok_or_else(|| BenchFailed(format!("{name} was not created")))
+    }
+
     async fn put(&self, client: usize, name: &str) -> Result<(), BenchFailed> {
         let mut message = Vec::new();
         field(&mut message, 1, name.as_bytes());

@@ -31,7 +31,7 @@ pub(super) struct NewFile {
 }
 
 enum Packing {
-    None(BufWriter<BackupWriter>),
+    None(Box<BufWriter<BackupWriter>>),
     Gzip(Box<GzEncoder<BufWriter<BackupWriter>>>),
 }
 
@@ -53,7 +53,7 @@ impl NewFile {
             is_standard_output,
             to: match is_packed {
                 true => Packing::Gzip(Box::new(GzEncoder::new(to, Compression::fast()))),
-                false => Packing::None(to),
+                false => Packing::None(to.into()),
             },
         };
         let at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
@@ -88,7 +88,7 @@ impl NewFile {
         }
         self.line(&end)?;
         let file = match self.to {
-            Packing::None(to) => Ok(to),
+            Packing::None(to) => Ok(*to),
             Packing::Gzip(to) => to.finish(),
         };
         let file = file.and_then(|to| to.into_inner()?.finish());
@@ -119,6 +119,8 @@ pub(super) enum SavedLine {
     Key(Key, Json),
     /// The settings of a namespace.
     Namespace(String, Json),
+    /// The name of a namespace for claims.
+    Claims(String),
     /// A part of the state of the strong group.
     Strong(Vec<u8>),
     /// The last line.
@@ -218,6 +220,9 @@ impl SavedLines {
             if let Some(name) = line.get("namespace").and_then(Json::as_str) {
                 let settings = line.get("settings").cloned().unwrap_or_default();
                 return Ok(Some(SavedLine::Namespace(name.to_owned(), settings)));
+            }
+            if let Some(name) = line.get("claims").and_then(Json::as_str) {
+                return Ok(Some(SavedLine::Claims(name.to_owned())));
             }
             if let Some(part) = line.get("strong").and_then(Json::as_str) {
                 let part = data_encoding::BASE64.decode(part.as_bytes());

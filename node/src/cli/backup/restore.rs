@@ -6,8 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use data_encoding::BASE64;
+use indicatif::ProgressBar;
+use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::keys::FoundKeys;
 use meshwork::internals::doors::answers::strong::StrongValue;
+use meshwork::internals::protocol::EPOCH_NAMESPACE;
 use meshwork::strong::Backup;
 use meshwork_crdt::Op;
 use meshwork_sync::Key;
@@ -26,7 +29,7 @@ use crate::cli::missing::Sought;
 use crate::cli::namespace::settings_path;
 use crate::cli::restored::{LeftOutKey, RestoredKeys};
 use crate::cli::selection::{Selection, SelectionArgs};
-use crate::cli::{key, output};
+use crate::cli::{claim, key, output};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -72,6 +75,7 @@ struct Restoring<'a> {
     all: RestoredKeys,
     /// The next keys of the backup.
     page: Vec<SavedKey>,
+    claims: &'a [String],
 }
 
 /// A key of the backup.
@@ -90,6 +94,8 @@ struct SavedContent {
     /// The state of the strong group.
     strong: Option<Backup>,
     strong_bytes: Vec<u8>,
+    /// The selected namespaces for claims.
+    claims: Vec<String>,
     /// The parts that could not be read when the backup was made.
     lacks: Vec<String>,
 }
@@ -105,30 +111,12 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
         only,
         all: RestoredKeys::default(),
         page: Vec::new(),
+        claims: &content.claims,
     };
     restoring.all.names = args.dry_run.then(Vec::new);
     let bar = progress(Some(content.meant));
-    let mut lines = file.lines()?;
-    while let Some(line) = lines.next()? {
-        match line {
-            SavedLine::Key(key, line) if is_meant(&restoring.only, &key) => {
-                let now = Json::Null;
-                restoring.page.push(SavedKey { key, line, now });
-                bar.inc(1);
-            }
-            SavedLine::Namespace(name, settings) if !args.dry_run => {
-                restoring.set(&name, &settings)?;
-            }
-            SavedLine::Key(..)
-            | SavedLine::Namespace(..)
-            | SavedLine::Strong(_)
-            | SavedLine::End(_) => {}
-        }
-        if restoring.page.len() >= PAGE {
-            restoring.write_page()?;
-        }
-    }
-    restoring.write_page()?;
+    let is_claim = |namespace: &str| content.claims.iter().any(|it| it == namespace);
+    restoring.write_keys(&file, &bar, |namespace| !is_claim(namespace))?;
     if let Some(backup) = &content.strong {
         let restored = restoring.strong(backup, &content.strong_bytes);
         restored.map_err(|failure| match failure.hint {
@@ -137,6 +125,16 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
             ),
             Some(_) => failure,
         })?;
+    }
+    // Claims come last, because the strong group takes a backup only while it is blank.
+    if !content.claims.is_empty() {
+        for name in content.claims.iter().filter(|_| !args.dry_run) {
+            restoring.door.post::<Json>(
+                ApiPath::from("claims").within(REACH.timeout),
+                &json!({"name": name}),
+            )?;
+        }
+        restoring.write_keys(&file, &bar, is_claim)?;
     }
     bar.finish_and_clear();
     for lacking in &content.lacks {
@@ -158,6 +156,11 @@ impl SavedContent {
                     keys += 1;
                     sought.iter_mut().for_each(|sought| sought.look_at(&key));
                     content.meant += u64::from(is_meant(only, &key));
+                }
+                SavedLine::Claims(name) => {
+                    if only.is_empty() || only.iter().any(|it| it.namespace() == name) {
+                        content.claims.push(name);
+                    }
                 }
                 SavedLine::Strong(part) => content.strong_bytes.extend(part),
                 SavedLine::Namespace(name, _) => {
@@ -194,6 +197,39 @@ impl SavedContent {
 }
 
 impl Restoring<'_> {
+    /// Restores the selected keys and settings of some namespaces.
+    fn write_keys(
+        &mut self,
+        file: &SavedFile,
+        bar: &ProgressBar,
+        is_due: impl Fn(&str) -> bool,
+    ) -> Result<(), Failure> {
+        let mut lines = file.lines()?;
+        while let Some(line) = lines.next()? {
+            match line {
+                SavedLine::Key(key, line)
+                    if is_meant(&self.only, &key) && is_due(key.namespace()) =>
+                {
+                    let now = Json::Null;
+                    self.page.push(SavedKey { key, line, now });
+                    bar.inc(1);
+                }
+                SavedLine::Namespace(name, settings) if !self.args.dry_run && is_due(&name) => {
+                    self.set(&name, &settings)?;
+                }
+                SavedLine::Key(..)
+                | SavedLine::Namespace(..)
+                | SavedLine::Claims(_)
+                | SavedLine::Strong(_)
+                | SavedLine::End(_) => {}
+            }
+            if self.page.len() >= PAGE {
+                self.write_page()?;
+            }
+        }
+        self.write_page()
+    }
+
     /// Writes those of the next keys that have other values in the mesh.
     fn write_page(&mut self) -> Result<(), Failure> {
         let mut page = take(&mut self.page);
@@ -206,13 +242,15 @@ impl Restoring<'_> {
         for (saved, now) in page.iter_mut().zip(found) {
             saved.now = now;
         }
-        let (door, is_dry) = (&self.door, self.args.dry_run);
+        let (door, is_dry, claims) = (&self.door, self.args.dry_run, self.claims);
         self.all.restore(
             &page,
             |saved| &saved.key,
             |saved| {
                 let differs = !is_same(&saved.line, &saved.now);
-                if differs && !is_dry {
+                if !is_dry && claims.iter().any(|it| it == saved.key.namespace()) {
+                    claim_again(door, &saved.key, &saved.line)?;
+                } else if differs && !is_dry {
                     write(door, &saved.key, &saved.line)?;
                 }
                 Ok(differs)
@@ -249,7 +287,11 @@ impl Restoring<'_> {
         if self.only.is_empty() && !is_dry {
             match door.upload::<Json>("strong/restore", bytes, bytes.len() as u64) {
                 Ok(_) => {
-                    self.all.restored += backup.keys.len();
+                    self.all.restored += backup
+                        .keys
+                        .iter()
+                        .filter(|(key, _)| key.namespace() != EPOCH_NAMESPACE)
+                        .count();
                     return Ok(());
                 }
                 // The group is not empty: it has, for example, a lock.
@@ -258,7 +300,9 @@ impl Restoring<'_> {
             }
         }
         let keys = backup.keys.iter();
-        let keys: Vec<_> = keys.filter(|(key, _)| is_meant(&self.only, key)).collect();
+        let keys: Vec<_> = keys
+            .filter(|(key, _)| is_meant(&self.only, key) && key.namespace() != EPOCH_NAMESPACE)
+            .collect();
         self.all.restore(&keys, |(key, _)| key, |(key, then)| {
             let namespace = key.namespace();
             if !there.iter().any(|name| name == namespace) {
@@ -351,6 +395,15 @@ fn write(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn claim_again(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Failure> {
+    let value = line
+        .pointer("/values/0/value")
+        .cloned()
+        .ok_or_else(unwritable)?;
+    let Bytes(value) = serde_json::from_value(value)?;
+    claim::check_won(key, &claim::claim(door, key, &value, REACH.timeout)?)
 }
 
 fn unwritable() -> Failure {

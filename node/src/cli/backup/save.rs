@@ -23,7 +23,7 @@ use crate::cli::namespace::settings_path;
 use crate::cli::output_file::Overwrite;
 use crate::cli::selection::{self, Selection};
 use crate::cli::strong_backup;
-use crate::cli::{output, values};
+use crate::cli::{claim, output, values};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -85,6 +85,9 @@ struct Saving<'a> {
 
 pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
+    if args.recipients.is_empty() && meshwork::encryption::is_encrypted(folder) {
+        output::note("# unlike the data folder, this backup is not encrypted: see --encrypt-to");
+    }
     let strong = strong_namespaces(&door)?;
     for selection in &args.only {
         if strong.iter().any(|name| name == selection.namespace()) {
@@ -107,6 +110,11 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
     if is_whole {
         only = saving.namespaces()?;
         only.retain(|selection| !strong.iter().any(|name| name == selection.namespace()));
+    }
+    for name in claim::report(&door)?.namespaces {
+        if is_whole || only.iter().any(|it| it.namespace() == name) {
+            saving.file.line(&json!({"claims": name}))?;
+        }
     }
     let bar = progress(None);
     for selection in &only {

@@ -7,10 +7,12 @@ use meshwork_sync::Right::{Admin, Read, Write};
 use super::super::needs::RouteRight::{AnyToken, Everywhere, Key, Prefix};
 #[cfg(test)]
 use super::super::strong_request::StrongQuery;
-use super::super::{strong_backup, strong_keys, strong_locks, strong_txn, strong_watch};
+use super::super::{claims, strong_backup, strong_keys, strong_locks, strong_txn, strong_watch};
 #[cfg(test)]
 use super::About;
 use super::routes;
+#[cfg(test)]
+use crate::answers::claims::{ClaimAnswer, ClaimsReport};
 #[cfg(test)]
 use crate::answers::sagas::TransactionProgress;
 #[cfg(test)]
@@ -52,6 +54,34 @@ routes! {
         .query::<StrongQuery>().without(&["raw", "stale"])
         .answer::<AgreedRevision>("The strong group has deleted the key, or there was no such key.")
         .fails(&[404, 504, 507]);
+
+    /// Claim a key, whose first value wins for good
+    ///
+    /// The value has at most 16 KiB. Repeating a claim is safe. 404 `no_namespace`. 503
+    /// `strong_unavailable`: this request has proposed nothing. 504 `unknown_outcome`: repeat the claim.
+    PUT "/v1/claims/{namespace}/{name}" => claims::claim, Strong, Key(Write), About::default()
+        .query::<StrongQuery>().without(&["raw", "stale", "lease"])
+        .bytes("")
+        .answer::<ClaimAnswer<'_>>("The key is decided, for this value or for another.").fails(&[404, 504]);
+
+    /// Create a namespace for claims
+    ///
+    /// 409 `ordinary_keys`, `needs_upgrade`.
+    POST "/v1/claims" => claims::create, Strong, Everywhere(Admin), About::default()
+        .query::<StrongQuery>().without(&["raw", "stale", "lease"])
+        .body::<strong_keys::NamespaceName>()
+        .answer::<NamespaceCreated>("The namespace holds claims.").fails(&[409, 507]);
+
+    /// List the namespaces for claims, and the acceptors
+    GET "/v1/claims" => claims::report, Strong, Everywhere(Read), About::default()
+        .answer::<ClaimsReport>("The state of claims.");
+
+    /// Continue claims without their unreachable acceptors
+    ///
+    /// A claim that only the lost machines have stored can then be won again.
+    POST "/v1/strong/recover-claims" => claims::recover, Strong, Everywhere(Admin), About::default()
+        .query::<StrongQuery>().without(&["raw", "stale", "lease"])
+        .answer::<ClaimsReport>("The present voters are the acceptors.");
 
     /// Run a transaction over strong keys
     ///

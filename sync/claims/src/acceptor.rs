@@ -1,0 +1,326 @@
+//! The acceptor. Its slots are in the store, and only unflushed changes are in memory.
+//!
+//! **Invariant:** a reply leaves only after all changes before it are durable.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use meshwork_membership::NodeId;
+use meshwork_membership::planted::{Bug, planted};
+use meshwork_sync::{Batch, ReadStore, Space, Store, scan_slots};
+use serde::{Deserialize, Serialize};
+
+use crate::Epoch;
+use crate::message::{
+    Exchange, Reply, Request, Slot, SlotName, SlotPage, decode_record, encode_record,
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Acceptor {
+    /// The latest stage of any request. It is a promise for all keys to refuse earlier stages.
+    stage: Stage,
+    /// The latest epoch that this node knows. It is stored, so that a restart needs no leader.
+    epoch: Epoch,
+    past: StorePast,
+    next: Unflushed,
+    flushing: Option<Unflushed>,
+    replies: Vec<(Requester, Reply)>,
+}
+
+/// An epoch first receives the votes of its predecessor, and is then open for proposals.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+struct Stage {
+    epoch: u64,
+    is_open: bool,
+}
+
+/// The events after which the slots of a store may be incomplete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct StorePast {
+    /// The replica id, which changes when the store is restored, copied or salvaged.
+    replica: u64,
+    /// The first epoch after such a change.
+    restored_at: u64,
+    /// The latest recovery that has written slots, and may have cleared their losses.
+    recovered_at: u64,
+}
+
+pub(crate) type Requester = (NodeId, Exchange);
+
+/// The changes of one batch, and the replies that wait for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Unflushed {
+    slots: BTreeMap<SlotName, Slot>,
+    has_head: bool,
+    held: Vec<(Requester, HeldReply)>,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum HeldReply {
+    Ready(Reply),
+    /// A page is read after the flush, when the store has all votes of the closed epochs.
+    Page(Stage, Option<SlotName>),
+}
+
+/// The records are not in the strong group's space, which a new group clears.
+const SLOTS: &[u8] = b"claim/";
+/// Stage and epoch are stored twice, because their loss would stop the acceptor for all keys.
+const HEADS: [&[u8]; 2] = [b"claims-a", b"claims-b"];
+const PAGE_BYTES: usize = 128 << 10;
+/// Beyond this size of a batch, requests are dropped, and their senders repeat them.
+const UNFLUSHED_BYTES_MAX: usize = 8 << 20;
+
+impl Acceptor {
+    /// Returns `None` if the stage cannot be read.
+    pub(crate) fn restore(store: &dyn Store, replica: u64) -> Option<Self> {
+        let heads = HEADS.map(|key| store.get(Space::Meta, key));
+        if heads == [Ok(None), Ok(None)] {
+            return Some(Self {
+                past: StorePast {
+                    replica,
+                    ..StorePast::default()
+                },
+                ..Self::default()
+            });
+        }
+        let (stage, epoch, mut past): (Stage, _, StorePast) = heads
+            .into_iter()
+            .find_map(|head| decode_record(&head.ok()??))?;
+        if past.replica != replica {
+            (past.replica, past.restored_at) = (replica, stage.epoch.saturating_add(1));
+        }
+        Some(Self {
+            stage,
+            epoch,
+            past,
+            ..Self::default()
+        })
+    }
+
+    /// Whether a restored store votes under an earlier id, whose promises it may lack. The strong
+    /// group allows this after `meshwork strong resume`, and in a mesh of one node.
+    pub(crate) const fn needs_recovery(&self, voter: u64) -> bool {
+        voter != self.past.replica && self.epoch.recovered_at < self.past.restored_at
+    }
+
+    pub(crate) const fn epoch(&self) -> &Epoch {
+        &self.epoch
+    }
+
+    pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
+        (self.epoch, self.next.has_head) = (epoch, true);
+    }
+
+    /// Whether a change has closed the latest known epoch.
+    pub(crate) const fn is_closed(&self) -> bool {
+        self.stage.epoch > self.epoch.number
+    }
+
+    pub(crate) fn handle(&mut self, store: &dyn Store, from: Requester, request: Request) {
+        if self.next.bytes > UNFLUSHED_BYTES_MAX {
+            return;
+        }
+        let stage = Stage::of(&request);
+        if stage < self.stage {
+            return self.replies.push((from, Reply::Closed));
+        }
+        self.next.has_head |= stage > self.stage;
+        self.stage = stage;
+        match self.apply(store, request) {
+            Ok(HeldReply::Ready(reply @ Reply::Promised(_))) if planted(Bug::PromiseNotFlushed) => {
+                self.replies.push((from, reply))
+            }
+            Ok(reply) => {
+                self.next.bytes += size_of_val(&reply);
+                self.next.held.push((from, reply));
+            }
+            Err(error) => tracing::warn!(%error, "the record of a claim cannot be read"),
+        }
+    }
+
+    fn apply(&mut self, store: &dyn Store, request: Request) -> Result<HeldReply, ReadStore> {
+        let (name, ballot, vote) = match request {
+            Request::Prepare(name, ballot) => (name, ballot, None),
+            Request::Accept(name, vote) => (name, vote.ballot, Some(vote)),
+            Request::Read { after, .. } => return Ok(HeldReply::Page(self.stage, after)),
+            Request::Write {
+                slots,
+                recovered_at,
+                ..
+            } => {
+                self.next.has_head |= recovered_at > self.past.recovered_at;
+                self.past.recovered_at = self.past.recovered_at.max(recovered_at);
+                slots
+                    .into_iter()
+                    .try_for_each(|(name, slot)| self.merge(store, name, slot))?;
+                return Ok(HeldReply::Ready(Reply::Stored));
+            }
+        };
+        let mut slot = self.slot(store, &name)?;
+        if slot.is_lost || ballot < slot.promised {
+            return Ok(HeldReply::Ready(Reply::Refused(slot)));
+        }
+        let reply = match vote {
+            Some(_) => Reply::Stored,
+            None => Reply::Promised(slot.vote.clone()),
+        };
+        (slot.promised, slot.vote) = (ballot, vote.or(slot.vote));
+        self.put(name, slot);
+        Ok(HeldReply::Ready(reply))
+    }
+
+    /// Stores a carried vote. It also repairs a lost slot, because the slot's epochs are closed.
+    fn merge(&mut self, store: &dyn Store, name: SlotName, carried: Slot) -> Result<(), ReadStore> {
+        let known = self.slot(store, &name)?;
+        if carried.vote > known.vote || carried.is_lost != known.is_lost {
+            self.put(
+                name,
+                Slot {
+                    vote: known.vote.max(carried.vote),
+                    ..carried
+                },
+            );
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, name: SlotName, slot: Slot) {
+        self.next.bytes += name.0.len() + value_bytes(&slot);
+        self.next.slots.insert(name, slot);
+    }
+
+    fn slot(&mut self, store: &dyn Store, name: &SlotName) -> Result<Slot, ReadStore> {
+        let flushing = || self.flushing.as_ref()?.slots.get(name);
+        let slot = match self.next.slots.get(name).or_else(flushing) {
+            Some(unflushed) => unflushed.clone(),
+            None => match store.get(Space::Meta, &record_key(name)) {
+                Ok(None) => Slot::default(),
+                Ok(record) => slot_of(record),
+                Err(ReadStore::Damaged { .. }) => slot_of(None),
+                Err(error) => return Err(error),
+            },
+        };
+        // A held reply may contain the value.
+        self.next.bytes += value_bytes(&slot);
+        Ok(slot)
+    }
+
+    /// Returns the next batch, unless one is being flushed.
+    pub(crate) fn poll_batch(&mut self, store: &dyn Store) -> Option<Batch> {
+        if self.flushing.is_some() {
+            return None;
+        }
+        let (next, mut batch) = (take(&mut self.next), Batch::default());
+        for key in HEADS.into_iter().filter(|_| next.has_head) {
+            batch.put(
+                Space::Meta,
+                key,
+                encode_record(&(self.stage, &self.epoch, self.past)),
+            );
+        }
+        for (name, slot) in &next.slots {
+            batch.put(Space::Meta, record_key(name), encode_record(slot));
+        }
+        self.flushing = Some(next);
+        if batch.is_empty() {
+            self.handle_stored(store);
+            return None;
+        }
+        Some(batch)
+    }
+
+    pub(crate) fn handle_stored(&mut self, store: &dyn Store) {
+        for (to, held) in self.flushing.take().unwrap_or_default().held {
+            let reply = match held {
+                HeldReply::Ready(reply) => Some(reply),
+                HeldReply::Page(stage, _) if stage < self.stage => Some(Reply::Closed),
+                HeldReply::Page(_, after) => page(store, after, self.past.recovered_at)
+                    .ok()
+                    .map(Reply::Page),
+            };
+            self.replies.extend(reply.map(|reply| (to, reply)));
+        }
+    }
+
+    /// Drops all unflushed slots with their replies.
+    pub(crate) fn handle_store_failed(&mut self) {
+        let has_head = self.next.has_head | self.flushing.take().is_some_and(|it| it.has_head);
+        self.next = Unflushed {
+            has_head,
+            ..Unflushed::default()
+        };
+    }
+
+    pub(crate) fn take_replies(&mut self) -> Vec<(Requester, Reply)> {
+        take(&mut self.replies)
+    }
+}
+
+impl Stage {
+    const fn of(request: &Request) -> Self {
+        let (epoch, is_open) = match request {
+            Request::Prepare(_, ballot) => (ballot.epoch, true),
+            Request::Accept(_, vote) => (vote.ballot.epoch, true),
+            Request::Read { epoch, .. } | Request::Write { epoch, .. } => (*epoch, false),
+        };
+        Self { epoch, is_open }
+    }
+}
+
+fn page(
+    store: &dyn Store,
+    mut until: Option<SlotName>,
+    recovered_at: u64,
+) -> Result<SlotPage, ReadStore> {
+    let (mut slots, mut bytes) = (Vec::new(), 0);
+    loop {
+        let records = scan_slots(
+            store,
+            Space::Meta,
+            SLOTS,
+            until.as_ref().map(record_key).as_deref(),
+            128,
+        )?;
+        if records.is_empty() {
+            return Ok(SlotPage {
+                slots,
+                recovered_at,
+                until: None,
+            });
+        }
+        for (mut key, record) in records {
+            bytes += key.len() + record.as_ref().map_or(0, Vec::len);
+            let (name, slot) = (SlotName(key.split_off(SLOTS.len())), slot_of(record));
+            until = Some(name.clone());
+            if slot.vote.is_some() || slot.is_lost {
+                slots.push((name, slot));
+            }
+            if bytes >= PAGE_BYTES {
+                return Ok(SlotPage {
+                    slots,
+                    until,
+                    recovered_at,
+                });
+            }
+        }
+    }
+}
+
+/// Decodes an existing record. `None` stands for a damaged one.
+fn slot_of(record: Option<Vec<u8>>) -> Slot {
+    record.and_then(|it| decode_record(&it)).unwrap_or(Slot {
+        is_lost: true,
+        ..Slot::default()
+    })
+}
+
+fn record_key(name: &SlotName) -> Vec<u8> {
+    [SLOTS, &name.0].concat()
+}
+
+fn value_bytes(slot: &Slot) -> usize {
+    slot.vote.as_ref().map_or(0, |vote| vote.value.len())
+}

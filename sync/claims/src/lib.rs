@@ -1,0 +1,32 @@
+//! Claims: write-once keys, each decided by its own instance of single-decree Paxos.
+//!
+//! A node drives [`Claims`] like the other cores: it calls one method, and then
+//! [`Claims::poll_output`] until no output is left. `docs/claims.md` describes the guarantees.
+//!
+//! Sources: Lamport, "Paxos Made Simple" (2001), section 2; Lamport, Malkhi and Zhou, "Vertical
+//! Paxos and Primary-Backup Replication" (2009), with the strong group as the configuration master.
+//!
+//! Where this differs, and why:
+//! * One change of epoch carries the votes of all keys, so that old acceptors can leave.
+//! * A ballot has a random tag instead of a node id, so that a proposer needs no durable state.
+//! * There are no learners. The proposer's node writes the decided value as an ordinary key.
+
+mod acceptor;
+mod carry;
+mod claims;
+mod epoch;
+mod message;
+#[cfg(test)]
+mod model;
+mod outbox;
+mod proposal;
+mod proposer;
+mod reconfigure;
+mod request;
+
+pub use claims::Claims;
+pub use epoch::{Acceptors, Epoch, GroupView};
+pub use message::{RejectClaims, is_frame};
+pub use outbox::ClaimsOutput;
+pub use reconfigure::RecordAnswer;
+pub use request::{ClaimDone, ClaimError, ClaimRequest, PublishedValue, VALUE_BYTES_MAX};
