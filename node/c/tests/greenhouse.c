@@ -60,7 +60,8 @@ int main(int count, char **folders)
     claim(count == 3, "two folders are given");
     must(meshwork_open(folders[1], "greenhouse", "127.0.0.1:0", &a), "open");
     must(meshwork_invite(a, 600, &ticket), "invite");
-    must(meshwork_join(folders[2], ticket, "second", "127.0.0.1:0", &b), "join");
+    const unsigned char folder_key[32] = {7};
+    must(meshwork_join_encrypted(folders[2], folder_key, ticket, "second", "127.0.0.1:0", &b), "join");
     meshwork_free(ticket);
     must(meshwork_watch_open(b, "sensors/", &watch), "watch");
 

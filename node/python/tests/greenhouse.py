@@ -95,4 +95,15 @@ with meshwork.open(first, "greenhouse", listen=LOOPBACK) as a:
     os.close(goes_on)
     assert os.waitpid(child, 0)[1] == 0
     a.put("sensors/door", "open")
+
+with tempfile.TemporaryDirectory() as folder:
+    with meshwork.open(folder, "greenhouse", listen=LOOPBACK, key=bytes(32)) as a:
+        a.put("sensors/door", "open")
+    try:
+        meshwork.open(folder, "greenhouse", listen=LOOPBACK)
+        sys.exit("an encrypted folder has opened without its key")
+    except meshwork.Error as error:
+        assert "encrypted" in str(error), error
+    with meshwork.open(folder, "greenhouse", listen=LOOPBACK, key=bytes(32)) as a:
+        assert a.get("sensors/door") == b"open"
 print("well")

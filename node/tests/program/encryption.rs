@@ -324,3 +324,31 @@ fn an_encrypted_backup_needs_its_identity_and_all_its_bytes() {
         assert!(String::from_utf8(opened.stdout).unwrap().contains("MARK"));
     }
 }
+
+#[tokio::test]
+async fn an_embedded_node_and_the_program_share_a_key() {
+    let mut site = Site::empty();
+    let builder = || {
+        meshwork::Mesh::builder(site.folder())
+            .or_found("home")
+            .listen_on("127.0.0.1:0")
+    };
+    let mesh = builder().encryption_key([0xab; 32]).start().await.unwrap();
+    mesh.namespace("notes")
+        .unwrap()
+        .register("a")
+        .put("tea")
+        .await
+        .unwrap();
+    mesh.stop().await;
+    for wrong in [builder(), builder().encryption_key([0; 32])] {
+        assert!(matches!(
+            wrong.start().await,
+            Err(meshwork::StartMesh::Encryption(_))
+        ));
+    }
+    site.variables
+        .push((KEY.0, format!("echo {}", "ab".repeat(32))));
+    site.up_with(&crate::site::LOCAL);
+    assert_eq!(run(&site, "get notes/a"), "tea");
+}
