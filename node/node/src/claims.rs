@@ -166,8 +166,7 @@ impl ClaimNamespace {
         match self.publish(&key, &value).await {
             Some(Ok(()) | Err(WriteError::Timeout { .. })) => {}
             Some(Err(error)) if won => {
-                tracing::warn!(%error, "a decided claim was not stored as a key");
-                return Err(ClaimError::Unknown.into());
+                return Err(ClaimError::NotStored(error).into());
             }
             Some(Err(_)) => {}
             None => return Err(RequestError::Stopped),
@@ -196,9 +195,15 @@ impl ClaimNamespace {
         }
     }
 
-    /// Reads the key from a quorum of its replicas if it is reachable, and otherwise from one.
+    /// Reads the key from its reachable replicas, without waiting for lost ones.
     async fn published(&self, key: &Key) -> Result<Option<Vec<u8>>, ClaimFailure> {
-        let level = self.quorum_or(key, Level::One).await;
+        let asked = key.clone();
+        let level = self.mesh.call(move |node, _| match node.replication() {
+            it if it.reaches_other(&asked) => Level::Any,
+            it if it.reaches(&asked, Level::One) => Level::Local,
+            _ => Level::One,
+        });
+        let level = level.await.ok_or(RequestError::Stopped)?;
         let options = Options {
             level,
             timeout: self.timeout,
@@ -217,25 +222,21 @@ impl ClaimNamespace {
 
     /// Writes the decided value as an ordinary key, to a quorum of its replicas if it is reachable.
     async fn publish(&self, key: &Key, value: &[u8]) -> Option<Result<(), WriteError>> {
+        let asked = key.clone();
+        let has_quorum = self
+            .mesh
+            .call(move |node, _| node.replication().reaches(&asked, Level::Quorum));
         let change = KeyChange {
             key: key.clone(),
             work: WorkFunction::decision(value.to_vec()).into(),
             expires: Expires::Never,
-            level: self.quorum_or(key, Level::Any).await,
+            level: if has_quorum.await? {
+                Level::Quorum
+            } else {
+                Level::Any
+            },
             timeout: self.timeout,
         };
         Some(self.mesh.write_in_session(change).await?.map(drop))
-    }
-
-    async fn quorum_or(&self, key: &Key, lower: Level) -> Level {
-        let key = key.clone();
-        let reaches = self
-            .mesh
-            .call(move |node, _| node.replication().reaches(&key, Level::Quorum));
-        if reaches.await == Some(true) {
-            Level::Quorum
-        } else {
-            lower
-        }
     }
 }

@@ -104,7 +104,12 @@ fn a_minority_decides_nothing_and_its_recovery_keeps_replicated_claims() {
         );
         world.mesh(2).unwrap().recover_strong().await.unwrap();
         assert_eq!(claim(&world, 2, "ann", "second").await.unwrap(), "first");
+        let begun = world.now();
         assert_eq!(claim(&world, 2, "bob", "second").await.unwrap(), "second");
+        assert!(
+            world.now() - begun < secs(1),
+            "a claim waits for lost replicas"
+        );
         (0..2).for_each(|machine| world.start(machine));
         world.sleep(secs(60)).await;
         world

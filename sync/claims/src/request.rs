@@ -1,6 +1,6 @@
 //! The requests of applications, and their results.
 
-use meshwork_sync::{InvalidKey, Key, SetNamespace};
+use meshwork_sync::{InvalidKey, Key, SetNamespace, WriteError};
 
 /// The maximum length of a claimed value: 16 KiB.
 pub const VALUE_BYTES_MAX: usize = 16 << 10;
@@ -71,6 +71,11 @@ pub enum ClaimError {
         "the outcome is unknown, because too few members answered in time: repeat the claim with the same value"
     )]
     Unknown,
+    /// The value was decided, but reads and backups lack it until the claim is repeated.
+    #[error(
+        "the value was decided, but this node cannot store its key ({0}): repeat the claim later, or on another member"
+    )]
+    NotStored(WriteError),
     /// Too many claims are in progress on this node. Nothing has changed.
     #[error("this node has too many open claims; nothing has changed. Try again")]
     Busy,

@@ -92,7 +92,7 @@ impl Policy {
     /// `None` if the keys have no deadline.
     #[must_use]
     pub fn lifetime(&self) -> Option<Lifetime> {
-        let said = self.0.get(&Self::LIFETIME)?;
+        let said = self.0.get(&Self::LIFETIME).filter(|_| !self.has_claims())?;
         let ms = said.value.as_slice().try_into().ok()?;
         u64::from_be_bytes(ms).try_into().ok()
     }

@@ -35,6 +35,12 @@ impl Replication {
             >= level.needed(self.node.holdings.replicas(&position).len().max(1))
     }
 
+    /// Whether a replica of a key on another node is connected.
+    #[must_use]
+    pub fn reaches_other(&self, key: &Key) -> bool {
+        self.node.reaches_any(&key.position())
+    }
+
     /// Lists names. The answer is [`Output::Listed`] with the same `id`.
     pub fn list(&mut self, now: Time, id: RequestId, list: List) {
         self.node.io.now = now;

@@ -544,7 +544,9 @@ pub enum Refusal {
         namespace: String,
     },
     /// The namespace holds claims. The node of the caller refuses this, so no peer receives it.
-    #[error("{namespace} holds claims, and cannot become a strong namespace: choose another name")]
+    #[error(
+        "{namespace} holds claims, and cannot be a strong namespace: use `meshwork claim`, or another name"
+    )]
     Claims {
         /// The namespace.
         namespace: String,

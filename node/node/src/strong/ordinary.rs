@@ -84,6 +84,13 @@ impl Mesh {
         let StrongError::Refused(Refusal::NoNamespace { namespace }) = error else {
             return error;
         };
+        if self
+            .policy(&namespace)
+            .await
+            .is_some_and(|it| it.has_claims())
+        {
+            return Refusal::Claims { namespace }.into();
+        }
         let keys = self.running.copies.count(&namespace, GLANCE).await;
         StrongError::Refused(match keys {
             0 => Refusal::NoNamespace { namespace },
