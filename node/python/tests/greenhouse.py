@@ -102,7 +102,7 @@ with tempfile.TemporaryDirectory() as folder:
     try:
         meshwork.open(folder, "greenhouse", listen=LOOPBACK)
         sys.exit("an encrypted folder has opened without its key")
-    except meshwork.Error as error:
+    except meshwork.MeshworkError as error:
         assert "encrypted" in str(error), error
     with meshwork.open(folder, "greenhouse", listen=LOOPBACK, key=bytes(32)) as a:
         assert a.get("sensors/door") == b"open"
