@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
-use ring::rand::{SystemRandom, generate};
+use ring::rand::{SecureRandom, SystemRandom};
 
 /// Encrypts and decrypts messages with one data key.
 #[derive(Clone)]
@@ -24,6 +24,31 @@ pub struct Place<'a> {
     pub kind: &'a str,
     /// The name or position of the message among those of its kind.
     pub name: &'a [u8],
+}
+
+/// The salts for some messages that exist already. They need only one call of the system.
+///
+/// Salts must not be kept for later messages, because a restored virtual machine would repeat them.
+#[derive(Debug, Default)]
+pub struct Salts(Vec<[u8; 16]>);
+
+impl Salts {
+    /// Draws some salts in advance. Further ones are drawn singly.
+    ///
+    /// # Panics
+    /// If the operating system has no random bytes.
+    #[must_use]
+    pub fn draw(count: usize) -> Self {
+        let mut salts = vec![[0; 16]; count];
+        SystemRandom::new()
+            .fill(salts.as_flattened_mut())
+            .expect("the system has random bytes");
+        Self(salts)
+    }
+
+    fn take(&mut self) -> [u8; 16] {
+        self.0.pop().unwrap_or_else(|| Self::draw(1).take())
+    }
 }
 
 impl Cipher {
@@ -42,9 +67,14 @@ impl Cipher {
     ///
     /// # Panics
     /// If the operating system has no random bytes, or the message is longer than 64 GiB.
-    pub fn encrypt_into(&self, place: Place<'_>, message: &[u8], target: &mut Vec<u8>) {
-        let salt = generate(&SystemRandom::new()).expect("the system has random bytes");
-        let (salt, start): ([u8; 16], _) = (salt.expose(), target.len());
+    pub fn encrypt_into(
+        &self,
+        place: Place<'_>,
+        message: &[u8],
+        salts: &mut Salts,
+        target: &mut Vec<u8>,
+    ) {
+        let (salt, start) = (salts.take(), target.len());
         target.reserve(message.len() + Self::OVERHEAD_BYTES);
         target.extend_from_slice(message);
         let (key, nonce) = self.message_key(place, &salt);
@@ -58,7 +88,7 @@ impl Cipher {
     #[must_use]
     pub fn encrypt(&self, place: Place<'_>, message: &[u8]) -> Vec<u8> {
         let mut encrypted = Vec::new();
-        self.encrypt_into(place, message, &mut encrypted);
+        self.encrypt_into(place, message, &mut Salts::default(), &mut encrypted);
         encrypted
     }
 

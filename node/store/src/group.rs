@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use meshwork_cipher::Cipher;
+use meshwork_cipher::{Cipher, Salts};
 use meshwork_sync::{Batch, Change, Space};
 
 use super::seal::{SEAL_BYTES, encrypt_into, seal_into};
@@ -74,7 +74,13 @@ impl Group {
         self.bytes
             .reserve(changes().map(|it| sealed_bytes(it) + overhead).sum());
         self.changes.reserve(changes().count());
-        changes().for_each(|change| self.append(change));
+        let puts = changes().filter(|change| matches!(change, Change::Put { .. }));
+        let mut salts = self
+            .cipher
+            .as_ref()
+            .map(|_| Salts::draw(puts.count()))
+            .unwrap_or_default();
+        changes().for_each(|change| self.append(change, &mut salts));
         let place = |change: &GroupChange| (change.space, part(&self.bytes, &change.key));
         // The changes of one key stay in their order, because this sort is stable.
         self.changes.sort_by(|a, b| place(a).cmp(&place(b)));
@@ -87,7 +93,7 @@ impl Group {
         });
     }
 
-    fn append(&mut self, change: &Change) {
+    fn append(&mut self, change: &Change, salts: &mut Salts) {
         if let Some((space, bytes)) = change.freed() {
             let freed = self.freed.entry(space).or_default();
             *freed = freed.saturating_add(bytes);
@@ -102,7 +108,7 @@ impl Group {
         let middle = self.bytes.len();
         let value = value.map(|value| {
             match &self.cipher {
-                Some(cipher) => encrypt_into(cipher, space, key, value, &mut self.bytes),
+                Some(cipher) => encrypt_into(cipher, salts, space, key, value, &mut self.bytes),
                 None => seal_into(space, key, value, &mut self.bytes),
             }
             middle..self.bytes.len()

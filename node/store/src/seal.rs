@@ -11,7 +11,7 @@
 //! In an encrypted store, the checksum covers the encrypted value with its tag. The tag detects
 //! deliberate changes, and the checksum lets a journal be repaired and salvaged without the key.
 
-use meshwork_cipher::{Cipher, Place};
+use meshwork_cipher::{Cipher, Place, Salts};
 use meshwork_sync::Space;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -37,13 +37,14 @@ pub(super) fn unseal(space: Space, key: &[u8], mut sealed: Vec<u8>) -> Option<Ve
 /// Appends an encrypted value and its checksum to `sealed`.
 pub(super) fn encrypt_into(
     cipher: &Cipher,
+    salts: &mut Salts,
     space: Space,
     key: &[u8],
     value: &[u8],
     sealed: &mut Vec<u8>,
 ) {
     let start = sealed.len();
-    cipher.encrypt_into(place_of(space, key), value, sealed);
+    cipher.encrypt_into(place_of(space, key), value, salts, sealed);
     let sum = checksum(space, key, sealed.split_at(start).1);
     sealed.extend_from_slice(&sum.to_le_bytes());
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use meshwork_cipher::{Cipher, Place};
+use meshwork_cipher::{Cipher, Place, Salts};
 
 use super::disk::ContentFile;
 use super::tree::{GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, PAGE_HASHES, PageId, TreeShape};
@@ -87,12 +87,18 @@ impl PieceFile {
             return self.raw.write_at(bytes, piece.position);
         };
         let (piece_bytes, mut stored) = (in_memory(piece.bytes)?, Vec::new());
+        let mut salts = Salts::draw(bytes.len().div_ceil(piece_bytes));
         for run in bytes.chunks(in_memory(HASHED_GROUPS * GROUP_BYTES)?) {
             let position = self.position(piece);
             stored.clear();
             stored.reserve(encrypted_bytes(run.len(), piece_bytes));
             for plain in run.chunks(piece_bytes) {
-                cipher.encrypt_into(place(&piece.position.to_le_bytes()), plain, &mut stored);
+                cipher.encrypt_into(
+                    place(&piece.position.to_le_bytes()),
+                    plain,
+                    &mut salts,
+                    &mut stored,
+                );
                 piece = piece.next();
             }
             self.raw.write_at(&stored, position)?;
