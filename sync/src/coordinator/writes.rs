@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, EditSequence, Object, Op, Stamp};
+use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, EditSequence, Object, Stamp};
 use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
@@ -15,7 +15,6 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::pending::PendingWrite;
 use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
-use crate::decided::decision;
 use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::io::answers::not_stored;
@@ -29,7 +28,7 @@ use crate::output::Output;
 use crate::policy::namespaces::is_kept_by_nodes;
 use crate::policy::tokens::Right;
 use crate::request::lifetime::Expires;
-use crate::request::work::{Work, WorkFunction};
+use crate::request::work::Work;
 use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError, Written};
 use crate::store::ReadStore;
 
@@ -217,7 +216,7 @@ impl Coordinator {
     ///
     /// If this node has only a part of the key, a removal that finds nothing is refused, because
     /// other nodes may have the element.
-    fn apply(
+    pub(super) fn apply(
         &mut self,
         change @ KeyChange { key, work, .. }: &KeyChange,
         here: CopyQuality,
@@ -439,53 +438,6 @@ impl Coordinator {
         }
     }
 
-    /// Deletes an expired key like any client would.
-    pub(crate) fn delete(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
-        node.io.counts.expired +=
-            u64::from(self.write_unasked(key, Op::Delete.into(), node, cache));
-    }
-
-    /// Leaves a claim with its decided value alone, which is `before` if a peer has removed it.
-    pub(crate) fn restore_claim(
-        &mut self,
-        key: Key,
-        before: Option<Vec<u8>>,
-        node: &mut LocalNode,
-        cache: &mut Cache,
-    ) {
-        let Some(entry) = node.storage.entry(&key.position(), &node.io) else {
-            return;
-        };
-        let (decided_at, value) = decision(&entry.object).unzip();
-        let value = value.map(<[u8]>::to_vec).or(before);
-        let work = value.map_or(Op::Delete.into(), |value| {
-            let mut again = WorkFunction::decision(value);
-            again.decided_at = decided_at;
-            again.into()
-        });
-        self.write_unasked(key, work, node, cache);
-    }
-
-    /// Makes a change for which no client waits. Returns whether it succeeded.
-    fn write_unasked(
-        &mut self,
-        key: Key,
-        work: Work,
-        node: &mut LocalNode,
-        cache: &mut Cache,
-    ) -> bool {
-        let change = KeyChange {
-            key,
-            work,
-            expires: Expires::Never,
-            level: Level::Local,
-            timeout: Duration::ZERO,
-        };
-        node.io.assume_clock();
-        let applied = self.apply(&change, CopyQuality::Current, node, cache);
-        applied.inspect(|_| node.delivery.wake()).is_ok()
-    }
-
     /// Answers all requests that wait for batches which may never become durable.
     pub(crate) fn give_up(&mut self, failure: &StoreFailure, node: &mut LocalNode) {
         let given_up = node.io.journal.take_answers(None);
@@ -591,6 +543,8 @@ fn deadline_ms(change: &KeyChange, node: &LocalNode) -> Result<Option<u64>, Writ
 
 #[cfg(test)]
 mod tests {
+    use meshwork_crdt::Op;
+
     use meshwork_crdt::{Hlc, Merges, ReplicaId};
 
     use super::*;

@@ -1,0 +1,63 @@
+//! The writes that a replica makes by itself: for expired keys, and for changed claims.
+
+use core::time::Duration;
+
+use meshwork_crdt::Op;
+
+use crate::cache::Cache;
+use crate::coordinator::Coordinator;
+use crate::decided::decision;
+use crate::key::Key;
+use crate::local_node::{CopyQuality, LocalNode};
+use crate::request::lifetime::Expires;
+use crate::request::work::{Work, WorkFunction};
+use crate::request::{KeyChange, Level};
+
+impl Coordinator {
+    /// Deletes an expired key like any client would.
+    pub(crate) fn delete(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
+        node.io.counts.expired +=
+            u64::from(self.write_unasked(key, Op::Delete.into(), node, cache));
+    }
+
+    /// Leaves a claim with its decided value alone, which is `before` if a peer has removed it.
+    pub(crate) fn restore_claim(
+        &mut self,
+        key: Key,
+        before: Option<Vec<u8>>,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) {
+        let Some(entry) = node.storage.entry(&key.position(), &node.io) else {
+            return;
+        };
+        let (decided_at, value) = decision(&entry.object).unzip();
+        let value = value.map(<[u8]>::to_vec).or(before);
+        let work = value.map_or(Op::Delete.into(), |value| {
+            let mut again = WorkFunction::decision(value);
+            again.decided_at = decided_at;
+            again.into()
+        });
+        self.write_unasked(key, work, node, cache);
+    }
+
+    /// Makes a change for which no client waits. Returns whether it succeeded.
+    fn write_unasked(
+        &mut self,
+        key: Key,
+        work: Work,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) -> bool {
+        let change = KeyChange {
+            key,
+            work,
+            expires: Expires::Never,
+            level: Level::Local,
+            timeout: Duration::ZERO,
+        };
+        node.io.assume_clock();
+        let applied = self.apply(&change, CopyQuality::Current, node, cache);
+        applied.inspect(|_| node.delivery.wake()).is_ok()
+    }
+}
