@@ -26,7 +26,7 @@ with values of 100 bytes, in ten rounds. Then each process is killed in turn, wh
 receives a claim every 5 ms. The pause is the longest time without an answer.
 
 Example:
-  meshwork bench claims --against etcd --claims 1000000")]
+  meshwork bench claims --against etcd")]
 pub(crate) struct ClaimsArgs {
     /// Also run three processes of etcd, from the package etcd-server
     #[arg(long, value_parser = ["etcd"])]
@@ -106,6 +106,17 @@ fn measure(args: &ClaimsArgs, stage: &Stage) -> Result<Vec<ClaimFigures>, Failur
             ))?);
             figures.resident_mb.push(middle(
                 group.processes().into_iter().filter_map(resident_mb),
+            ));
+            // A long run shows its figures even if a later round fails.
+            let ClaimFigures {
+                way,
+                per_second,
+                resident_mb,
+                ..
+            } = figures;
+            stage.tell(format_args!(
+                "{}: {per_second:.0?} per second, {resident_mb:.0?} MB",
+                way.name()
             ));
             // The background work of one product must not slow down the other.
             stage.pause(Duration::from_micros(20) * count)?;

@@ -93,7 +93,10 @@ impl EtcdKeys {
         let mut answer = self.connections.ask(client, request).await?;
         let status = answer.trailers.get("grpc-status");
         if status.is_none_or(|status| status != "0") {
-            return Err(BenchFailed(format!("{:?}", answer.trailers)));
+            return Err(BenchFailed(format!(
+                "etcd has refused a request: {:?}",
+                answer.trailers
+            )));
         }
         answer.body.advance(5.min(answer.body.len()));
         Ok(answer.body)
