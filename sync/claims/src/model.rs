@@ -124,9 +124,11 @@ struct Steps {
     senders: Vec<Sender>,
     requests: Vec<Request>,
     replies: Vec<Reply>,
-    served: BTreeMap<(usize, usize), Vec<(usize, Option<usize>)>>,
+    served: BTreeMap<(usize, usize), Vec<DiskAndReply>>,
     reactions: BTreeMap<(usize, u64, usize), Reaction>,
 }
+
+type DiskAndReply = (usize, Option<usize>);
 
 #[derive(Clone, Copy)]
 struct Reaction {
@@ -172,7 +174,7 @@ impl Steps {
     }
 
     /// Returns the possible disks and replies after a request.
-    fn serve(&mut self, disk: usize, request: usize) -> Vec<(usize, Option<usize>)> {
+    fn serve(&mut self, disk: usize, request: usize) -> Vec<DiskAndReply> {
         let outcome = |fate| {
             let mut after = self.disks[disk].clone();
             let reply = after.serve(&self.requests[request], fate);
