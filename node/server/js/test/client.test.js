@@ -324,8 +324,8 @@ test('a watch of a strong namespace reports its keys', LIMIT, async t => {
 test('the first claim wins, and its key refuses changes', LIMIT, async t => {
   const mesh = node.client(t);
   await mesh.change('POST', 'claims', { name: 'handles' });
-  const value = new Uint8Array([255]);
-  assert.deepEqual(await mesh.claim('handles/a b', value), { won: true, value });
+  const value = { base64: '/w==' };
+  assert.deepEqual(await mesh.claim('handles/a b', new Uint8Array([255])), { won: true, value });
   assert.deepEqual(await mesh.claim('handles/a b', 'late'), { won: false, value });
   await assert.rejects(async () => mesh.delete('handles/a b'), { code: 'written_once' });
 });
