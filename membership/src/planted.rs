@@ -91,9 +91,6 @@ bugs! {
     UnseenReferenceRemoved "unseen-reference-removed": "a member removes only references that it has seen and examined";
     MapBeforeBytes "map-before-bytes": "after a crash, a disk has all parts of a content that it names";
     PromiseWhileFreeing "promise-while-freeing": "holders that free space at the same time leave the promised copies";
-    PromiseNotFlushed "promise-not-flushed": "an acceptor of claims answers only after its promise is durable";
-    VoteIgnored "vote-ignored": "a proposer of a claim adopts the accepted value with the highest ballot";
-    CarryOverSkipped "carry-over-skipped": "new acceptors of claims have the accepted values of the old ones";
 }
 
 /// Returns whether this bug is planted on the current thread.

@@ -1,9 +1,9 @@
 //! Claims under random faults, changes of the voters, and recoveries.
 
 use meshwork::claims::{ClaimError, ClaimFailure};
-use meshwork::sim::{Bug, FaultKind, Keep, Plan, World};
+use meshwork::sim::{FaultKind, Keep, Plan, World};
 use meshwork::{Grant, Right};
-use meshwork_membership::planted;
+use meshwork_claims::planted::{self, ClaimBug};
 
 use super::{on, run, secs, start_all};
 
@@ -61,7 +61,7 @@ fn no_two_clients_see_different_winners() {
 
 #[test]
 fn an_ignored_vote_is_found() {
-    let found = planted::with(Bug::VoteIgnored, || {
+    let found = planted::with(ClaimBug::VoteIgnored, || {
         (0..8).find_map(|nth| violation(nth, &[FaultKind::Kill, FaultKind::Split]))
     });
     assert!(
@@ -84,7 +84,7 @@ fn a_claim_outlives_its_only_acceptor_unless_the_carry_over_is_skipped() {
         })
     };
     assert_eq!(winner(), "first");
-    assert_eq!(planted::with(Bug::CarryOverSkipped, winner), "second");
+    assert_eq!(planted::with(ClaimBug::CarryOverSkipped, winner), "second");
 }
 
 #[test]

@@ -53,11 +53,7 @@ const FOUND_BY: [(Bug, u64); 35] = [
 
 /// Bugs that take hundreds of seeds. The tests of the engine, or those of one fault here and in
 /// [`files`](crate::files), prove that they are detected.
-const TOO_RARE: [Bug; 12] = [
-    // The model of `meshwork-claims` finds these three.
-    Bug::PromiseNotFlushed,
-    Bug::VoteIgnored,
-    Bug::CarryOverSkipped,
+const TOO_RARE: [Bug; 9] = [
     Bug::GapCovered,
     Bug::OldCopyBelieved,
     Bug::DisplacedCounts,

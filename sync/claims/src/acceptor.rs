@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use meshwork_membership::NodeId;
-use meshwork_membership::planted::{Bug, planted};
 use meshwork_sync::{Batch, ReadStore, Space, Store, scan_slots};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +13,7 @@ use crate::Epoch;
 use crate::message::{
     Exchange, Reply, Request, Slot, SlotName, SlotPage, decode_record, encode_record,
 };
+use crate::planted::{ClaimBug, planted};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Acceptor {
@@ -130,7 +130,9 @@ impl Acceptor {
         self.next.has_head |= stage > self.stage;
         self.stage = stage;
         match self.apply(store, request) {
-            Ok(HeldReply::Ready(reply @ Reply::Promised(_))) if planted(Bug::PromiseNotFlushed) => {
+            Ok(HeldReply::Ready(reply @ Reply::Promised(_)))
+                if planted(ClaimBug::PromiseNotFlushed) =>
+            {
                 self.replies.push((from, reply))
             }
             Ok(reply) => {

@@ -5,10 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_membership::planted::{Bug, planted};
-
 use crate::epoch::majority;
 use crate::message::{Reply, Request, Slot, SlotName, SlotPage};
+use crate::planted::{ClaimBug, planted};
 use crate::{Acceptors, Epoch};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -122,7 +121,8 @@ impl CarryOver {
         );
         let mut merged: BTreeMap<SlotName, (Slot, usize)> = BTreeMap::new();
         for (name, slot) in pages.into_values().flat_map(|page| page.slots) {
-            if until.as_ref().is_none_or(|until| name <= *until) && !planted(Bug::CarryOverSkipped)
+            if until.as_ref().is_none_or(|until| name <= *until)
+                && !planted(ClaimBug::CarryOverSkipped)
             {
                 let (known, losses) = merged.entry(name).or_default();
                 *losses += usize::from(slot.is_lost);

@@ -19,6 +19,8 @@ mod message;
 #[cfg(test)]
 mod model;
 mod outbox;
+#[doc(hidden)]
+pub mod planted;
 mod proposal;
 mod proposer;
 mod reconfigure;

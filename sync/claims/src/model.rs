@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::RwLock;
 
 use meshwork_membership::NodeId;
-use meshwork_membership::planted::{Bug, with};
 use meshwork_sync::{Change, ReadStore, Record, Space, Store};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -20,6 +19,7 @@ use crate::carry::{CarryOver, CarryStep};
 use crate::message::{
     Ballot, Exchange, FRAME_VERSION, Message, Reply, Request, SlotName, Vote, decode_frame,
 };
+use crate::planted::{ClaimBug, with};
 use crate::proposal::{Proposal, ProposalStep};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -261,7 +261,7 @@ impl PaxosState {
     }
 }
 
-struct Paxos(RwLock<Steps>, Option<Bug>);
+struct Paxos(RwLock<Steps>, Option<ClaimBug>);
 
 impl Model for Paxos {
     type State = PaxosState;
@@ -299,7 +299,7 @@ impl Model for Paxos {
     }
 }
 
-fn explore(bug: Option<Bug>) -> impl Checker<Paxos> {
+fn explore(bug: Option<ClaimBug>) -> impl Checker<Paxos> {
     let steps = Steps {
         disks: vec![Disk::default()],
         senders: vec![Sender::Idle],
@@ -327,9 +327,9 @@ fn no_interleaving_has_two_winners() {
 #[test]
 fn each_planted_bug_leads_to_two_winners() {
     for bug in [
-        Bug::PromiseNotFlushed,
-        Bug::VoteIgnored,
-        Bug::CarryOverSkipped,
+        ClaimBug::PromiseNotFlushed,
+        ClaimBug::VoteIgnored,
+        ClaimBug::CarryOverSkipped,
     ] {
         assert!(
             explore(Some(bug)).discovery("one winner").is_some(),

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_membership::planted::{Bug, planted};
-
 use crate::Epoch;
 use crate::epoch::majority;
 use crate::message::{Ballot, Reply, Request, SlotName, Vote};
+use crate::planted::{ClaimBug, planted};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Proposal {
@@ -109,7 +108,7 @@ impl Proposal {
     /// A published value was decided, so it overrides the incomplete votes from before a recovery.
     pub(crate) fn choose(&mut self, epoch: &Epoch, own: &[u8], published: Option<&[u8]>) -> &[u8] {
         let highest = std::mem::take(&mut self.votes).into_values().max();
-        let value = match highest.filter(|_| !planted(Bug::VoteIgnored)) {
+        let value = match highest.filter(|_| !planted(ClaimBug::VoteIgnored)) {
             Some(vote) if vote.ballot.epoch >= epoch.recovered_at || published.is_none() => {
                 vote.value
             }
