@@ -4,7 +4,7 @@ use core::ffi::{c_char, c_int, c_uint, c_void};
 use core::ptr;
 use std::time::Duration;
 
-use meshwork_leaf::{Leaf, LeafError, Op, Watch};
+use meshwork_leaf::{Leaf, LeafError, LeafOptions, Op, Watch};
 
 use crate::answer::{Failure, NOTHING, OK, bytes, call, give, set, text, text_or_none};
 
@@ -126,7 +126,7 @@ unsafe extern "C" fn meshwork_leaf_open(
     leaf: *mut *mut Leaf,
 ) -> c_int {
     // SAFETY: the caller's pointers are valid, as the header requires.
-    unsafe { meshwork_leaf_open_encrypted(folder, None, ticket, device, leaf) }
+    unsafe { open(folder, Ok(Leaf::options()), ticket, device, leaf) }
 }
 
 #[unsafe(no_mangle)]
@@ -137,14 +137,25 @@ unsafe extern "C" fn meshwork_leaf_open_encrypted(
     device: *const c_char,
     leaf: *mut *mut Leaf,
 ) -> c_int {
+    let key = key.ok_or_else(|| Failure::invalid("there is no key"));
+    let options = key.map(|key| Leaf::options().encryption_key(*key));
+    // SAFETY: the caller's pointers are valid, as the header requires.
+    unsafe { open(folder, options, ticket, device, leaf) }
+}
+
+unsafe fn open(
+    folder: *const c_char,
+    options: Result<LeafOptions, Failure>,
+    ticket: *const c_char,
+    device: *const c_char,
+    leaf: *mut *mut Leaf,
+) -> c_int {
     // SAFETY: the caller's pointers are valid, as the header requires.
     call(|| unsafe {
         set(leaf, ptr::null_mut())?;
-        let mut options = text_or_none("device", device)?
-            .map(|it| Leaf::options().device(it))
-            .unwrap_or_default();
-        if let Some(key) = key {
-            options = options.encryption_key(*key);
+        let mut options = options?;
+        if let Some(device) = text_or_none("device", device)? {
+            options = options.device(device);
         }
         let opened = options.open_or_join(text("folder", folder)?, text("ticket", ticket)?)?;
         set(leaf, Box::into_raw(opened.into())).map(|()| OK)

@@ -85,5 +85,7 @@ async fn a_program_in_c_runs_a_leaf() {
         output(&mut program),
         "refused 1: this leaf may no longer write the key\nconfig/volume: 3\n1 openings\n"
     );
+    let mut with_key = compile("leaf_key", scratch.path()).unwrap();
+    output(with_key.args(program.get_args()));
     mesh.stop().await;
 }
