@@ -95,7 +95,9 @@ impl DataFiles {
         for name in names {
             let file = self.file(&name);
             let stored = fs::read(&file.path)?;
-            let is_encrypted = stored.windows(PREFIX.len()).any(|it| it == PREFIX);
+            // A log can begin with a torn line. Other files can have the prefix within a user's value.
+            let is_encrypted = stored.starts_with(PREFIX)
+                || is_log(&name) && stored.windows(PREFIX.len()).any(|it| it == PREFIX);
             // A damaged file stays as it is, and its reader reports the damage.
             if is_encrypted == self.cipher.is_some()
                 && let Ok(bytes) = file.decode(stored)

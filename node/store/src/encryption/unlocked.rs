@@ -103,8 +103,10 @@ fn key_id(folder: &Path) -> Result<Option<KeyId>, EncryptionError> {
         Some(FolderFormat::Encrypted(id)) => Ok(Some(id)),
         Some(format) => EncryptionError::unfinished(folder, format).map_or(Ok(None), Err),
         None => saved_key_id(folder).map_or(Ok(None), |id| {
-let line = FolderFormat::Encrypted(id).to_string();
-let message = format!("its file `format` is from a later release, or damaged. An intact one has the line {:?}", line.trim());
-Err(EncryptionError::io(folder)(io::Error::other(message))) }),
+            let line = FolderFormat::Encrypted(id).to_string();
+            let cause = "its file `format` is from a later release, or damaged";
+            let message = format!("{cause}. An intact one has the line {:?}", line.trim());
+            Err(EncryptionError::io(folder)(io::Error::other(message)))
+        }),
     }
 }

@@ -174,3 +174,13 @@ fn a_torn_append_hides_no_later_one() {
     log.append(b"c").unwrap();
     assert_eq!(log.read().unwrap(), b"ac");
 }
+
+#[test]
+fn a_value_that_looks_encrypted_does_not_keep_its_file_plain() {
+    let folder = tempfile::tempdir().unwrap();
+    fill(folder.path(), EngineKind::Fjall);
+    let saved = [MARK, b"\nmeshwork-encrypted-1:"].concat();
+    fs::write(folder.path().join("strong-1.backup"), saved).unwrap();
+    convert(folder.path(), 0);
+    assert!(!has_mark(folder.path()));
+}
