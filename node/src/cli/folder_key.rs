@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Read};
 use std::path::{self, Path, PathBuf};
 use std::process::Stdio;
 use std::sync::mpsc::sync_channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use meshwork::encryption::{FolderKey, UnlockedFolder, is_encrypted};
@@ -157,9 +157,15 @@ fn output_of(line: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     spawn("key-command", move || {
         drop(sender.send(read_secret(printed)))
     })?;
-    let read = receiver.recv_timeout(COMMAND_TIME_MAX);
+    let deadline = Instant::now() + COMMAND_TIME_MAX;
+    let mut read = receiver.recv_timeout(COMMAND_TIME_MAX).ok();
+    // A command can close its output, and keep running.
+    while matches!(read, Some(Ok(_))) && command.try_wait()?.is_none() {
+        std::thread::sleep(Duration::from_millis(5));
+        read.take_if(|_| Instant::now() > deadline);
+    }
     let read =
-        read.unwrap_or_else(|_| Err(io::Error::other("the command took more than 2 minutes")));
+        read.unwrap_or_else(|| Err(io::Error::other("the command took more than 2 minutes")));
     if read.is_err() {
         command.kill()?;
     }
