@@ -50,6 +50,8 @@ struct ClaimFigures {
     way: Way,
     /// The rate in each round.
     per_second: Vec<f64>,
+    /// The number of claims that were answered with an error. The rates do not count them.
+    failed: usize,
     /// The resident memory of the median process after each round.
     resident_mb: Vec<f64>,
     pauses_ms: Vec<f64>,
@@ -66,10 +68,23 @@ pub(super) fn run(args: &ClaimsArgs) -> Result<(), Failure> {
     if args.json {
         return output::json(&measured?);
     }
-    measured?.iter().try_for_each(|ClaimFigures { way, per_second, resident_mb, pauses_ms }| {
+    for figures in measured? {
+        let ClaimFigures {
+            way,
+            per_second,
+            failed,
+            resident_mb,
+            pauses_ms,
+        } = figures;
         let (name, rate) = (way.name(), middle(per_second.iter().copied()));
-        output::line(format_args!("{name}: {rate:.0} claims per second\n  in each round {per_second:.0?}\n  MB of a process {resident_mb:.0?}\n  pauses in ms {pauses_ms:.0?}"))
-    })
+        output::line(format_args!(
+            "{name}: {rate:.0} claims per second, {failed} failed"
+        ))?;
+        output::line(format_args!("  in each round {per_second:.0?}"))?;
+        output::line(format_args!("  MB of a process {resident_mb:.0?}"))?;
+        output::line(format_args!("  pauses in ms {pauses_ms:.0?}"))?;
+    }
+    Ok(())
 }
 
 fn measure(args: &ClaimsArgs, stage: &Stage) -> Result<Vec<ClaimFigures>, Failure> {
@@ -91,6 +106,7 @@ fn measure(args: &ClaimsArgs, stage: &Stage) -> Result<Vec<ClaimFigures>, Failur
         .map(|it| ClaimFigures {
             way: it.way(),
             per_second: vec![],
+            failed: 0,
             resident_mb: vec![],
             pauses_ms: vec![],
         })
@@ -99,25 +115,17 @@ fn measure(args: &ClaimsArgs, stage: &Stage) -> Result<Vec<ClaimFigures>, Failur
         stage.tell(format_args!("round {} of {ROUNDS}", round + 1));
         for (group, figures) in groups.iter().zip(&mut all) {
             let keys = runtime.block_on(group.keys())?;
-            figures.per_second.push(runtime.block_on(rate(
-                &keys,
-                round * count..(round + 1) * count,
-                args.clients.into(),
-            ))?);
-            figures.resident_mb.push(middle(
-                group.processes().into_iter().filter_map(resident_mb),
-            ));
-            // A long run shows its figures even if a later round fails.
-            let ClaimFigures {
-                way,
-                per_second,
-                resident_mb,
-                ..
-            } = figures;
-            stage.tell(format_args!(
-                "{}: {per_second:.0?} per second, {resident_mb:.0?} MB",
-                way.name()
-            ));
+            let numbers = round * count..(round + 1) * count;
+            let (rate, errors) = runtime.block_on(rate(&keys, numbers, args.clients.into()));
+            let mb = middle(group.processes().into_iter().filter_map(resident_mb));
+            figures.per_second.push(rate);
+            figures.resident_mb.push(mb);
+            figures.failed += errors.len();
+            let name = figures.way.name();
+            stage.tell(format_args!("{name}: {rate:.0} per second, {mb:.0} MB"));
+            if let Some(BenchFailed(error)) = errors.first() {
+                stage.tell(format_args!("{} claims failed: {error}", errors.len()));
+            }
             // The background work of one product must not slow down the other.
             stage.pause(Duration::from_micros(20) * count)?;
         }
@@ -144,11 +152,12 @@ fn measure(args: &ClaimsArgs, stage: &Stage) -> Result<Vec<ClaimFigures>, Failur
     Ok(all)
 }
 
+/// Returns the won claims per second, and the errors of the others.
 async fn rate(
     keys: &Arc<dyn Keys>,
     numbers: Range<u32>,
     clients: usize,
-) -> Result<f64, BenchFailed> {
+) -> (f64, Vec<BenchFailed>) {
     let (mut tasks, begun) = (JoinSet::new(), Instant::now());
     for client in 0..clients {
         let (keys, own) = (
@@ -156,18 +165,16 @@ async fn rate(
             numbers.clone().skip(client).step_by(clients),
         );
         tasks.spawn(async move {
+            let mut errors = Vec::new();
             for number in own {
-                keys.claim(client, &name(number)).await?;
+                errors.extend(keys.claim(client, &name(number)).await.err());
             }
-            Ok(())
+            errors
         });
     }
-    tasks
-        .join_all()
-        .await
-        .into_iter()
-        .collect::<Result<(), BenchFailed>>()?;
-    Ok(as_f64(numbers.len()) / begun.elapsed().as_secs_f64())
+    let errors: Vec<_> = tasks.join_all().await.into_iter().flatten().collect();
+    let won = as_f64(numbers.len() - errors.len());
+    (won / begun.elapsed().as_secs_f64(), errors)
 }
 
 async fn longest_pause(keys: Arc<dyn Keys>, client: usize, first: u32) -> Duration {

@@ -81,4 +81,5 @@ fn a_short_bench_kills_each_acceptor() {
         "--json",
     ]);
     assert_eq!(report[0]["pauses_ms"].as_array().unwrap().len(), 3);
+    assert_eq!(report[0]["failed"], 0);
 }
