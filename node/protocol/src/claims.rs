@@ -156,7 +156,11 @@ pub(super) fn changes_epoch(request: &StrongRequest) -> bool {
     else {
         return false;
     };
-    change.then.iter().chain(&change.otherwise).any(|op| matches!(op, KeyOp::Put { key, .. } | KeyOp::Delete { key } if key.namespace() == EPOCH_NAMESPACE))
+    let mut ops = change.then.iter().chain(&change.otherwise);
+    ops.any(|op| {
+        matches!(op, KeyOp::Put { key, .. } | KeyOp::Delete { key }
+            if key.namespace() == EPOCH_NAMESPACE)
+    })
 }
 
 fn swap(old: Option<Vec<u8>>, value: Vec<u8>) -> StrongRequest {

@@ -1,5 +1,8 @@
 //! Claims under random faults, changes of the voters, and recoveries.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use meshwork::claims::{ClaimError, ClaimFailure};
 use meshwork::sim::{FaultKind, Keep, Plan, World};
 use meshwork::{Grant, Right};
@@ -175,5 +178,33 @@ fn a_limited_member_claims_within_its_grants() {
             claim(&world, 1, "bob", "").await,
             Err(ClaimFailure::Refused(ClaimError::NotAllowed(_)))
         ));
+    });
+}
+
+#[test]
+fn a_recovery_that_is_killed_at_any_time_keeps_every_winner() {
+    run(5, 3, |world| async move {
+        start_all(&world, secs(30)).await;
+        create(&world).await;
+        // These values fill several pages of the carry-over.
+        let (names, first) = (|| (0..24).map(|it| it.to_string()), "x".repeat(16_000));
+        for name in names() {
+            claim(&world, 0, &name, &first).await.unwrap();
+        }
+        for interruptions in 0.. {
+            let (mesh, is_done) = (world.mesh(0).unwrap(), Rc::new(Cell::new(false)));
+            let done = Rc::clone(&is_done);
+            world.spawn(async move { done.set(mesh.recover_claims(secs(20)).await.is_ok()) });
+            world.sleep(secs(interruptions) / 250).await;
+            if is_done.get() {
+                return assert!(interruptions > 3, "only {interruptions} interruptions");
+            }
+            assert!(interruptions < 50, "the recovery does not end");
+            (0..3).for_each(|machine| world.kill(machine));
+            start_all(&world, secs(20)).await;
+            for name in names() {
+                assert!(claim(&world, 1, &name, "second").await.unwrap() == first);
+            }
+        }
     });
 }
