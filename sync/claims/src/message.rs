@@ -128,8 +128,9 @@ pub(crate) fn decode_frame(frame: &[u8]) -> Result<Vec<Message>, RejectClaims> {
         .filter(|it| it.len() <= FRAME_BYTES_MAX);
     let (mut rest, mut messages) = (rest.ok_or(RejectClaims)?, Vec::new());
     while !rest.is_empty() {
-        let (message, behind) = postcard::take_from_bytes(rest).or(Err(RejectClaims))?;
-        if matches!(&message, Message::Request(_, request) if !request.is_within_limits()) {
+        let (message, behind): (Message, _) =
+            postcard::take_from_bytes(rest).or(Err(RejectClaims))?;
+        if !message.is_within_limits() {
             return Err(RejectClaims);
         }
         messages.push(message);
@@ -167,19 +168,33 @@ impl Request {
             Self::Read { .. } | Self::Write { .. } => None,
         }
     }
+}
 
+impl Message {
+    /// Replies have the limits of requests, because later requests repeat their names and values.
     fn is_within_limits(&self) -> bool {
-        let fits = |name: &SlotName, vote: Option<&Vote>| {
-            name.0.len() <= Key::NAMESPACE_BYTES_MAX + 1 + Key::NAME_BYTES_MAX
-                && vote.is_none_or(|it| it.value.len() <= VALUE_BYTES_MAX)
-        };
+        let name_fits =
+            |it: &SlotName| it.0.len() <= Key::NAMESPACE_BYTES_MAX + 1 + Key::NAME_BYTES_MAX;
+        let vote_fits = |it: &Vote| it.value.len() <= VALUE_BYTES_MAX;
+        let slot_fits =
+            |(name, slot): &(SlotName, Slot)| name_fits(name) && slot.vote.iter().all(vote_fits);
         match self {
-            Self::Prepare(name, _) => fits(name, None),
-            Self::Accept(name, vote) => fits(name, Some(vote)),
-            Self::Read { after, .. } => after.iter().all(|name| fits(name, None)),
-            Self::Write { slots, .. } => slots
-                .iter()
-                .all(|(name, slot)| fits(name, slot.vote.as_ref())),
+            Self::Request(_, request) => match request {
+                Request::Prepare(name, _) => name_fits(name),
+                Request::Accept(name, vote) => name_fits(name) && vote_fits(vote),
+                Request::Read { after, .. } => after.iter().all(name_fits),
+                Request::Write { slots, .. } => slots.iter().all(slot_fits),
+            },
+            Self::Reply(_, reply) => match reply {
+                Reply::Promised(vote) | Reply::Refused(Slot { vote, .. }) => {
+                    vote.iter().all(vote_fits)
+                }
+                Reply::Page(page) => {
+                    page.slots.iter().all(slot_fits) && page.until.iter().all(name_fits)
+                }
+                Reply::Stored | Reply::Closed => true,
+            },
+            Self::Ask(..) | Self::Epoch(_) => true,
         }
     }
 }

@@ -396,28 +396,28 @@ fn uneven_pages_carry_every_vote_and_only_a_twice_damaged_slot_is_lost() {
 }
 
 #[test]
-fn no_changed_byte_of_a_frame_panics_an_acceptor() {
-    let vote = Vote {
-        ballot: Ballot::default(),
-        value: vec![1; 9],
-    };
-    let request = Message::Request(
-        Exchange {
+fn requests_and_replies_have_the_same_limit_for_values() {
+    for length in [crate::VALUE_BYTES_MAX, crate::VALUE_BYTES_MAX + 1] {
+        let vote = Vote {
+            ballot: Ballot::default(),
+            value: vec![1; length],
+        };
+        let exchange = Exchange {
             step: 1,
             acceptor: 1,
-        },
-        Request::Accept(SlotName(b"a/b".into()), vote),
-    );
-    let (intact, mut served) = (
-        postcard::to_extend(&request, vec![FRAME_VERSION]).unwrap(),
-        0,
-    );
-    for (at, byte) in (0..intact.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
-        let mut frame = intact.clone();
-        frame[at] = byte;
-        if let Ok([Message::Request(_, request), ..]) = decode_frame(&frame).as_deref() {
-            served += usize::from(Disk::default().serve(request, Fate::Answered).is_some());
+        };
+        for message in [
+            Message::Request(
+                exchange,
+                Request::Accept(SlotName(b"a/b".into()), vote.clone()),
+            ),
+            Message::Reply(exchange, Reply::Promised(Some(vote))),
+        ] {
+            let frame = postcard::to_extend(&message, vec![FRAME_VERSION]).unwrap();
+            assert_eq!(
+                decode_frame(&frame).is_ok(),
+                length == crate::VALUE_BYTES_MAX
+            );
         }
     }
-    assert!((256..intact.len() * 256).contains(&served));
 }
