@@ -9,7 +9,7 @@ use std::time::Duration;
 use meshwork_membership::{NodeId, Time};
 
 use super::Strong;
-use crate::group::Heard;
+use crate::group::{Group, Heard};
 use crate::records::VoterId;
 
 /// When a node outside the group was last connected to a majority of the voters.
@@ -39,7 +39,7 @@ impl Strong {
     /// Returns whether a majority of the voters answers, or `None` if this is not known yet or
     /// there is no group.
     pub fn majority_answers(&self) -> Option<bool> {
-        if let Some(group) = self.group() {
+        if let Some(group) = self.present_group() {
             return group.majority_answers();
         }
         let voters = self.voters_heard();
@@ -55,7 +55,7 @@ impl Strong {
     /// Returns the node of each voter, and whether the voter answers.
     pub(crate) fn voters_heard(&self) -> Vec<(NodeId, bool)> {
         let answers = |(id, node): (VoterId, NodeId)| (node, self.answers(id, node));
-        if let Some(group) = self.group() {
+        if let Some(group) = self.present_group() {
             let config = group.log().config();
             let voters = config.voters.union(&config.outgoing);
             let voters = voters.filter_map(|id| Some((*id, *config.nodes.get(id)?)));
@@ -71,7 +71,7 @@ impl Strong {
 
     /// Returns whether a voter or learner answers, as far as this node can tell.
     pub(crate) fn answers(&self, id: VoterId, node: NodeId) -> bool {
-        let Some(group) = self.group() else {
+        let Some(group) = self.present_group() else {
             return node != self.setup.me && self.connected.contains(&node);
         };
         if id == group.log().head.me {
@@ -89,7 +89,7 @@ impl Strong {
 
     /// Records the time at which a node outside the group was connected to a majority.
     pub(super) fn watch_majority(&mut self, now: Time) {
-        let has_group = self.group().is_some() || self.roster.is_none();
+        let has_group = self.present_group().is_some() || self.roster.is_none();
         let lacks = !has_group && !is_majority(&self.voters_heard());
         if !lacks {
             self.majority_seen.at = now;
@@ -103,6 +103,14 @@ impl Strong {
         let MajoritySeen { at, now, lacks } = self.majority_seen;
         let due = at + self.majority_patience();
         (lacks && now < due).then_some(due)
+    }
+
+    /// Returns the group, unless it has removed this node and thus sends it no more messages.
+    fn present_group(&self) -> Option<&Group> {
+        let is_listed = self
+            .roster()
+            .is_none_or(|it| it.nodes.contains_key(&self.voter()));
+        self.group().filter(|_| is_listed)
     }
 
     fn majority_patience(&self) -> Duration {

@@ -220,6 +220,10 @@ fn the_only_voter_that_leaves_hands_the_group_over() {
     assert!(!is_handed_over(&net, 0));
     let over = net.run_until(net.now + ms(20_000), |net| is_handed_over(net, 0));
     assert!(over, "{:?} {:?}", net.leader(), net.voters(1));
+    // The former voter keeps running while it hands over other data.
+    let lacks_majority =
+        |net: &Net| net.hosts[0].strong.as_ref().unwrap().majority_answers() == Some(false);
+    assert!(!net.run_until(net.now + ms(20_000), lacks_majority));
     net.crash(0);
     assert_eq!(read(&mut net, 1, "a/a"), Ok(Some(b"1".to_vec())));
 }
