@@ -25,7 +25,7 @@ use crate::local_node::LocalNode;
 use crate::message::{RejectMessage, Step};
 use crate::partitions::PartitionSet;
 use crate::reconcile::{
-    Compared, Encoder, Initiator, Listing, Outcome, Progress, Reply, Request, limits,
+    Compared, Encoder, Initiator, Listing, Outcome, Progress, Reply, Request, Sketch, limits,
 };
 
 /// The sync sessions that this node has started.
@@ -108,6 +108,9 @@ enum Then {
 /// Maximum number of expected differences for which the first flight consists of symbols in memory.
 const EXPECTED_MAX: u32 = 150;
 
+/// The keys of a synced set are dropped in one call, during which the node answers no request.
+const HANDOFF_KEYS_MAX: u64 = 8_192;
+
 /// Time until a set is synced again after an incomplete session.
 const SYNC_AGAIN: Duration = Duration::from_millis(500);
 
@@ -177,7 +180,7 @@ impl AntiEntropy {
         // A set with a refused key never completes, so its partition is synced last, and alone.
         let refused = &node.io.refused_with(&peer) & &partitions;
         let alone = refused.iter().map(|it| Partitions::from_iter([it]));
-        let sets = alone.chain([&partitions - &refused]);
+        let sets = alone.chain(split_handoff(&partitions - &refused, node));
         let session = Session {
             peer,
             id: node.io.next_id(),
@@ -522,6 +525,24 @@ impl AntiEntropy {
         session.unsettled |= !self.settle(session.peer, set, node, gc);
         self.next_set(session, node, gc);
     }
+}
+
+/// Splits a set, so that no part hands off more than [`HANDOFF_KEYS_MAX`] keys or one partition.
+fn split_handoff(mut rest: Partitions, node: &LocalNode) -> Vec<Partitions> {
+    let [_, leaving] = node.holdings.moving();
+    let (mut sets, mut set, mut keys) = (Vec::new(), Partitions::new(), 0);
+    for partition in &(&rest & leaving) {
+        let count = node.storage.index.sketch(partition).map_or(0, Sketch::len);
+        if keys + count > HANDOFF_KEYS_MAX {
+            rest = &rest - &set;
+            sets.push(core::mem::take(&mut set));
+            keys = 0;
+        }
+        set.insert(partition);
+        keys += count;
+    }
+    sets.push(rest);
+    sets
 }
 
 /// Asks the peer about the set that is being synced.

@@ -34,6 +34,7 @@ mod gathered;
 #[cfg(test)]
 mod growth;
 #[cfg(test)]
+mod handoff;
 mod history;
 #[cfg(test)]
 mod hostile;
