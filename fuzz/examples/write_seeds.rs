@@ -43,6 +43,7 @@ fn main() -> std::io::Result<()> {
     let [sent, received] = meshwork_fuzz::leaves::seeds();
     seeds.insert("leaf_sends", sent);
     seeds.insert("leaf_receives", received);
+    seeds.insert("claims_message", vec![meshwork_fuzz::claims::seed()]);
     for (target, _) in TARGETS {
         let seeds = seeds.remove(target).unwrap_or_else(|| histories(target));
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -8,6 +8,7 @@
 //! value that encodes to itself. A history is a sequence of operations on real cores, which is
 //! checked against the laws of merging and a plain model.
 
+pub mod claims;
 pub mod doors;
 pub mod fields;
 pub mod leaves;
@@ -36,6 +37,7 @@ use arbitrary::{Arbitrary, Unstructured};
 
 /// All targets by name, each with the function that checks an input.
 pub const TARGETS: &[(&str, fn(&[u8]))] = &[
+    ("claims_message", claims::claims_message),
     ("content_message", transfer::content_message),
     ("context_decode", objects::context_decode),
     ("credential_decode", doors::credential_decode),

@@ -283,7 +283,7 @@ impl Node {
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-fn open(disk: &Arc<Memory>, now: Time, origin: Origin) -> Replication {
+pub(crate) fn open(disk: &Arc<Memory>, now: Time, origin: Origin) -> Replication {
     let identity = Identity {
         node: peer(0),
         replica: ReplicaId::from_bytes([200; 8]),
