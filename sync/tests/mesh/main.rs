@@ -33,8 +33,8 @@ mod full_disk;
 mod gathered;
 #[cfg(test)]
 mod growth;
-#[cfg(test)]
 mod handoff;
+#[cfg(test)]
 mod history;
 #[cfg(test)]
 mod hostile;
