@@ -115,7 +115,10 @@ impl FolderKeyArgs {
                 format!("the key in {}", input::name(file)),
                 read_secret(input::open(file)?),
             ),
-            (None, Some(line)) => ("the key from the key command".into(), output_of(line)),
+            (None, Some(line)) => (
+                "the key from the key command".into(),
+                output_of(line, COMMAND_TIME_MAX),
+            ),
             (None, None) => return Ok(None),
         };
         let bytes = read.map_err(input::unreadable(&name))?;
@@ -142,7 +145,7 @@ pub(super) fn read_secret(from: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
 }
 
 /// Runs a key command. It can use the terminal, but cannot take a ticket from standard input.
-fn output_of(line: &str) -> io::Result<Zeroizing<Vec<u8>>> {
+fn output_of(line: &str, time_max: Duration) -> io::Result<Zeroizing<Vec<u8>>> {
     let stdin = if io::stdin().is_terminal() {
         Stdio::inherit()
     } else {
@@ -157,15 +160,18 @@ fn output_of(line: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     spawn("key-command", move || {
         drop(sender.send(read_secret(printed)))
     })?;
-    let deadline = Instant::now() + COMMAND_TIME_MAX;
-    let mut read = receiver.recv_timeout(COMMAND_TIME_MAX).ok();
+    let deadline = Instant::now() + time_max;
+    let mut read = receiver.recv_timeout(time_max).ok();
     // A command can close its output, and keep running.
     while matches!(read, Some(Ok(_))) && command.try_wait()?.is_none() {
         std::thread::sleep(Duration::from_millis(5));
         read.take_if(|_| Instant::now() > deadline);
     }
-    let read =
-        read.unwrap_or_else(|| Err(io::Error::other("the command took more than 2 minutes")));
+    let read = read.unwrap_or_else(|| {
+        Err(io::Error::other(format!(
+            "the command took more than {time_max:?}"
+        )))
+    });
     if read.is_err() {
         command.kill()?;
     }
@@ -189,4 +195,18 @@ fn ask(prompt: &str) -> Result<Zeroizing<String>, Failure> {
     rpassword::prompt_password(prompt)
         .map(Zeroizing::new)
         .map_err(input::unreadable("the passphrase"))
+}
+
+#[cfg(unix)]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_command_that_keeps_running_is_stopped() {
+        for line in ["exec sleep 20", "echo passphrase; exec sleep 20 >&-"] {
+            let error = output_of(line, Duration::from_secs(1)).unwrap_err();
+            assert_eq!(error.to_string(), "the command took more than 1s", "{line}");
+        }
+    }
 }
