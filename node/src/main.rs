@@ -18,6 +18,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// Returns freed pages to the system. mimalloc otherwise reuses them for a few small objects each,
+/// and they stay resident.
+fn purge_freed_memory() {
+    #[cfg(not(all(feature = "jemalloc", target_os = "linux", target_arch = "x86_64")))]
+    mimalloc::collect(true);
+}
+
 fn main() -> ExitCode {
     meshwork::internals::platform::with_large_stack(program::run)
 }

@@ -58,7 +58,11 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
     match &cli.command {
         Command::Init(args) => setup::init(&folder, args),
         Command::Join(args) => setup::join(&folder, args),
-        Command::Up(args) => up::run(&folder, args),
+        Command::Up(args) => {
+            // The parser of the arguments has freed its definitions of all commands.
+            crate::purge_freed_memory();
+            up::run(&folder, args)
+        }
         Command::Service(args) => service::run(&folder, &args.command),
         Command::Invite(args) => mesh::invite(&folder, args),
         Command::Leave(args) => leave::run(&folder, args),
