@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 use core::fmt::Debug;
 
 use super::bytes;
-use super::history::{Run, Write};
+use super::history::Run;
 use super::interleave;
 use super::law::Law;
+use super::model;
 use super::subject::Subject;
 
 /// The result of a check. The error says why the law does not hold.
@@ -66,7 +67,7 @@ pub(super) fn check<S: Subject>(subject: &S, law: Law, run: &Run<S>) -> Verdict 
         Law::DamagedBytes => bytes::check(subject, run),
         Law::Convergence => converges(subject, run),
         Law::EveryInterleaving => interleave::check(subject, run),
-        Law::Model => model(subject, run),
+        Law::Model => model::check(subject, run),
     }
 }
 
@@ -108,7 +109,7 @@ fn associative<S: Subject>(subject: &S, run: &Run<S>) -> Verdict {
 }
 
 /// Returns the join of the states of all replicas.
-fn end<S: Subject>(subject: &S, run: &Run<S>) -> S::State {
+pub(super) fn end<S: Subject>(subject: &S, run: &Run<S>) -> S::State {
     let mut all = subject.start();
     run.states
         .iter()
@@ -203,37 +204,4 @@ fn converges<S: Subject>(subject: &S, run: &Run<S>) -> Verdict {
         )?;
     }
     Ok(())
-}
-
-fn model<S: Subject>(subject: &S, run: &Run<S>) -> Verdict {
-    for (replica, (state, seen)) in run.states.iter().zip(&run.seen).enumerate() {
-        let writes = run.writes.iter().enumerate();
-        let seen = writes.filter(|(number, _)| seen.contains(number));
-        let seen: Vec<_> = seen.map(|(_, write)| write.clone()).collect();
-        reads_as_expected(subject, &format!("at replica {replica}"), state, &seen)?;
-    }
-    let all = end(subject, run);
-    reads_as_expected(subject, "from the join of all replicas", &all, &run.writes)
-}
-
-/// Compares the value that an application reads with the model.
-///
-/// The model covers only causally closed histories: a replica that has seen a write has also seen
-/// the writes that its writer had seen.
-pub(super) fn reads_as_expected<S: Subject>(
-    subject: &S,
-    who: &str,
-    state: &S::State,
-    writes: &[Write<S::Op>],
-) -> Verdict {
-    if !Write::closed(writes) {
-        return Ok(());
-    }
-    match subject.expected(writes) {
-        Some(expected) => {
-            let what = format!("the value read {who} is not the value that the model expects");
-            same(&what, &subject.view(state), &expected)
-        }
-        None => Ok(()),
-    }
 }

@@ -187,6 +187,14 @@ impl<O: Clone + Debug> Plan<O> {
         Self { in_turn, raw }
     }
 
+    /// Returns the number of writes that the plan attempts.
+    pub(super) fn writes(&self) -> u64 {
+        let steps = self.raw.iter();
+        steps
+            .filter(|step| matches!(step, Raw::Write { .. }))
+            .count() as u64
+    }
+
     pub(super) const fn len(&self) -> usize {
         self.raw.len()
     }
@@ -280,6 +288,13 @@ impl<S: Subject> Run<S> {
             }
         }
         run
+    }
+
+    /// Returns the writes that a replica has made or received.
+    pub(super) fn received(&self, replica: usize) -> Vec<Write<S::Op>> {
+        let seen = self.seen.get(replica).into_iter().flatten();
+        seen.filter_map(|write| self.writes.get(*write).cloned())
+            .collect()
     }
 
     fn hear_all(&mut self, subject: &S, replica: usize) {

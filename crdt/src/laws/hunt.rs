@@ -49,6 +49,10 @@ pub struct Kept {
 /// # Errors
 /// [`Broken`] contains the first law that did not hold, with the smallest history found that breaks
 /// it.
+///
+/// A search also fails if the subject accepts hardly any write, because empty states keep every
+/// law: fewer than 1 in 20 of at least 50 attempts, and fewer writes than there are histories. That
+/// report has [`Law::Total`] and no diagram.
 pub fn hunt<S: Subject>(subject: &S, laws: &[Law], effort: &Effort) -> Result<Kept, Broken> {
     search(subject, laws, effort).map_err(|broken| explained(subject, laws, effort, broken))
 }
@@ -64,7 +68,8 @@ fn explained<S: Subject>(subject: &S, laws: &[Law], effort: &Effort, broken: Bro
     if explains(&broken.law) || others.is_empty() {
         return broken;
     }
-    search(subject, &others, effort).err().unwrap_or(broken)
+    let other = search(subject, &others, effort).err();
+    other.filter(Broken::has_history).unwrap_or(broken)
 }
 
 /// Returns the first history that breaks one of the laws.
@@ -80,6 +85,20 @@ fn search<S: Subject>(subject: &S, laws: &[Law], effort: &Effort) -> Result<Kept
         writes += search.one(histories)?;
     }
     let histories = effort.histories;
+    let attempts = search.attempts;
+    // A write-once value refuses most writes of a long history, but accepts the first.
+    let is_rare = writes * ATTEMPTS_PER_WRITE_MAX < attempts && writes < histories.into();
+    if is_rare && attempts >= ATTEMPTS_MIN {
+        return Err(Broken {
+            law: Law::Total,
+            detail: format!(
+                "only {writes} of {attempts} writes were accepted: let `ops` generate operations that `write` accepts"
+            ),
+            diagram: String::new(),
+            test: String::new(),
+            histories,
+        });
+    }
     Ok(Kept { histories, writes })
 }
 
@@ -245,7 +264,15 @@ struct Search<'a, S: Subject> {
     laws: &'a [Law],
     effort: &'a Effort,
     runner: TestRunner,
+    /// The number of accepted and refused writes.
+    attempts: u64,
 }
+
+/// A search that needs more attempts for each accepted write proves too little.
+const ATTEMPTS_PER_WRITE_MAX: u64 = 20;
+
+/// Fewer attempts may all be refused by chance.
+const ATTEMPTS_MIN: u64 = 50;
 
 /// The maximum number of attempts to find a smaller history.
 const SHRINKS_MAX: u32 = 4_000;
@@ -257,6 +284,7 @@ impl<'a, S: Subject> Search<'a, S> {
             laws,
             effort,
             runner: TestRunner::new_with_rng(Config::default(), rng),
+            attempts: 0,
         }
     }
 
@@ -265,13 +293,16 @@ impl<'a, S: Subject> Search<'a, S> {
         let strategy = plans(self.subject, self.effort.steps_max);
         let Ok(mut tree) = strategy.new_tree(&mut self.runner) else {
             // The generator of operations rejected all random values.
+            self.attempts += 1;
             return Ok(0);
         };
-        let (law, _) = match attempt_plan(self.subject, self.laws, &tree.current()) {
+        let plan = tree.current();
+        self.attempts += plan.writes();
+        let (law, _) = match attempt_plan(self.subject, self.laws, &plan) {
             Ok(writes) => return Ok(writes),
             Err(found) => found,
         };
-        let mut smallest = tree.current();
+        let mut smallest = plan;
         let mut goes_on = tree.simplify();
         for _ in 0..SHRINKS_MAX {
             if !goes_on {

@@ -3,8 +3,9 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::check::{Verdict, reads_as_expected, same};
-use super::history::{REPLICAS, Run, Step, Write};
+use super::check::{Verdict, same};
+use super::history::{Run, Step, Write};
+use super::model::final_states;
 use super::subject::Subject;
 
 /// The number of writes that are repeated under every schedule. For four writes, there are 64
@@ -73,22 +74,7 @@ fn schedule<S: Subject>(
             return same(&what, &state, &all);
         }
     }
-    for (replica, state) in run.states.iter().enumerate().take(REPLICAS) {
-        let seen = run.seen.get(replica).cloned().unwrap_or_default();
-        let seen = run
-            .writes
-            .iter()
-            .enumerate()
-            .filter(|(n, _)| seen.contains(n));
-        let seen: Vec<_> = seen.map(|(_, write)| write.clone()).collect();
-        reads_as_expected(
-            subject,
-            &format!("at replica {replica} {}", told()),
-            state,
-            &seen,
-        )?;
-    }
-    reads_as_expected(subject, &told(), &all, &run.writes)
+    final_states(subject, &run).map_err(|why| format!("{}\n  {why}", told()))
 }
 
 /// Returns all orders of `0..length`.

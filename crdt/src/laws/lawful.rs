@@ -34,6 +34,15 @@ pub trait Lawful: Lattice + Encode + Decode + Clone + Default + PartialEq + Debu
 
     /// Returns the value that the model expects; see [`Subject::expected`].
     fn expected(writes: &[Write<Self::Op>]) -> Option<Self::View>;
+
+    /// Checks any state, also a state with causal gaps; see [`Subject::judge`].
+    ///
+    /// # Errors
+    /// The reason why the state is wrong, for the report.
+    fn judge(&self, received: &[Write<Self::Op>], all: &[Write<Self::Op>]) -> Result<(), String> {
+        _ = (received, all);
+        Ok(())
+    }
 }
 
 /// The [`Subject`] that tests a [`Lawful`] type.
@@ -75,6 +84,15 @@ impl<T: Lawful> Subject for Of<T> {
 
     fn expected(&self, writes: &[Write<T::Op>]) -> Option<T::View> {
         T::expected(writes)
+    }
+
+    fn judge(
+        &self,
+        state: &T,
+        received: &[Write<T::Op>],
+        all: &[Write<T::Op>],
+    ) -> Result<(), String> {
+        state.judge(received, all)
     }
 
     fn encode(&self, state: &T) -> Vec<u8> {

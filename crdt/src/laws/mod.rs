@@ -67,6 +67,7 @@ mod hunt;
 mod interleave;
 mod law;
 mod lawful;
+mod model;
 mod objects;
 mod report;
 mod sketch;

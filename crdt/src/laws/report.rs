@@ -13,16 +13,17 @@ use super::subject::Subject;
 /// The message contains the history as a diagram, in which time runs downwards, and a test that
 /// reproduces the failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the law \"{law}\" does not hold: {}\n\n{diagram}\n{detail}{}", law.asks(), as_a_test(test))]
+#[error("{}{detail}{}", self.heading(), as_a_test(test))]
 pub struct Broken {
     /// The law that does not hold.
     pub law: Law,
     /// The reason: in most cases, two values that should be equal.
     pub detail: String,
-    /// The history, with a column for each replica.
+    /// The history, with a column for each replica. Empty if the search has failed because hardly
+    /// any write was accepted.
     pub diagram: String,
     /// A test that fails as long as the law does not hold. It compiles next to the tested subject.
-    /// Empty for a [`Mistake`](super::wrong::Mistake).
+    /// Empty for a [`Mistake`](super::wrong::Mistake), and if there is no history.
     pub test: String,
     /// The number of histories that were checked, including this one.
     pub histories: u32,
@@ -78,6 +79,18 @@ impl Broken {
     pub fn of(mut self, subject: &str) -> Self {
         self.test = named(&self.test, subject);
         self
+    }
+
+    pub(super) const fn has_history(&self) -> bool {
+        !self.diagram.is_empty()
+    }
+
+    fn heading(&self) -> String {
+        let (law, asks, diagram) = (self.law, self.law.asks(), &self.diagram);
+        match self.has_history() {
+            true => format!("the law \"{law}\" does not hold: {asks}\n\n{diagram}\n"),
+            false => "the laws were hardly tested, because ".into(),
+        }
     }
 }
 

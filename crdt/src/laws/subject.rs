@@ -40,10 +40,32 @@ pub trait Subject {
     /// Returns the value that an application should read after these writes.
     ///
     /// Each write stands after all writes that its writer had seen. Returns `None` if the model
-    /// does not define the result of these writes.
+    /// does not define the result of these writes. The kit asks only about causally closed
+    /// histories; [`judge`](Self::judge) covers the others.
     ///
     /// The simplest model is a sequential one: see [`in_turn`](super::in_turn).
     fn expected(&self, writes: &[Write<Self::Op>]) -> Option<Self::View>;
+
+    /// Checks any state against a model or an invariant, also a state with causal gaps.
+    ///
+    /// A replica has a gap if it has received a write, but not an earlier write that the writer had
+    /// seen. `received` has the writes that were joined into the state, and `all` has every write
+    /// of the history, both in the order of the history. A delta may carry effects of earlier
+    /// writes, so a state can show more than `received`.
+    ///
+    /// The default implementation accepts every state.
+    ///
+    /// # Errors
+    /// The reason why the state is wrong, for the report.
+    fn judge(
+        &self,
+        state: &Self::State,
+        received: &[Write<Self::Op>],
+        all: &[Write<Self::Op>],
+    ) -> Result<(), String> {
+        _ = (state, received, all);
+        Ok(())
+    }
 
     /// Returns the delta that a peer lacks, or `None` if it lacks nothing.
     ///

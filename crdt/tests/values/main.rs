@@ -1,5 +1,6 @@
 //! Values of every kind: their laws, their encodings, and hostile or damaged input.
 
+mod blind_spots;
 mod causal;
 #[cfg(feature = "document")]
 mod editing_traces;
