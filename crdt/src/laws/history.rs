@@ -89,6 +89,61 @@ impl<O> Write<O> {
         }
     }
 
+    /// Returns `writes` with their causal past in the history `all`: the writes that their writers
+    /// had seen, directly or through other writes. The order is that of the history.
+    #[must_use]
+    pub fn with_past<'a>(writes: &[Self], all: &'a [Self]) -> Vec<&'a Self> {
+        let mut past: Vec<&Self> = Vec::new();
+        for write in all.iter().rev() {
+            if writes.iter().any(|it| it.is(write)) || past.iter().any(|it| it.saw(write)) {
+                past.push(write);
+            }
+        }
+        past.reverse();
+        past
+    }
+
+    /// Returns the received writes that no received write has replaced.
+    ///
+    /// A write replaces an earlier one if `overwrites(later, earlier)` holds, and the earlier one
+    /// was still live at its writer. If three writes replace each other and the second is missing,
+    /// the first therefore stands beside the third.
+    pub fn live<'a>(
+        received: &'a [Self],
+        all: &[Self],
+        overwrites: impl Fn(&Self, &Self) -> bool,
+    ) -> Vec<&'a Self> {
+        let mut replaced_by: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
+        for later in all {
+            for earlier in all
+                .iter()
+                .filter(|it| later.saw(it) && overwrites(later, it))
+            {
+                let others = replaced_by.entry(earlier.number).or_default();
+                if others.is_disjoint(&later.saw) {
+                    others.insert(later.number);
+                }
+            }
+        }
+        let arrived = received.iter().map(|it| it.number).collect();
+        let is_live = |it: &&Self| {
+            replaced_by
+                .get(&it.number)
+                .is_none_or(|by| by.is_disjoint(&arrived))
+        };
+        received.iter().filter(is_live).collect()
+    }
+
+    pub(super) const fn is(&self, other: &Self) -> bool {
+        self.number == other.number
+    }
+
+    /// Returns the write as if its writer had seen no other.
+    pub(super) fn concurrent(mut self) -> Self {
+        self.saw.clear();
+        self
+    }
+
     /// Returns whether the writes are causally closed.
     ///
     /// They are if they include every write that a writer had seen, and if each writer that had

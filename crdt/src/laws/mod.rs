@@ -65,6 +65,7 @@ mod check;
 mod history;
 mod hunt;
 mod interleave;
+mod judged;
 mod law;
 mod lawful;
 mod model;

@@ -4,8 +4,11 @@
     reason = "most operations do not apply to the kind under test"
 )]
 
+mod gaps;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use proptest::collection::vec;
@@ -24,6 +27,9 @@ use crate::{CausalContext, Dot, Kind, Limits, Merges, Object, Op, ReplicaId, Val
 /// optimality", 2014). For sequences, and for greatest and least numbers with deletions, the model
 /// is sequential and does not define the result of concurrent writes. For custom kinds, it does not
 /// define the result of deletions.
+///
+/// States with causal gaps have an exact model too, except for numbers, sequences and custom kinds.
+/// These must show the received writes, and may show their causal past.
 #[derive(Clone, Debug)]
 pub struct Objects {
     kind: Kind,
@@ -122,6 +128,15 @@ impl Subject for Objects {
 
     fn expected(&self, writes: &[Write<Op>]) -> Option<Option<Shown>> {
         expected(self.kind, writes, &self.merges)
+    }
+
+    fn judge(
+        &self,
+        state: &Object,
+        received: &[Write<Op>],
+        all: &[Write<Op>],
+    ) -> Result<(), String> {
+        gaps::judge(self.kind, self.view(state), received, all, &self.merges)
     }
 
     fn delta_since(&self, state: &Object, peer: &Object) -> Option<Object> {
@@ -495,26 +510,31 @@ fn list(list: &mut Vec<(Dot, Vec<u8>)>, write: &Write<Op>) {
 /// is a deletion.
 #[expect(clippy::option_option, reason = "as `expected`")]
 fn map(writes: &[Write<Op>], merges: &Merges) -> Option<Option<Shown>> {
-    let named = writes.iter().filter_map(|write| match &write.op {
-        Op::Field { name, kind, .. } => Some((*kind, name.clone())),
-        _ => None,
-    });
     let mut fields = BTreeMap::new();
-    for field in named.collect::<BTreeSet<_>>() {
-        let inside = writes.iter().map(|write| match &write.op {
-            Op::Field { name, kind, op } if (*kind, name) == (field.0, &field.1) => {
-                write.with(Some((**op).clone()))
-            }
-            Op::RemoveField { name, kind } if (*kind, name) == (field.0, &field.1) => {
-                write.with(Some(Op::Delete))
-            }
-            Op::Delete => write.with(Some(Op::Delete)),
-            _ => write.with(None),
-        });
-        let inside = inside.filter_map(|write| Some(write.with(write.op.clone()?)));
-        if let Some(shown) = expected(field.0, &inside.collect::<Vec<_>>(), merges)? {
+    for field in written_fields(writes) {
+        if let Some(shown) = expected(field.0, &inside(&field, writes), merges)? {
             fields.insert(field, shown);
         }
     }
     Some((!fields.is_empty()).then_some(Shown::Fields(fields)))
+}
+
+fn written_fields(writes: &[Write<Op>]) -> BTreeSet<(Kind, Vec<u8>)> {
+    let named = writes.iter().filter_map(|write| match &write.op {
+        Op::Field { name, kind, .. } => Some((*kind, name.clone())),
+        _ => None,
+    });
+    named.collect()
+}
+
+/// Returns the writes of a map that affect a field, as writes of this field.
+fn inside(field: &(Kind, Vec<u8>), writes: &[Write<Op>]) -> Vec<Write<Op>> {
+    let is_field = |kind: &Kind, name: &Vec<u8>| (kind, name) == (&field.0, &field.1);
+    let inside = writes.iter().filter_map(|write| match &write.op {
+        Op::Field { name, kind, op } if is_field(kind, name) => Some(write.with((**op).clone())),
+        Op::RemoveField { name, kind } if is_field(kind, name) => Some(write.with(Op::Delete)),
+        Op::Delete => Some(write.clone()),
+        _ => None,
+    });
+    inside.collect()
 }
