@@ -76,6 +76,7 @@ impl Claims {
         let is_own = runs().any(|it| it.id == change.run);
         match (is_own, runs().any(|it| it.id != change.run)) {
             _ if change.is_held => Claim::Own,
+            _ if writer.horizon().is_some_and(|it| change.first <= it) => Claim::Ambiguous,
             (true, false) => Claim::Own,
             (false, true) => Claim::Foreign,
             _ if change.first <= writer.last => Claim::Ambiguous,
@@ -105,6 +106,8 @@ impl Claims {
     }
 
     /// Adds the claims that another member has recorded concurrently.
+    ///
+    /// Writers that only `other` knows count as younger, so members must join in the same order.
     pub fn join(&mut self, other: Self) {
         for theirs in other.0 {
             match self.0.iter_mut().find(|it| it.id == theirs.id) {
@@ -129,64 +132,18 @@ impl Writer {
                 None => self.runs.push(run),
             }
         }
-        self.runs.sort_by_key(|it| it.last);
-        // Overlapping runs go together, because the remaining one would look like the owner.
-        if let Some(&dropped) = self.runs.iter().rev().nth(RUNS_MAX) {
-            self.runs.retain(|it| it.first > dropped.last);
-        }
+        self.runs.sort_by_key(|it| (it.last, it.id));
+        // One further run stays, and marks the horizon.
+        self.runs
+            .drain(..self.runs.len().saturating_sub(RUNS_MAX + 1));
+    }
+
+    /// The last counter that a dropped run may have claimed. Up to it, a remaining run may only look
+    /// like the owner.
+    fn horizon(&self) -> Option<u64> {
+        Some(self.runs.iter().rev().nth(RUNS_MAX)?.last)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn change(run: u64, counter: u64) -> SentChange {
-        let key = "a/b".parse().unwrap();
-        SentChange {
-            key,
-            delta: Vec::new().into(),
-            run,
-            first: counter,
-            last: counter,
-            wall_ms: 0,
-            is_held: false,
-        }
-    }
-
-    #[test]
-    fn restarts_do_not_grow_the_record() {
-        let mut claims = Claims::default();
-        (1..=1_000).for_each(|run| claims.claim(0, &change(run, run)));
-        assert!(crate::encode(&claims).len() < 200);
-        let judged = [(999, 999), (7, 999), (7, 7), (7, 1_001)]
-            .map(|(run, at)| claims.judge(0, &change(run, at)));
-        assert_eq!(
-            judged,
-            [Claim::Own, Claim::Foreign, Claim::Ambiguous, Claim::Free]
-        );
-    }
-
-    #[test]
-    fn a_writer_belongs_to_a_clone_once_an_older_one_continues() {
-        let mut claims = Claims::default();
-        for writer in [0, 1, 0] {
-            claims.claim(writer, &change(writer, 1));
-        }
-        assert_eq!(claims.judge(1, &change(1, 2)), Claim::Free);
-        claims.claim(0, &change(0, 2));
-        assert_eq!(
-            [1, 2].map(|at| claims.judge(1, &change(1, at))),
-            [Claim::Own, Claim::Cloned]
-        );
-    }
-
-    #[test]
-    fn concurrent_claims_have_no_owner() {
-        let [mut one, mut two] = [Claims::default(), Claims::default()];
-        one.claim(0, &change(1, 1));
-        two.claim(0, &change(2, 1));
-        one.join(two);
-        assert_eq!(one.judge(0, &change(1, 1)), Claim::Ambiguous);
-    }
-}
+mod tests;
