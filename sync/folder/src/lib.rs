@@ -65,3 +65,6 @@ pub use trees::{
     AgreedFile, Content, DiskFile, DiskTree, FileFacts, FileForm, FileVersion, FolderRules,
     MeshTree, ShownVersion, VersionId,
 };
+
+#[cfg(test)]
+mod tests;
