@@ -66,7 +66,7 @@ impl Policy {
     /// Field numbers are smaller than this, also in later releases.
     const FIELDS_MAX: u16 = 32;
 
-    /// Maximum total size of the values in a record, in bytes.
+    /// Maximum total size of the values in a record of a message, in bytes.
     const BYTES_MAX: usize = 16 << 10;
 
     /// Returns the settings of a namespace whose keys belong to the strong group.
@@ -201,7 +201,22 @@ impl Policy {
         news
     }
 
-    /// Whether the record keeps to its limits. Merging two such records gives another one.
+    /// Splits the record into parts that peers accept, and that merge to the record.
+    ///
+    /// The largest fields come first, each on its own. The rest comes last, because a peer could
+    /// mistake it for a collected record.
+    pub(crate) fn into_parts(mut self) -> Vec<Self> {
+        let mut parts = Vec::new();
+        while !self.is_sound()
+            && let Some((&largest, _)) = self.0.iter().max_by_key(|(_, said)| said.value.len())
+        {
+            parts.push(Self(self.0.remove_entry(&largest).into_iter().collect()));
+        }
+        parts.push(self);
+        parts
+    }
+
+    /// Whether the record keeps to the limits of a message. The merge of two such records may not.
     pub(super) fn is_sound(&self) -> bool {
         let bytes: usize = self.0.values().map(|said| said.value.len()).sum();
         bytes <= Self::BYTES_MAX && self.0.keys().all(|field| *field < Self::FIELDS_MAX)

@@ -142,8 +142,13 @@ fn tell_policies(news: Vec<(String, Policy)>, from: Option<NodeId>, io: &mut Io)
 
 fn send_policies(peer: NodeId, records: &[(String, Policy)], io: &mut Io) {
     if io.peers.is_grown(peer) {
-        for records in records.chunks(TOLD_AT_ONCE) {
-            let records = records.to_vec();
+        let parts = records.iter().flat_map(|(name, policy)| {
+            let parts = policy.clone().into_parts().into_iter();
+            parts.map(|part| (name.clone(), part))
+        });
+        let mut parts = parts.peekable();
+        while parts.peek().is_some() {
+            let records = parts.by_ref().take(TOLD_AT_ONCE).collect();
             io.send(peer, Message::Namespaces { records });
         }
     }

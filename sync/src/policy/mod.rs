@@ -62,3 +62,6 @@ impl Policies {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;
