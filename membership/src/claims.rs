@@ -252,6 +252,12 @@ impl Membership {
             return;
         };
         if record.member.state == State::Left {
+            // The member has returned and left again. Late news of its return must not revive it.
+            if claim.id == from && claim.incarnation > record.member.incarnation {
+                let (mut held, deadline) = (Held::from(&record.member), record.deadline);
+                held.incarnation = claim.incarnation;
+                self.hold(now, claim.id, held, deadline);
+            }
             return;
         }
         // A member that is down cannot contradict.

@@ -12,6 +12,7 @@ mod down;
 mod faults;
 mod figures;
 mod hostile;
+mod laws;
 mod life;
 mod lifeguard;
 mod pair;
