@@ -22,6 +22,11 @@ use super::world::Inner;
 #[derive(Debug, Default)]
 pub(crate) struct Promised {
     writes: BTreeMap<Key, BTreeMap<Dot, Promise>>,
+    /// The writes of these keys that were ever collected with a tombstone. The disks do not show
+    /// this for good, because a replica creates the tombstone again when it receives an old copy.
+    collected: BTreeMap<Key, CausalContext>,
+    /// Whether a machine has run release 0.1.0. Its links report no collected tombstones.
+    has_run_first: bool,
 }
 
 #[derive(Debug)]
@@ -68,11 +73,26 @@ impl Inner {
     /// that time, however late the disk stores them.
     pub(crate) fn judge_decisions(&mut self, machine: usize, batch: &Batch) {
         self.judge_drops(machine, batch);
+        self.note_collected(machine, batch);
         if says_complete(batch) {
             self.machines[machine]
                 .decided
                 .claims
                 .get_or_insert(self.now);
+        }
+    }
+
+    /// Records the tombstones that a batch collects.
+    fn note_collected(&mut self, machine: usize, batch: &Batch) {
+        self.promised.has_run_first |= self.machines[machine].runs_first();
+        for position in dropped_in(batch) {
+            if let Ok(Some((key, object))) = stored_object(&*self.store(machine), &position)
+                && object.is_deleted()
+                && self.promised.writes.contains_key(&key)
+            {
+                let dots = self.forgotten_by_now(&key);
+                self.promised.collected.entry(key).or_default().join(&dots);
+            }
         }
     }
 
@@ -193,10 +213,15 @@ impl Inner {
     }
 
     /// The version of a key that a disk has seen. It includes tombstones that any replica has
-    /// collected, since nodes of release 0.1.0 are never told of them.
+    /// collected, since nodes of release 0.1.0 neither learn of them nor report them.
     pub(super) fn known(&self, machine: usize, key: &Key) -> Result<CausalContext, ReadStore> {
         let mut version = stored_version(&*self.store(machine), &key.position())?;
         version.join(&self.forgotten(key));
+        if self.promised.has_run_first
+            && let Some(collected) = self.promised.collected.get(key)
+        {
+            version.join(collected);
+        }
         Ok(version)
     }
 
@@ -254,8 +279,15 @@ impl Inner {
                 .partitions
                 .contains(&position.partition());
             let replicas = self.replicas(machine, key);
+            let stored = match stored_object(&*self.store(machine), &position) {
+                Ok(Some((_, object))) if object.has_value() => "a value",
+                Ok(Some(_)) => "a tombstone",
+                Ok(None) => "nothing",
+                Err(_) => "a damaged record",
+            };
+            let protocol = self.machines[machine].protocol;
             self.note(format_args!(
-                "n{machine} {} {dot} of {key}{}; replicas to it are {replicas:?}",
+                "n{machine} {} {dot} of {key}{}; it stores {stored}, speaks protocol {protocol}, and sees the replicas {replicas:?}",
                 if has { "holds" } else { "lacks" },
                 if counts { " and counts" } else { "" },
             ));

@@ -63,7 +63,7 @@ impl Inner {
         self.later(lasts, move |inner| inner.machines[machine].disk.make_room());
     }
 
-    pub(super) fn begin(&mut self, fault: Fault) {
+    pub(crate) fn begin(&mut self, fault: Fault) {
         self.note(format_args!("fault: {fault}"));
         match fault {
             Fault::Kill { machine, lasts } => {
