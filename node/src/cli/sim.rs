@@ -323,6 +323,9 @@ impl SimArgs {
             outcome,
             runs,
         } = shrunken;
+        // `kept` counts within the faults that `--only` has left, and the user needs the seed's numbers.
+        let number = |place: &usize| *self.only.iter().flatten().nth(*place).unwrap_or(place);
+        let kept: Vec<usize> = kept.iter().map(number).collect();
         text += &format!(
             "\nWith {} of its {} faults and {} s of load (found in {runs} runs)",
             kept.len(),
