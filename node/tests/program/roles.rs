@@ -100,7 +100,12 @@ fn sync_waits_for_the_content_of_files_and_the_only_server_goes_with_a_warning()
     server.ok(&["sync", "--wait", "40s"]);
     server.kill();
     until_shown(&laptop, "No server is running");
-    assert!(laptop.run(&["files", "get", "out/film", "-o", "-"]).stdout == film);
+    assert!(
+        laptop
+            .ok(&["files", "get", "out/film", "-o", "-"])
+            .as_bytes()
+            == film
+    );
     laptop.refuses(&["members", "remove", "nas"], 2, "its only server");
     let removed = laptop.json(&["members", "remove", "nas", "--yes", "--json"]);
     assert_eq!(removed["was_sole_server"], true);

@@ -94,6 +94,12 @@ impl HolderMap {
         self.view.nodes.keys().any(|member| member != me)
     }
 
+    /// Whether any other member offers room and is reachable.
+    pub(crate) fn reaches_others(&self, me: &NodeId) -> bool {
+        let mut members = self.view.nodes.keys();
+        members.any(|member| member != me && !self.is_away(member))
+    }
+
     pub(crate) fn is_away(&self, member: &NodeId) -> bool {
         self.away.contains(member)
     }

@@ -92,6 +92,8 @@ pub enum CareResult {
         others: usize,
         /// The number of those that are fetching it.
         taking: usize,
+        /// Whether a member has not answered, or has asked for more time.
+        is_undecided: bool,
     },
     /// This node has deleted the content.
     Deleted,
@@ -158,6 +160,7 @@ struct KeepInquiry {
     taking: BTreeSet<NodeId>,
     /// The members that were asked to take the content.
     tried: BTreeSet<NodeId>,
+    is_undecided: bool,
 }
 
 /// Maximum number of contents that this node fetches for others, or is about to fetch.
@@ -199,6 +202,10 @@ impl HolderPlan {
     /// Whether any other member can keep contents.
     pub(crate) fn has_others(&self) -> bool {
         self.map.has_others(&self.me)
+    }
+
+    pub(crate) fn reaches_others(&self) -> bool {
+        self.map.reaches_others(&self.me)
     }
 
     pub(crate) const fn map(&self) -> &HolderMap {
@@ -301,6 +308,7 @@ impl HolderPlan {
             keep: BTreeSet::new(),
             taking: BTreeSet::new(),
             tried: BTreeSet::new(),
+            is_undecided: false,
             members: members.clone(),
         });
         let wish = KeepWish::Tell;
@@ -330,6 +338,7 @@ impl HolderPlan {
         if asking.number != inquiry || !asking.open.remove(&member) {
             return;
         }
+        asking.is_undecided |= matches!(answer, None | Some(KeepAnswer::Later));
         let has_lacked = asking.tried.contains(&member);
         let members = match answer {
             Some(KeepAnswer::Keeps) => Some(&mut asking.keep),
@@ -389,7 +398,12 @@ impl HolderPlan {
             false => asking.next_of(&asking.members),
         };
         let Some(member) = next else {
-            return self.end(id, CareResult::Short { others, taking });
+            let short = CareResult::Short {
+                others,
+                taking,
+                is_undecided: asking.is_undecided,
+            };
+            return self.end(id, short);
         };
         asking.tried.insert(member);
         asking.open.insert(member);

@@ -18,6 +18,9 @@ pub(super) struct CareSchedule {
     urgent: VecDeque<(ListedContent, HolderAim)>,
     /// The contents that the plan works on.
     working: BTreeMap<ContentId, (ListedContent, HolderAim)>,
+    /// The work to repeat when the present work on its content ends, because members have changed or
+    /// a file was written in the meantime.
+    repeats: BTreeMap<ContentId, (ListedContent, HolderAim)>,
     short: BTreeMap<ContentId, ShortContent>,
     /// The same contents, in the order in which they are due.
     due: BTreeSet<(Instant, ContentId)>,
@@ -30,6 +33,8 @@ pub(super) struct CareSchedule {
     is_leaving: bool,
     /// Whether no other member can keep contents.
     is_alone: bool,
+    /// Whether a member that can keep contents is reachable.
+    reaches_others: bool,
 }
 
 /// A content that too few members keep.
@@ -39,6 +44,8 @@ struct ShortContent {
     aim: HolderAim,
     others: usize,
     taking: usize,
+    /// Whether a reachable member may have neither taken nor refused the content yet.
+    is_undecided: bool,
     tries: u32,
     due: Instant,
 }
@@ -97,6 +104,7 @@ impl CareSchedule {
         Self {
             urgent: VecDeque::new(),
             working: BTreeMap::new(),
+            repeats: BTreeMap::new(),
             short: BTreeMap::new(),
             due: BTreeSet::new(),
             totals: ShortTotals::default(),
@@ -112,6 +120,7 @@ impl CareSchedule {
             },
             is_leaving: false,
             is_alone: false,
+            reaches_others: false,
         }
     }
 
@@ -138,15 +147,20 @@ impl CareSchedule {
         for (id, short) in &mut self.short {
             short.due = now;
             short.tries = 0;
+            short.is_undecided = true;
             self.due.insert((now, *id));
         }
         self.due.retain(|(at, _)| *at == now);
+        for (id, work) in &self.working {
+            self.repeats.entry(*id).or_insert(*work);
+        }
     }
 
     /// Notes whether other members can keep contents. Without any, nothing is tried again until the
     /// members change.
     pub(super) fn note_others(&mut self, plan: &HolderPlan) {
         self.is_alone = !plan.has_others();
+        self.reaches_others = plan.reaches_others();
     }
 
     /// Hands over all contents, because the node is about to leave the mesh.
@@ -169,6 +183,9 @@ impl CareSchedule {
         while let Some((content, aim)) = self.next_waiting(now) {
             if self.begin(content, aim) {
                 return Some(ScheduledCare::LookAfter(content, aim));
+            }
+            if aim == HolderAim::Spread {
+                self.repeats.insert(content.id, (content, aim));
             }
         }
         let aim = match self.is_leaving {
@@ -217,6 +234,12 @@ impl CareSchedule {
                 self.note_copies(now, (content, aim), result);
             }
         }
+        if let Some((content, aim)) = self.repeats.remove(&id)
+            && result != CareResult::Deleted
+        {
+            self.short.entry(id).and_modify(|it| it.is_undecided = true);
+            self.add(now, content, aim);
+        }
         Some(aim)
     }
 
@@ -229,9 +252,13 @@ impl CareSchedule {
     ) {
         let id = content.id;
         let before = self.short.get(&id).copied();
-        let (others, taking) = match result {
+        let (others, taking, is_undecided) = match result {
             CareResult::Safe | CareResult::Deleted => return self.forget(id),
-            CareResult::Short { others, taking } => (others, taking),
+            CareResult::Short {
+                others,
+                taking,
+                is_undecided,
+            } => (others, taking, is_undecided),
             // The state of an old content is known from the last sweep.
             CareResult::Presumed | CareResult::Open | CareResult::InUse
                 if before.is_none() && aim != HolderAim::Spread =>
@@ -242,8 +269,13 @@ impl CareSchedule {
                 return;
             }
             CareResult::Presumed | CareResult::Open | CareResult::InUse => {
-                before.map_or((0, 0), |before| (before.others, before.taking))
+                before.map_or((0, 0, true), |before| (before.others, before.taking, true))
             }
+        };
+        // No member had this content at the last inquiry, so the next inquiry presumes no copy.
+        let aim = match (result, others) {
+            (CareResult::Presumed, 0) => HolderAim::Spread,
+            _ => aim,
         };
         self.forget(id);
         if self.short.len() >= WAITING_MAX {
@@ -261,6 +293,7 @@ impl CareSchedule {
             aim,
             others,
             taking,
+            is_undecided,
             tries: tries + 1,
             due,
         };
@@ -294,13 +327,18 @@ impl CareSchedule {
 
     /// Returns the number of contents that are being copied, or that fewer than `others_min` other
     /// members keep. A caller waits for them, so they are examined again soon.
+    ///
+    /// A content without another copy also counts until the reachable members have refused it.
     pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
         if others_min > 0 {
             for id in std::mem::take(&mut self.unconfirmed) {
                 self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
             }
         }
-        let is_open = |short: &ShortContent| short.taking > 0 || short.others < others_min;
+        let is_open = |short: &ShortContent| {
+            let may_be_taken = short.others == 0 && short.is_undecided && self.reaches_others;
+            may_be_taken || short.taking > 0 || short.others < others_min
+        };
         let (soon, mut open) = (now + RETRY_FIRST, 0);
         for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
             open += 1;
@@ -345,6 +383,10 @@ impl CareSchedule {
         let is_new = !self.working.contains_key(&content.id);
         if is_new {
             self.working.insert(content.id, (content, aim));
+            // The end of this work schedules the next retry.
+            if let Some(short) = self.short.get(&content.id) {
+                self.due.remove(&(short.due, content.id));
+            }
         }
         is_new
     }
@@ -398,114 +440,4 @@ impl CareSweep {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn content(first: u8, number: u8) -> ListedContent {
-        let mut root = [number; 32];
-        root[0] = first;
-        let bytes = 100_000;
-        ListedContent {
-            id: ContentId { root, bytes },
-            is_whole: true,
-        }
-    }
-
-    /// A node with two contents on each of two pages.
-    fn list(page: u8) -> Vec<ListedContent> {
-        match page {
-            3 | 200 => vec![content(page, 1), content(page, 2)],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Does all that is due until some time, and returns the contents that were looked after.
-    fn run(
-        schedule: &mut CareSchedule,
-        (from, until): (Instant, Instant),
-        result: CareResult,
-    ) -> Vec<(ContentId, Duration)> {
-        let (mut now, mut seen) = (from, Vec::new());
-        while now <= until {
-            while let Some(due) = schedule.poll(now) {
-                match due {
-                    ScheduledCare::List(page) => schedule.handle_listed(list(page)),
-                    ScheduledCare::LookAfter(content, _) => {
-                        seen.push((content.id, now - from));
-                        schedule.handle_end(now, content.id, result);
-                    }
-                }
-            }
-            now = schedule.due_at().expect("nothing is in work").max(now);
-        }
-        seen
-    }
-
-    #[test]
-    fn a_sweep_finds_each_content_once_an_hour() {
-        let now = Instant::now();
-        let mut schedule = CareSchedule::new(now);
-        schedule.hurry(now);
-        let day = (now, now + Duration::from_hours(5) + Duration::from_mins(1));
-        let seen = run(&mut schedule, day, CareResult::Safe);
-        assert_eq!(seen.len(), 4 * 6);
-        assert!(schedule.is_examined());
-        // Without a change of members, the sweep takes its time.
-        let (first, second) = (&seen[..4], &seen[4..8]);
-        assert!(first.iter().all(|(_, at)| at.is_zero()));
-        assert!(second[3].1 - second[0].1 >= 3 * SWEEP_PAUSE);
-    }
-
-    #[test]
-    fn short_contents_are_retried_with_growing_pauses() {
-        let now = Instant::now();
-        let mut schedule = CareSchedule::new(now);
-        schedule.add(now, content(9, 9), HolderAim::Spread);
-        let short = CareResult::Short {
-            others: 0,
-            taking: 0,
-        };
-        let minute = (now, now + Duration::from_mins(1));
-        let seen = run(&mut schedule, minute, short);
-        let at: Vec<u64> = seen.iter().map(|(_, at)| at.as_secs()).collect();
-        assert_eq!(at, [0, 1, 3, 7, 15, 31]);
-        let (contents, alone, alone_bytes) = (1, 1, 100_000);
-        let totals = ShortTotals {
-            contents,
-            alone,
-            alone_bytes,
-        };
-        assert_eq!(schedule.short(), totals);
-        let later = minute.1;
-        schedule.retry(later);
-        assert_eq!(
-            run(&mut schedule, (later, later), CareResult::Safe).len(),
-            1
-        );
-        assert_eq!(schedule.short(), ShortTotals::default());
-    }
-
-    #[test]
-    fn a_leaving_node_ends_once_others_have_all_that_they_take() {
-        let now = Instant::now();
-        let mut schedule = CareSchedule::new(now);
-        schedule.leave(now);
-        assert!(!schedule.is_handed_over());
-        let (others, taking) = (0, 1);
-        run(
-            &mut schedule,
-            (now, now),
-            CareResult::Short { others, taking },
-        );
-        assert!(!schedule.is_handed_over());
-        let later = now + RETRY_MAX_LEAVING;
-        let (others, taking) = (1, 0);
-        run(
-            &mut schedule,
-            (later, later),
-            CareResult::Short { others, taking },
-        );
-        assert!(schedule.is_handed_over());
-        assert_eq!(schedule.short().alone, 0);
-    }
-}
+mod tests;

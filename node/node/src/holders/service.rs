@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
 use meshwork_protocol::{MemberRoom, RoomSurvey};
@@ -40,6 +41,8 @@ pub(super) struct HolderService {
     deletions: u64,
     survey: Option<RoomSurvey>,
     survey_at: Instant,
+    /// The number of surveys in progress.
+    surveying: usize,
     count: Option<SpaceCount>,
     count_at: Option<Instant>,
     /// Whether contents have changed while they were counted.
@@ -95,6 +98,7 @@ impl HolderService {
             deletions: 0,
             survey: None,
             survey_at: now,
+            surveying: 0,
             count: None,
             count_at: Some(now),
             count_again: false,
@@ -158,6 +162,7 @@ impl HolderService {
         // Without a count, this node does not know yet which room it can offer.
         if self.survey_at <= now && self.count.is_some() {
             self.survey_at = now + SURVEY_EVERY;
+            self.surveying += 1;
             self.tasks.spawn(self.tools.clone().survey(self.offered));
         }
         if self.count_at.is_some_and(|at| at <= now) {
@@ -365,6 +370,7 @@ impl HolderService {
     }
 
     fn handle_survey(&mut self, survey: Option<RoomSurvey>) {
+        self.surveying -= 1;
         let now = Instant::now();
         let Some(survey) = survey else {
             return;
@@ -393,13 +399,18 @@ impl HolderService {
     }
 
     fn undelivered(&mut self) -> usize {
+        // The errand may have overtaken news about members.
+        let news = self.tools.contents.members_changed().now_or_never();
+        if news.is_some() {
+            self.survey_soon();
+        }
         let servers = self.survey.as_ref().map(|survey| &survey.servers);
 
         // A server does not wait for sleeping laptops.
         let is_server = servers.is_some_and(|servers| servers.contains(&self.me));
         let now = Instant::now();
         // Other members may have to hold the contents after a change that is not surveyed yet.
-        let is_outdated = self.survey_at <= now + SURVEY_PAUSE;
+        let is_outdated = self.surveying > 0 || self.survey_at <= now + SURVEY_PAUSE;
         self.schedule
             .undelivered(now, usize::from(!is_server))
             .max(is_outdated.into())
