@@ -4,6 +4,8 @@ use alloc::vec::Vec;
 use core::cell::OnceCell;
 
 use crate::{ApplyOp, CausalContext, Dot, Merges, Object, Op, Stamp};
+#[cfg(feature = "records")]
+use crate::{RecordUpdate, Requeued};
 
 /// An object during a change of several operations, which become one delta.
 ///
@@ -186,6 +188,28 @@ impl<'a> Draft<'a> {
         self.carry_out(op, |object, stamp, op, merges| {
             object.apply_over(stamp, op, seen, merges)
         })
+    }
+
+    /// Applies an update of a record. It counts as one operation, but has several dots.
+    ///
+    /// # Errors
+    /// The errors of [`Object::apply_update`].
+    #[doc(hidden)]
+    #[cfg(feature = "records")]
+    pub fn update_record(&mut self, update: &RecordUpdate) -> Result<(), ApplyOp> {
+        let delta = self
+            .object()
+            .apply_update(&self.next, update, &Requeued::default())?;
+        self.has_effect = true;
+        self.operations += 1;
+        self.bytes += delta
+            .as_register()
+            .and_then(|it| it.latest())
+            .map_or(0, Vec::len);
+        self.bytes += update.edits.iter().map(|it| it.json.len()).sum::<usize>();
+        self.next.dot.counter = delta.version().max_of(self.next.dot.replica);
+        self.take_in(delta);
+        Ok(())
     }
 
     fn carry_out(

@@ -19,6 +19,8 @@
 //! Without it, the crate is `no_std` with `alloc`, and documents are still stored, joined and
 //! forwarded.
 //!
+//! The feature `records` merges JSON objects field by field, for nodes and leaves.
+//!
 //! The feature `laws` (needs std) contains the law kit, which tests the merge functions of this
 //! crate and of applications.
 #![no_std]
@@ -30,12 +32,14 @@ extern crate std;
 mod causal;
 mod dot;
 mod draft;
+mod hidden_map;
 mod hlc;
 mod kinds;
 #[cfg(feature = "laws")]
 pub mod laws;
 mod object;
 mod op;
+#[cfg(feature = "records")]
 mod record;
 mod replica;
 mod rewrite;
@@ -54,12 +58,15 @@ pub use causal::{
 };
 pub use dot::{Dot, ParseDot};
 pub use draft::Draft;
+#[doc(hidden)]
+pub use hidden_map::EDIT_MARK;
 pub use hlc::{ClockAhead, Hlc, HybridClock};
 pub use kinds::*;
 pub use object::Object;
 pub use op::{ApplyOp, Op, Stamp};
 #[doc(hidden)]
-pub use record::EDIT_MARK;
+#[cfg(feature = "records")]
+pub use record::{Container, FieldEdit, JsonFields, RecordUpdate, Requeued, json_fields};
 pub use replica::{ParseReplicaId, ReplicaId};
 pub use rewrite::Content;
 #[cfg(feature = "document")]

@@ -29,7 +29,7 @@ use crate::{
 /// # Ok::<(), meshwork_crdt::ApplyOp>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Object(Causal<DotMap<Kind, Value>>);
+pub struct Object(pub(crate) Causal<DotMap<Kind, Value>>);
 
 /// Number of replicas up to which a deadline covers everything that its writer has seen.
 const FEW_REPLICAS: usize = 16;
@@ -196,25 +196,33 @@ impl Object {
             if self.as_map().is_none() {
                 Receipts::outdate(&mut removal.replaces, self.version());
             }
+            #[cfg(feature = "records")]
+            removal.replaces.join(&self.missed_updates());
             return Ok(Self(removal.at(stamp)));
         };
         let seen = stamp.with_seen(self.version());
-        let mut edit = match (store.get(&wanted), self.kinds().next()) {
+        let mut edit = match (
+            store.get(&wanted),
+            self.shown_values().next().map(Value::kind),
+        ) {
             (Some(value), _) => value.edit(&seen, op, merges)?,
             (None, Some(found)) if wanted != Kind::Expiry && !self.is_update(op, stamp.dot) => {
                 return Err(ApplyOp::WrongKind { found, wanted });
             }
             (None, _) => Value::new(wanted).edit(&seen, op, merges)?,
         };
-        // A write of a whole record replaces its edits. The edits are no map for applications.
-        match (
-            self.record_edits()
-                .filter(|_| !self.is_update(op, stamp.dot)),
-            wanted,
-        ) {
-            (Some(edits), Kind::Register) => edits.visit(&mut |dot| edit.replaces.insert(dot)),
-            (Some(_), Kind::Map) => return Err(ApplyOp::wrong_kind(Kind::Register, op)),
-            _ => {}
+        // A write of a whole record replaces its hidden map, as does the first write after a deletion.
+        if let Some(edits) = self
+            .record_edits()
+            .filter(|_| !self.is_update(op, stamp.dot))
+        {
+            if wanted == Kind::Register || !self.shows_value() {
+                edits.visit(&mut |dot| edit.replaces.insert(dot));
+                #[cfg(feature = "records")]
+                edit.replaces.join(&self.missed_updates());
+            } else if wanted == Kind::Map {
+                return Err(ApplyOp::wrong_kind(Kind::Register, op));
+            }
         }
         if let Some(deadlines) = store.get(&Kind::Expiry) {
             deadlines.visit(&mut |dot| edit.replaces.insert(dot));
@@ -432,7 +440,7 @@ impl Object {
         )))
     }
 
-    fn check_stamp(&self, stamp: &Stamp) -> Result<(), ApplyOp> {
+    pub(crate) fn check_stamp(&self, stamp: &Stamp) -> Result<(), ApplyOp> {
         let dot = stamp.dot;
         let after = stamp.claim_after.unwrap_or(dot.counter.saturating_sub(1));
         if dot.counter == 0 || after >= dot.counter {

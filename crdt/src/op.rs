@@ -244,7 +244,7 @@ impl Op {
             else {
                 return op.check_payload(limits);
             };
-            within(Bound::KeyBytes, name, limits.key_bytes_max)?;
+            within(Bound::KeyBytes, name.len(), limits.key_bytes_max)?;
             op = inner;
         }
         Err(ApplyOp::TooLarge {
@@ -286,7 +286,7 @@ impl Op {
             true => limits.key_bytes_max,
             false => limits.bytes_max,
         };
-        within(bound, payload, max)
+        within(bound, payload.len(), max)
     }
 }
 
@@ -341,6 +341,9 @@ pub enum ApplyOp {
     /// Fields can be updated only if the value and the update are JSON objects.
     #[error("only JSON objects have fields to update: write the whole value")]
     NoRecord,
+    /// The update may not create its record, and the key has none.
+    #[error("the key has no record to update: write the whole record first")]
+    MissingRecord,
 }
 
 impl ApplyOp {
@@ -350,9 +353,9 @@ impl ApplyOp {
     }
 }
 
-fn within(bound: Bound, bytes: &[u8], max: usize) -> Result<(), ApplyOp> {
-    match bytes.len() {
-        found if found > max => Err(ApplyOp::TooLarge { bound, found, max }),
-        _ => Ok(()),
+pub(crate) const fn within(bound: Bound, found: usize, max: usize) -> Result<(), ApplyOp> {
+    match found > max {
+        true => Err(ApplyOp::TooLarge { bound, found, max }),
+        false => Ok(()),
     }
 }

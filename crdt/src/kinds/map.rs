@@ -19,7 +19,7 @@ use crate::{ApplyOp, DecodeObject, DotMap, Edit, Hlc, Kind, Merges, Op, Stamp, V
 /// Riak (Brown, Cribbs, Meiklejohn, Elliott, "Riak DT map: a composable, convergent replicated
 /// dictionary", 2014).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OrMap(DotMap<(Kind, Vec<u8>), Value>);
+pub struct OrMap(pub(crate) DotMap<(Kind, Vec<u8>), Value>);
 
 impl OrMap {
     /// Returns the value of a field.

@@ -115,13 +115,7 @@ impl Leaf {
         drop(state);
         self.shared.wake();
         let is_synced = |it: &State| {
-            it.core.is_current()
-                && it
-                    .core
-                    .replica
-                    .waiting()
-                    .next()
-                    .is_none_or(|next| Some(next) > last)
+            it.core.is_current() && last.is_none_or(|last| !it.core.replica.is_waiting_up_to(last))
         };
         let mut state = self
             .shared

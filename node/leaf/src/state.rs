@@ -144,7 +144,7 @@ impl State {
             .as_millis();
         let hlc = self
             .core
-            .timestamp(self.now_ms(), wall_ms.try_into().unwrap_or_default());
+            .timestamp(key, self.now_ms(), wall_ms.try_into().unwrap_or_default());
         let change = self
             .core
             .replica

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meshwork_crdt::{ApplyOp, Kind, Object, Op, Value};
-use meshwork_leaf_core::{record_versions, shown_register};
+use meshwork_crdt::{ApplyOp, Kind, Object, Op, RecordUpdate, Value};
+use meshwork_leaf_core::wrap_update;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +19,7 @@ use crate::watch::Watch;
 /// The keys under a prefix, or the fields of a map. `{id}` in a key stands for the id of the leaf.
 ///
 /// No method waits for the network. A write is on the disk when it returns, and returns the number
-/// of its change.
+/// of its change. A later write that overwrites an unsent one takes its place in the queue.
 ///
 /// # Errors
 /// All methods fail if the key is invalid, is outside the rights of the leaf, or has another kind
@@ -83,6 +83,31 @@ impl Keys {
     /// Writes a value as JSON.
     pub fn put(&self, name: &str, value: impl Serialize) -> Result<u64, LeafError> {
         self.register(name).put(serde_json::to_vec(&value)?)
+    }
+
+    /// Writes some fields of a record, which is a JSON object under a key of its own. Each named
+    /// field is replaced as a whole, and concurrent updates of different fields merge.
+    pub fn update(&self, name: &str, fields: impl Serialize) -> Result<u64, LeafError> {
+        self.update_record(
+            name,
+            &RecordUpdate::of_fields(&serde_json::to_vec(&fields)?)?,
+        )
+    }
+
+    /// Updates a record by a JSON Merge Patch (RFC 7396): inner objects name inner fields, and
+    /// `null` removes a field.
+    pub fn merge(&self, name: &str, patch: impl Serialize) -> Result<u64, LeafError> {
+        self.update_record(
+            name,
+            &RecordUpdate::of_merge_patch(&serde_json::to_vec(&patch)?)?,
+        )
+    }
+
+    fn update_record(&self, name: &str, update: &RecordUpdate) -> Result<u64, LeafError> {
+        match self.fields {
+            Some(_) => Err(ApplyOp::NoRecord.into()),
+            None => self.apply(name, [wrap_update(update)]),
+        }
     }
 
     /// Reads a value from JSON. Other text counts as a string.
@@ -152,7 +177,7 @@ impl Keys {
     /// Returns the values here, of which there are several after a concurrent creation.
     fn values<'a>(&self, state: &'a State) -> Result<Vec<&'a Value>, LeafError> {
         let object = state.core.replica.get(&state.key(&self.place)?);
-        let mut values: Vec<&Value> = object.into_iter().flat_map(Object::values).collect();
+        let mut values: Vec<&Value> = object.into_iter().flat_map(Object::shown_values).collect();
         for name in self.fields.iter().flatten() {
             let maps = values.into_iter().filter_map(|it| {
                 if let Value::Map(map) = it {
@@ -295,7 +320,7 @@ impl Register {
 
     /// Returns the latest value.
     pub fn latest(&self) -> Result<Option<Vec<u8>>, LeafError> {
-        if let Some(shown) = self.merged(|it| shown_register(it).map(Vec::from))? {
+        if let Some(shown) = self.merged(|it| it.shown_register().map(Vec::from))? {
             return Ok(Some(shown));
         }
         Ok(if let Value::Register(it) = self.0.read(Kind::Register)? {
@@ -311,7 +336,7 @@ impl Register {
             return Ok(Vec::new());
         };
         Ok(self
-            .merged(record_versions)?
+            .merged(Object::record_versions)?
             .unwrap_or_else(|| register.siblings().map(|(.., it)| it.clone()).collect()))
     }
 

@@ -91,13 +91,15 @@ impl Change {
     /// # Errors
     /// The value has another type, or another kind than a register.
     pub fn get<T: DeserializeOwned>(&self) -> Result<Option<T>, LeafError> {
-        match (self.object.as_register(), self.object.kinds().next()) {
+        match (self.object.as_register(), self.object.shown_values().next()) {
             (None, Some(found)) => Err(ApplyOp::WrongKind {
-                found,
+                found: found.kind(),
                 wanted: Kind::Register,
             }
             .into()),
-            _ => meshwork_leaf_core::shown_register(&self.object)
+            _ => self
+                .object
+                .shown_register()
                 .map(|it| from_json(&it))
                 .transpose(),
         }

@@ -29,6 +29,8 @@ pub enum NodeBug {
     LeafKeepsDeleted,
     /// A member takes the retry of a leaf for the change of another copy.
     LeafRetryDoubled,
+    /// An update of a record writes its copies of the other fields as new values.
+    CopyIsWrite,
 }
 
 thread_local! {
@@ -37,7 +39,7 @@ thread_local! {
 }
 
 /// Whether a mistake is planted on this thread.
-pub(crate) fn planted(bug: NodeBug) -> bool {
+pub fn planted(bug: NodeBug) -> bool {
     cfg!(feature = "planted") && PLANTED.get() == Some(Some(bug))
 }
 

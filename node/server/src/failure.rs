@@ -288,6 +288,7 @@ impl From<ReadError> for DoorFailure {
 impl From<ApplyOp> for DoorFailure {
     fn from(error: ApplyOp) -> Self {
         match error {
+            ApplyOp::MissingRecord => Self::missing("not_found", error),
             ApplyOp::NoRecord => Self::conflict("wrong_kind", error),
             ApplyOp::WrongKind { found, .. } => Self::conflict(
                 "wrong_kind",

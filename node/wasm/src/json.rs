@@ -3,8 +3,7 @@
 use std::fmt::Display;
 
 use data_encoding::BASE64;
-use meshwork_crdt::{Dot, Kind, ReplicaId};
-use meshwork_leaf_core::{JsonFields, json_fields};
+use meshwork_crdt::{Dot, JsonFields, Kind, ReplicaId, json_fields};
 use meshwork_sync::{Key, Prefix};
 use serde_json::value::RawValue;
 
@@ -53,9 +52,13 @@ impl<'a> Arguments<'a> {
     }
 
     pub(crate) fn each(&self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let all: Vec<&RawValue> = serde_json::from_str(self.raw(name)).unwrap_or_default();
-        all.into_iter().map(RawValue::get)
+        items(self.raw(name))
     }
+}
+
+pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
+    let all: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
+    all.into_iter().map(RawValue::get)
 }
 
 /// A value in the form of the HTTP API.

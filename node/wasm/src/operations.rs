@@ -1,9 +1,11 @@
 //! Operations in the form of the HTTP API, and the updates of records.
 
-use meshwork_crdt::{ApplyOp, Dot, Kind, Object, Op, ReplicaId, operations};
-use meshwork_leaf_core::{RecordFields, Refusal, RejectChange, edited_fields, is_edit};
+use meshwork_crdt::{
+    ApplyOp, Container, Dot, FieldEdit, Kind, Op, RecordUpdate, ReplicaId, operations,
+};
+use meshwork_leaf_core::{Refusal, RejectChange, update_of, wrap_update};
 
-use crate::json::{Arguments, Failure, Json, data, list, object};
+use crate::json::{Arguments, Failure, Json, data, items, list, object};
 
 type OpBytes = Vec<u8>;
 type OpElement = Dot;
@@ -69,30 +71,54 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// Returns the operations for `ops`, or for `edits`: the JSON of each field, as a string.
-pub(crate) fn operations_of(change: &Arguments<'_>, before: &Object) -> Result<Vec<Op>, Failure> {
-    if !change.0.contains_key("edits") {
+/// Returns the operations for `ops`, or for the `paths` of an update.
+pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> {
+    if !change.0.contains_key("paths") {
         return change.each("ops").map(|it| read(it, 0)).collect();
     }
-    let fields = Arguments::parse(change.raw("edits").as_bytes())?;
-    let edits = fields
-        .0
-        .keys()
-        .map(|name| fields.get::<String>(name))
-        .collect::<Result<Vec<_>, _>>()?;
-    let record = RecordFields::of(before).ok_or(RejectChange::Apply(ApplyOp::NoRecord))?;
-    Ok(record.update(fields.0.into_keys().zip(edits.iter().map(String::as_bytes))))
+    let edits: Option<_> = change.each("paths").map(FieldEdit::read).collect();
+    Ok(vec![wrap_update(&RecordUpdate {
+        edits: edits
+            .ok_or_else(|| Failure::new("bad_json", "the name of a field is no valid Unicode"))?,
+        must_exist: change.raw("mustExist") == "true",
+    })])
 }
 
-/// Returns the `ops` and the `edits` of a change.
+/// Returns the `ops` of a change. An update has a `put` of the whole record, and its `paths`.
 pub(crate) fn content_of(operations: &[Op]) -> String {
-    let plain = operations.iter().filter(|it| !is_edit(it));
-    let mut fields = vec![("ops", list(plain.map(write)))];
-    if let Some(edits) = edited_fields(operations) {
-        let edits = Vec::from_iter(edits.into_iter().map(|(name, it)| (name, data(it))));
-        fields.push(("edits", object(&edits)));
+    match update_of(operations) {
+        Some(update) => object(&[
+            ("ops", list(operations.last().into_iter().map(write))),
+            ("paths", list(update.edits.iter().map(Json::json))),
+            ("mustExist", update.must_exist.json()),
+        ]),
+        None => object(&[("ops", list(operations.iter().map(write)))]),
     }
-    object(&fields)
+}
+
+/// A list of strings: the value, and then each step as `.` and a name, or `#` and an element.
+impl Json for FieldEdit {
+    fn read(json: &str) -> Option<Self> {
+        let mut texts = items(json).map(String::read);
+        let json = texts.next()??;
+        let path = texts.map(|step| match step?.split_at_checked(1)? {
+            (".", name) => Some((Container::Object, name.into())),
+            ("#", element) => Some((Container::Set, element.into())),
+            _ => None,
+        });
+        Some(Self {
+            path: path.collect::<Option<_>>()?,
+            json,
+        })
+    }
+
+    fn json(&self) -> String {
+        let steps = self.path.iter().map(|(container, name)| match container {
+            Container::Object => format!(".{name}").json(),
+            Container::Set => format!("#{name}").json(),
+        });
+        list([self.json.json()].into_iter().chain(steps))
+    }
 }
 
 impl From<RejectChange> for Failure {
@@ -112,6 +138,7 @@ impl From<RejectChange> for Failure {
                 let code = match error {
                     ApplyOp::WrongKind { .. } | ApplyOp::NoRecord => "wrong_kind",
                     ApplyOp::TooLarge { .. } | ApplyOp::TooMany { .. } => "too_large",
+                    ApplyOp::MissingRecord => "not_found",
                     ApplyOp::FencedOff(_) => "fenced_off",
                     ApplyOp::NoRights(_) => "no_rights",
                     ApplyOp::Sequence(_) => "no_element",

@@ -166,11 +166,10 @@ impl Tab {
             ));
         }
         let key = change.get("key")?;
-        let operations = operations_of(
-            &change,
-            self.core.replica.get(&key).unwrap_or(&Object::new()),
-        )?;
-        let hlc = self.core.timestamp(clocks.get("now")?, clocks.get("wall")?);
+        let operations = operations_of(&change)?;
+        let hlc = self
+            .core
+            .timestamp(&key, clocks.get("now")?, clocks.get("wall")?);
         Ok(self.core.replica.prepare(key, operations, hlc)?)
     }
 
@@ -198,7 +197,10 @@ impl Tab {
 
     fn report(&mut self, record: &Record) {
         self.events.extend(match record {
-            Record::Queued(change) => queued(change),
+            Record::Queued(change) => {
+                let folded = self.core.replica.folded_by(change);
+                queued(change, list(folded.map(|it| it.number().json())))
+            }
             Record::Refused(change) => Some(refused(change)),
             Record::Saved(number) => Some(object(&[("saved", number.json())])),
             Record::Dismissed(number) => Some(object(&[("dismissed", number.json())])),
@@ -210,7 +212,7 @@ impl Tab {
         let replica = &self.core.replica;
         let all = replica
             .queued()
-            .filter_map(queued)
+            .filter_map(|it| queued(it, "[]".into()))
             .chain(replica.refused().map(refused));
         self.events.push(object(&[("all", list(all))]));
     }
@@ -244,12 +246,13 @@ impl Tab {
     }
 }
 
-fn queued(change: &QueuedChange) -> Option<String> {
+fn queued(change: &QueuedChange, folded: String) -> Option<String> {
     let operations = Some(change.operations()).filter(|it| !it.is_empty())?;
     Some(object(&[
         ("number", change.number().json()),
         ("key", change.key().json()),
         ("content", content_of(&operations)),
+        ("folded", folded),
     ]))
 }
 

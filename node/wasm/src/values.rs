@@ -1,7 +1,6 @@
 //! Values in the form of the HTTP API. A test of the client compares both for each kind.
 
 use meshwork_crdt::{Content, Object, OrMap, ReplicaId, Value};
-use meshwork_leaf_core::{only_value, record_versions};
 use meshwork_sync::Key;
 
 use crate::json::{Json, data, list, object};
@@ -13,7 +12,13 @@ use crate::json::{Json, data, list, object};
 pub(crate) fn push_entry(listing: &mut Vec<u8>, key: &Key, found: &Object, replica: ReplicaId) {
     let is_text = |bytes: &[u8]| !bytes.contains(&0) && str::from_utf8(bytes).is_ok();
     let mut push = |parts: &[&[u8]]| parts.iter().for_each(|it| listing.extend_from_slice(it));
-    if let Some(text) = only_value(found).filter(|it| is_text(it) && is_text(key.name())) {
+    let versions = found.record_versions();
+    let text = match (&versions, only(found.shown_values())) {
+        (Some(versions), Some(_)) => only(versions.iter()),
+        (None, Some(Value::Register(register))) => only(register.siblings()).map(|it| it.2),
+        _ => None,
+    };
+    if let Some(text) = text.filter(|it| is_text(it) && is_text(key.name())) {
         return push(&[
             key.namespace().as_bytes(),
             b"/",
@@ -24,7 +29,7 @@ pub(crate) fn push_entry(listing: &mut Vec<u8>, key: &Key, found: &Object, repli
         ]);
     }
     let values = found.shown_values().map(|value| match value {
-        Value::Register(_) if let Some(versions) = record_versions(found) => object(&[
+        Value::Register(_) if let Some(versions) = &versions => object(&[
             ("kind", value.kind().json()),
             ("value", versions.first().cloned().json()),
             ("siblings", list(versions.iter().map(Json::json))),
@@ -33,6 +38,10 @@ pub(crate) fn push_entry(listing: &mut Vec<u8>, key: &Key, found: &Object, repli
     });
     let entry = object(&[("key", key.json()), ("values", list(values))]);
     push(&[b"\0", entry.as_bytes(), b"\0"]);
+}
+
+fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
 }
 
 fn shown(value: &Value, replica: ReplicaId) -> Vec<(&'static str, String)> {

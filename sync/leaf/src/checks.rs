@@ -46,6 +46,9 @@ pub fn unseen_dots(delta: &Object, object: &Object, replica: ReplicaId) -> u64 {
     for seen in [&own, object.version(), object.removed()] {
         unseen.subtract(seen);
     }
+    if !unseen.is_empty() {
+        unseen.subtract(&object.missed_updates());
+    }
     let (_, sums) = delta.remains();
     let invented = sums
         .iter()

@@ -49,6 +49,7 @@ pub enum Claim {
 pub(crate) const UNKNOWN_RUN: u64 = 0;
 /// The number of recorded runs of a writer. An upload spans fewer, so that it can be repeated.
 pub(crate) const RUNS_MAX: usize = 24;
+pub(crate) const UPLOAD_RUNS_MAX: usize = RUNS_MAX / 2;
 /// The number of writers for which runs are recorded, apart from the first.
 const DETAILED_MAX: usize = 8;
 /// This also limits the replica ids that a hostile leaf can add to a key.

@@ -14,7 +14,7 @@
 
 mod checks;
 mod claims;
-mod fields;
+mod fold;
 mod identity;
 mod link;
 mod message;
@@ -23,13 +23,10 @@ mod replay;
 mod replica;
 mod rescue;
 mod summary;
+mod updates;
 
 pub use checks::{Allowance, Usage, unseen_dots};
 pub use claims::{Claim, Claims};
-pub use fields::{
-    JsonFields, RecordFields, edited_fields, is_edit, json_fields, only_value, record_versions,
-    rewrite_merged, shown_register, update_record,
-};
 pub use identity::{
     ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_write, prefixes_of,
 };
@@ -42,3 +39,4 @@ pub use message::{
 pub use record::{QueuedChange, Record, RefusedChange};
 pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};
 pub use summary::{Summary, version_id};
+pub use updates::{update_of, wrap_update};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
 use meshwork_sync::{Grant, Key};
 
-use crate::claims::RUNS_MAX;
+use crate::claims::UPLOAD_RUNS_MAX;
 use crate::identity::{derive, may_write};
 use crate::message::{
     CHANGES_MAX, Denial, FIRST_SYMBOLS, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf,
@@ -83,6 +83,8 @@ pub enum LinkEnd {
 
 /// A request ends after it has reached this size.
 const REQUEST_BYTES: usize = 64 << 10;
+/// How far a timestamp may be ahead of the member.
+const AHEAD_MS_MAX: u64 = HybridClock::DRIFT_MS_MAX / 2;
 const COMPARE_MS_MIN: u64 = 2_000;
 const COMPARE_MS_MAX: u64 = 6 * 3_600_000;
 const PATIENCE_MS_MIN: u64 = 10_000;
@@ -102,9 +104,21 @@ impl LeafCore {
     }
 
     /// Returns the timestamp for a change. The clock of the device counts until the first contact.
-    pub fn timestamp(&mut self, now_ms: u64, wall_ms: u64) -> Hlc {
-        self.clock
-            .now(self.offset_ms.map_or(wall_ms, |it| it.wrapping_add(now_ms)))
+    ///
+    /// It follows the values of the register that the change replaces, because a concurrent update
+    /// may have copies of them.
+    pub fn timestamp(&mut self, key: &Key, now_ms: u64, wall_ms: u64) -> Hlc {
+        let member_ms = self.offset_ms.map(|it| it.wrapping_add(now_ms));
+        let own = self.clock.now(member_ms.unwrap_or(wall_ms));
+        let seen = self
+            .replica
+            .get(key)
+            .and_then(|it| it.as_register()?.hlc_max());
+        let is_accepted =
+            |it: &Hlc| member_ms.is_none_or(|ms| it.wall_ms() < ms.saturating_add(AHEAD_MS_MAX));
+        seen.filter(is_accepted).map_or(own, |it| {
+            own.max(Hlc::from_bits(it.to_bits().saturating_add(1)))
+        })
     }
 
     pub const fn is_connected(&self) -> bool {
@@ -225,9 +239,7 @@ impl LeafCore {
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
-        let latest_ms = welcome
-            .wall_ms
-            .saturating_add(HybridClock::DRIFT_MS_MAX / 2);
+        let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);
         if self
             .replica
             .queue
@@ -471,7 +483,7 @@ impl LeafCore {
         let (mut changes, mut runs, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
         for change in self.unsent().take(CHANGES_MAX) {
             runs.insert(change.run);
-            if change.writer != writer || runs.len() > RUNS_MAX / 2 || bytes >= REQUEST_BYTES {
+            if change.writer != writer || runs.len() > UPLOAD_RUNS_MAX || bytes >= REQUEST_BYTES {
                 break;
             }
             let delta = if change.delta.is_empty() {
@@ -490,6 +502,11 @@ impl LeafCore {
                 is_held: change.is_held,
             });
         }
+        // If the next change were folded, a replay of the log would unite it with an empty last one.
+        let sent = changes
+            .last()
+            .map(|it| it.last + u64::from(it.delta.is_empty()));
+        self.replica.sent = self.replica.sent.max(sent?);
         self.link.asked = Some(Request::Upload(changes.iter().map(|it| it.first).collect()));
         Some(ToMember::Upload(Upload {
             writer,

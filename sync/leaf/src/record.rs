@@ -1,11 +1,12 @@
 //! The log of a leaf. The order of fields and variants is the stored format.
 
-use meshwork_crdt::{CausalContext, Dot, Hlc, Kind, Object, Op, ReplicaId};
+use meshwork_crdt::{CausalContext, Dot, Hlc, Kind, Object, Op, RecordUpdate, ReplicaId};
 use meshwork_sync::{Grant, Key};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{LeafIdentity, derive};
-use crate::message::Refusal;
+use crate::message::{CHANGE_BYTES_MAX, Refusal};
+use crate::updates::unwrap_update;
 
 /// One step from a state of a replica to the next. A change is named by its first counter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +52,9 @@ pub struct QueuedChange {
     pub(crate) claim_after: Option<u64>,
     pub(crate) hlc: Hlc,
     pub(crate) is_held: bool,
+    /// The first change that this run has seen folded into this one.
+    #[serde(skip)]
+    pub(crate) folded_from: Option<u64>,
 }
 
 /// A change that was rolled back.
@@ -84,9 +88,27 @@ impl QueuedChange {
         &self.key
     }
 
-    /// Returns the operations, of which a refused change has none.
+    /// Returns the operations, of which a refused or folded change has none.
     pub fn operations(&self) -> Vec<Op> {
         self.operations.iter().map(|it| it.0.clone()).collect()
+    }
+
+    /// Returns the number of the first change that this one stands for.
+    pub(crate) fn earliest(&self) -> u64 {
+        self.folded_from.unwrap_or(self.first)
+    }
+
+    pub(crate) fn update(&self) -> Option<RecordUpdate> {
+        unwrap_update(&self.operations.first()?.0)
+    }
+
+    pub(crate) fn weight(&self) -> usize {
+        weight(&self.key, &self.operations).max(size_of::<Self>())
+    }
+
+    pub(crate) fn fits(&self) -> bool {
+        let longest = self.operations.iter().map(|it| it.0.bytes()).max();
+        longest.max(Some(self.delta.encode().len())) <= Some(CHANGE_BYTES_MAX)
     }
 
     /// Returns the writer that begins with this change. All copies of a store choose the same one,

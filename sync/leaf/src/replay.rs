@@ -42,7 +42,12 @@ impl Replica {
             let seen = self.seen_by(&change, &mut seen);
             if change.hlc.max(change.delta.hlc_max().unwrap_or_default()) > latest {
                 change.hlc = change.hlc.min(latest);
-                change.delta = self.delta_of(&change, seen).unwrap_or(change.delta);
+                // A member may have the update already, so its values must keep their writes.
+                let corrected = match change.update() {
+                    Some(_) => change.delta.backdated_update(change.hlc),
+                    None => self.delta_of(&change, seen).ok(),
+                };
+                change.delta = corrected.unwrap_or(change.delta);
             }
             seen.join_own(&change.delta);
             self.apply(Record::Queued(change));
@@ -77,7 +82,15 @@ impl Replica {
         let (mut seen, mut moved, mut written) =
             (SeenKeys::new(), BTreeMap::new(), BTreeMap::new());
         for mut change in self.take_queue().into_values() {
-            change.key = renamed(&change.key, author, self.identity.id).unwrap_or(change.key);
+            if let Some(key) =
+                renamed(&change.key, author, self.identity.id).filter(|it| *it != change.key)
+            {
+                change.key = key;
+                // The new key lacks the other fields, so an update leaves its `put` of the record.
+                if change.update().is_some() {
+                    change.operations.remove(0);
+                }
+            }
             let seen = self.seen_by(&change, &mut seen);
             if change.first >= first {
                 let before = author.replica(change.writer);
@@ -86,8 +99,8 @@ impl Replica {
                 self.choose_dots(&mut change, seen, last);
                 writer = change.writer;
                 let replica = self.identity.id.replica(writer);
-                moved
-                    .extend((change.first..=change.last).map(|at| (Dot::new(before, at), replica)));
+                let dots = (change.first..).take(change.operations.len());
+                moved.extend(dots.map(|at| (Dot::new(before, at), replica)));
                 change
                     .operations
                     .iter_mut()

@@ -3,12 +3,13 @@
 use core::mem::take;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Stamp};
+use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Requeued, Stamp};
 use meshwork_sync::{Grant, Key, Prefix};
 
 use crate::identity::{LeafId, LeafIdentity, may_write, prefixes_of};
 use crate::message::CHANGE_BYTES_MAX;
 use crate::record::{QueuedChange, Record, RefusedChange, StoredOp, weight};
+use crate::updates::{update_of, wrap_update};
 
 /// The inputs of a replica that are not stored.
 #[derive(Clone, Debug)]
@@ -36,7 +37,9 @@ pub struct Replica {
     pub(crate) queue: BTreeMap<u64, QueuedChange>,
     refused: BTreeMap<u64, RefusedChange>,
     /// The weight of the queued and the refused changes.
-    bytes: usize,
+    pub(crate) bytes: usize,
+    /// The changes up to this number may have been sent in this run, and are not folded.
+    pub(crate) sent: u64,
     /// Recently deleted keys. Their tombstones protect against a member that is behind.
     tombstones: VecDeque<Key>,
     pub(crate) unsaved: Unsaved,
@@ -80,7 +83,7 @@ const TOMBSTONES_MAX: usize = 256;
 const BASES_MAX: usize = 8;
 
 impl Entry {
-    fn shown(&self) -> &Object {
+    pub(crate) fn shown(&self) -> &Object {
         self.joined.as_deref().unwrap_or(&self.confirmed)
     }
 
@@ -121,6 +124,7 @@ impl Replica {
             queue: BTreeMap::new(),
             refused: BTreeMap::new(),
             bytes: 0,
+            sent: 0,
             tombstones: VecDeque::new(),
             unsaved: Unsaved::default(),
             changed: BTreeSet::new(),
@@ -172,7 +176,7 @@ impl Replica {
         let entries = entries.take_while(|(key, _)| prefix.covers(key));
         entries
             .map(|(key, entry)| (key, entry.shown()))
-            .filter(|it| it.1.has_value())
+            .filter(|it| it.1.shows_value())
     }
 
     /// Returns the numbers of the changes that no member has confirmed.
@@ -184,13 +188,23 @@ impl Replica {
         waiting.map(|it| it.first)
     }
 
+    /// Whether a change up to this number waits, itself or folded into a later one.
+    pub fn is_waiting_up_to(&self, number: u64) -> bool {
+        self.waiting()
+            .filter_map(|it| self.queue.get(&it))
+            .any(|it| it.earliest() <= number)
+    }
+
     pub fn queued(&self) -> impl Iterator<Item = &QueuedChange> {
         self.queue.values()
     }
 
     /// Counts the changes that a member has, but no majority of the replicas.
     pub fn held(&self) -> usize {
-        self.queue.values().filter(|it| it.is_held).count()
+        self.queue
+            .values()
+            .filter(|it| it.is_held && !it.operations.is_empty())
+            .count()
     }
 
     pub fn refused(&self) -> impl ExactSizeIterator<Item = &RefusedChange> {
@@ -216,6 +230,7 @@ impl Replica {
         if !may_write(&self.grants, self.identity.id, &key) {
             return Err(RejectChange::NotAllowed);
         }
+        let operations = update_of(&operations).map_or(operations, |it| vec![wrap_update(&it)]);
         if operations.iter().map(Op::bytes).sum::<usize>() > CHANGE_BYTES_MAX {
             return Err(RejectChange::TooLarge);
         }
@@ -230,23 +245,29 @@ impl Replica {
             claim_after: None,
             hlc,
             is_held: false,
+            folded_from: None,
         };
         let new = Entry::default();
         let entry = self.entries.get(&change.key).unwrap_or(&new);
         self.choose_dots(&mut change, entry.shown(), entry.written);
-        change.delta = self
-            .delta_of(&change, entry.shown())
-            .map_err(RejectChange::Apply)?;
+        match self.fold(&change, entry) {
+            Some(folded) => change = folded,
+            None => self
+                .complete(&mut change, entry.shown(), &Requeued::default())
+                .map_err(RejectChange::Apply)?,
+        }
         if change.delta.is_empty() || change.delta.as_expiry().is_some() {
             return Err(RejectChange::Unsupported);
         }
-        if change.delta.encode().len() > CHANGE_BYTES_MAX {
+        if !change.fits() {
             return Err(RejectChange::TooLarge);
         }
+        let freed = self.folded_by(&change).map(QueuedChange::weight).sum();
         let room = self
             .setup
             .queue_bytes_max
-            .checked_sub(weight(&change.key, &change.operations));
+            .saturating_add(freed)
+            .checked_sub(change.weight());
         while self.bytes > room.ok_or(RejectChange::QueueFull)? {
             let held = self.queue.values().next().filter(|it| it.is_held);
             self.record(Record::Saved(held.ok_or(RejectChange::QueueFull)?.first));
@@ -282,13 +303,47 @@ impl Replica {
         }
     }
 
-    pub(crate) fn delta_of(&self, change: &QueuedChange, seen: &Object) -> Result<Object, ApplyOp> {
-        let dot = Dot::new(self.identity.id.replica(change.writer), change.first);
-        let stamp = Stamp {
-            dot,
+    /// Computes the delta of a new change. An update also gets its last dot, and its record.
+    pub(crate) fn complete(
+        &self,
+        change: &mut QueuedChange,
+        seen: &Object,
+        requeued: &Requeued,
+    ) -> Result<(), ApplyOp> {
+        let Some(update) = change.update() else {
+            change.delta = self.delta_of(change, seen)?;
+            return Ok(());
+        };
+        let stamp = self.stamp_of(change);
+        change.delta = seen.apply_update(&stamp, &update, requeued)?;
+        change.last = change.delta.version().max_of(stamp.dot.replica);
+        let record = change.delta.as_register().and_then(|it| it.latest());
+        change
+            .operations
+            .extend(record.map(|it| StoredOp(Op::Put(it.clone()))));
+        Ok(())
+    }
+
+    fn stamp_of(&self, change: &QueuedChange) -> Stamp {
+        Stamp {
+            dot: Dot::new(self.identity.id.replica(change.writer), change.first),
             claim_after: change.claim_after,
             hlc: change.hlc,
-        };
+        }
+    }
+
+    pub(crate) fn delta_of(&self, change: &QueuedChange, seen: &Object) -> Result<Object, ApplyOp> {
+        let mut stamp = self.stamp_of(change);
+        if let Some(update) = change.update() {
+            let requeued = Requeued {
+                last: Some(change.last),
+                ..Requeued::default()
+            };
+            return seen.apply_update(&stamp, &update, &requeued);
+        }
+        // The `put` that is left of an update has more dots than it needs.
+        stamp.claim_after.get_or_insert(change.first - 1);
+        stamp.dot.counter = change.last + 1 - change.operations.len() as u64;
         let mut draft = Draft::new(seen, stamp, &self.setup.merges);
         for StoredOp(operation) in &change.operations {
             draft.apply(operation)?;
@@ -375,8 +430,9 @@ impl Replica {
         });
     }
 
-    fn enqueue(&mut self, change: QueuedChange) {
+    fn enqueue(&mut self, mut change: QueuedChange) {
         if !change.operations.is_empty() {
+            self.empty_folded(&mut change);
             let entry = self.entries.entry(change.key.clone()).or_default();
             entry
                 .joined
@@ -390,7 +446,7 @@ impl Replica {
             self.changed.insert(change.key.clone());
         }
         (self.writer, self.last) = (change.writer, self.last.max(change.last));
-        self.bytes += weight(&change.key, &change.operations);
+        self.bytes += change.weight();
         self.queue.insert(change.first, change);
     }
 
@@ -398,7 +454,7 @@ impl Replica {
         let Some(change) = self.queue.remove(&number) else {
             return;
         };
-        self.bytes -= weight(&change.key, &change.operations);
+        self.bytes -= change.weight();
         let Some(entry) = self.entries.get_mut(&change.key) else {
             return;
         };
@@ -416,11 +472,17 @@ impl Replica {
         self.note_tombstone(change.key);
     }
 
-    fn roll_back(&mut self, refused: RefusedChange) {
-        if let Some(change) = self.queue.get_mut(&refused.number) {
-            self.bytes -= weight(&change.key, &take(&mut change.operations));
-            change.delta = Object::new();
+    /// Drops the content of a change. It stays in the queue, so that its dots are claimed.
+    pub(crate) fn empty(&mut self, number: u64) {
+        if let Some(change) = self.queue.get_mut(&number) {
+            self.bytes -= change.weight();
+            (change.operations, change.delta) = (Vec::new(), Object::new());
+            self.bytes += change.weight();
         }
+    }
+
+    fn roll_back(&mut self, refused: RefusedChange) {
+        self.empty(refused.number);
         // The later changes of the key are refused together with this one.
         if let Some(entry) = self.entries.get_mut(&refused.key)
             && entry.pending.contains(&refused.number)
@@ -449,7 +511,7 @@ impl Replica {
     /// Takes all changes out of the queue, so that they can be made again.
     pub(crate) fn take_queue(&mut self) -> BTreeMap<u64, QueuedChange> {
         for change in self.queue.values() {
-            self.bytes -= weight(&change.key, &change.operations);
+            self.bytes -= change.weight();
             if let Some(entry) = self.entries.get_mut(&change.key) {
                 (entry.pending, entry.joined) = (BTreeSet::new(), None);
             }

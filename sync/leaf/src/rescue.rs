@@ -6,7 +6,6 @@ use meshwork_crdt::Object;
 use meshwork_sync::Key;
 
 use crate::claims::UNKNOWN_RUN;
-use crate::fields::rewrite_merged;
 use crate::identity::may_write;
 use crate::message::{Refusal, SentChange};
 use crate::record::{Record, RefusedChange, StoredOp};
@@ -63,7 +62,7 @@ impl Replica {
         let operations = self
             .entries
             .get(&lost.key)
-            .and_then(|it| rewrite_merged(&it.confirmed));
+            .and_then(|it| it.confirmed.rewrite_merged());
         if let Some(operations) = operations.filter(|_| !self.queue.contains_key(&lost.last)) {
             self.record(Record::Refused(RefusedChange {
                 number: lost.last,

@@ -42,7 +42,7 @@ fn finds_nothing(done: &Result<(), ApplyOp>, draft: &Draft<'_>) -> bool {
     match done {
         Ok(()) => !draft.has_effect(),
         Err(ApplyOp::Sequence(EditSequence::NoElement(_)) | ApplyOp::NoRights(_)) => true,
-        Err(_) => false,
+        Err(error) => *error == ApplyOp::MissingRecord,
     }
 }
 

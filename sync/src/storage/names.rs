@@ -96,7 +96,7 @@ fn parse(record_key: &[u8]) -> Option<(&str, &[u8])> {
 /// Updates the name record of a key after its object has changed or was removed.
 pub(crate) fn note(journal: &mut Journal, key: &Key, object: Option<&Object>) {
     let record = record_key(key.namespace(), key.name());
-    if let Some(object) = object.filter(|object| object.has_value()) {
+    if let Some(object) = object.filter(|object| object.shows_value()) {
         journal.put(Space::Meta, record, expiries::listed_until(object));
     } else if !planted(Bug::NameStays) {
         journal.delete(Space::Meta, record);

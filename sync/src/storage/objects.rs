@@ -228,6 +228,7 @@ impl Objects {
         let before = (!fresh).then_some(entry.mark.digest);
         let bytes_before = entry.bytes(self.bytes_max);
         let (had_value, due) = (entry.object.has_value(), entry.object.expires_ms());
+        let was_shown = entry.object.shows_value();
         // Planted bug: the state that arrives last replaces the whole object.
         if planted(Bug::MergeByArrival) && written.is_none() {
             entry.object = Arc::default();
@@ -251,10 +252,8 @@ impl Objects {
         // A peer can bring later dots of this store: a write that a crash has undone here, or the
         // seen writes in the deletion of an old copy. The next write must not claim them again.
         let own_last = |written: u64| written.max(entry.object.version().max_of(self.own));
-        entry.mark = Mark {
-            digest: after,
-            written: written.or(entry.mark.written).map(own_last),
-        };
+        entry.mark.written = written.or(entry.mark.written).map(own_last);
+        entry.mark.digest = after;
         entry.write(&position, delta, journal);
         self.bytes = self.bytes - bytes_before + entry.bytes(self.bytes_max);
         let batch = entry.batch;
@@ -262,8 +261,9 @@ impl Objects {
         if due != due_now {
             expiries::note(journal, &position, due, due_now);
         }
+        let differs = had_value != has_value || was_shown != entry.object.shows_value();
         // A damaged object has left its name record behind.
-        if had_value != has_value || due != due_now || (fresh && !has_value) {
+        if differs || due != due_now || (fresh && !has_value) {
             names::note(journal, key, Some(&entry.object));
             if !fresh || !has_value {
                 note_grave(journal, &position, &entry.object);

@@ -490,7 +490,7 @@ fn a_deleted_key_that_was_damaged_before_it_was_forgotten_goes_too() {
         sim.run_for(Duration::from_millis(1));
         let remembers = |n: &usize| records(&sim, *n).0 > 0;
         let remember: Vec<usize> = (0..3).filter(remembers).collect();
-        assert_ne!(remember, []);
+        assert_ne!(remember, [0_usize; 0]);
         if let [last] = remember[..] {
             break last;
         }

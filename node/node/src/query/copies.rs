@@ -91,7 +91,9 @@ pub(super) fn rows_of(
 ) -> Vec<RowChange> {
     let rows = copies.iter().map(|(key, object)| {
         // A deleted key has no value to show.
-        let shown = object.has_value().then(|| shown_in_view(mesh, key, object));
+        let shown = object
+            .shows_value()
+            .then(|| shown_in_view(mesh, key, object));
         RowChange {
             name: key.name().to_vec(),
             row: shown.and_then(|shown| ViewRow::of(object, &shown, definition)),

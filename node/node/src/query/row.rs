@@ -54,7 +54,7 @@ impl ViewRow {
     /// Returns the row for an object, or `None` if it has no value. `shown` contains its values as
     /// the HTTP API shows them.
     pub(super) fn of(object: &Object, shown: &str, definition: &ViewDefinition) -> Option<Self> {
-        if !object.has_value() {
+        if !object.shows_value() {
             return None;
         }
         let kinds: Vec<ShownKind<'_>> = serde_json::from_str(shown).ok()?;

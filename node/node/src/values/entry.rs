@@ -1,9 +1,9 @@
 //! The place of the value behind a view.
 
 use meshwork_crdt::{
-    ApplyOp, CausalContext, Draft, EditText, Kind, MvRegister, Object, Op, OrMap, Value,
+    ApplyOp, CausalContext, Draft, EditText, Kind, MvRegister, Object, Op, OrMap, RecordUpdate,
+    Value,
 };
-use meshwork_leaf_core::update_record;
 use meshwork_sync::{
     Expires, Found, InvalidKey, Key, PublishError, ReadError, WriteError, Written,
 };
@@ -158,14 +158,14 @@ impl ValueEntry {
         Ok(record.or_else(|| plain(register?)))
     }
 
-    pub(super) async fn update_record(&self, json: Vec<u8>) -> Result<(), ValueError> {
+    pub(super) async fn update_record(&self, update: RecordUpdate) -> Result<(), ValueError> {
         let (key, is_key) = (
             self.key.as_ref().map_err(Clone::clone)?,
             self.path.is_empty(),
         );
         let update = move |draft: &mut Draft<'_>| {
             if is_key {
-                update_record(draft, &json)
+                draft.update_record(&update)
             } else {
                 Err(ApplyOp::NoRecord)
             }
@@ -251,7 +251,7 @@ impl ValueEntry {
 fn other_kind(object: &Object, wanted: Kind) -> Option<Kind> {
     match object.value(wanted) {
         Some(_) => None,
-        None => object.kinds().next(),
+        None => object.shown_values().next().map(Value::kind),
     }
 }
 

@@ -183,8 +183,7 @@ impl Mesh {
     ) -> Result<Undeleted, UndeleteError> {
         let version = self.find_version(key, wanted, options.timeout).await?;
         let object = version.object().ok_or(UndeleteError::Unwritable)?;
-        let mut ops =
-            meshwork_leaf_core::rewrite_merged(&object).ok_or(UndeleteError::Unwritable)?;
+        let mut ops = object.rewrite_merged().ok_or(UndeleteError::Unwritable)?;
         let expires = expires_again(&object);
         let references = self.renew_references(key, &mut ops);
         let held = self.refer_at_quorum(key, &references, options).await?;
@@ -192,7 +191,7 @@ impl Mesh {
         for (number, ops) in Draft::divide(ops, WRITE_BYTES_MAX).into_iter().enumerate() {
             let is_first = number == 0;
             let write = move |draft: &mut Draft<'_>| {
-                if is_first && draft.object().has_value() {
+                if is_first && draft.object().shows_value() {
                     if present == PresentValue::Stays {
                         return Ok(false);
                     }

@@ -108,9 +108,7 @@ impl Question {
             Self::Expect(path, expected) => {
                 let there = match value_at(draft.object(), path) {
                     None => None,
-                    Some(Value::Register(_)) if path.is_empty() => {
-                        meshwork_leaf_core::shown_register(draft.object())
-                    }
+                    Some(Value::Register(_)) if path.is_empty() => draft.object().shown_register(),
                     Some(Value::Register(register)) => register.latest().map(Into::into),
                     Some(other) => return Err(wrong_kind(other, Kind::Register).into()),
                 };
@@ -189,7 +187,7 @@ fn value_at<'a>(object: &'a Object, path: &[(Vec<u8>, Kind)]) -> Option<&'a Valu
         };
         found = Some(map.get(*kind, name)?);
     }
-    found.or_else(|| object.values().next())
+    found.or_else(|| object.shown_values().next())
 }
 
 /// Returns whether an operation adds or removes something, or `None` for operations with another

@@ -1,13 +1,13 @@
 //! Registers, which hold single values.
 
-use meshwork_crdt::{MvRegister, Object, Op};
-use meshwork_leaf_core::{record_versions, shown_register};
-use meshwork_sync::Written;
+use meshwork_crdt::{ApplyOp, MvRegister, Object, Op, RecordUpdate};
+use meshwork_sync::{WriteError, Written};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::common_methods::views;
 use super::{ValueBytes, ValueEntry, ValueError, ValueWatch};
+use crate::mesh::RequestError;
 
 /// A register: a single value, or several after concurrent writes.
 ///
@@ -50,7 +50,7 @@ impl Register {
     /// # Errors
     /// [`ValueError`] if the value cannot be read, or is not a register.
     pub async fn latest(&self) -> Result<Option<Vec<u8>>, ValueError> {
-        let merged = |object: &Object| shown_register(object).map(Vec::from);
+        let merged = |object: &Object| object.shown_register().map(Vec::from);
         self.0
             .read_register(merged, |it| it.latest().cloned())
             .await
@@ -67,7 +67,10 @@ impl Register {
             let values = register.siblings().map(|(_, _, value)| value.clone());
             Some(values.collect())
         };
-        let found = self.0.read_register(record_versions, siblings).await?;
+        let found = self
+            .0
+            .read_register(Object::record_versions, siblings)
+            .await?;
         Ok(found.unwrap_or_default())
     }
 
@@ -101,9 +104,26 @@ impl Register {
     /// # Errors
     /// The same as for [`put_json`](Self::put_json), or a value is not a JSON object.
     pub async fn update_json(&self, fields: &impl Serialize) -> Result<(), ValueError> {
-        self.0
-            .update_record(serde_json::to_vec(fields).map_err(ValueError::json)?)
-            .await
+        self.update_with(fields, RecordUpdate::of_fields).await
+    }
+
+    /// Updates a record by a JSON Merge Patch (RFC 7396): inner objects name inner fields, and
+    /// `null` removes a field. [`update_json`](Self::update_json) replaces inner objects instead.
+    ///
+    /// # Errors
+    /// The same as for [`update_json`](Self::update_json).
+    pub async fn merge_json(&self, patch: &impl Serialize) -> Result<(), ValueError> {
+        self.update_with(patch, RecordUpdate::of_merge_patch).await
+    }
+
+    async fn update_with(
+        &self,
+        fields: &impl Serialize,
+        parse: fn(&[u8]) -> Result<RecordUpdate, ApplyOp>,
+    ) -> Result<(), ValueError> {
+        let update = parse(&serde_json::to_vec(fields).map_err(ValueError::json)?);
+        let update = update.map_err(|it| RequestError::Refused(WriteError::Apply(it)))?;
+        self.0.update_record(update).await
     }
 
     /// Returns the latest value, deserialized from JSON, or `None` if there is none.

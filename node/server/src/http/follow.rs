@@ -111,7 +111,7 @@ pub(super) async fn value(mesh: &Mesh, key: &Key, cursor: Option<Cursor>) -> Opt
     loop {
         let read = mesh.read_up_to(key, since.clone(), options, FREE_BYTES);
         match read.await {
-            Ok(found) if found.object.is_empty() || found.object.is_deleted() => {
+            Ok(found) if !found.object.shows_value() => {
                 changed.deleted = true;
             }
             Ok(found) => return shown(mesh, name, cursor, found).await,

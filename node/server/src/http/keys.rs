@@ -1,15 +1,14 @@
 //! `/v1/keys`: values of every kind.
 
 use axum::response::{IntoResponse, Response};
-use meshwork_crdt::{ApplyOp, Draft, Kind, Op};
-use meshwork_leaf_core::{json_fields, shown_register, update_record};
+use meshwork_crdt::{ApplyOp, Draft, Kind, Op, RecordUpdate};
 use meshwork_node::internals::strong::revision_of;
 use meshwork_node::internals::values::{Question, ValueReader, is_slow, shown_key};
 use meshwork_sync::Written;
 
 use super::answer::{found_bytes, json};
 use super::changes::{Asked, answer_list, change_failure};
-use super::request::KeyRequest;
+use super::request::{KeyQuery, KeyRequest, Parameters, is_one};
 use super::watch::whole;
 use super::{DoorFailure, Json, JsonResult, Parsed, Whole};
 use crate::answers::keys::{Acknowledged, ChangeAnswer};
@@ -18,7 +17,7 @@ pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
     let found = asked.read_present().await?;
     let object = &found.object;
     if asked.raw {
-        let register = shown_register(object);
+        let register = object.shown_register();
         let value = register.ok_or_else(|| {
             let kind = object.kinds().next().unwrap_or(Kind::Register);
             let message = format!(
@@ -67,14 +66,26 @@ async fn replace(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
     }
 }
 
-pub(super) async fn update(asked: KeyRequest, Whole(fields): Whole) -> JsonResult<Acknowledged> {
-    json_fields(&fields).ok_or_else(|| {
-        DoorFailure::bad(
-            "bad_json",
-            "the body must be a JSON object with the fields to write",
-        )
-    })?;
-    acknowledge_change(&asked, move |draft| update_record(draft, &fields)).await
+pub(super) async fn update(
+    asked: KeyRequest,
+    Parameters(query): Parameters<KeyQuery>,
+    Whole(fields): Whole,
+) -> JsonResult<Acknowledged> {
+    let update = match is_one("merge", query.merge)? {
+        true => RecordUpdate::of_merge_patch(&fields),
+        false => RecordUpdate::of_fields(&fields),
+    };
+    if update == Err(ApplyOp::NoRecord) {
+        let message = "the body must be a JSON object with the fields to write";
+        return Err(DoorFailure::bad("bad_json", message));
+    }
+    let must_exist = !is_one("create", query.create.or(Some(1)))?;
+    let update = RecordUpdate {
+        must_exist,
+        ..update?
+    };
+    update.check()?;
+    acknowledge_change(&asked, move |draft| draft.update_record(&update)).await
 }
 
 async fn acknowledge_change(

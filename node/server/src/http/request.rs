@@ -162,6 +162,13 @@ pub(super) struct KeyQuery {
     /// The time of the change in milliseconds since 1970, and the hashes (FNV-1a, 32 bits) of the
     /// values that its author has seen, with dots between them. Other values of a register stay.
     seen: Option<String>,
+    /// `1` reads the body as a JSON Merge Patch (RFC 7396): inner objects name inner fields, and
+    /// `null` removes a field.
+    #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
+    pub(super) merge: Option<u8>,
+    /// `0` refuses the update if the record does not exist.
+    #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
+    pub(super) create: Option<u8>,
 }
 
 /// Returns the consistency level and time limit that a client requests.
@@ -224,6 +231,11 @@ impl KeylessRequest {
                 "use `seen` with PUT or DELETE /v1/keys/KEY",
             ));
         }
+        let updates = || parts.method == Method::PATCH && parts.uri.path().starts_with("/v1/keys/");
+        if wishes.merge.or(wishes.create).is_some() && !updates() {
+            let message = "use `merge` and `create` with PATCH /v1/keys/KEY";
+            return Err(DoorFailure::bad("bad_query", message));
+        }
         if wishes.path.is_some() {
             let message = "`path` selects a field of a document: use it with GET /v1/docs/KEY";
             return Err(DoorFailure::bad("bad_query", message));
@@ -279,7 +291,7 @@ impl KeyRequest {
     /// Reads the key, which must be there.
     pub(super) async fn read_present(&self) -> Result<Found, DoorFailure> {
         let found = self.read().await?;
-        if !found.object.has_value() {
+        if !found.object.shows_value() {
             return Err(match found.stale {
                 true => DoorFailure::not_found_stale(),
                 false => DoorFailure::not_found(),

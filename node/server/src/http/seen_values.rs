@@ -3,7 +3,6 @@
 //! It names values by their hashes, so that a client can name its own writes before they are sent.
 
 use meshwork_crdt::{ApplyOp, CausalContext, Draft, Op};
-use meshwork_leaf_core::record_versions;
 
 use super::DoorFailure;
 
@@ -36,7 +35,7 @@ impl SeenValues {
             .flat_map(|it| it.siblings());
         let (seen, unseen): (Vec<_>, Vec<_>) = siblings.partition(|it| self.has(it.2));
         let is_seen = |versions: Vec<Vec<u8>>| versions.iter().all(|it| self.has(it));
-        if unseen.is_empty() || record_versions(draft.object()).is_some_and(is_seen) {
+        if unseen.is_empty() || draft.object().record_versions().is_some_and(is_seen) {
             return draft.apply(op).map(drop);
         }
         // An unseen update keeps the whole record.

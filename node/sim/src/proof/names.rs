@@ -120,7 +120,7 @@ fn held(store: &dyn Store) -> Result<BTreeSet<Key>, ReadStore> {
             Err(ReadStore::Damaged { .. }) => None,
             found => found?,
         };
-        let found = found.filter(|(_, object)| object.has_value());
+        let found = found.filter(|(_, object)| object.shows_value());
         held.extend(found.map(|(key, _)| key));
     }
     Ok(held)

@@ -84,10 +84,10 @@ fn flush(journal: &mut Journal) {
 fn nothing_is_sent_before_it_is_durable_and_nothing_twice_at_once() {
     let (mut outbox, mut journal) = (outbox(100), Journal::new());
     let seq = outbox.push(item(), nodes([2]), &mut journal);
-    assert_eq!(seqs(&mut outbox, 2, &mut journal), []);
+    assert_eq!(seqs(&mut outbox, 2, &mut journal), [0_u64; 0]);
     flush(&mut journal);
     assert_eq!(seqs(&mut outbox, 2, &mut journal), [seq]);
-    assert_eq!(seqs(&mut outbox, 2, &mut journal), []);
+    assert_eq!(seqs(&mut outbox, 2, &mut journal), [0_u64; 0]);
     outbox.again(node(2), [seq]);
     assert_eq!(seqs(&mut outbox, 2, &mut journal), [seq]);
 }
@@ -126,7 +126,7 @@ fn an_entry_leaves_with_its_last_acknowledgement_and_counts_it_once() {
     assert_eq!((outbox.entries.len(), outbox.bytes), (0, 0));
     assert!(!outbox.holds(&item().key.position()));
     outbox.again(node(3), [seq]);
-    assert_eq!(seqs(&mut outbox, 3, &mut journal), []);
+    assert_eq!(seqs(&mut outbox, 3, &mut journal), [0_u64; 0]);
 }
 
 #[test]

@@ -8,7 +8,6 @@ use data_encoding::BASE64;
 use meshwork_crdt::{
     ActorSeed, CausalContext, Dot, Hlc, Kind, Merges, Object, OrMap, ReplicaId, Text, Value,
 };
-use meshwork_leaf_core::record_versions;
 use meshwork_sync::Found;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
@@ -134,8 +133,8 @@ impl<'a> ShownValue<'a> {
             Value::Max(max) => number(max.value()),
             Value::Min(min) => number(min.value()),
             Value::Expiry(expiry) => number(expiry.latest_ms()),
-            Value::Register(_) if let Some(versions) = self.record.and_then(record_versions) => {
-                shown.siblings = versions.into_iter().map(|it| Bytes(it.into())).collect();
+            Value::Register(_) if let Some(all) = self.record.and_then(Object::record_versions) => {
+                shown.siblings = all.into_iter().map(|it| Bytes(it.into())).collect();
                 shown
                     .siblings
                     .first()

@@ -36,7 +36,7 @@ routes! {
     ///
     /// For a strong key, the answer is the latest value at every consistency level.
     GET "/v1/keys/{namespace}/{name}" => keys::get, Keys, Key(Read), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "expires_ms"]).session()
         .answer::<KeyAnswer<'_>>("The values of the key: usually one, or several if nodes created \
             the key with different kinds at the same time.")
         .or_bytes().fails(&[404, 409, 504]);
@@ -45,7 +45,7 @@ routes! {
     ///
     /// A value has at most 16 MiB (16777216 bytes). Longer data is a file: `PUT /v1/files`.
     PUT "/v1/keys/{namespace}/{name}" => keys::put, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["path", "raw"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "path", "raw"]).session()
         .bytes("").at_most(16 << 20)
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[504, 507]);
@@ -66,7 +66,7 @@ routes! {
     /// write, which may still take effect; read the key before you write again. For strong keys use
     /// `/v1/strong/txn`.
     POST "/v1/keys/{namespace}/{name}" => keys::change, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session().body::<Asked>()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session().body::<Asked>()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it. \
             For a list of operations, and for a single `take`, it also has the answer of each \
             operation.")
@@ -74,17 +74,18 @@ routes! {
 
     /// Update fields of a record
     ///
-    /// A record is a register with a JSON object. The body has the fields to write; `null` is a value
-    /// like any other. Concurrent updates of different fields merge.
+    /// A record is a register with a JSON object. The body has the fields to write. Without `merge`,
+    /// each is replaced as a whole, and `null` is a value like any other. Concurrent updates of
+    /// different fields merge.
     PATCH "/v1/keys/{namespace}/{name}" => keys::update, Keys, Key(Write), About::default()
         .query::<KeyQuery>().without(&["seen", "path", "raw"]).session()
         .body::<serde_json::Map<String, serde_json::Value>>()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
-        .fails(&[504, 507]);
+        .fails(&[404, 504, 507]);
 
     /// Delete a key of any kind
     DELETE "/v1/keys/{namespace}/{name}" => keys::delete, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["path", "raw", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "path", "raw", "expires_ms"]).session()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[413, 504, 507]);
 
@@ -101,14 +102,14 @@ routes! {
     /// At most 1,000 changes. Each succeeds or fails by itself, and needs the right to write its
     /// key. `timeout_ms` applies to each change.
     POST "/v1/changes" => batch::change, Keys, AnyToken, About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session().body::<batch::WantedChanges>()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session().body::<batch::WantedChanges>()
         .answer::<ChangeOutcomes>("The answer to each change.");
 
     /// Append an entry to an event log
     ///
     /// The key names the stream. The body is any JSON of up to 64 KiB.
     POST "/v1/logs/{namespace}/{name}" => logs::append, Keys, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session().body::<serde_json::Value>()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session().body::<serde_json::Value>()
         .answer::<AppendedEntry>("The entry is written.").fails(&[504, 507]);
 
     /// Read the entries of an event log
@@ -176,14 +177,14 @@ routes! {
     /// MiB. If the name of the document itself ends in `/chunks` or `/missing`, write that slash as
     /// `%2F`.
     POST "/v1/docs/{namespace}/{name}/chunks" => documents::post, Docs, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session()
         .bytes("")
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[504, 507]);
 
     /// Fetch the changes that the caller lacks
     POST "/v1/docs/{namespace}/{name}/missing" => documents::post, Docs, Key(Read), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw", "expires_ms"]).session()
         .bytes("The encoded version that the caller has; empty if it has none.").optional()
         .answer_bytes("An encoded object; empty if the caller lacks nothing.").fails(&[504]);
 
@@ -191,7 +192,7 @@ routes! {
     ///
     /// 404 `no_field`: the document has no field at `path`.
     GET "/v1/docs/{namespace}/{name}" => documents::get, Docs, Key(Read), About::default()
-        .query::<KeyQuery>().without(&["seen", "raw", "expires_ms"]).session()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "raw", "expires_ms"]).session()
         .answer::<DocumentAnswer>("The document, or the value at `path`.").or::<DocumentField>()
         .fails(&[404, 409, 504]);
 
@@ -201,14 +202,14 @@ routes! {
     /// node applies all of it as one change, or nothing. 409 `no_field`: a path does not exist. 409
     /// `not_as_expected`: a step `test` has failed.
     PATCH "/v1/docs/{namespace}/{name}" => documents::patch, Docs, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session().body::<DocumentPatch>()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session().body::<DocumentPatch>()
         .answer::<DocumentEdited>("The patch is written.").fails(&[404, 504, 507]);
 
     /// Create or edit a document
     ///
     /// An edit has at most 16 MiB, and a document with its history 32 MiB.
     POST "/v1/docs/{namespace}/{name}" => documents::post, Docs, Key(Write), About::default()
-        .query::<KeyQuery>().without(&["seen", "path", "raw"]).session().body::<documents::Edit>()
+        .query::<KeyQuery>().without(&["merge", "create", "seen", "path", "raw"]).session().body::<documents::Edit>()
         .answer::<DocumentEdited>("The edit is written.").fails(&[504, 507]);
 
     /// List keys in the order of their names, or the namespaces

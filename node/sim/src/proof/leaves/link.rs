@@ -83,6 +83,7 @@ impl SimLeaf {
     /// Makes a durable change by a clock that shows any time.
     pub(super) fn write(&mut self, world: &World, key: Key, operation: Op) -> Option<()> {
         let hlc = self.core.timestamp(
+            &key,
             world.true_ms(),
             self.rng.random_range(0..2 * world.true_ms()),
         );

@@ -1,0 +1,171 @@
+//! Folds the unsent writes of a key into its next write, so that autosave fills no queue.
+//!
+//! The delta of the new change is the join with the deltas that it overwrites, and has only their
+//! dead dots. It is thus also right if another tab has sent those deltas meanwhile. A folded change
+//! stays in the queue without content, because its dots have to be [claimed](crate::Claims).
+
+use core::mem::replace;
+use std::collections::BTreeSet;
+
+use meshwork_crdt::{Dot, DotStore, Op, Requeued};
+use meshwork_sync::EntryId;
+
+use crate::claims::UPLOAD_RUNS_MAX;
+use crate::record::{QueuedChange, StoredOp};
+use crate::replica::{Entry, Replica};
+use crate::updates::wrap_update;
+
+/// Each write handles all paths of the change that it folds, so a new change begins beyond these.
+const PATHS_MAX: usize = 128;
+
+impl Replica {
+    /// Returns a change that also stands for the latest changes of its key, if it overwrites any.
+    pub(crate) fn fold(&self, change: &QueuedChange, entry: &Entry) -> Option<QueuedChange> {
+        let (mut folded, mut requeued, mut earlier) =
+            (change.clone(), Requeued::default(), Vec::new());
+        // The folded change has to be made again on one base.
+        let after = entry.bases.last().map_or(0, |it| it.0).max(self.sent);
+        let mut claim_after = change.claim_after;
+        for number in entry.pending.range(after + 1..).rev() {
+            let before = self.queue.get(number)?;
+            let is_adjacent = before.writer == change.writer && claim_after == Some(before.last);
+            let is_unsent =
+                || !before.is_held && (before.run == change.run || self.is_far_back(before));
+            let Some(operation) = united(before, &folded).filter(|_| is_adjacent && is_unsent())
+            else {
+                break;
+            };
+            folded.operations = vec![StoredOp(operation)];
+            claim_after = before.claim_after.or(Some(before.first - 1));
+            requeued.folded.join(before.delta.version());
+            earlier.push(&before.delta);
+        }
+        // An entry of a log is written once, so the member has to see a second write.
+        (!earlier.is_empty() && EntryId::of_key(&change.key).is_none()).then_some(())?;
+        // Only the new paths are written now. The earlier ones keep their writes.
+        let all = replace(&mut folded.operations, change.operations.clone());
+        self.complete(&mut folded, entry.shown(), &requeued).ok()?;
+        *folded.operations.first_mut()? = all.into_iter().next()?;
+        earlier.iter().for_each(|it| folded.delta.join(it));
+        folded.claim_after = claim_after;
+        let mut is_overwritten = true;
+        for value in folded.delta.values() {
+            value.visit(&mut |dot| is_overwritten &= dot.counter >= folded.first);
+        }
+        (is_overwritten && folded.fits()).then_some(folded)
+    }
+
+    /// Returns the pending changes that a new change stands for.
+    pub fn folded_by<'a>(
+        &'a self,
+        change: &'a QueuedChange,
+    ) -> impl Iterator<Item = &'a QueuedChange> {
+        let pending = self
+            .entries
+            .get(&change.key)
+            .into_iter()
+            .flat_map(|it| it.pending.iter().rev());
+        pending
+            .filter_map(|it| self.queue.get(it))
+            .take_while(|it| {
+                change
+                    .delta
+                    .version()
+                    .contains(Dot::new(self.identity.id.replica(it.writer), it.last))
+            })
+    }
+
+    /// Empties the changes that a new change stands for, and unites neighbours without content.
+    pub(crate) fn empty_folded(&mut self, change: &mut QueuedChange) {
+        for (number, earliest) in
+            Vec::from_iter(self.folded_by(change).map(|it| (it.first, it.earliest())))
+        {
+            change.folded_from = Some(earliest);
+            self.entries
+                .get_mut(&change.key)
+                .map(|it| it.pending.remove(&number));
+            self.empty(number);
+            let next = self.queue.range(number + 1..).next().map(|it| *it.0);
+            for mut later in next.into_iter().chain([number]) {
+                while let Some(united) = self.unite_with_previous(later, change) {
+                    later = united;
+                }
+            }
+        }
+    }
+
+    fn unite_with_previous(&mut self, number: u64, newest: &QueuedChange) -> Option<u64> {
+        let is_spare =
+            |it: &&QueuedChange| it.operations.is_empty() && !it.is_held && it.first > self.sent;
+        let mut spare = self
+            .queue
+            .range(..=number)
+            .rev()
+            .map(|it| it.1)
+            .take_while(is_spare);
+        let (later, previous) = (spare.next()?, spare.next()?);
+        // A device that restarts for each write lets its present run claim the dots. A copy of the
+        // store then makes all later changes again, so no change of an earlier run may follow.
+        let is_same_run = previous.run == later.run;
+        let may_take_over = || {
+            self.is_far_back(previous)
+                && self
+                    .queue
+                    .range(number + 1..)
+                    .all(|it| it.1.run == newest.run)
+        };
+        let is_adjacent = previous.writer == later.writer && previous.last + 1 == later.first;
+        (is_adjacent && (is_same_run || may_take_over())).then_some(())?;
+        let (first, number) = (previous.first, later.first);
+        let later = self.queue.remove(&number)?;
+        self.bytes -= later.weight();
+        let united = self.queue.get_mut(&first)?;
+        united.last = later.last;
+        if !is_same_run {
+            united.run = newest.run;
+        }
+        Some(first)
+    }
+
+    /// Whether a change waits behind more runs than an upload has, so that no run has sent it.
+    fn is_far_back(&self, change: &QueuedChange) -> bool {
+        let mut runs = BTreeSet::new();
+        let mut before = self.queue.range(..=change.first).filter(|it| !it.1.is_held);
+        before.any(|it| runs.insert(it.1.run) && runs.len() > UPLOAD_RUNS_MAX)
+    }
+}
+
+/// Returns one operation for two changes. Additions have none: a copied store would repeat them.
+fn united(earlier: &QueuedChange, later: &QueuedChange) -> Option<Op> {
+    let [StoredOp(operation)] = &*later.operations else {
+        return None;
+    };
+    let replaces = match (earlier.update(), later.update()) {
+        (Some(earlier), Some(later)) => {
+            let both = earlier.then(&later);
+            return (both.edits.len() <= PATHS_MAX.max(later.edits.len()) && both.check().is_ok())
+                .then(|| wrap_update(&both));
+        }
+        (Some(_), None) => matches!(operation, Op::Put(_)),
+        (None, _) => matches!(&*earlier.operations, [it] if overwrites(operation, &it.0)),
+    };
+    replaces.then(|| operation.clone())
+}
+
+fn overwrites(later: &Op, earlier: &Op) -> bool {
+    match (later, earlier) {
+        (
+            Op::Field { name, op, .. },
+            Op::Field {
+                name: before,
+                op: inner,
+                ..
+            },
+        ) => name == before && overwrites(op, inner),
+        (Op::Put(_), Op::Put(_)) | (Op::Enable | Op::Disable, Op::Enable | Op::Disable) => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

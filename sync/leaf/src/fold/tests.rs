@@ -1,0 +1,256 @@
+//! Folded changes, uploaded to a member that makes the checks of dots and claims.
+
+use std::collections::BTreeMap;
+
+use meshwork_crdt::{Hlc, Merges, Object, Op, RecordUpdate};
+use meshwork_sync::{Grant, Key, Right};
+
+use crate::*;
+
+#[derive(Default)]
+struct Hub {
+    claims: Claims,
+    objects: BTreeMap<Key, Object>,
+    bytes: usize,
+}
+
+fn grants() -> Vec<Grant> {
+    vec![Grant {
+        right: Right::Write,
+        within: "k/".parse().ok(),
+    }]
+}
+
+fn key(name: &str) -> Key {
+    Key::new("k", name.as_bytes()).unwrap()
+}
+
+fn open(run: u128, log: impl IntoIterator<Item = Record>) -> LeafCore {
+    let setup = ReplicaSetup {
+        run: run.to_le_bytes(),
+        merges: Merges::default(),
+        queue_bytes_max: 200_000,
+        identify: LeafId::of,
+    };
+    let stored = log.into_iter().map(|it| decode(&encode(&it)).unwrap());
+    LeafCore::new(Replica::open(
+        setup,
+        [Record::Grants(grants())].into_iter().chain(stored),
+    ))
+}
+
+fn write(leaf: &mut LeafCore, name: &str, wall_ms: u64, operation: Op) -> u64 {
+    let hlc = leaf.timestamp(&key(name), 0, wall_ms);
+    let change = leaf
+        .replica
+        .prepare(key(name), vec![operation], hlc)
+        .unwrap();
+    let number = change.number();
+    leaf.replica.record(Record::Queued(change));
+    number
+}
+
+fn patch(json: &str) -> Op {
+    wrap_update(&RecordUpdate::of_merge_patch(json.as_bytes()).unwrap())
+}
+
+fn put(value: impl ToString) -> Op {
+    Op::Put(value.to_string().into())
+}
+
+impl Hub {
+    /// Takes the next upload over a new connection, and returns its outcomes.
+    fn take(&mut self, leaf: &mut LeafCore) -> Option<Vec<Outcome>> {
+        let welcome = Welcome {
+            grants: grants(),
+            addresses: Vec::new(),
+            wall_ms: 1_000_000,
+            has_majority: true,
+        };
+        leaf.handle_disconnected();
+        leaf.handle_message(0, ToLeaf::Welcome(welcome)).unwrap();
+        let ToMember::Upload(upload) = leaf.poll_message(0).unwrap()? else {
+            return None;
+        };
+        self.bytes += encode(&upload).len();
+        let (replica, mut outcomes) = (leaf.replica.identity.id.replica(upload.writer), Vec::new());
+        for change in &upload.changes {
+            match self.claims.judge(upload.writer, change) {
+                Claim::Foreign => return Some([outcomes, vec![Outcome::Forked]].concat()),
+                Claim::Free | Claim::Own => {}
+                Claim::Ambiguous | Claim::Cloned => panic!("{change:?} has no owner"),
+            }
+            self.claims.claim(upload.writer, change);
+            if !change.delta.is_empty() {
+                self.objects
+                    .entry(change.key.clone())
+                    .or_default()
+                    .join(&change.checked(replica).unwrap());
+            }
+            outcomes.push(Outcome::Saved);
+        }
+        Some(outcomes)
+    }
+
+    fn sync(&mut self, leaf: &mut LeafCore) {
+        while let Some(outcomes) = self.take(leaf) {
+            leaf.handle_message(0, ToLeaf::Outcomes(outcomes)).unwrap();
+        }
+        assert_eq!((leaf.replica.queue.len(), leaf.replica.bytes), (0, 0));
+    }
+
+    /// Returns the concurrent values of a key, the shown one last.
+    fn values(&self, name: &str) -> Vec<String> {
+        let puts = self
+            .objects
+            .get(&key(name))
+            .unwrap()
+            .rewrite_merged()
+            .unwrap();
+        puts.iter()
+            .map(|it| str::from_utf8(it.payload()).unwrap().replace('"', ""))
+            .collect()
+    }
+}
+
+#[test]
+fn autosave_uploads_a_note_once_also_after_a_restart_and_with_a_fast_clock() {
+    for wall_ms in [0, 9_000_000] {
+        let (mut leaf, mut hub, text) = (open(1, []), Hub::default(), "x".repeat(20_000));
+        for stroke in 0..100 {
+            write(
+                &mut leaf,
+                "note",
+                wall_ms,
+                patch(&format!(r#"{{"text":"{text}{stroke}"}}"#)),
+            );
+            write(
+                &mut leaf,
+                "note",
+                wall_ms,
+                patch(&format!(r#"{{"caret":{{"at":{stroke}}}}}"#)),
+            );
+            write(&mut leaf, "other", wall_ms, put(stroke));
+        }
+        hub.sync(&mut open(2, leaf.replica.take_unsaved().records));
+        assert_eq!(
+            hub.values("note"),
+            [format!("{{caret:{{at:99}},text:{text}99}}")]
+        );
+        assert!(hub.bytes < 42_000, "{}", hub.bytes);
+        assert!(
+            hub.objects
+                .values()
+                .all(|it| it.version().runs_len() == 1 && it.removed().is_empty())
+        );
+    }
+}
+
+#[test]
+fn a_sensor_that_restarts_for_each_reading_keeps_a_short_queue() {
+    let (mut leaf, mut hub) = (open(0, []), Hub::default());
+    for run in 1..300 {
+        leaf = open(run, leaf.replica.snapshot());
+        write(&mut leaf, "heat", 0, put(run));
+        write(&mut leaf, "damp", 0, patch(&format!(r#"{{"now":{run}}}"#)));
+    }
+    assert!(leaf.replica.queue.len() < 30);
+    hub.sync(&mut leaf);
+    assert_eq!(
+        [hub.values("heat"), hub.values("damp")],
+        [["299"], ["{now:299}"]]
+    );
+}
+
+#[test]
+fn folding_goes_on_behind_a_change_with_too_many_paths() {
+    let mut leaf = open(1, []);
+    for field in 0..300 {
+        write(&mut leaf, "form", 0, patch(&format!(r#"{{"{field}":1}}"#)));
+    }
+    assert_eq!(leaf.replica.waiting().count(), 3);
+}
+
+#[test]
+fn a_folded_field_keeps_the_time_of_its_write() {
+    let (mut ann, mut ben, mut hub) = (open(1, []), open(2, []), Hub::default());
+    let first = write(&mut ann, "task", 10, patch(r#"{"owner":"ann"}"#));
+    write(&mut ben, "task", 20, patch(r#"{"owner":"ben"}"#));
+    write(&mut ann, "task", 30, patch(r#"{"done":true}"#));
+    assert!(ann.replica.waiting().count() == 1 && ann.replica.is_waiting_up_to(first));
+    hub.sync(&mut ann);
+    hub.sync(&mut ben);
+    assert_eq!(
+        hub.values("task"),
+        ["{done:true,owner:ann}", "{done:true,owner:ben}"]
+    );
+}
+
+#[test]
+fn a_change_that_another_tab_has_sent_can_be_folded() {
+    let (mut leaf, mut hub) = (open(1, []), Hub::default());
+    write(&mut leaf, "task", 0, patch(r#"{"a":1,"b":1}"#));
+    hub.take(&mut open(2, leaf.replica.snapshot()));
+    write(&mut leaf, "task", 0, patch(r#"{"b":2}"#));
+    hub.sync(&mut leaf);
+    assert_eq!(hub.values("task"), ["{a:1,b:2}"]);
+    assert_eq!(
+        hub.objects.get(&key("task")),
+        leaf.replica.get(&key("task"))
+    );
+}
+
+#[test]
+fn a_sent_update_keeps_its_values_when_a_slow_member_has_it_backdated() {
+    let (mut leaf, mut hub) = (open(1, []), Hub::default());
+    write(&mut leaf, "task", 900_000, patch(r#"{"a":1}"#));
+    write(&mut leaf, "task", 900_000, patch(r#"{"b":1}"#));
+    hub.take(&mut leaf);
+    let mut other = open(
+        2,
+        hub.objects
+            .clone()
+            .into_iter()
+            .map(|(key, it)| Record::Joined(key, it)),
+    );
+    leaf.replica.correct_timestamps(Hlc::new(5, 0));
+    assert_eq!(
+        leaf.replica.get(&key("task")).unwrap().hlc_max(),
+        Some(Hlc::new(5, 0))
+    );
+    for (writer, json) in [(&mut leaf, r#"{"c":1}"#), (&mut other, r#"{"d":1}"#)] {
+        write(writer, "task", 0, patch(json));
+        hub.sync(writer);
+    }
+    assert_eq!(hub.values("task"), ["{a:1,b:1,c:1,d:1}"]);
+}
+
+#[test]
+fn a_restored_store_finds_the_dots_that_its_folded_changes_would_reuse() {
+    let (mut original, mut restored, mut hub) = (open(1, []), open(2, []), Hub::default());
+    write(&mut original, "heat", 0, put("original"));
+    hub.sync(&mut original);
+    for reading in 0..5 {
+        write(&mut restored, "heat", 9, put(reading));
+    }
+    hub.sync(&mut restored);
+    assert_eq!(hub.values("heat"), ["original", "4"]);
+}
+
+#[test]
+fn sent_changes_additions_and_deletions_are_not_folded() {
+    let mut leaf = open(1, []);
+    write(&mut leaf, "a", 0, put(1));
+    Hub::default().take(&mut leaf);
+    for operation in [put(2), Op::Delete, Op::Add(1), Op::Add(1)] {
+        write(&mut leaf, "a", 0, operation);
+    }
+    assert_eq!(leaf.replica.waiting().count(), 5);
+}
+
+#[test]
+fn a_write_is_later_than_the_value_that_it_replaces() {
+    let mut leaf = open(1, []);
+    write(&mut leaf, "a", 900_000, put(1));
+    assert!(open(2, leaf.replica.snapshot()).timestamp(&key("a"), 0, 0) > Hlc::new(900_000, 0));
+}
