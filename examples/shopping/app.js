@@ -12,7 +12,7 @@ async function start({ user, token, nodes }) {
   await mesh?.close();
   mesh = await Meshwork.open({ url: nodes.split(/[ ,]+/), user, token, keep: ['lists/shopping/'] });
   localStorage.shopping = JSON.stringify({ user, token, nodes });
-  const items = mesh.collection('lists/shopping/');
+  const items = mesh.collection('lists/shopping/', { sets: ['tags'] });
   $('main').hidden = false;
   for (const [name, value] of Object.entries({ user, nodes })) $(`[name=${name}]`).value = value;
 
@@ -33,20 +33,33 @@ async function start({ user, token, nodes }) {
 function showItems(items, all) {
   const rows = new Map([...$('#items').children].map(row => [row.dataset.id, row]));
   let before;
-  for (const { id, title, done } of all) {
+  for (const item of all) {
+    const { id, title, done } = item;
     const row = rows.get(id) ?? $('template').content.firstElementChild.cloneNode(true);
-    const [box, text, choices, state, remove] = row.children;
+    const [box, text, tags, choices, state, remove] = row.children;
     // Rows stay in place, so that an input keeps its focus and its text.
     if (!rows.delete(id)) $('#items').insertBefore(row, before ? before.nextSibling : $('#items').firstChild);
     if (text.value === text.defaultValue) text.value = title;
     [before, row.dataset.id, box.checked, text.defaultValue] = [row, id, done, title];
-    box.onchange = () => items.update(id, { done: box.checked });
-    text.onchange = () => items.update(id, { title: text.value });
+    box.onchange = () => items.update(id, { done: box.checked }, { create: false });
+    text.onchange = () => items.update(id, { title: text.value }, { create: false });
+    showTags(items, item, tags);
     remove.onclick = () => items.delete(id);
     choices.replaceChildren(...(items.conflicts(id).title ?? []).map(title => button(`Keep “${title}”`, () => items.update(id, { title }))));
-    state.textContent = { stored: 'on this device', saved: '', refused: 'refused' }[items.stateOf(id)];
+    state.textContent = { pending: '', stored: 'on this device', saved: '', refused: 'refused' }[items.stateOf(id)];
   }
   for (const row of rows.values()) row.remove();
+}
+
+function showTags(items, item, input) {
+  const withTags = text => ({ ...item, tags: text.split(',').map(tag => tag.trim()).filter(Boolean) });
+  if (input.value === input.defaultValue) input.value = input.defaultValue = [item.tags ?? []].flat().join(', ');
+  input.onchange = () => {
+    // The base is the text before this edit, so tags that have arrived during the typing stay.
+    const base = withTags(input.defaultValue);
+    input.defaultValue = input.value;
+    items.set(item.id, withTags(input.value), { base });
+  };
 }
 
 function showState({ connection, error, upToDate, changes, storageError }) {

@@ -1,5 +1,5 @@
 // Keeps the files of the app, so that it starts without a network. Change the name with each release.
-const CACHE = 'shopping-1';
+const CACHE = 'shopping-2';
 const FILES = ['./', 'app.js', 'meshwork.js', 'meshwork-wasm.js', 'manifest.json', 'icon.svg'];
 
 addEventListener('install', event => event.waitUntil(

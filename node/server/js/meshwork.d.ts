@@ -440,6 +440,7 @@ export type LiveEntry<T = any> = Entry<T> & {
 };
 /**
  * A change of a replica. Awaiting it waits until it is durable in this browser, and needs no network.
+ * A later write of its key may absorb an unsent change, which then shares the state of that write.
  */
 export class LocalChange extends BaseChange<{
     key: Data;
@@ -449,16 +450,16 @@ export class LocalChange extends BaseChange<{
     key: Data;
     /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
     id: string;
-    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
-    uncertain: boolean;
     /**
      * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
      */
     get saved(): Promise<void>;
+    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
+    get uncertain(): boolean;
     /** The operations on the key. Those of a stored update are a `put` of the whole record. */
     get operations(): Operation[];
     /**
-     * The fields that an update writes. A removed one is `undefined`.
+     * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
      */
     get fields(): Record<string, any> | undefined;
     /**
@@ -477,8 +478,8 @@ export class LocalChange extends BaseChange<{
  */
 export type LocalState = "pending" | "stored" | "saved" | "refused";
 /**
- * An array that follows a replica while it has subscribers. Unchanged items keep their identity.
- * Subscribers are also called when the state of a key changes.
+ * An array that follows a replica, and shows the writes of this tab at once. Unchanged items keep
+ * their identity. Subscribers are also called when the state of a key changes.
  */
 export class LiveList<T> {
     protected constructor();
@@ -491,6 +492,15 @@ export class LiveList<T> {
     subscribe: (listener: (items: readonly T[]) => void) => () => void;
     #private;
 }
+export type ListOptions<T> = {
+    where?: (item: T) => unknown;
+    /**
+     * By default the key. Items without a value come last.
+     */
+    orderBy?: (keyof T & string) | ((item: T) => unknown);
+    descending?: boolean;
+    limit?: number;
+};
 /**
  * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
  * rest of its key, and is not stored among its fields.
@@ -516,13 +526,19 @@ export class Collection<T extends object = Record<string, any>> {
      */
     add(record: T): LocalChange;
     /**
-     * Writes some fields, and creates the record if there is none. `undefined` removes a field.
+     * Replaces some top-level fields. `undefined` removes a field. A missing record is created, or
+     * with `create: false` the change is refused as `not_found`.
      */
-    update(id: string, fields: { [Name in keyof T]?: T[Name] | undefined; }): LocalChange;
+    update(id: string, fields: { [Name in keyof T]?: T[Name] | undefined; }, { create, ...others }?: {
+        create?: boolean;
+    }): LocalChange;
     /**
-     * Replaces a record, by an update of the fields that differ.
+     * Writes the fields, at any depth, that differ from the present record, or from `base`: the
+     * version that a form has loaded. A missing record is written whole.
      */
-    set(id: string, record: T): LocalChange;
+    set(id: string, record: T, { base, ...others }?: {
+        base?: T | undefined;
+    }): LocalChange;
     /**
      * Deletes a record. It stays whole if another replica updates it concurrently.
      */
@@ -532,20 +548,11 @@ export class Collection<T extends object = Record<string, any>> {
      */
     conflicts(id: string): { [Name in keyof T]?: (T[Name] | undefined)[]; };
     /**
-     * Returns `refused` or `stored` if a record has such a change, and otherwise `saved`.
+     * Returns `refused`, `pending` or `stored` if a record has such a change, and otherwise `saved`.
      */
-    stateOf(id: string): "saved" | "refused" | "stored";
+    stateOf(id: string): "pending" | "saved" | "refused" | "stored";
     #private;
 }
-export type ListOptions<T> = {
-    where?: (item: T) => unknown;
-    /**
-     * By default the key. Items without a value come last.
-     */
-    orderBy?: (keyof T & string) | ((item: T) => unknown);
-    descending?: boolean;
-    limit?: number;
-};
 /**
  * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
  */
@@ -555,7 +562,12 @@ export class Replica extends Store<ReplicaState> {
     remote: Meshwork;
     /** The option `user` that opens this replica. */
     user: string;
-    collection<T extends object = Record<string, any>>(prefix: string): Collection<T>;
+    /**
+     * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
+     */
+    collection<T extends object = Record<string, any>>(prefix: string, { sets }?: {
+        sets?: readonly string[];
+    }): Collection<T>;
     /**
      * Reads a key of any kind, or returns `undefined` if it has no value.
      */
@@ -572,9 +584,9 @@ export class Replica extends Store<ReplicaState> {
      */
     apply(key: Input, operations: Operation | Operation[]): LocalChange;
     /**
-     * Returns `refused` or `stored` if a key has such a change, and otherwise `saved`.
+     * Returns `refused`, `pending` or `stored` if a key has such a change, and otherwise `saved`.
      */
-    stateOf(key: Input): "saved" | "refused" | "stored";
+    stateOf(key: Input): "pending" | "saved" | "refused" | "stored";
     /**
      * Waits until all earlier changes are saved or refused, and the replica has those of its node.
      */
@@ -713,6 +725,15 @@ export class Meshwork extends Store<ClientState> {
      * Writes a value to a register as JSON, so that queries can read its fields.
      */
     putJson(key: Input, value: unknown, options?: ChangeOptions): Change<Written>;
+    /**
+     * Replaces some top-level fields of a record. With `merge`, the fields are a JSON Merge Patch:
+     * inner objects merge, and `null` removes a field. A missing record is created, or with
+     * `create: false` the change is refused as `not_found`.
+     */
+    updateJson(key: Input, fields: object, { merge, create, ...options }?: ChangeOptions & {
+        merge?: boolean;
+        create?: boolean;
+    }): Change;
     delete(key: Input, options?: Omit<ChangeOptions, "expiresMs">): Change;
     /**
      * Changes a counter, set, list, map or other value by an operation, or by several as one change.

@@ -4,10 +4,11 @@
 export { AutomergeLink } from './src/automerge.js';
 export { BaseChange, Change } from './src/change.js';
 export { Meshwork } from './src/client.js';
-export { Collection, LiveList } from './src/collection.js';
+export { Collection } from './src/collection.js';
 export { bytesOf, fromJson, keyPath, percentEncoded, toJson } from './src/data.js';
 export { MeshworkError } from './src/errors.js';
 export { LiveKeys } from './src/live-keys.js';
+export { LiveList } from './src/live-list.js';
 export { LocalChange } from './src/local-changes.js';
 export { Replica } from './src/replica.js';
 export { SignIn } from './src/sign-in.js';

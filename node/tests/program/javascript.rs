@@ -13,6 +13,7 @@ fn the_javascript_client_passes_its_tests() {
             "outbox",
             "last-seen",
             "replica",
+            "records",
             "sign-in",
             "guide",
             "types",

@@ -192,6 +192,20 @@ export class Meshwork extends Store {
   }
 
   /**
+   * Replaces some top-level fields of a record. With `merge`, the fields are a JSON Merge Patch:
+   * inner objects merge, and `null` removes a field. A missing record is created, or with
+   * `create: false` the change is refused as `not_found`.
+   * @param {Input} key
+   * @param {object} fields
+   * @param {ChangeOptions & { merge?: boolean, create?: boolean }} [options]
+   * @returns {Change}
+   */
+  updateJson(key, fields, { merge, create = true, ...options } = {}) {
+    const path = withQuery(`keys/${keyPath(key)}`, { merge, create: create ? undefined : 0 });
+    return this.#change(jsonRequest('PATCH', path, fields), options, key);
+  }
+
+  /**
    * @param {Input} key
    * @param {Omit<ChangeOptions, 'expiresMs'>} [options]
    * @returns {Change}

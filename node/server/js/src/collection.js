@@ -1,170 +1,16 @@
-// Records and live lists of a replica.
+// The records of a replica.
 
 import { UTF8, entryOfListed, isRecord, recordOf } from './core.js';
-import { bytesOf, dataOf, randomId, toJson } from './data.js';
+import { bytesOf, dataOf, fromJson, randomId, toJson } from './data.js';
 import { MeshworkError } from './errors.js';
+import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
-import { Store } from './store.js';
+import { ownField, pathsBetween } from './paths.js';
 /** @import { Listed } from './core.js' */
 /** @import { Engine } from './engine.js' */
-/** @import { ChangeContent } from './local-changes.js' */
+/** @import { ListOptions } from './live-list.js' */
+/** @import { WritePlan } from './pending.js' */
 /** @import { Input } from './types.js' */
-
-/**
- * @template T
- * @typedef {object} ListOptions
- * @property {(item: T) => unknown} [where]
- * @property {(keyof T & string) | ((item: T) => unknown)} [orderBy] By default the key. Items without a value come last.
- * @property {boolean} [descending]
- * @property {number} [limit]
- */
-
-/**
- * @internal
- * @template T
- * @typedef {{ name: string, item: T, rank: any }} ListRow
- */
-
-/**
- * The filter and the order of a list.
- * @template T
- */
-export class ListQuery {
-  /**
-   * @param {(listed: Listed) => T | undefined} itemOf
-   * @param {ListOptions<T>} options
-   */
-  constructor(itemOf, options) {
-    this.itemOf = itemOf;
-    this.options = options;
-  }
-
-  /** @type {(one: ListRow<T>, other: ListRow<T>) => number} */
-  compare = (one, other) => {
-    const [a, b] = [one.rank, other.rank];
-    if (typeof a !== typeof b) return typeof a < typeof b ? -1 : 1;
-    return (a < b || (!(a > b) && one.name < other.name)) === !this.options.descending ? -1 : 1;
-  };
-
-  /**
-   * @param {Listed[]} keys
-   * @param {(error: unknown) => void} failed Receives the exceptions of `where` and `orderBy`.
-   */
-  rows(keys, failed) {
-    const [{ where, orderBy }, rows] = [this.options, /** @type {ListRow<T>[]} */ ([])];
-    for (const listed of keys) {
-      try {
-        const item = this.itemOf(listed);
-        if (!item || (where && !where(item))) continue;
-        const rank = typeof orderBy === 'function' ? orderBy(item) : orderBy && item[orderBy];
-        rows.push({ name: listed[0], item, rank: typeof rank === 'bigint' ? Number(rank) : rank ?? undefined });
-      } catch (error) {
-        failed(error);
-      }
-    }
-    return rows.sort(this.compare);
-  }
-
-  /** @param {ListRow<T>[]} rows */
-  items(rows) {
-    return rows.slice(0, this.options.limit).map(({ item }) => item);
-  }
-
-  /**
-   * @param {Engine} engine
-   * @param {string} prefix
-   */
-  run(engine, prefix) {
-    return engine.step(() => this.items(this.rows(engine.list(prefix), error => { throw error; })));
-  }
-}
-
-/**
- * An array that follows a replica while it has subscribers. Unchanged items keep their identity.
- * Subscribers are also called when the state of a key changes.
- * @template T
- */
-export class LiveList {
-  #engine;
-  #query;
-  /** @type {ListRow<T>[]} */
-  #rows = [];
-  /** @type {Store<{ items: readonly T[], hasSynced?: boolean }>} */
-  #store = new Store({ items: /** @type {readonly T[]} */ ([]) });
-  #subscribers = 0;
-
-  /**
-   * @internal
-   * @param {Engine} engine
-   * @param {string} prefix
-   * @param {ListQuery<T>} query
-   */
-  constructor(engine, prefix, query) {
-    this.#engine = engine;
-    this.#query = query;
-    this.prefix = prefix;
-    /** @internal */
-    this.needsListing = true;
-    /** @internal */
-    this.revision = -1;
-  }
-
-  /** The items, which are there from the start. */
-  get current() {
-    const engine = this.#engine;
-    if (!this.#subscribers && this.revision !== engine.revision) {
-      this.needsListing = true;
-      if (engine.ended) this.end();
-      else this.learn([], [], engine.facts.hasSynced);
-    }
-    return this.#store.current.items;
-  }
-
-  /**
-   * Calls the listener now and after each change. Returns a function that ends the subscription.
-   * @type {(listener: (items: readonly T[]) => void) => () => void}
-   */
-  subscribe = listener => {
-    void this.current;
-    this.#subscribers += 1;
-    this.#engine.lists.add(this);
-    /** @type {(() => void) | undefined} */
-    let unsubscribe = this.#store.subscribe(({ items }) => listener(items));
-    return () => {
-      if (unsubscribe && (this.#subscribers -= 1) === 0) this.#engine.lists.delete(this);
-      unsubscribe = void unsubscribe?.();
-    };
-  };
-
-  /**
-   * @internal
-   * @param {Listed[]} changed
-   * @param {string[]} touched
-   * @param {boolean} hasSynced
-   */
-  learn(changed, touched, hasSynced) {
-    const isOwn = (/** @type {string} */ name) => name.startsWith(this.prefix);
-    // An exception for one record is reported, and leaves the others in the list.
-    const rowsOf = (/** @type {Listed[]} */ keys) => this.#query.rows(keys, error => queueMicrotask(() => { throw error; }));
-    const own = changed.filter(([name]) => isOwn(name));
-    this.revision = this.#engine.revision;
-    if (this.needsListing) {
-      [this.#rows, this.needsListing] = [rowsOf(this.#engine.list(this.prefix)), false];
-    } else if (own.length) {
-      const names = new Set(own.map(([name]) => name));
-      // The sort merges the two sorted parts.
-      this.#rows = this.#rows.filter(({ name }) => !names.has(name)).concat(rowsOf(own)).sort(this.#query.compare);
-    } else if (!touched.some(isOwn) && hasSynced === this.#store.current.hasSynced) {
-      return;
-    }
-    this.#store.update({ items: this.#query.items(this.#rows), hasSynced });
-  }
-
-  /** @internal */
-  end() {
-    if (this.#engine.isHidden && this.#store.current.items.length) this.#store.update({ items: [] });
-  }
-}
 
 /**
  * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
@@ -173,13 +19,17 @@ export class LiveList {
  */
 export class Collection {
   #engine;
+  #sets;
 
   /**
    * @internal
    * @param {Engine} engine
    * @param {string} prefix
+   * @param {readonly string[]} sets
    */
-  constructor(engine, prefix) {
+  constructor(engine, prefix, sets) {
+    if (!Array.isArray(sets) || sets.some(name => typeof name !== 'string')) throw new TypeError('`sets` lists names of fields, such as ["tags"].');
+    this.#sets = [...sets];
     this.#engine = engine;
     this.prefix = prefix;
   }
@@ -228,25 +78,45 @@ export class Collection {
   add(record) {
     latestId = Math.max(latestId + 1, Date.now());
     const id = latestId.toString(36).padStart(9, '0') + randomId().slice(16);
-    return this.#write(id, { ops: [{ op: 'put', value: toJson(Object.fromEntries(fieldsOf(record, id))) }] });
+    const value = recordJson(record, id);
+    return this.#write(id, () => ({ ops: [{ op: 'put', value }] }));
   }
 
   /**
-   * Writes some fields, and creates the record if there is none. `undefined` removes a field.
+   * Replaces some top-level fields. `undefined` removes a field. A missing record is created, or
+   * with `create: false` the change is refused as `not_found`.
    * @param {string} id
    * @param {{ [Name in keyof T]?: T[Name] | undefined }} fields
+   * @param {{ create?: boolean }} [options]
    */
-  update(id, fields) {
-    return this.#write(id, { edits: editsOf(fields, id) });
+  update(id, fields, { create = true, ...others } = {}) {
+    refuseMerge(others);
+    const json = recordJson(fields, id);
+    const [after, names] = [fromJson(json), Object.keys(fields).filter(name => name !== 'id')];
+    const rules = { sets: this.#sets, overwrite: true };
+    return this.#write(id, before => ({
+      paths: names.flatMap(name => pathsBetween(ownField(before, name), ownField(after, name), rules, [`.${name}`])),
+      mustExist: !create,
+      fields: json,
+    }));
   }
 
   /**
-   * Replaces a record, by an update of the fields that differ.
+   * Writes the fields, at any depth, that differ from the present record, or from `base`: the
+   * version that a form has loaded. A missing record is written whole.
    * @param {string} id
    * @param {T} record
+   * @param {{ base?: T | undefined }} [options]
    */
-  set(id, record) {
-    return this.#write(id, { edits: editsOf(record, id), whole: true });
+  set(id, record, { base, ...others } = {}) {
+    refuseMerge(others);
+    const value = recordJson(record, id);
+    const [after, loaded] = [fromJson(value), base === undefined ? undefined : fromJson(recordJson(base, id))];
+    return this.#write(id, present => ({
+      ops: [{ op: 'put', value }],
+      // The key hides a stored field `id` from the application, which thus has not removed it.
+      paths: pathsBetween(loaded ?? { ...present, id: undefined }, after, { sets: this.#sets, present: loaded && present }),
+    }));
   }
 
   /**
@@ -254,7 +124,7 @@ export class Collection {
    * @param {string} id
    */
   delete(id) {
-    return this.#write(id, { ops: [{ op: 'delete' }] });
+    return this.#write(id, () => ({ ops: [{ op: 'delete' }] }));
   }
 
   /**
@@ -267,7 +137,7 @@ export class Collection {
     const { value, siblings = [] } = entryOfListed(this.#engine.get(this.#key(id))).values?.find(({ kind }) => kind === 'register') ?? {};
     const versions = [value, ...siblings].flatMap(text => typeof text === 'string' && recordOf([id, text]) || []);
     const fields = [...new Set(versions.flatMap(Object.keys))].flatMap(name => {
-      const values = versions.map(version => Object.hasOwn(version, name) ? version[name] : undefined);
+      const values = versions.map(version => ownField(version, name));
       const distinct = [...new Map(values.map(one => [toJson(one), one])).values()];
       return distinct.length > 1 ? [[name, distinct]] : [];
     });
@@ -275,7 +145,7 @@ export class Collection {
   }
 
   /**
-   * Returns `refused` or `stored` if a record has such a change, and otherwise `saved`.
+   * Returns `refused`, `pending` or `stored` if a record has such a change, and otherwise `saved`.
    * @param {string} id
    */
   stateOf(id) {
@@ -284,34 +154,47 @@ export class Collection {
 
   /**
    * @param {string} id
-   * @param {ChangeContent} content
+   * @param {WritePlan} plan
    * @returns {LocalChange}
    */
-  #write(id, content) {
-    return this.#engine.write(new LocalChange(this.#engine, this.#key(id), content, id));
+  #write(id, plan) {
+    return this.#engine.write(new LocalChange(this.#engine, this.#key(id), {}, id), { plan });
   }
+}
+
+/**
+ * Other databases have the option `merge`. Ignoring it would remove the fields that it should keep.
+ * @param {{ merge?: unknown }} options
+ */
+function refuseMerge({ merge }) {
+  if (merge) throw new TypeError('A collection has no option `merge`: to write only some nested fields, use `set(id, fields, { base: {} })`.');
 }
 
 /** The time in the newest id of this page. */
 let latestId = 0;
 
+/** Protects the stack. The limit of the core for updates is lower. */
+const NESTING_MAX = 500;
+
 /**
+ * Returns the JSON of a record without its `id`.
  * @param {object} record
  * @param {string} id
  */
-function fieldsOf(record, id) {
+function recordJson(record, id) {
   if (!isRecord(record)) throw new TypeError('A record is an object.');
-  if (String(/** @type {any} */ (record).id ?? id) !== String(id)) throw new TypeError('The field `id` is the rest of the key: use `set(id, record)`, or another name.');
-  JSON.stringify(record, (name, value) => {
+  if (String(/** @type {any} */ (record).id ?? id) !== String(id)) throw new TypeError('The field `id` is the rest of the key: pass the same value as the id of `set`, or rename the field.');
+  const depths = new Map();
+  JSON.stringify(record, /** @this {object} */ function (name, value) {
+    const depth = depths.get(this) ?? 0;
+    if (depth > NESTING_MAX) throw new MeshworkError('too_large', 'The record is nested too deeply: keep it within 100 levels.');
+    if (typeof value === 'object') depths.set(value, depth + 1);
     const isLost = typeof value === 'number' ? !Number.isFinite(value) : isRecord(value) && !/ (Object|Uint8Array)]/.test({}.toString.call(value));
     if (isLost) throw new TypeError(`JSON cannot hold the value of "${name}": convert it first.`);
     return typeof value === 'bigint' || value instanceof Uint8Array ? 0 : value;
   });
-  return Object.entries(record).filter(([name]) => name !== 'id');
+  return toJson({ ...record, id: undefined });
 }
-
-/** @type {(record: object, id: string) => Record<string, string>} */
-const editsOf = (record, id) => Object.fromEntries(fieldsOf(record, id).map(([name, value]) => [name, toJson(value) ?? '']));
 
 /**
  * Returns a key if the replica keeps it.

@@ -3,17 +3,19 @@
 // A local change is stored before the core applies it. The records of the sync are applied first,
 // and then stored; if they are lost, the tab only repeats a part of its sync.
 
-import { Core, compileCore, entryOfListed, listedIn, randomBytes, recordOf } from './core.js';
+import { Core, compileCore, listedIn, randomBytes } from './core.js';
 import { randomId, textOf, toJson } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { lacksOwnChanges, mayRestoreLog, restoredFacts } from './eviction.js';
 import { LocalChanges } from './local-changes.js';
 import { Log, erased } from './log.js';
+import { PendingWrites, writesRegister } from './pending.js';
 import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
-/** @import { LiveList } from './collection.js' */
 /** @import { Listed } from './core.js' */
-/** @import { ChangeContent, LocalChange } from './local-changes.js' */
+/** @import { LiveList } from './live-list.js' */
+/** @import { LocalChange } from './local-changes.js' */
 /** @import { LogEntry, LogFacts } from './log.js' */
+/** @import { WritePlan } from './pending.js' */
 /** @import { ReplicaState } from './replica.js' */
 /** @import { Store } from './store.js' */
 /** @import { Transport } from './transport.js' */
@@ -23,11 +25,14 @@ import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
 const WRITES_AT_ONCE = 256;
 /** The time after which a step lets the page render. */
 const STEP_MS = 40;
+/** The writes of one turn that each call the subscribers of lists. Further writes share one call. */
+const WRITES_ANNOUNCED = 32;
 const NO_FACTS = { store: '', keep: [], hasSynced: false, written: 0 };
 
 export class Engine {
   core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
   changes = new LocalChanges(this);
+  pending = new PendingWrites(this);
   /** @type {Set<LiveList<any>>} */
   lists = new Set();
   /** @type {LogFacts} */
@@ -40,6 +45,9 @@ export class Engine {
   #steps = Promise.resolve();
   /** @type {{ change: LocalChange, replaces: LocalChange | undefined }[]} */
   #writes = [];
+  #writesInTurn = 0;
+  /** @type {any[]} The events of the core that are not published yet. */
+  #events = [];
   /** @type {Uint8Array[]} */
   #inbox = [];
   #unsaved = { records: /** @type {Uint8Array[]} */ ([]), commutes: true, needsSnapshot: false };
@@ -206,6 +214,7 @@ export class Engine {
       this.end(asFailure(error));
       throw error;
     });
+    this.#showKeys();
   }
 
   /** @param {LogEntry[] | undefined} entries */
@@ -282,30 +291,42 @@ export class Engine {
 
   /**
    * @param {LocalChange} change
-   * @param {LocalChange} [replaces] A refused change, which is dismissed in the same transaction.
+   * @param {{ plan?: WritePlan, replaces?: LocalChange }} [options] `replaces` is a refused change, which is dismissed in the same transaction.
    */
-  write(change, replaces) {
+  write(change, { plan, replaces } = {}) {
     if (this.ended) throw this.ended;
     this.core.call('check', { key: change.key });
+    const shown = this.pending.add(change, plan);
     this.#writes.push({ change, replaces });
     // An earlier step may store this change together with its own.
     this.step(() => change.state === 'pending' ? this.#storeWrites() : undefined).catch(error => change.advance('refused', asFailure(error)));
+    if (shown) this.#showWrite(shown);
     return change;
+  }
+
+  /** @param {Listed} shown */
+  #showWrite(shown) {
+    this.revision += 1;
+    for (const list of this.lists) list.learn([shown]);
+    this.#writesInTurn += 1;
+    if (this.#writesInTurn === 1) queueMicrotask(() => {
+      this.#announce();
+      this.#writesInTurn = 0;
+    });
+    if (this.#writesInTurn <= WRITES_ANNOUNCED) this.#announce();
   }
 
   async #storeWrites() {
     const keys = new Set();
     const count = this.#writes.findIndex(({ change }, at) => at === WRITES_AT_ONCE || keys.add(textOf(change.key)).size === at);
     const writes = this.#writes.splice(0, count < 0 ? Infinity : count);
-    // A replacement is compared with the record that its author saw, and not with later ones of other tabs.
-    const changes = writes.map(({ change: { key, content }, replaces }) =>
-      ({ key, replaces: replaces?.number || undefined, ...content.whole ? this.#difference(key, content) : content }));
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {
       if (!this.log.factory && this.state.current.evicted) {
         throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
       }
+      const changes = writes.map(({ change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) }));
       const { answer, bytes } = this.core.call('prepare', { changes });
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
@@ -314,6 +335,8 @@ export class Engine {
       answers = writes.map(() => asFailure(error));
       this.#endIfFatal(error);
     });
+    for (const [at, { change }] of writes.entries()) this.pending.remove(change, { isRefused: Boolean(answers[at].code) });
+    if (!this.ended) this.#readNews(writes.flatMap(({ change }) => writesRegister(change.content) ? change.key : []));
     /** @type {Map<number, LocalChange>} */
     const stored = new Map();
     for (const [at, { change, replaces }] of writes.entries()) {
@@ -326,19 +349,6 @@ export class Engine {
     }
     this.#publish(stored);
     this.syncSoon();
-  }
-
-  /**
-   * @param {Data} key
-   * @param {ChangeContent} content
-   */
-  #difference(key, { edits = {} }) {
-    const listed = this.get(key);
-    const fields = Object.entries(edits).flatMap(([name, json]) => json ? `${toJson(name)}:${json}` : []);
-    if (entryOfListed(listed).deleted) return { ops: [{ op: 'put', value: `{${fields}}` }] };
-    const before = new Map(Object.entries(recordOf(listed) ?? {}).map(([name, value]) => [name, toJson(value)]));
-    const all = new Map([...[...before.keys()].map(name => /** @type {[string, string]} */ ([name, ''])), ...Object.entries(edits)]);
-    return { edits: Object.fromEntries([...all].filter(([name, json]) => json !== (before.get(name) ?? ''))) };
   }
 
   /** @param {Data} key */
@@ -404,6 +414,7 @@ export class Engine {
     this.#onLink(() => {
       for (const end = performance.now() + STEP_MS; this.#inbox.length && performance.now() < end;) this.core.call('receive', {}, this.#inbox.splice(0, 1));
     });
+    this.#showKeys();
     // With a full storage the sync goes on in memory, so that the waiting changes reach the mesh.
     this.#collect();
     await this.#tryStoring('records', 2_000, () => this.#commit(() =>
@@ -446,14 +457,38 @@ export class Engine {
   }
 
   /**
+   * Passes the changed keys to the lists, and returns the state of the sync. It calls no listener.
+   * @param {Data[]} written Keys that have lost a pending write, even if they are the same in the core.
+   */
+  #readNews(written = []) {
+    const watched = [...this.lists].flatMap(list => list.needsListing ? [] : list.prefix);
+    const { answer: { events, hasChanged, ...sync }, bytes } = this.core.call('news', { watched });
+    if (hasChanged || events.length || written.length) this.revision += 1;
+    this.#events = this.#events.concat(events);
+    const changed = new Map(listedIn(bytes));
+    for (const key of written) if (!changed.has(textOf(key))) changed.set(...this.get(key));
+    const shown = [...changed].map(stored => this.pending.replay(stored));
+    for (const list of this.lists) list.learn(shown);
+    return sync;
+  }
+
+  /** Shows changed keys before the next wait, so that `set` never compares with a record that lists lack. */
+  #showKeys() {
+    this.#readNews();
+    this.#announce();
+  }
+
+  #announce() {
+    for (const list of [...this.lists]) list.announce();
+  }
+
+  /**
    * Shows the news of the core to the application.
    * @param {Map<number, LocalChange>} [own] The changes that this tab has just stored.
    */
   #publish(own) {
     const { changes, state } = this;
-    const watched = [...this.lists].flatMap(list => list.needsListing ? [] : list.prefix);
-    const { answer: { events, hasChanged, ...sync }, bytes } = this.core.call('news', { watched });
-    if (hasChanged || events.length) this.revision += 1;
+    const [sync, events] = [this.#readNews(), this.#events.splice(0)];
     for (const event of events) {
       const change = own?.get(event.number);
       if (change && !change.number) changes.add(change, event.number);
@@ -468,10 +503,11 @@ export class Engine {
     if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
     if (state.current.error?.code === 'busy' && events.some((/** @type {any} */ { saved }) => saved)) fields.push(['error', undefined]);
     if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.unstored]]);
-    const [changed, touched] = [listedIn(bytes), [...changes.touched]];
+    const touched = [...changes.touched];
     changes.touched.clear();
     if (this.ended) return;
-    for (const list of [...this.lists]) list.learn(changed, touched, this.facts.hasSynced || sync.upToDate);
+    for (const list of this.lists) list.learnStates(touched, this.facts.hasSynced || sync.upToDate);
+    this.#announce();
     if (fields.length) state.update(Object.fromEntries(fields));
   }
 
@@ -502,7 +538,9 @@ export class Engine {
     this.tabs?.close();
     this.log.close();
     for (const change of this.changes.byNumber.values()) change.advance(change.state, error);
-    for (const list of this.lists) list.end();
+    for (const list of this.lists) list.needsListing ||= this.isHidden || this.pending.byKey.size > 0;
+    this.pending.byKey.clear();
+    this.#announce();
     this.state.update({ connection: 'closed', error, upToDate: false, ...this.isHidden && { changes: [] } });
   }
 

@@ -3,8 +3,10 @@
 import { BaseChange } from './change.js';
 import { jsonOr, textOf } from './data.js';
 import { MeshworkError } from './errors.js';
-import { deferred } from './store.js';
+import { Outcome } from './outcome.js';
+import { isSameJson, ownField, withPaths } from './paths.js';
 /** @import { Engine } from './engine.js' */
+/** @import { PathWrite } from './paths.js' */
 /** @import { Data, Operation } from './types.js' */
 
 /**
@@ -16,18 +18,22 @@ import { deferred } from './store.js';
  */
 
 /**
- * Operations, or the JSON of each field to write. An empty one removes its field, and `whole` all others.
  * @internal
- * @typedef {{ ops?: Operation[], edits?: Record<string, string>, whole?: boolean }} ChangeContent
+ * @typedef {object} ChangeContent
+ * @property {Operation[] | undefined} [ops] Beside `paths`, a `put` of the whole record.
+ * @property {PathWrite[]} [paths]
+ * @property {boolean} [mustExist]
+ * @property {string} [fields] The JSON of the fields of an update that is not stored, and so has no `ops`.
  */
 
 /**
  * A change of a replica. Awaiting it waits until it is durable in this browser, and needs no network.
+ * A later write of its key may absorb an unsent change, which then shares the state of that write.
  * @extends {BaseChange<{ key: Data, id: string }, LocalState>}
  */
 export class LocalChange extends BaseChange {
   #engine;
-  #saved = deferred();
+  #outcome = new Outcome();
   /** @type {LocalChange | undefined} */
   #retry;
 
@@ -44,29 +50,34 @@ export class LocalChange extends BaseChange {
     this.key = key;
     /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
     this.id = id;
-    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
-    this.uncertain = false;
     /** @internal */
     this.content = content;
     /** @internal */
     this.number = 0;
+    Object.defineProperties(this, {
+      current: { get: () => this.#outcome.root.current },
+      subscribe: { value: this.#outcome.subscribe.bind(this.#outcome) },
+    });
   }
 
   /**
    * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
    * @returns {Promise<void>}
    */
-  get saved() { return this.#saved.promise; }
+  get saved() { return this.#outcome.root.saved.promise; }
+  /** Whether an earlier attempt of a refused change may have taken effect at another node. */
+  get uncertain() { return this.#outcome.root.uncertain; }
   /** The operations on the key. Those of a stored update are a `put` of the whole record. */
   get operations() { return this.content.ops ?? []; }
 
   /**
-   * The fields that an update writes. A removed one is `undefined`.
+   * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
    * @returns {Record<string, any> | undefined}
    */
   get fields() {
-    const { edits } = this.content;
-    return edits && Object.fromEntries(Object.entries(edits).map(([name, json]) => [name, jsonOr(json, undefined)]));
+    const { ops, paths, fields } = this.content;
+    const record = paths && jsonOr(fields ?? ops?.at(-1)?.value, undefined);
+    return paths && Object.fromEntries(paths.map(([, step = '']) => [step.slice(1), ownField(record, step.slice(1))]));
   }
 
   /**
@@ -75,25 +86,42 @@ export class LocalChange extends BaseChange {
    */
   retry() {
     if (this.state !== 'refused') throw new TypeError(`A change that is ${this.state} cannot be retried.`);
+    const { absorber = this } = this.#outcome.root;
+    if (absorber !== this) return absorber.retry();
     if (this.#retry && (this.#retry.number || this.#retry.state !== 'refused')) return this.#retry;
-    return this.#retry = this.#engine.write(new LocalChange(this.#engine, this.key, this.content, this.id), this);
+    const { ops, paths } = this.content;
+    // An update that has created its record stays an update, so that it merges with other creations.
+    const hasCreated = this.number && paths && isSameJson(withPaths({}, paths), jsonOr(ops?.at(-1)?.value, undefined));
+    const content = hasCreated ? { ...this.content, ops: undefined, fields: String(ops?.at(-1)?.value) } : this.content;
+    return this.#retry = this.#engine.write(new LocalChange(this.#engine, this.key, content, this.id), { replaces: this });
   }
 
   /** Removes a refused change from the replica's `changes`, and from the storage. */
   async dismiss() {
-    if (this.state === 'refused') await this.#engine.dismiss(this);
+    if (this.state === 'refused') await this.#engine.dismiss(this.#outcome.root.absorber ?? this);
   }
 
   /**
    * @internal
    * @param {LocalState} state
    * @param {MeshworkError} [error]
+   * @param {boolean} [uncertain]
    */
-  advance(state, error) {
-    if (error) for (const end of [this.result, this.#saved]) end.reject(error);
+  advance(state, error, uncertain = this.uncertain) {
+    if (error) this.result.reject(error);
     else this.result.resolve({ key: this.key, id: this.id });
-    if (state === 'saved') this.#saved.resolve(undefined);
-    if (state !== this.state) this.update({ state, error });
+    Object.assign(this.#outcome.root, { uncertain }).advance(state, error);
+  }
+
+  /**
+   * @internal
+   * @param {LocalChange[]} folded Stored changes, the oldest first.
+   */
+  absorb(folded) {
+    this.advance('stored');
+    const { root } = (folded[0] ?? this).#outcome;
+    for (const change of [...folded, this].slice(1)) root.adopt(change.#outcome.root);
+    root.absorber = this;
   }
 }
 
@@ -116,7 +144,7 @@ export class LocalChanges {
   /** @param {string} name */
   stateOf(name) {
     const states = [...this.#byKey.get(name) ?? []].map(({ state }) => state);
-    return states.includes('refused') ? 'refused' : states.length ? 'stored' : 'saved';
+    return states.includes('refused') ? 'refused' : this.engine.pending.byKey.has(name) ? 'pending' : states.length ? 'stored' : 'saved';
   }
 
   /**
@@ -131,26 +159,52 @@ export class LocalChanges {
   }
 
   /** @param {LocalChange} change */
-  #remove(change) {
+  #unlist(change) {
     const name = textOf(change.key);
     this.byNumber.delete(change.number);
     if (this.#byKey.get(name)?.delete(change) && !this.#byKey.get(name)?.size) this.#byKey.delete(name);
     this.touched.add(name);
+  }
+
+  /** @param {LocalChange} change */
+  #remove(change) {
+    this.#unlist(change);
     if (change.state === 'refused') return;
     if (!this.engine.facts.dismissed?.includes(change.number)) return change.advance('saved');
     change.advance('refused', new MeshworkError('withdrawn', 'The change was refused, and another tab has handled it.'));
   }
 
+  /**
+   * Takes over the changes of a snapshot, which does not say whether a missing change was saved or
+   * folded. Such a change follows the next put or update of its key, and so is never saved early.
+   * @param {any[]} all
+   */
+  #hearAll(all) {
+    const events = new Map(all.map(event => [event.number, { ...event, folded: [] }]));
+    /** @type {Map<string, number[]>} The `folded` of the next write of each key. */
+    const next = new Map();
+    for (const number of [...new Set([...events.keys(), ...this.byNumber.keys()])].sort((a, b) => b - a)) {
+      const [event, known] = [events.get(number), this.byNumber.get(number)];
+      const { key, content } = event ?? known;
+      if (content.ops.at(-1)?.op !== 'put' || known?.state === 'refused' || this.engine.facts.dismissed?.includes(number)) continue;
+      if (!event) next.get(textOf(key))?.push(number);
+      else if (!known || !event.error) next.set(textOf(key), event.folded);
+    }
+    for (const event of events.values()) this.hear(event);
+    for (const change of this.byNumber.values()) if (!events.has(change.number)) this.#remove(change);
+  }
+
   /** @param {any} event */
-  hear({ all, saved, dismissed, number, key, content, error, uncertain = false }) {
+  hear({ all, saved, dismissed, number, key, content, folded = [], error, uncertain = false }) {
     const known = this.byNumber.get(number ?? saved ?? dismissed);
     if (all) {
-      const numbers = new Set(all.map((/** @type {any} */ event) => event.number));
-      for (const change of this.byNumber.values()) if (!numbers.has(change.number)) this.#remove(change);
-      for (const event of all) this.hear(event);
+      this.#hearAll(all);
     } else if (number) {
-      const change = Object.assign(known ?? this.add(new LocalChange(this.engine, key, content), number), { content, uncertain });
-      change.advance(error ? 'refused' : 'stored', error && new MeshworkError(error.code, error.message));
+      const change = Object.assign(known ?? this.add(new LocalChange(this.engine, key, content), number), { content });
+      const absorbed = [...folded].sort((a, b) => a - b).flatMap(earlier => this.byNumber.get(earlier) ?? []);
+      for (const earlier of absorbed) this.#unlist(earlier);
+      if (absorbed.length) change.absorb(absorbed);
+      change.advance(error ? 'refused' : 'stored', error && new MeshworkError(error.code, error.message), uncertain);
       this.touched.add(textOf(key));
     } else if (known && (dismissed || known.state !== 'refused')) {
       this.#remove(known);

@@ -93,7 +93,7 @@ export function targetsOf(record) {
   const json = () => jsonOr(request?.body, undefined) ?? {};
   const [, place] = route.match(/^(?:strong\/)?(?:keys|docs|files|undelete)\/(.+)/) ?? [];
   if (key) {
-    note(targetOf(key), request?.type?.includes('merge-patch') ? Object.keys(json()) : setBy(ops));
+    note(targetOf(key), request?.method === 'PATCH' && !Array.isArray(json()) ? Object.keys(json()) : setBy(ops));
   } else if (place) {
     note(place.replaceAll('/', '%2F'));
   } else if (route === 'changes') {

@@ -282,7 +282,7 @@ export class Outbox {
     try {
       const record = fromJson(text);
       const { key, order, request, undoes } = record;
-      if (key && request?.body !== undefined && request.path.startsWith('keys/')) {
+      if (key && request?.body !== undefined && request.method !== 'PATCH' && request.path.startsWith('keys/')) {
         record.ops ??= request.method === 'PUT' ? [{ op: 'put', value: request.body }] : operationsOf(request.body);
       }
       if (record.id === id && Number.isFinite(order) && (request?.path || undoes) && targetsOf(record)) return record;

@@ -1,17 +1,18 @@
 // A replica of some prefixes in this browser.
 
-import { Collection, ListQuery, LiveList, keptKey } from './collection.js';
+import { Collection, keptKey } from './collection.js';
 import { entryOfListed } from './core.js';
 import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
 import { Engine, browserApi } from './engine.js';
 import { MeshworkError, closed } from './errors.js';
+import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
 import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
 import { Store, deferred } from './store.js';
 /** @import { Meshwork } from './client.js' */
-/** @import { ListOptions } from './collection.js' */
 /** @import { Listed } from './core.js' */
+/** @import { ListOptions } from './live-list.js' */
 /** @import { Connection, Transport } from './transport.js' */
 /** @import { Data, Entry, Input, Operation, TokenSource } from './types.js' */
 
@@ -103,10 +104,11 @@ export class Replica extends Store {
   /**
    * @template {object} [T=Record<string, any>]
    * @param {string} prefix
+   * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
    * @returns {Collection<T>}
    */
-  collection(prefix) {
-    return new Collection(this.#engine, this.#kept(prefix));
+  collection(prefix, { sets = [] } = {}) {
+    return new Collection(this.#engine, this.#kept(prefix), sets);
   }
 
   /**
@@ -167,7 +169,7 @@ export class Replica extends Store {
   }
 
   /**
-   * Returns `refused` or `stored` if a key has such a change, and otherwise `saved`.
+   * Returns `refused`, `pending` or `stored` if a key has such a change, and otherwise `saved`.
    * @param {Input} key
    */
   stateOf(key) {

@@ -3,7 +3,7 @@
 // MESHWORK_BROWSER_SEEDS  the seeds of the random test, with commas between them
 
 import assert from 'node:assert/strict';
-import { cpSync } from 'node:fs';
+import { cpSync, readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { IN_BROWSER, Profile, serve } from './chromium.js';
@@ -218,10 +218,73 @@ test('a copied profile neither loses nor doubles a change', IN_BROWSER, async t 
   assert.equal(await read(t, 'clones/sum'), 421);
 });
 
-test('the example merges the edits of two users across a killed browser and another node', IN_BROWSER, async t => {
+test('a change follows the write of another tab that has absorbed it, also across a snapshot', IN_BROWSER, async t => {
+  const { link, open } = await app(t, 'absorbed/');
+  const deaf = await open({ prepare: () => { delete window.BroadcastChannel; } });
+  const other = await open();
+  // The changes of other tabs are folded only behind those of many page loads.
+  await other.evaluate(async options => {
+    const { Meshwork } = await import('/meshwork.js');
+    for (let run = 0; run < 15; run += 1) {
+      const mesh = await Meshwork.open(options);
+      await mesh.collection('absorbed/').update('a', { run });
+      await mesh.close();
+    }
+  }, { url: link.url, token: nodes[0].token, keep: ['absorbed/'] });
+  await deaf.evaluate('(window.first = items.update("a", { first: true })).then(() => {})');
+  await other.evaluate(async () => {
+    await write('a', { run: 'last' });
+    for (const id of 'bcd') await write(id, { text: 'x'.repeat(100_000) });
+  });
+  await until(async () => (await entrySizes(other)).length === 1);
+  await is(deaf, 'write("e").then(() => [first.state, mesh.current.changes.includes(first)])', ['stored', false]);
+  link.isCut = false;
+  await deaf.evaluate('first.saved.then(() => mesh.synced())');
+  assert.deepEqual(JSON.parse(await read(t, 'absorbed/a')), { first: true, run: 'last' });
+});
+
+test('a set keeps the unseen edit of another tab, and is whole after its deletion', IN_BROWSER, async t => {
+  const { open } = await app(t, 'unseen/');
+  const [deaf, other] = [await open({ prepare: () => { delete window.BroadcastChannel; } }), await open()];
+  const setBoth = x => Promise.all([...'ab'].map(id => items.set(id, { x, y: 0 }))).then(() => items.list());
+  await deaf.evaluate(setBoth, 0);
+  await other.evaluate('write("a", { y: 1 }).then(() => items.delete("b"))');
+  assert.deepEqual(await deaf.evaluate(setBoth, 1), [{ id: 'a', x: 1, y: 1 }, { id: 'b', x: 1, y: 0 }]);
+});
+
+// The fixture is the log of a client that wrote only top-level fields, with its records in hex.
+test('a store of the previous release opens with its waiting updates and its conflict', IN_BROWSER, async t => {
+  const { site, link, open } = await app(t, 'released/');
+  const blank = await shared.tab(`${site.url}/blank`);
+  await blank.evaluate(entries => new Promise(resolve => {
+    const request = indexedDB.open('meshwork-replica  ann', 1);
+    request.onupgradeneeded = () => {
+      const store = request.result.createObjectStore('log', { keyPath: 'number' });
+      for (const entry of entries) store.add({ ...entry, records: entry.records.map(text => Uint8Array.from(text.match(/../g) ?? [], byte => parseInt(byte, 16))) });
+    };
+    request.onsuccess = () => resolve(request.result.close());
+  }), JSON.parse(readFileSync(path('released-store.json'))));
+  await blank.close();
+  const page = await open({ user: 'ann' });
+  const roof = { title: 'gutter', done: true, checks: { tiles: true, vent: false } };
+  await is(page, 'items.list()', [{ id: 'cellar', damp: true }, { id: 'roof', ...roof }]);
+  await is(page, 'items.conflicts("roof")', { title: ['gutter', 'tiles'] });
+  await is(page, 'mesh.current.changes.map(it => it.fields)', [{ done: true, note: undefined }, { checks: roof.checks }, { damp: true }]);
+  roof.checks.vent = true;
+  await page.evaluate(record => items.set('roof', record), roof);
+  await is(page, 'items.conflicts("roof")', { title: ['gutter', 'tiles'] });
+  link.isCut = false;
+  // This mesh lacks the writes that the updates of the other record replace.
+  await page.evaluate('mesh.synced()');
+  assert.equal(await read(t, 'released/cellar'), '{"damp":true}');
+});
+
+const enter = (input, text) => input.fill(text).then(() => input.press('Enter'));
+
+/** Serves the shopping list with the client of a node. */
+async function shopping(t) {
   const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js'].map(async name => [name, await (await fetch(nodes[0].url + name)).text()]));
   const site = await serve(t, path('../../../../examples/shopping'), Object.fromEntries(client));
-  const [links, laptop] = [await Promise.all(nodes.map(node => cable(t, node))), new Profile(t)];
   const signIn = async (name, profile, addresses) => {
     const page = await profile.tab(site.url);
     await page.getByLabel('Name').fill(name);
@@ -230,7 +293,12 @@ test('the example merges the edits of two users across a killed browser and anot
     await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
     return page;
   };
-  const enter = (input, text) => input.fill(text).then(() => input.press('Enter'));
+  return { site, signIn };
+}
+
+test('the example merges the edits of two users across a killed browser and another node', IN_BROWSER, async t => {
+  const { site, signIn } = await shopping(t);
+  const [links, laptop] = [await Promise.all(nodes.map(node => cable(t, node))), new Profile(t)];
   const [title, box] = ['[name=title]', '[type=checkbox]'].map(input => (page, at) => page.locator(`#items ${input}`).nth(at));
   const shows = (page, text) => holds(page, `[...document.querySelectorAll('#items li')].map(({ children: [box, title] }) => title.value + (box.checked ? '!' : '')).join() === '${text}'`);
   let [ann, bob] = [await signIn('ann', laptop, links), await signIn('bob', shared, nodes)];
@@ -255,6 +323,27 @@ test('the example merges the edits of two users across a killed browser and anot
   links[1].isCut = false;
   await bob.getByText('Keep “green tea”').click();
   for (const page of [ann, bob]) await shows(page, 'oat milk!,green tea,<b>jam');
+});
+
+test('two tabs of the example and the command line edit one record apart, and all show every edit', IN_BROWSER, async t => {
+  const [{ signIn }, link, key] = [await shopping(t), await cable(t, nodes[0]), 'lists/shopping/rice'];
+  await nodes[0].run('put', key, '{"title": "rice", "done": false, "tags": ["cheap"]}');
+  const pages = [await signIn('cleo', new Profile(t), [link]), await signIn('dan', shared, [link])];
+  const [cleo, dan] = pages.map(page => page.locator('[data-id=rice]'));
+  for (const row of [cleo, dan]) await row.waitFor();
+  link.cut();
+  await nodes[0].run('update', key, '{"title": "brown rice"}');
+  await cleo.getByLabel('Bought').check();
+  await enter(cleo.getByLabel('Tags'), 'cheap, organic');
+  await enter(dan.getByLabel('Tags'), 'market');
+  for (const row of [cleo, dan]) await row.getByText('on this device').waitFor();
+  link.isCut = false;
+  for (const row of [cleo, dan]) {
+    await until(async () => /^(organic, market|market, organic)$/.test(await row.getByLabel('Tags').inputValue()));
+    assert.deepEqual([await row.getByLabel('Item').inputValue(), await row.getByLabel('Bought').isChecked()], ['brown rice', true]);
+  }
+  const tags = (await dan.getByLabel('Tags').inputValue()).split(', ');
+  assert.deepEqual(JSON.parse(await nodes[0].run('get', key)), { title: 'brown rice', done: true, tags });
 });
 
 for (const seed of (process.env.MESHWORK_BROWSER_SEEDS ?? '1').split(',')) {

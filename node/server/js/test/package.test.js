@@ -30,8 +30,10 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
     'main.jsx': `import { StrictMode, useSyncExternalStore } from 'react';
       import { createRoot } from 'react-dom/client';
       import { open } from './notes.js';
-      const live = (await open()).collection('notes/').live();
-      const Notes = () => useSyncExternalStore(live.subscribe, () => live.current).map(note => <p key={note.id}>{note.title}</p>);
+      const notes = window.notes = (await open()).collection('notes/');
+      const live = notes.live();
+      const Notes = () => useSyncExternalStore(live.subscribe, () => live.current).map(({ id, title }) =>
+        <p key={id}>{title}<input value={title} onChange={event => notes.update(id, { title: event.target.value })} /></p>);
       createRoot(document.querySelector('main')).render(<StrictMode><Notes /></StrictMode>);`,
     'size.html': '<script type="module">import * as all from "meshwork"; window.all = all;</script>',
   };
@@ -49,9 +51,15 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
     await (await profile.tab(url)).getByText('green tea').waitFor();
   }
 
+  // React resets a controlled input, and moves its caret, unless the list has the text when the event ends.
+  const page = await profile.tab(server.resolvedUrls.local[0]);
+  await page.locator('input').press('Home');
+  await page.keyboard.type('a large pot of ');
+  assert.equal(await page.evaluate('notes.list().then(([note]) => note.title)'), 'a large pot of green tea');
+
   await vite.build({ ...config, build: { rollupOptions: { input: join(root, 'size.html') } } });
   const assets = join(root, 'dist/assets');
   const bytes = readdirSync(assets).reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0);
   t.diagnostic(`${bytes} bytes with gzip`);
-  assert.ok(bytes <= 250_000, `the client has grown to ${bytes} bytes`);
+  assert.ok(bytes <= 275_000, `the client has grown to ${bytes} bytes`);
 });

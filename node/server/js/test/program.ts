@@ -19,7 +19,10 @@ mesh.liveQuery<Note>('notes', 'SELECT title FROM notes').subscribe(({ rows, stat
 const cursor: string = mesh.watch('notes/', event => event.type === 'changed' && event.key).cursor;
 
 const replica = await Meshwork.open({ url: ['http://localhost:7119'], token: signIn.token, keep: ['notes/'] });
-const notes = replica.collection<Note>('notes/');
+const notes = replica.collection<Note>('notes/', { sets: ['tags'] });
+notes.set('a', { title: 'tea' }, { base: await notes.get('a') });
+notes.update('a', { title: 'tea' }, { create: false });
+mesh.updateJson('notes/a', { title: null }, { merge: true, create: false });
 await notes.update((await notes.add({ title: 'tea' })).id, { title: undefined }).saved;
 notes.live({ where: ({ title }) => title.length, orderBy: 'title' }).subscribe(all => all.map(({ id }) => notes.conflicts(id).title));
 

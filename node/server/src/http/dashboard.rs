@@ -53,8 +53,8 @@ macro_rules! modules {
 /// The modules of the JavaScript client, each after those that it imports.
 const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
-    "live-keys" "automerge" "core" "log" "socket" "local-changes" "eviction" "engine" "collection"
-    "replica" "client" "sign-in"
+    "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
+    "eviction" "engine" "live-list" "collection" "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
