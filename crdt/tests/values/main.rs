@@ -11,6 +11,7 @@ mod hostile;
 mod laws;
 mod opaque;
 mod pasted;
+mod records;
 #[cfg(feature = "document")]
 mod text;
 mod wrong;
