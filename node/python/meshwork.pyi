@@ -43,6 +43,10 @@ class Node:
     def invite(self, valid: float = 3600.0) -> str:
         """Creates a ticket that admits one node, and is valid for this number of seconds."""
     def put(self, key: str, value: Union[str, bytes]) -> None: ...
+    def update(self, key: str, fields: dict[str, Any]) -> None:
+        """Replaces some fields of a record, which is a JSON object. Concurrent updates of different fields merge."""
+    def merge(self, key: str, patch: dict[str, Any]) -> None:
+        """Like `update`, but inner dicts name inner fields, and None removes a field (RFC 7396)."""
     def get(self, key: str) -> Optional[bytes]: ...
     def delete(self, key: str) -> None:
         """Deletes a key of any type."""

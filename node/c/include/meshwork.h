@@ -88,6 +88,14 @@ void meshwork_stop(meshwork_node *node);
 int meshwork_put(const meshwork_node *node, const char *key, const void *value, size_t size);
 int meshwork_get(const meshwork_node *node, const char *key, void **value, size_t *size);
 
+/*
+ * Write some fields of a record, which is a JSON object. Concurrent writes of different fields
+ * merge. meshwork_update() replaces each named field as a whole. meshwork_merge() takes a JSON
+ * Merge Patch (RFC 7396): inner objects name inner fields, and null removes a field.
+ */
+int meshwork_update(const meshwork_node *node, const char *key, const char *json);
+int meshwork_merge(const meshwork_node *node, const char *key, const char *json);
+
 /* Deletes a key of any type. */
 int meshwork_delete(const meshwork_node *node, const char *key);
 

@@ -48,6 +48,9 @@ void meshwork_leaf_close(meshwork_leaf *leaf);
 int meshwork_leaf_id(meshwork_leaf *leaf, char **id);
 
 int meshwork_leaf_put(meshwork_leaf *leaf, const char *key, const void *value, size_t size);
+/* Write some fields of a record, as meshwork_update() and meshwork_merge() do. */
+int meshwork_leaf_update(meshwork_leaf *leaf, const char *key, const char *json);
+int meshwork_leaf_merge(meshwork_leaf *leaf, const char *key, const char *json);
 /* Returns MESHWORK_NOTHING, or a value that the caller frees. A zero follows it. */
 int meshwork_leaf_get(meshwork_leaf *leaf, const char *key, void **value, size_t *size);
 int meshwork_leaf_delete(meshwork_leaf *leaf, const char *key);

@@ -8,6 +8,8 @@ use std::cell::RefCell;
 use std::ffi::CString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use serde_json::value::RawValue;
+
 pub(crate) const OK: c_int = 0;
 pub(crate) const NOTHING: c_int = 1;
 const INVALID: c_int = 2;
@@ -62,6 +64,19 @@ pub(crate) unsafe fn text<'a>(what: &str, text: *const c_char) -> Result<&'a str
     // SAFETY: the caller's texts end with a zero, as the header requires.
     let text = unsafe { text_or_none(what, text)? };
     text.ok_or_else(|| Failure::invalid(format_args!("{what} is missing")))
+}
+
+/// Reads the fields of an update.
+pub(crate) unsafe fn fields<'a>(json: *const c_char) -> Result<&'a RawValue, Failure> {
+    // SAFETY: the caller's texts end with a zero, as the header requires.
+    let json = unsafe { text("json", json)? }.trim_start_matches('\u{feff}');
+    match serde_json::from_str::<&RawValue>(json) {
+        Ok(fields) if fields.get().starts_with('{') => Ok(fields),
+        Ok(_) => Err(Failure::invalid("the fields must be a JSON object")),
+        Err(error) => Err(Failure::invalid(format_args!(
+            "the fields are not valid JSON: {error}"
+        ))),
+    }
 }
 
 pub(crate) unsafe fn text_or_none<'a>(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meshwork_leaf::{Leaf, LeafError, LeafOptions, Op, Watch};
 
-use crate::answer::{Failure, NOTHING, OK, bytes, call, give, set, text, text_or_none};
+use crate::answer::{Failure, NOTHING, OK, bytes, call, fields, give, set, text, text_or_none};
 
 impl From<LeafError> for Failure {
     fn from(error: LeafError) -> Self {
@@ -48,6 +48,14 @@ methods! {
 
     fn meshwork_leaf_put(leaf, key: *const c_char, value: *const c_void, size: usize) {
         leaf.register(text("key", key)?).put(bytes(value, size)?)?;
+    }
+
+    fn meshwork_leaf_update(leaf, key: *const c_char, json: *const c_char) {
+        leaf.update(text("key", key)?, fields(json)?)?;
+    }
+
+    fn meshwork_leaf_merge(leaf, key: *const c_char, json: *const c_char) {
+        leaf.merge(text("key", key)?, fields(json)?)?;
     }
 
     fn meshwork_leaf_get(leaf, key: *const c_char, value: *mut *mut c_void, size: *mut usize) {

@@ -9,7 +9,7 @@ use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
 use meshwork_node::{BlockingMesh, Namespace, Prefix, Ticket, Watch, WatchEvent};
 
-use crate::answer::{Failure, NOTHING, OK, bytes, call, give, set, text, text_or_none};
+use crate::answer::{Failure, NOTHING, OK, bytes, call, fields, give, set, text, text_or_none};
 
 /// Changes under a prefix.
 #[derive(Debug)]
@@ -176,6 +176,36 @@ pub unsafe extern "C" fn meshwork_put(
         let (node, namespace, name) = at(node, key)?;
         let written = node.wait(namespace.register(name).put(bytes(value, size)?));
         written.map(|_| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_update(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    json: *const c_char,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.register(name).update_json(&fields(json)?));
+        written.map(|()| OK).map_err(Failure::failed)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_merge(
+    node: *const BlockingMesh,
+    key: *const c_char,
+    json: *const c_char,
+) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let (node, namespace, name) = at(node, key)?;
+        let written = node.wait(namespace.register(name).merge_json(&fields(json)?));
+        written.map(|()| OK).map_err(Failure::failed)
     })
 }
 

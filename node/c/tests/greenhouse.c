@@ -75,6 +75,13 @@ int main(int count, char **folders)
     claim(meshwork_watch_next(watch, 1, &key) == MESHWORK_NOTHING, "nothing more has changed");
     meshwork_watch_close(watch);
 
+    must(meshwork_update(a, "beds/1", "{\"crop\": \"kale\", \"soil\": {\"ph\": 6}}"), "update");
+    must(meshwork_merge(a, "beds/1", "{\"soil\": {\"wet\": true}}"), "merge");
+    claim(meshwork_update(a, "beds/1", "[]") == MESHWORK_INVALID, "fields are an object");
+    must(meshwork_get(a, "beds/1", (void **)&value, NULL), "get a record");
+    claim(strcmp(value, "{\"crop\":\"kale\",\"soil\":{\"ph\":6,\"wet\":true}}") == 0, "it has all fields");
+    meshwork_free(value);
+
     must(meshwork_counter_add(a, "stats/openings", 2), "add");
     must(meshwork_counter_add(b, "stats/openings", 3), "add on the other node");
     until_counted(a, 5);

@@ -149,6 +149,16 @@ impl Node {
         self.wait(py, namespace.register(name).put(value)).map(drop)
     }
 
+    fn update(&self, py: Python<'_>, key: &str, fields: &Bound<'_, PyDict>) -> PyResult<()> {
+        let (namespace, name) = self.place(key)?;
+        self.wait(py, namespace.register(name).update_json(&json_of(fields)?))
+    }
+
+    fn merge(&self, py: Python<'_>, key: &str, patch: &Bound<'_, PyDict>) -> PyResult<()> {
+        let (namespace, name) = self.place(key)?;
+        self.wait(py, namespace.register(name).merge_json(&json_of(patch)?))
+    }
+
     fn get<'py>(&self, py: Python<'py>, key: &str) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let (namespace, name) = self.place(key)?;
         let found = self.wait(py, namespace.register(name).latest())?;
@@ -255,8 +265,7 @@ impl Node {
         value: Bound<'_, PyAny>,
     ) -> PyResult<String> {
         let log = self.0.mesh().log(stream).map_err(invalid)?;
-        let json = py.import("json")?.call_method1("dumps", (value,))?;
-        let json = RawValue::from_string(json.extract()?).map_err(invalid)?;
+        let json = json_of(&value)?;
         Ok(self.wait(py, log.append(json))?.id.to_string())
     }
 
@@ -362,4 +371,9 @@ fn fill(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(open, module)?)?;
     module.add_function(wrap_pyfunction!(join, module)?)?;
     Ok(())
+}
+
+fn json_of(value: &Bound<'_, PyAny>) -> PyResult<Box<RawValue>> {
+    let json = value.py().import("json")?.call_method1("dumps", (value,))?;
+    RawValue::from_string(json.extract()?).map_err(invalid)
 }

@@ -38,6 +38,10 @@ with meshwork.open(first, "greenhouse", listen=LOOPBACK) as a:
         assert rows == [{"name": "a", "value": {"owner": "ann", "due": 99999999999999999999}}]
         assert a.query("notes", "SELECT count(*) AS n FROM notes WHERE due = ?", 2) == [{"n": 1}]
 
+        a.update("beds/1", {"crop": "kale", "soil": {"ph": 6}})
+        a.merge("beds/1", {"crop": None, "soil": {"wet": True}})
+        assert a.get("beds/1") == b'{"soil":{"ph":6,"wet":true}}'
+
         first_id = a.log_append("orders/7", {"paid": 99999999999999999999})
         page = a.log_read("orders/7")
         assert [(it["id"], it["value"]) for it in page["entries"]] == [(first_id, {"paid": 99999999999999999999})]

@@ -58,6 +58,18 @@ pub(crate) fn name(path: &Path) -> String {
     }
 }
 
+/// Returns the content of a file if there is one, or else an argument; `-` reads standard input.
+pub(crate) fn argument_or_file(
+    argument: Option<&str>,
+    file: Option<&Path>,
+) -> Result<Vec<u8>, Failure> {
+    match (file, argument) {
+        (Some(path), _) => read_file(path),
+        (None, Some("-")) => read_stdin(),
+        (None, value) => Ok(value.unwrap_or_default().into()),
+    }
+}
+
 fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }

@@ -92,6 +92,7 @@ mod unfinished;
 mod unfounded;
 pub(crate) mod until;
 pub(crate) mod up;
+pub(crate) mod update;
 pub(crate) mod values;
 pub(crate) mod view;
 pub(crate) mod watch;

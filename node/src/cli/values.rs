@@ -17,7 +17,7 @@ use super::client::{NodeClient, WithJson};
 use super::collections::KeyArgs;
 use super::confirm::Consent;
 use super::exit::{Exit, Failure};
-use super::input::{read_file, read_stdin};
+use super::input::argument_or_file;
 use super::key::{self, Reach};
 use super::key_file::{KeyFile, KeySource};
 use super::many_keys::ChangeSender;
@@ -163,11 +163,7 @@ pub(crate) fn put(folder: &Path, args: &PutArgs) -> Result<(), Failure> {
     }
     let key = &Key::parse(typed).map_err(|error| Failure::from_error(Exit::Usage, &error))?;
     let door = NodeClient::open(folder)?;
-    let value = match (&args.file, args.value.as_deref()) {
-        (Some(path), _) => read_file(path)?,
-        (None, Some("-")) => read_stdin()?,
-        (None, value) => value.unwrap_or_default().as_bytes().to_vec(),
-    };
+    let value = argument_or_file(args.value.as_deref(), args.file.as_deref())?;
     let path = args.until.on(args.reach.path("keys", key));
     args.answer
         .print(&args.reach, &door.send(Method::PUT, path, &value)?)

@@ -8,7 +8,7 @@ use crate::cli::{
     backup, claim, collections, completions, connect, doctor, document, elect, files, history,
     keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open,
     query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
-    synced_folder, token, txn, undelete, up, values, view, watch,
+    synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -54,6 +54,8 @@ pub(crate) enum Command {
     Leave(leave::LeaveArgs),
     /// Write a value under a key, or many keys from a file
     Put(values::PutArgs),
+    /// Write some fields of a record, which is a JSON object
+    Update(update::UpdateArgs),
     /// Show the value of a key
     #[command(visible_aliases = ["show", "cat"])]
     Get(values::GetArgs),

@@ -17,7 +17,7 @@ use crate::cli::{
     backup, claim, collections, completions, connect, doctor, document, elect, files, folder,
     history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
     open, output, query, queue, receipts, saga, schedule, service, setup, sim, status, store,
-    strong, synced_folder, token, txn, undelete, up, values, view, watch,
+    strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -73,6 +73,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Connect(args) => connect::run(&folder, args),
         Command::Doctor(args) => doctor::run(&folder, args),
         Command::Put(args) => values::put(&folder, args),
+        Command::Update(args) => update::run(&folder, args),
         Command::Get(args) => values::get(&folder, args),
         Command::Ls(args) => ls::run(&folder, args),
         Command::Where(args) => receipts::locate(&folder, args),

@@ -21,13 +21,13 @@ const RIGHTS: [&str; 6] = [
     "config/",
 ];
 
-fn invite(site: &Site, more: &[&str]) -> String {
+pub(crate) fn invite(site: &Site, more: &[&str]) -> String {
     site.ok(&[&["invite", "--leaf"][..], &RIGHTS, more].concat())
         .trim()
         .to_owned()
 }
 
-fn joined(ticket: &str) -> (Leaf, TempDir) {
+pub(crate) fn joined(ticket: &str) -> (Leaf, TempDir) {
     let folder = tempdir().unwrap();
     let leaf = Leaf::open_or_join(&folder, ticket).unwrap();
     leaf.sync(PATIENCE).unwrap();
@@ -39,11 +39,11 @@ fn reopen(folder: &TempDir, options: &meshwork_leaf::LeafOptions) -> Leaf {
     eventually("the folder is free", || options.clone().open(folder).ok())
 }
 
-fn online(folder: &TempDir) -> Leaf {
+pub(crate) fn online(folder: &TempDir) -> Leaf {
     reopen(folder, &Leaf::options())
 }
 
-fn offline(folder: &TempDir) -> Leaf {
+pub(crate) fn offline(folder: &TempDir) -> Leaf {
     reopen(folder, &Leaf::options().address("no address"))
 }
 

@@ -35,6 +35,7 @@ mod members;
 mod namespaces;
 mod query;
 mod readme;
+mod records;
 mod released;
 mod roles;
 mod routers;

@@ -24,7 +24,7 @@ struct Released {
 }
 
 fn unpack(archive: &str) -> Released {
-    let has_tombstones = archive.starts_with("0.");
+    let has_tombstones = !archive.starts_with("2a263308");
     let root = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
@@ -248,6 +248,28 @@ fn a_folder_of_2a263308_opens_whole() {
 #[cfg(feature = "sled")]
 fn a_folder_of_2a263308_with_the_other_engine_opens_whole() {
     opens_with_files_and_views("2a263308-sled.tar.gz");
+}
+
+#[test]
+fn a_folder_of_63929f4b_opens_with_its_record() {
+    let mut released = unpack("63929f4b-fjall.tar.gz");
+    stayed_here(&released.a.folder());
+    any_ports(&released.a.folder());
+    released.a.up();
+    shows_all(&released);
+    released.a.ok(&[
+        "update",
+        "records/roof",
+        r#"{"place":{"room":7}}"#,
+        "--merge",
+    ]);
+    assert_eq!(
+        released
+            .a
+            .ok(&["get", "records/roof", "--siblings"])
+            .trim_end(),
+        r#"{"done":true,"place":{"floor":2,"room":7},"tags":["a"],"title":"roof"}"#
+    );
 }
 
 #[test]
