@@ -5,6 +5,7 @@
 //! Afterwards their stores are also restored and cloned, which members detect only with a majority.
 
 mod link;
+mod records;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use meshwork_sync::{Grant, Key, Level, Right};
 use rand::RngExt;
 
 use self::link::{LeafHubs, SECRET, SimLeaf};
+use self::records::{RECORDS, RecordWrites};
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
 
@@ -46,6 +48,7 @@ struct LeafBook {
     written: Cell<u32>,
     /// The changes that were waiting when a store was copied.
     copied: RefCell<BTreeSet<(Key, i64)>>,
+    records: RecordWrites,
 }
 
 struct LeafDevice {
@@ -53,6 +56,8 @@ struct LeafDevice {
     /// The changes in its store, by their numbers.
     changes: BTreeMap<u64, (Key, i64)>,
     backup: Option<(Vec<Vec<u8>>, u64)>,
+    /// Its writes of records that may still be refused or lost.
+    unconfirmed: Vec<usize>,
 }
 
 fn key(name: impl std::fmt::Display) -> Key {
@@ -108,6 +113,7 @@ impl World {
             effects: RefCell::default(),
             written: Cell::new(0),
             copied: RefCell::default(),
+            records: RefCell::default(),
         });
         let (done, devices) = oneshot::channel();
         let run = LeafRun {
@@ -121,7 +127,12 @@ impl World {
                 .collect();
             let until = book.world.now() + lasts;
             let work = join_all(devices.iter_mut().map(|it| book.work(it, until)));
-            futures::join!(work, book.administer(until), book.attack(until));
+            futures::join!(
+                work,
+                book.administer(until),
+                book.attack(until),
+                book.write_records_on_members(until)
+            );
             open.set(open.get() - 1);
             drop(done.send(devices));
         });
@@ -133,6 +144,7 @@ impl LeafRun {
     pub(super) async fn reckon(self) -> Result<(), Violation> {
         let (book, mut devices) = (self.book, self.devices.await.unwrap_or_default());
         book.settle(&mut devices).await?;
+        book.check_records().await?;
         for round in 0..4 {
             let mut clones = Vec::new();
             for device in &mut devices {
@@ -149,6 +161,7 @@ impl LeafRun {
         book.settle(&mut devices).await?;
         book.lose_confirmed(&mut devices).await?;
         book.check_effects().await?;
+        book.check_records().await?;
         book.check_deletion(&mut devices).await
     }
 }
@@ -163,6 +176,7 @@ impl LeafBook {
             leaf,
             changes: BTreeMap::new(),
             backup: None,
+            unconfirmed: Vec::new(),
         }
     }
 
@@ -186,7 +200,7 @@ impl LeafBook {
             self.world
                 .sleep(leaf.rng.random_range(Duration::ZERO..SECOND / 2))
                 .await;
-            match leaf.rng.random_range(0..20) {
+            match leaf.rng.random_range(0..23) {
                 0 => leaf.crash(),
                 1 => {
                     device.backup = Some((
@@ -202,6 +216,7 @@ impl LeafBook {
                 3 => drop(leaf.write(&self.world, key("0/shared"), Op::Put(vec![2; 2_000]))),
                 4 => drop(leaf.write(&self.world, key("0/shared"), Op::Delete)),
                 5..12 => drop(self.add(device)),
+                12 | 13 => self.write_records(device),
                 _ => leaf.sync(&self.world, &self.hubs).await,
             }
             self.note_refusals(device);
@@ -225,6 +240,7 @@ impl LeafBook {
     }
 
     fn note_refusals(&self, device: &mut LeafDevice) {
+        self.confirm_records(device);
         let replica = &mut device.leaf.core.replica;
         let refused: Vec<_> = replica.refused().cloned().collect();
         for refused in &refused {
@@ -263,6 +279,7 @@ impl LeafBook {
             leaf,
             changes: device.changes.clone(),
             backup: None,
+            unconfirmed: Vec::new(),
         }
     }
 
@@ -280,6 +297,7 @@ impl LeafBook {
         {
             self.effects.borrow_mut().insert(lost.clone(), 0..=1);
         }
+        device.unconfirmed.clear();
         device.leaf.log = log;
         device.leaf.crash();
     }
@@ -380,6 +398,7 @@ impl LeafBook {
             .map(|it| it.0.clone())
             .collect();
         keys.extend(["0/shared", "0/deleted", "config/0", "config/1", "config/2"].map(key));
+        keys.extend(RECORDS.map(key));
         for LeafDevice { leaf, .. } in devices {
             for key in keys
                 .iter()
@@ -387,10 +406,7 @@ impl LeafBook {
             {
                 let own = leaf.core.replica.get(key).cloned().unwrap_or_default();
                 let found = self.read(key).await;
-                if found
-                    .as_ref()
-                    .is_none_or(|it| !it.values().eq(own.values()))
-                {
+                if found.as_ref().is_none_or(|it| !records::agree(it, &own)) {
                     return Some(format!(
                         "the leaf {} has {own:?} under {key}, and the mesh {found:?}",
                         leaf.id()
