@@ -93,9 +93,11 @@ export class Collection {
     refuseMerge(others);
     const json = recordJson(fields, id);
     const [after, names] = [fromJson(json), Object.keys(fields).filter(name => name !== 'id')];
-    const rules = { sets: this.#sets, overwrite: true };
+    // Only a write of the whole field replaces the elements that its other versions have.
+    const conflicts = this.#sets.length && !this.#engine.ended ? this.conflicts(id) : {};
+    const rules = (/** @type {string} */ name) => ({ sets: Object.hasOwn(conflicts, name) ? [] : this.#sets, overwrite: true });
     return this.#write(id, before => ({
-      paths: names.flatMap(name => pathsBetween(ownField(before, name), ownField(after, name), rules, [`.${name}`])),
+      paths: names.flatMap(name => pathsBetween(ownField(before, name), ownField(after, name), rules(name), [`.${name}`])),
       mustExist: !create,
       fields: json,
     }));
@@ -113,7 +115,8 @@ export class Collection {
     const value = recordJson(record, id);
     const [after, loaded] = [fromJson(value), base === undefined ? undefined : fromJson(recordJson(base, id))];
     return this.#write(id, present => ({
-      ops: [{ op: 'put', value }],
+      // The paths from an empty base have the whole record, and merge with one that has not arrived yet.
+      ...loaded && !Object.keys(loaded).length ? { fields: value } : { ops: [{ op: 'put', value }] },
       // The key hides a stored field `id` from the application, which thus has not removed it.
       paths: pathsBetween(loaded ?? { ...present, id: undefined }, after, { sets: this.#sets, present: loaded && present }),
     }));

@@ -254,3 +254,14 @@ test('a save removes no field that its author has not removed', LIMIT, async t =
   await items.set('a', { roof: numbered(300, 1) }, { base: {} });
   assert.deepEqual(await stored(), { id: 42, roof: { tiles: 2, vent: 1, ...numbered(300, 1) } });
 });
+
+test('a partial write keeps a record that has not arrived, and an update ends the conflict of a set', LIMIT, async t => {
+  const [ann, bob] = [await device(t, 'apart/'), await device(t, 'apart/')];
+  await Promise.all([ann.items.set('a', { title: 'Roof', roof: { tiles: 1 } }), ann.items.set('b', { tags: ['ann'] })]);
+  await until((written => () => Date.now() > written)(Date.now()));
+  await Promise.all([bob.items.set('a', { roof: { vent: 1 } }, { base: {} }), bob.items.set('b', { tags: ['bob'] })]);
+  await meet(ann, bob);
+  assert.deepEqual(await ann.items.get('a'), { id: 'a', title: 'Roof', roof: { tiles: 1, vent: 1 } });
+  await ann.items.update('b', { tags: ['bob'] });
+  assert.deepEqual([await ann.items.get('b'), ann.items.conflicts('b')], [{ id: 'b', tags: ['bob'] }, {}]);
+});
