@@ -72,10 +72,12 @@ impl<'a> FieldCells<'a> {
         }
         let identity = |cell: &FieldCell<'a>| (cell.write.dot, cell.json);
         let all = sorted(all, |(it, _)| (identity(it), &it.overwritten));
+        // Registers without a manifest can be many, and have seen no write.
+        let contexts = Vec::from_iter(states.iter().map(|it| it.1).filter(|it| !it.is_empty()));
         let mut kept = Vec::new();
         for copies in all.chunk_by(|one, next| identity(one.0) == identity(next.0)) {
             let [(cell, _), ..] = copies else { continue };
-            let observers = states.iter().filter(|it| it.1.contains(cell.write.dot));
+            let observers = contexts.iter().filter(|it| it.contains(cell.write.dot));
             if copies.iter().filter(|it| it.1).count() >= observers.count() {
                 let is_replaced = replaced.contains(cell.write.dot);
                 kept.push(FieldCell {

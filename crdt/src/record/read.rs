@@ -32,7 +32,17 @@ pub(super) struct Witness {
     pub(super) further_dots: u64,
 }
 
-/// Bounds the dots that a forged manifest can make another writer remove.
+impl Witness {
+    /// Returns the last dot of the update.
+    pub(super) const fn register(&self) -> Dot {
+        Dot::new(
+            self.dot.replica,
+            self.dot.counter.saturating_add(self.further_dots),
+        )
+    }
+}
+
+/// Stays below the number of unknown dots that a member lets a leaf remove during a split.
 const MISSED_DOTS_MAX: usize = 512;
 
 #[doc(hidden)]
@@ -91,17 +101,13 @@ impl Object {
     }
 
     pub(super) fn missed_dots(&self, witnesses: &[Witness]) -> CausalContext {
-        // Behind a true gap, some update has replaced a register that has not arrived.
-        let is_missed =
-            |it: &&Witness| !self.removed().is_empty() && !self.version().contains(it.dot);
-        let dots = witnesses.iter().filter(is_missed).flat_map(
-            |Witness {
-                 dot, further_dots, ..
-             }| {
-                (dot.counter..=dot.counter.saturating_add(*further_dots))
-                    .map(|it| Dot::new(dot.replica, it))
-            },
-        );
+        // Members check removed dots, but no manifests. A forged witness thus reaches no future dot.
+        let proven = witnesses
+            .iter()
+            .filter(|it| self.removed().contains(it.register()));
+        let dots = proven.flat_map(|it| {
+            (it.dot.counter..=it.register().counter).map(|at| Dot::new(it.dot.replica, at))
+        });
         let mut missed = CausalContext::new();
         dots.take(MISSED_DOTS_MAX).for_each(|it| missed.insert(it));
         missed

@@ -163,7 +163,7 @@ impl Object {
 }
 
 impl RecordState<'_> {
-    /// Gives the writes without a witness the one at `dot`. Returns the dots of unused witnesses.
+    /// Gives the writes without a witness the one at `dot`. Returns the dots to replace.
     fn renew_witnesses(
         &mut self,
         object: &Object,
@@ -195,6 +195,12 @@ impl RecordState<'_> {
         for (dot, ..) in object.entry(WITNESS).filter(|it| !used.contains(it.0)) {
             if !self.has_adopted || self.seen.contains(dot) || spared.next().is_none() {
                 unused.insert(dot);
+            }
+        }
+        // Replacing their registers again proves to a replica behind a gap that these updates exist.
+        for register in self.witnesses.iter().map(Witness::register) {
+            if object.version().contains(register) || object.removed().contains(register) {
+                unused.insert(register);
             }
         }
         unused

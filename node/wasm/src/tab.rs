@@ -64,7 +64,11 @@ impl Tab {
             "secret" => out.extend(replica.identity().secret),
             "keep" => out.extend(encode(&self.grants_for(arguments)?)),
             "dismiss" => out.extend(encode(&Record::Dismissed(arguments.get("number")?))),
-            "prepare" => return Ok(self.prepare_all(arguments, out)),
+            "prepare" => {
+                replica.mark_sent(arguments.get("sent").unwrap_or(0));
+                return Ok(self.prepare_all(arguments, out));
+            }
+            "foreign" => return Ok(self.core.next_foreign_change().json()),
             "unsaved" => return Ok(self.unsaved(out)),
             "snapshot" => replica.snapshot().for_each(|it| out.extend(encode(&it))),
             "stored" => {

@@ -1,7 +1,7 @@
 //! Folds the unsent writes of a key into its next write, so that autosave fills no queue.
 //!
 //! The delta of the new change is the join with the deltas that it overwrites, and has only their
-//! dead dots. It is thus also right if another tab has sent those deltas meanwhile. A folded change
+//! dead dots. It thus also merges if a copy of the store has sent those deltas. A folded change
 //! stays in the queue without content, because its dots have to be [claimed](crate::Claims).
 
 use core::mem::replace;
@@ -86,15 +86,14 @@ impl Replica {
                 .map(|it| it.pending.remove(&number));
             self.empty(number);
             let next = self.queue.range(number + 1..).next().map(|it| *it.0);
-            for mut later in next.into_iter().chain([number]) {
-                while let Some(united) = self.unite_with_previous(later, change) {
-                    later = united;
-                }
+            for later in next.into_iter().chain([number]) {
+                self.unite_with_previous(later);
             }
         }
     }
 
-    fn unite_with_previous(&mut self, number: u64, newest: &QueuedChange) -> Option<u64> {
+    /// Dots never change their run, because another tab or a copy of the store may claim them, too.
+    fn unite_with_previous(&mut self, number: u64) -> Option<()> {
         let is_spare =
             |it: &&QueuedChange| it.operations.is_empty() && !it.is_held && it.first > self.sent;
         let mut spare = self
@@ -104,30 +103,20 @@ impl Replica {
             .map(|it| it.1)
             .take_while(is_spare);
         let (later, previous) = (spare.next()?, spare.next()?);
-        // A device that restarts for each write lets its present run claim the dots. A copy of the
-        // store then makes all later changes again, so no change of an earlier run may follow.
-        let is_same_run = previous.run == later.run;
-        let may_take_over = || {
-            self.is_far_back(previous)
-                && self
-                    .queue
-                    .range(number + 1..)
-                    .all(|it| it.1.run == newest.run)
-        };
-        let is_adjacent = previous.writer == later.writer && previous.last + 1 == later.first;
-        (is_adjacent && (is_same_run || may_take_over())).then_some(())?;
-        let (first, number) = (previous.first, later.first);
+        let follows =
+            (previous.writer, previous.run, previous.last + 1) == (later.writer, later.run, number);
+        let first = follows.then_some(previous.first)?;
         let later = self.queue.remove(&number)?;
         self.bytes -= later.weight();
-        let united = self.queue.get_mut(&first)?;
-        united.last = later.last;
-        if !is_same_run {
-            united.run = newest.run;
-        }
-        Some(first)
+        self.queue.get_mut(&first).map(|it| it.last = later.last)
     }
 
-    /// Whether a change waits behind more runs than an upload has, so that no run has sent it.
+    /// Keeps the changes up to a number from being folded, because they may have been sent.
+    pub fn mark_sent(&mut self, number: u64) {
+        self.sent = self.sent.max(number);
+    }
+
+    /// Whether a change waits behind more runs than an upload has, and so is likely unsent.
     fn is_far_back(&self, change: &QueuedChange) -> bool {
         let mut runs = BTreeSet::new();
         let mut before = self.queue.range(..=change.first).filter(|it| !it.1.is_held);
@@ -140,10 +129,16 @@ fn united(earlier: &QueuedChange, later: &QueuedChange) -> Option<Op> {
     let [StoredOp(operation)] = &*later.operations else {
         return None;
     };
+    // A copy of the store may have sent the paths of an earlier run, and a fork would repeat them.
+    let paths_max = if earlier.run == later.run {
+        PATHS_MAX
+    } else {
+        0
+    };
     let replaces = match (earlier.update(), later.update()) {
         (Some(earlier), Some(later)) => {
             let both = earlier.then(&later);
-            return (both.edits.len() <= PATHS_MAX.max(later.edits.len()) && both.check().is_ok())
+            return (both.edits.len() <= paths_max.max(later.edits.len()) && both.check().is_ok())
                 .then(|| wrap_update(&both));
         }
         (Some(_), None) => matches!(operation, Op::Put(_)),

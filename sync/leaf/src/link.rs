@@ -455,6 +455,16 @@ impl LeafCore {
             .min()
     }
 
+    /// Returns the last change of another run that the next upload may have. Where processes share
+    /// a log, all of them have to [mark it](Replica::mark_sent) before it is sent.
+    pub fn next_foreign_change(&self) -> Option<u64> {
+        (self.link.is_welcome && self.link.asked.is_none()).then_some(())?;
+        let next = self.unsent().take(CHANGES_MAX);
+        next.filter(|it| it.run != self.replica.setup.run)
+            .map(|it| it.first)
+            .last()
+    }
+
     fn unsent(&self) -> impl Iterator<Item = &QueuedChange> {
         let later = self
             .replica
@@ -506,7 +516,7 @@ impl LeafCore {
         let sent = changes
             .last()
             .map(|it| it.last + u64::from(it.delta.is_empty()));
-        self.replica.sent = self.replica.sent.max(sent?);
+        self.replica.mark_sent(sent?);
         self.link.asked = Some(Request::Upload(changes.iter().map(|it| it.first).collect()));
         Some(ToMember::Upload(Upload {
             writer,

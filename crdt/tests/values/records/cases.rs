@@ -1,6 +1,6 @@
 //! The rules of records, one example each.
 
-use meshwork_crdt::{ApplyOp, Bound, Hlc, Object, Op, RecordUpdate};
+use meshwork_crdt::{ApplyOp, Bound, Hlc, Limits, Object, Op, RecordUpdate};
 
 use super::model::Change;
 use super::{Release, drafted, edit};
@@ -118,6 +118,25 @@ fn a_deletion_after_a_missed_update_leaves_no_map() {
         assert_eq!(write(&end, 5, "", "{}").kinds().count(), 1);
         assert_eq!(shown(&write(&end, 5, "/c", "1")), "{c:1}");
     }
+}
+
+#[test]
+fn a_forged_witness_makes_no_writer_remove_unknown_dots() {
+    let [first, _] = by(Release::New, &base(), 77, "/a", "1");
+    let mut bytes = by(Release::New, &write(&first, 3, "/b", "1"), 4, "/c", "1")[1].encode();
+    let missed = |bytes: &[u8]| {
+        Object::decode(bytes, &Limits::DEFAULT)
+            .unwrap()
+            .missed_updates()
+    };
+    let honest = missed(&bytes);
+    assert_eq!(honest.replicas().len(), 2);
+    let witness = bytes
+        .windows(8)
+        .rposition(|it| it == 77_u64.to_be_bytes())
+        .unwrap();
+    bytes[witness + 8] = 100;
+    assert!(honest.is_superset(&missed(&bytes)));
 }
 
 #[test]

@@ -142,8 +142,8 @@ impl Model<'_> {
                 last.iter().any(|it| it.value_at(path) == **value)
                     // An update keeps the whole record against a deletion.
                     || last.iter().any(|it| it.is_deletion())
-                    // Until its deletion arrives, an insertion wins over a removal.
-                    || is_unsure && path.starts_with("/s") && puts().any(Change::is_deletion)
+                    // Until the `put` over it arrives, an insertion wins over a removal.
+                    || is_unsure && path.starts_with("/s")
                     || is_unsure && last.iter().any(|it| self.may_repeat(it, path))
                     || *rank > 0 && (lists_more || puts().any(|it| it.value_at(path) == **value))
                     // The path is hidden behind a conflict of its parent, or was never written.

@@ -327,7 +327,7 @@ export class Engine {
         throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
       }
       const changes = writes.map(({ change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) }));
-      const { answer, bytes } = this.core.call('prepare', { changes });
+      const { answer, bytes } = this.core.call('prepare', { changes, sent: this.facts.sent });
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
       return bytes.length ? { records: [bytes, ...records], facts: { ...facts, written: Math.max(...answer.filter(Number)) } } : undefined;
@@ -417,8 +417,11 @@ export class Engine {
     this.#showKeys();
     // With a full storage the sync goes on in memory, so that the waiting changes reach the mesh.
     this.#collect();
-    await this.#tryStoring('records', 2_000, () => this.#commit(() =>
-      !this.facts.hasSynced && this.core.call('is_current').answer ? { records: [], facts: { ...this.facts, hasSynced: true } } : undefined));
+    await this.#tryStoring('records', 2_000, () => this.#commit(() => {
+      const { facts, core } = this;
+      const [hasSynced, sent] = [facts.hasSynced || core.call('is_current').answer, Math.max(facts.sent ?? 0, core.call('foreign').answer ?? 0)];
+      return hasSynced !== facts.hasSynced || sent > (facts.sent ?? 0) ? { records: [], facts: { ...facts, hasSynced, sent } } : undefined;
+    }));
     if (this.ended) return;
     clearTimeout(this.#timer);
     let waitMs = this.state.current.storageError ? 2_000 : Infinity;

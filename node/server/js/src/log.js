@@ -23,6 +23,7 @@ import { MeshworkError } from './errors.js';
  * @property {string[]} keep
  * @property {boolean} hasSynced
  * @property {number} written The number of the latest change.
+ * @property {number} [sent] Another tab than their author may have sent the changes up to this one, so they are not folded.
  * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.
  * @property {string | undefined} [subject] The user at the identity provider.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.

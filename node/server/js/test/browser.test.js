@@ -233,7 +233,7 @@ test('a change follows the write of another tab that has absorbed it, also acros
   }, { url: link.url, token: nodes[0].token, keep: ['absorbed/'] });
   await deaf.evaluate('(window.first = items.update("a", { first: true })).then(() => {})');
   await other.evaluate(async () => {
-    await write('a', { run: 'last' });
+    await write('a', { first: true, run: 'last' });
     for (const id of 'bcd') await write(id, { text: 'x'.repeat(100_000) });
   });
   await until(async () => (await entrySizes(other)).length === 1);

@@ -154,12 +154,41 @@ fn a_sensor_that_restarts_for_each_reading_keeps_a_short_queue() {
         write(&mut leaf, "heat", 0, put(run));
         write(&mut leaf, "damp", 0, patch(&format!(r#"{{"now":{run}}}"#)));
     }
-    assert!(leaf.replica.queue.len() < 30);
+    assert!(leaf.replica.waiting().count() < 30);
     hub.sync(&mut leaf);
     assert_eq!(
         [hub.values("heat"), hub.values("damp")],
         [["299"], ["{now:299}"]]
     );
+}
+
+#[test]
+fn a_store_that_is_restored_with_many_runs_brings_no_sent_value_back() {
+    let (mut leaf, mut hub) = (open(0, []), Hub::default());
+    for run in 1..=20 {
+        leaf = open(run, leaf.replica.snapshot());
+        write(&mut leaf, "tea", 0, patch(&format!(r#"{{"price":{run}}}"#)));
+    }
+    let [mut original, mut restored] = [21, 22].map(|run| open(run, leaf.replica.snapshot()));
+    write(&mut original, "tea", 0, patch(r#"{"price":99}"#));
+    hub.sync(&mut original);
+    write(&mut restored, "tea", 9, patch(r#"{"owner":"ann"}"#));
+    hub.sync(&mut restored);
+    assert_eq!(hub.values("tea"), ["{owner:ann,price:99}"]);
+}
+
+#[test]
+fn a_tab_marks_the_changes_of_another_before_it_sends_them() {
+    let (mut author, mut sender) = (open(1, []), open(2, []));
+    Hub::default().take(&mut sender);
+    sender.handle_message(0, ToLeaf::MoreSymbols(8)).unwrap();
+    write(&mut author, "task", 0, patch(r#"{"a":1}"#));
+    sender.handle_stored(author.replica.take_unsaved().records.remove(0));
+    author
+        .replica
+        .mark_sent(sender.next_foreign_change().unwrap());
+    write(&mut author, "task", 0, patch(r#"{"b":1}"#));
+    assert_eq!(author.replica.waiting().count(), 2);
 }
 
 #[test]
@@ -187,7 +216,7 @@ fn a_folded_field_keeps_the_time_of_its_write() {
 }
 
 #[test]
-fn a_change_that_another_tab_has_sent_can_be_folded() {
+fn a_change_that_a_copy_has_sent_can_be_folded() {
     let (mut leaf, mut hub) = (open(1, []), Hub::default());
     write(&mut leaf, "task", 0, patch(r#"{"a":1,"b":1}"#));
     hub.take(&mut open(2, leaf.replica.snapshot()));
