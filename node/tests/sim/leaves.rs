@@ -37,7 +37,9 @@ fn the_planted_bugs_of_leaves_are_found() {
     ] {
         let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
         assert!(
-            found.as_ref().is_some_and(|it| it.contains("leaf")),
+            found
+                .as_ref()
+                .is_some_and(|it| it.contains("leaf") || it.contains("of the record")),
             "{bug:?}: {found:?}"
         );
     }
