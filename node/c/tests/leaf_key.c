@@ -1,31 +1,45 @@
 /* Encrypts the file of a leaf, which then opens only with the same key. */
 #include <assert.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "meshwork_leaf.h"
 
-int main(int count, char **arguments) {
-    const unsigned char key[32] = {7}, other[32] = {8};
+/* The first leaf has lost its right to write. A new one has the rights in the text of its ticket. */
+static void keeps_a_record(const char *beside, const unsigned char *key, const char *ticket) {
+    char folder[4096];
     meshwork_leaf *leaf;
-    int64_t openings;
     void *record;
     size_t size;
 
-    assert(count == 3);
-    const char *folder = arguments[1], *ticket = arguments[2];
-    assert(meshwork_leaf_open_encrypted(folder, NULL, ticket, NULL, &leaf) == MESHWORK_INVALID && !leaf);
+    snprintf(folder, sizeof folder, "%s-record", beside);
     assert(meshwork_leaf_open_encrypted(folder, key, ticket, NULL, &leaf) == MESHWORK_OK);
     assert(meshwork_leaf_update(leaf, "fleet/{id}/door", "{\"lock\": {\"pins\": 5}}") == MESHWORK_OK);
     assert(meshwork_leaf_merge(leaf, "fleet/{id}/door", "{\"lock\": {\"shut\": true}}") == MESHWORK_OK);
     assert(meshwork_leaf_update(leaf, "fleet/{id}/door", "{") == MESHWORK_INVALID);
     meshwork_leaf_close(leaf);
-    assert(meshwork_leaf_open(folder, ticket, NULL, &leaf) != MESHWORK_OK);
-    assert(meshwork_leaf_open_encrypted(folder, other, ticket, NULL, &leaf) != MESHWORK_OK);
     assert(meshwork_leaf_open_encrypted(folder, key, ticket, NULL, &leaf) == MESHWORK_OK);
-    assert(meshwork_leaf_counter_get(leaf, "fleet/{id}/door-openings", &openings) == MESHWORK_OK && openings == 1);
     assert(meshwork_leaf_get(leaf, "fleet/{id}/door", &record, &size) == MESHWORK_OK);
     assert(strcmp(record, "{\"lock\":{\"pins\":5,\"shut\":true}}") == 0);
     meshwork_free(record);
     meshwork_leaf_close(leaf);
+}
+
+int main(int count, char **arguments) {
+    const unsigned char key[32] = {7}, other[32] = {8};
+    meshwork_leaf *leaf;
+    int64_t openings;
+
+    assert(count == 3);
+    const char *folder = arguments[1], *ticket = arguments[2];
+    assert(meshwork_leaf_open_encrypted(folder, NULL, ticket, NULL, &leaf) == MESHWORK_INVALID && !leaf);
+    assert(meshwork_leaf_open_encrypted(folder, key, ticket, NULL, &leaf) == MESHWORK_OK);
+    meshwork_leaf_close(leaf);
+    assert(meshwork_leaf_open(folder, ticket, NULL, &leaf) != MESHWORK_OK);
+    assert(meshwork_leaf_open_encrypted(folder, other, ticket, NULL, &leaf) != MESHWORK_OK);
+    assert(meshwork_leaf_open_encrypted(folder, key, ticket, NULL, &leaf) == MESHWORK_OK);
+    assert(meshwork_leaf_counter_get(leaf, "fleet/{id}/door-openings", &openings) == MESHWORK_OK && openings == 1);
+    meshwork_leaf_close(leaf);
+    keeps_a_record(folder, key, ticket);
     return 0;
 }
