@@ -250,6 +250,9 @@ impl Storage {
         let to = last.filter(|_| !is_last);
         *reached = to;
         self.objects.lost_bases.examined(to);
+        if self.names == Names::Writing {
+            self.rewrite_torn(page, &found, io);
+        }
         // Memory is ahead of the store, which does not return changes that are not durable yet.
         found.extend(self.objects.in_memory(from, to));
         for (position, digest) in &found {
@@ -259,6 +262,27 @@ impl Storage {
         self.write_names(found.into_keys(), io);
         if is_last {
             self.index.build = Build::Done;
+        }
+    }
+
+    /// Makes the recorded digests of a page true, in a store that may have lost batches. A sketch
+    /// with the digest of a state that the store cannot produce would never equal that of a peer.
+    fn rewrite_torn(&mut self, page: &[Slot], found: &BTreeMap<Position, [u8; 32]>, io: &mut Io) {
+        let records = page
+            .iter()
+            .filter_map(|(key, _)| records::parse_object_key(key));
+        let deltas = records.filter(|(_, seq)| *seq > 0);
+        let mut logged: BTreeSet<Position> = deltas.map(|(position, _)| position).collect();
+        // The deltas of the first object may have been on the previous page.
+        logged.extend(found.keys().next());
+        for (position, digest) in found.iter().filter(|(at, _)| logged.contains(at)) {
+            let (store, journal) = io.disk();
+            if let Err(error) = self
+                .objects
+                .rewrite_if_torn(store, journal, position, digest)
+            {
+                io.store_broke(error);
+            }
         }
     }
 

@@ -316,6 +316,34 @@ impl Objects {
         Ok(digest)
     }
 
+    /// Rewrites an object as one base record if its records do not add up to `recorded`, the digest
+    /// in the last of them. The object then stays in memory until it is durable.
+    ///
+    /// A store that has lost some batches may lack deltas, or have deltas of another base.
+    pub(super) fn rewrite_if_torn(
+        &mut self,
+        store: &dyn Store,
+        journal: &mut Journal,
+        position: &Position,
+        recorded: &[u8; 32],
+    ) -> Result<(), ReadStore> {
+        let Some(stored) = read_all(store, position)? else {
+            return Ok(());
+        };
+        let is_sound =
+            |it: &CachedObject| it.mark.digest == *recorded && it.next_seq == stored.next_seq;
+        if self.load(store, journal, position)?.is_none_or(is_sound) {
+            return Ok(());
+        }
+        let mut entry = self.forget(position).expect("it was loaded above");
+        Arc::make_mut(&mut entry.object).join(&stored.object);
+        entry.mark.digest = entry.object.digest();
+        entry.next_seq = entry.next_seq.max(stored.next_seq);
+        entry.write_base(position, journal);
+        self.insert(*position, entry);
+        Ok(())
+    }
+
     /// The number of objects that have left the cache so far.
     pub(crate) const fn left(&self) -> u64 {
         self.left
@@ -487,20 +515,7 @@ impl CachedObject {
         let delta = if small { Vec::new() } else { delta.encode() };
         let log_bytes = self.log_bytes + delta.len();
         if small || log_bytes > self.base_bytes || self.next_seq > LOG_RECORDS_MAX {
-            journal.frees(Space::Objects, self.encoded_bytes());
-            let object = self.object.encode();
-            (self.base_bytes, self.log_bytes) = (object.len(), 0);
-            let record = BaseRecord {
-                key: self.key.clone(),
-                mark: self.mark,
-                object,
-            };
-            for seq in 1..self.next_seq {
-                journal.delete(Space::Objects, records::object_key(position, seq));
-            }
-            self.next_seq = 1;
-            let bytes = records::encode(&record);
-            self.batch = journal.put(Space::Objects, records::object_key(position, 0), bytes);
+            self.write_base(position, journal);
         } else {
             self.log_bytes = log_bytes;
             let bytes = records::encode(&LogRecord {
@@ -511,6 +526,24 @@ impl CachedObject {
             self.batch = journal.put(Space::Objects, key, bytes);
             self.next_seq += 1;
         }
+    }
+
+    /// Replaces all records of the object by one.
+    fn write_base(&mut self, position: &Position, journal: &mut Journal) {
+        journal.frees(Space::Objects, self.encoded_bytes());
+        let object = self.object.encode();
+        (self.base_bytes, self.log_bytes) = (object.len(), 0);
+        let record = BaseRecord {
+            key: self.key.clone(),
+            mark: self.mark,
+            object,
+        };
+        for seq in 1..self.next_seq {
+            journal.delete(Space::Objects, records::object_key(position, seq));
+        }
+        self.next_seq = 1;
+        let bytes = records::encode(&record);
+        self.batch = journal.put(Space::Objects, records::object_key(position, 0), bytes);
     }
 }
 

@@ -45,6 +45,8 @@ mod keeping;
 #[cfg(test)]
 mod load;
 #[cfg(test)]
+mod lost_batches;
+#[cfg(test)]
 mod names;
 #[cfg(test)]
 mod namespaces;
