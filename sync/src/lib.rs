@@ -30,6 +30,7 @@ mod counts;
 mod decided;
 mod delivery;
 mod entry_id;
+mod export;
 mod gc;
 mod history;
 mod identity;
@@ -70,6 +71,7 @@ pub use io::refused_keys::RefusedKey;
 pub use key::{InvalidKey, Key, Prefix};
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
+pub use message::export::{ChangeLogPlace, ExportOf, ExportPage, ExportQuestion};
 pub use message::history::{
     DeletedKey, HistoryAnswer, HistoryOf, HistoryPage, HistoryQuestion, PastVersion,
 };
@@ -84,7 +86,7 @@ pub use output::{Output, Refuser};
 pub use partitions::PartitionSet;
 pub use policy::access::AddToken;
 pub use policy::members::LimitMember;
-pub use policy::namespaces::is_kept_by_nodes;
+pub use policy::namespaces::{KEPT_BY_NODES, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;
 pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;

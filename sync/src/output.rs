@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meshwork_membership::NodeId;
 
 use crate::key::Key;
+use crate::message::export::ExportPage;
 use crate::message::history::HistoryPage;
 use crate::message::published::Published;
 use crate::message::{Message, Refusal};
@@ -90,6 +91,12 @@ pub enum Output {
     },
     /// A message was published under a topic, on this node or on another one.
     Published(Published),
+    /// A request for a page of a backup has ended.
+    #[doc(hidden)]
+    Exported {
+        id: RequestId,
+        result: Result<Box<ExportPage>, ReadError>,
+    },
 }
 
 /// The side of a connection that refused items.

@@ -37,7 +37,9 @@ impl PartitionSet {
     }
 
     /// The partitions in the first half, in the form for large sets.
-    pub(crate) fn first_half(&self) -> Partitions {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_half(&self) -> Partitions {
         self.part(0)
     }
 
@@ -75,7 +77,9 @@ impl PartitionSet {
     }
 
     /// Creates a set without further parts.
-    pub(crate) fn of(partitions: &Partitions) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of(partitions: &Partitions) -> Self {
         Self::parts([partitions])
     }
 

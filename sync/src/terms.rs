@@ -12,7 +12,7 @@ pub struct Terms {
 impl Terms {
     /// The terms of a peer that runs this release.
     pub const NEWEST: Self = Self {
-        version: Self::V4,
+        version: Self::V5,
         message_bytes_max: usize::MAX,
     };
 
@@ -36,6 +36,9 @@ impl Terms {
     /// The first protocol version that places replicas on servers first. It also adds the messages
     /// for which `Message::known_since` returns it.
     pub const V4: u16 = 4;
+
+    /// The first protocol version with the export of state for backups.
+    pub const V5: u16 = 5;
 
     /// Whether the peer understands a version of the protocol.
     #[must_use]

@@ -61,6 +61,8 @@ pub(crate) struct Tombstones {
     /// Time before which no new examination begins. The pause limits the share of time that many
     /// tombstones can take.
     rests_until: Time,
+    /// Time before which no tombstone is collected, because of a restore.
+    pub(crate) paused_until: Time,
 }
 
 /// The partitions with the tombstones to examine, from the first to the last.
@@ -397,6 +399,9 @@ impl Tombstones {
     ) -> BTreeSet<u64> {
         let seen = node.storage.seen_in(partition, &node.holdings).context;
         let (mut forgotten, mut versions) = (CausalContext::new(), BTreeSet::new());
+        if node.io.now < self.paused_until {
+            return versions;
+        }
         for position in graves {
             let loaded = node.storage.load(position, &node.io);
             let Ok(Some(entry)) = loaded else { continue };
@@ -525,5 +530,6 @@ fn may_forget(
     let mut unseen = dots.clone();
     unseen.subtract(seen);
     let mut left = unseen.replicas();
-    node.all_know(partition, dots, sums) && left.all(|replica| node.is_gone(&replica))
+    let has_ended = |store| node.is_gone(&store) && !node.policies.is_lost(&store);
+    node.all_know(partition, dots, sums) && left.all(has_ended)
 }

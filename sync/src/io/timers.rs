@@ -43,6 +43,7 @@ pub(crate) enum Timer {
     History,
     /// Replicas were asked for superseded states.
     Asked(u64),
+    Export(RequestId),
     Index,
 }
 

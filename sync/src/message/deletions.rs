@@ -43,7 +43,10 @@ pub struct SeenRecord {
 }
 
 impl SeenRecord {
-    pub(crate) fn is_of(&self, partitions: &Partitions) -> bool {
+    /// Whether the record belongs to one of these partitions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of(&self, partitions: &Partitions) -> bool {
         let partition = Partition::new(self.partition);
         partition.is_some_and(|partition| partitions.contains(partition))
     }

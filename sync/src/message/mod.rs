@@ -9,17 +9,20 @@
 pub(crate) mod admitted;
 pub(crate) mod deletions;
 pub(crate) mod displacement;
+pub(crate) mod export;
 pub(crate) mod history;
 pub(crate) mod listing;
 pub(crate) mod policy;
 pub(crate) mod published;
 pub(crate) mod survey;
 
+use meshwork_dht::Partition;
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, Prefix};
 use crate::message::deletions::{KnownDeleted, SeenRecord};
 use crate::message::displacement::Displacement;
+use crate::message::export::{ExportOf, ExportPage, ExportQuestion};
 use crate::message::history::{HistoryAnswer, HistoryQuestion};
 use crate::message::listing::{ListPage, NamesAnswer};
 use crate::message::policy::{Policy, is_sound};
@@ -269,6 +272,12 @@ pub enum Message {
     /// Reports that a confirmed subscription has ended because the receiver was unreachable. The
     /// receiver answers with [`Message::Subscribe`].
     SubscriptionLost,
+    /// Asks for a page of objects or deltas, for a backup.
+    #[doc(hidden)]
+    AskExport { id: u64, question: ExportQuestion },
+    /// Answers [`Message::AskExport`].
+    #[doc(hidden)]
+    Exported { id: u64, page: Box<ExportPage> },
 }
 
 /// A step of a sync between an initiator and a responder.
@@ -364,6 +373,7 @@ impl Message {
             Self::AskHistory(_) | Self::History(_) => Terms::V3,
             Self::Expired { .. } | Self::Outdated { .. } => Terms::V3,
             Self::Subscribed { .. } | Self::SubscriptionLost => Terms::V4,
+            Self::AskExport { .. } | Self::Exported { .. } => Terms::V5,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }
@@ -462,6 +472,14 @@ impl Message {
             Self::Published(published) => limit(published.is_sound(), "topic"),
             Self::AllKnowDeleted(known) => limit(known.is_sound(), "deleted"),
             Self::AskHistory(question) => limit(question.of.is_sound(), "history"),
+            Self::AskExport { question, .. } => match &question.of {
+                ExportOf::States { after, .. } => limit(after.len() <= Partition::COUNT, "export"),
+                ExportOf::Changes(_) => Ok(()),
+            },
+            Self::Exported { page, .. } => limit(
+                page.objects.iter().all(|(key, _)| key.check().is_ok()),
+                "key",
+            ),
             Self::SameNamespaces { .. }
             | Self::Surveyed(_)
             | Self::Names(_)

@@ -32,7 +32,7 @@ impl Policy {
 
     /// The lifetime of keys after a write: milliseconds in eight bytes, big-endian. Without a
     /// value, keys have no deadline.
-    const LIFETIME: u16 = 2;
+    pub(crate) const LIFETIME: u16 = 2;
 
     /// The deleted keys are recorded for good. This is never revoked. (Field 3 belongs to
     /// tokens.)
@@ -168,6 +168,12 @@ impl Policy {
 
     pub(crate) fn saying(field: u16, at: Hlc, value: Vec<u8>) -> Self {
         Self([(field, Said { at, value })].into())
+    }
+
+    /// Returns the record with only some of its fields.
+    pub(crate) fn filtered(mut self, is_kept: impl Fn(u16) -> bool) -> Self {
+        self.0.retain(|field, _| is_kept(*field));
+        self
     }
 
     /// The value of a field.

@@ -122,6 +122,7 @@ impl Policies {
             }
             Message::List(question) => reads(question.prefix.as_ref()),
             Message::AskHistory(question) => self.may_ask_history(from, &question.of),
+            Message::AskExport { .. } => false,
             Message::Survey(question) => reads(Some(&Prefix::whole(&question.namespace))),
             // Statements of a limited member about its copies are ignored. They are not an error,
             // because an unmodified program sends them, too.
@@ -133,6 +134,7 @@ impl Policies {
             | Message::Outdated { .. }
             | Message::AllKnowDeleted(_)
             | Message::History(_)
+            | Message::Exported { .. }
             | Message::Displaced { .. } => return Ok(false),
         };
         may.then_some(true).ok_or(RejectMessage::NotAllowed)

@@ -20,6 +20,7 @@ pub(crate) mod gossip;
 pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod removed_members;
+mod restore;
 pub(crate) mod retention;
 pub(crate) mod revoked_issuers;
 pub(crate) mod rights;

@@ -137,7 +137,8 @@ impl Policies {
 
 /// Namespaces in which nodes keep ordinary keys for applications. Applications cannot write to
 /// them.
-const KEPT_BY_NODES: [&str; 4] = [
+#[doc(hidden)]
+pub const KEPT_BY_NODES: [&str; 4] = [
     "meshwork.packs",
     "meshwork.answers",
     "meshwork.content",

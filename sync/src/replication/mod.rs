@@ -2,10 +2,11 @@
 //!
 //! The parts import each other in one direction only. From the bottom to the top, these are `io`,
 //! `policy`, `placement`, `storage`, `delivery`, `watch` and `history`, which
-//! [`LocalNode`](crate::local_node::LocalNode) combines, and then `gc`, `anti_entropy`, `cache` and
-//! `coordinator`. A part calls the parts below it, and leaves [tasks](crate::io::tasks) for the
-//! others.
+//! [`LocalNode`](crate::local_node::LocalNode) combines, and then `gc`, `anti_entropy`, `cache`,
+//! `coordinator` and `export`. A part calls the parts below it, and leaves
+//! [tasks](crate::io::tasks) for the others.
 
+mod backups;
 pub(crate) mod figures;
 mod members;
 mod mirrors;
@@ -31,6 +32,7 @@ use crate::coordinator::incoming::receive_push;
 use crate::coordinator::reads::pending::Part;
 use crate::coordinator::reads::receive_get;
 use crate::delivery::pushes::{PushAck, offer_again};
+use crate::export::Exports;
 use crate::gc::tombstones::Tombstones;
 use crate::identity::Identity;
 use crate::io::timers::Timer;
@@ -54,6 +56,7 @@ pub struct Replication {
     anti_entropy: AntiEntropy,
     cache: Cache,
     coordinator: Coordinator,
+    exports: Exports,
 }
 
 impl Replication {
@@ -74,6 +77,7 @@ impl Replication {
             anti_entropy: AntiEntropy::default(),
             cache: Cache::open(&node)?,
             coordinator: Coordinator::new(merges, now),
+            exports: Exports::default(),
             node,
         };
         let mut engine = engine.begun();
@@ -201,6 +205,7 @@ impl Replication {
         self.coordinator.list_without(peer, node, cache);
         cache.survey_without(peer, node);
         self.coordinator.ask_history_without(peer, node);
+        self.exports.forget_peer(peer, &mut node.io);
         self.carry_out();
     }
 
@@ -312,6 +317,10 @@ impl Replication {
                     .coordinator
                     .receive_history_question(from, question, node);
             }
+            Message::AskExport { id, question } => {
+                return self.exports.answer(from, id, &question, node);
+            }
+            Message::Exported { id, page } => self.exports.receive(from, id, page, &mut node.io),
             Message::History(answer) => {
                 return self.coordinator.receive_history(from, answer, node);
             }
@@ -324,6 +333,7 @@ impl Replication {
         let node = &mut self.node;
         node.stored(id);
         self.cache.stored(&node.io);
+        self.exports.release(&mut node.io);
         self.coordinator.answer_lists(node, &self.cache);
         self.coordinator.answer_histories(node);
     }
@@ -342,6 +352,7 @@ impl Replication {
         node.io.now = now;
         node.io.journal.failed(id, failure.clone());
         self.coordinator.give_up(&failure, node);
+        self.exports.release(&mut node.io);
         self.coordinator.answer_lists(node, &self.cache);
         self.coordinator.answer_histories(node);
         if failure == StoreFailure::Full {
@@ -403,6 +414,7 @@ impl Replication {
             Timer::Handoff => cache.continue_handoff(node),
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
+            Timer::Export(id) => self.exports.give_up(id, &mut node.io),
             Timer::Index => node.index_more(),
         }
     }
@@ -468,6 +480,9 @@ impl Replication {
         let (node, cache) = (&mut self.node, &mut self.cache);
         #[cfg(feature = "planted")]
         node.storage.forget_tombstones(&mut node.io);
+        node.storage
+            .change_log
+            .take_if(|log| log.is_idle(node.io.now));
         node.policies.forget_old_tokens(&mut node.io);
         node.storage.reservations_mut().end_unused_reservation();
         let (io, holdings) = (&mut node.io, &node.holdings);

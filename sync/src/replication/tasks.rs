@@ -16,6 +16,7 @@ impl Replication {
                 anti_entropy,
                 cache,
                 coordinator,
+                ..
             } = self;
             match task {
                 Task::Damaged(record) => self.handle_damaged(&record),

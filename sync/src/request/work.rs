@@ -14,8 +14,8 @@ pub enum Work {
     Function(WorkFunction),
     /// Merges an object that was created earlier, possibly on another node.
     ///
-    /// Merging it again, on any node, changes nothing. The replica ids of its dots must not belong
-    /// to a store that draws dots itself.
+    /// Merging it again, on any node, changes nothing. A dot of a store that draws dots itself
+    /// must belong to a durable write of this store, as in a backup.
     Merge(Object),
 }
 

@@ -15,6 +15,7 @@
 //! A damaged record counts neither as present nor as absent. This node's copy of the partition
 //! stops counting towards quorums until it was synced with the other replicas.
 
+pub(crate) mod change_log;
 pub(crate) mod damage;
 pub(crate) mod dots;
 pub(crate) mod expiries;
@@ -41,6 +42,7 @@ use crate::io::Io;
 use crate::io::tasks::{Applied, Task};
 use crate::key::Key;
 use crate::records;
+use crate::storage::change_log::ChangeLog;
 use crate::storage::dots::Dots;
 use crate::storage::index::Index;
 use crate::storage::names::Names;
@@ -61,6 +63,7 @@ pub(crate) struct Storage {
     names_batch: u64,
     seen: SeenPartitions,
     packing: Packing,
+    pub(crate) change_log: Option<ChangeLog>,
 }
 
 impl Storage {
@@ -76,6 +79,7 @@ impl Storage {
             names,
             names_batch: 0,
             packing: Packing::default(),
+            change_log: None,
         })
     }
 
@@ -132,6 +136,11 @@ impl Storage {
         self.objects.note_kept(position, next)
     }
 
+    /// Returns an object if it is in memory.
+    pub(crate) fn cached(&self, position: &Position) -> Option<&CachedObject> {
+        self.objects.entries.get(position)
+    }
+
     /// Returns the durable state of an object, whatever is in memory.
     pub(crate) fn durable(&self, position: &Position, io: &Io) -> Result<Arc<Object>, ReadStore> {
         let found = self.objects.load_durable(io.store(), position)?;
@@ -173,6 +182,9 @@ impl Storage {
         if applied.changed() && !(applied.damaged && self.index.is_built()) {
             let before = applied.before.as_ref();
             self.index.replace(&position, before, Some(&applied.after));
+        }
+        if let Some(log) = self.change_log.as_mut().filter(|_| applied.changed()) {
+            log.add(key, delta);
         }
         Ok(applied)
     }

@@ -41,6 +41,11 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    /// A number that increases with each crash.
+    pub(crate) const fn run(&self) -> u64 {
+        self.recent.run
+    }
+
     pub(crate) fn open(identity: &Identity, storage: &Storage, io: &Io) -> Result<Self, ReadStore> {
         let (names, last_dot) = (storage.names(), storage.last_dot());
         Ok(Self {

@@ -12,8 +12,8 @@ use meshwork_net::{Address, FailContact};
 use meshwork_protocol::{Clock, Node, Status};
 use meshwork_strong::{SessionId, StrongDone, StrongError, StrongRequest};
 use meshwork_sync::{
-    Found, HistoryOf, HistoryPage, Key, KeyChange, List, Listed, Located, Prefix, Read, ReadError,
-    WriteError, Written,
+    ExportPage, ExportQuestion, Found, HistoryOf, HistoryPage, Key, KeyChange, List, Listed,
+    Located, Prefix, Read, ReadError, WriteError, Written,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -109,6 +109,12 @@ pub enum NodeRequest {
         key: Key,
         timeout: Duration,
         answer: oneshot::Sender<Result<Located, ReadError>>,
+    },
+    /// Read a page of a backup from one node.
+    Export {
+        question: (NodeId, ExportQuestion),
+        timeout: Duration,
+        answer: oneshot::Sender<Result<Box<ExportPage>, ReadError>>,
     },
     /// Read superseded states.
     History {

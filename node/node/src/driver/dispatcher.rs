@@ -12,8 +12,8 @@ use meshwork_membership::Time;
 use meshwork_protocol::{Clock, Node, Output};
 use meshwork_strong::{Outcome, Request, SessionId, StrongDone, StrongError, StrongRequest};
 use meshwork_sync::{
-    Found, HistoryPage, Listed, Located, Output as Replicated, Prefix, Read, ReadError, RequestId,
-    WriteError, Written,
+    ExportPage, Found, HistoryPage, Listed, Located, Output as Replicated, Prefix, Read, ReadError,
+    RequestId, WriteError, Written,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -34,6 +34,7 @@ pub struct Dispatcher {
     lists: Waiting<Listed, ReadError>,
     locates: Waiting<Located, ReadError>,
     histories: Waiting<HistoryPage, ReadError>,
+    exports: Waiting<Box<ExportPage>, ReadError>,
     claims: Waiting<ClaimDone, ClaimError>,
     strong: Waiting<StrongDone, StrongError>,
     opens: Waiting<OpenedSession, StrongError>,
@@ -113,6 +114,7 @@ impl Dispatcher {
 
     /// Hands a request to the core, and returns its id. A read of a key that is longer than the
     /// reader accepts is refused, and gets no id.
+    #[expect(clippy::too_many_lines, reason = "one arm for each request")]
     fn request(
         &mut self,
         node: &mut Node,
@@ -162,6 +164,14 @@ impl Dispatcher {
             } => {
                 self.histories.insert(id, answer);
                 node.replication_mut().history(now, id, of, timeout);
+            }
+            NodeRequest::Export {
+                question,
+                timeout,
+                answer,
+            } => {
+                self.exports.insert(id, answer);
+                node.replication_mut().export(now, id, question, timeout);
             }
             NodeRequest::Strong {
                 request,
@@ -263,6 +273,7 @@ impl Dispatcher {
             Replicated::Listed { id, result } => tell(&mut self.lists, id, result),
             Replicated::Located { id, result } => tell(&mut self.locates, id, result),
             Replicated::History { id, result } => tell(&mut self.histories, id, result),
+            Replicated::Exported { id, result } => tell(&mut self.exports, id, result),
             Replicated::Changed { key, .. } => {
                 let watchers = self.watchers.iter();
                 for (_, watcher) in watchers.filter(|(prefix, _)| prefix.covers(&key)) {

@@ -76,6 +76,7 @@ fn request_key(request: &NodeRequest) -> Option<&Key> {
         NodeRequest::Read { read, .. } => Some(&read.key),
         NodeRequest::Locate { key, .. } => Some(key),
         NodeRequest::List { .. }
+        | NodeRequest::Export { .. }
         | NodeRequest::History { .. }
         | NodeRequest::Claim { .. }
         | NodeRequest::Strong { .. }
