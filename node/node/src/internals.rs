@@ -7,6 +7,14 @@ pub mod access {
     pub use crate::access::rights::{Access, AccessDenied, Need, with_key};
 }
 
+pub mod backup {
+    pub use crate::backup::changes::{ChangeCursor, ChangePage};
+    pub use crate::backup::import::{ImportedKey, RestoreMode};
+    pub use crate::backup::records::{ImportedRecords, MeshRecords};
+    pub use crate::backup::request::{BackupRequest, decode, encode};
+    pub use crate::backup::scan::{ScanPosition, StatePage};
+}
+
 pub mod driver {
     pub use crate::driver::admit::{AdmitCommand, Visitor, WantedInvite};
     pub use crate::driver::background::BackgroundWork;

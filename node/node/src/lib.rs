@@ -14,6 +14,7 @@
 
 mod access;
 mod admin;
+mod backup;
 pub mod claims;
 pub mod config;
 mod driver;

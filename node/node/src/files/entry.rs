@@ -4,8 +4,7 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Object, Op, ReplicaId};
-use meshwork_membership::NodeId;
+use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_store::content::{ContentId, PinnedContent};
 use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
@@ -238,30 +237,13 @@ impl FileEntry {
         let source = match &file.body {
             FileBody::Inline(content) => FileSource::Inline(Bytes::copy_from_slice(content)),
             FileBody::Stored(reference) => {
-                let (contents, id) = (self.contents()?, file.content_id());
-                let reader = contents.open(id).await?;
-                FileSource::Stored(match reader.is_here() {
-                    true => reader,
-                    false => {
-                        let holders = contents.likely_holders(id).await;
-                        reader.expected_at(self.wake(holders, reference.replica()).await)
-                    }
-                })
+                let reader = self
+                    .mesh
+                    .open_content(file.content_id(), Some(reference.replica()));
+                FileSource::Stored(reader.await?)
             }
         };
         Ok(FileReader::new(FileInfo::of(file), source))
-    }
-
-    /// Wakes the links to members that probably have the content, and returns them with the writer.
-    async fn wake(&self, mut holders: Vec<NodeId>, writer: ReplicaId) -> Vec<NodeId> {
-        let woken = self.mesh.call(move |node, clock| {
-            for holder in &holders {
-                node.wake(clock.now, *holder);
-            }
-            holders.extend(node.wake_replica(clock.now, writer));
-            holders
-        });
-        woken.await.unwrap_or_default()
     }
 
     /// Writes the file. Its content is on this node.

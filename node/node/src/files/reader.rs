@@ -7,10 +7,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use meshwork_crdt::ReplicaId;
+use meshwork_store::content::ContentId;
 use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
 
 use super::error::FileError;
 use super::info::{FileInfo, FileProgress};
+use crate::mesh::Mesh;
 use crate::transfer::{ContentReader, FetchProgress};
 
 /// The content of a file, for reading from any position.
@@ -49,6 +52,30 @@ type ReadPiece = Pin<Box<dyn Future<Output = Result<Bytes, FileError>> + Send>>;
 pub(super) enum FileSource {
     Inline(Bytes),
     Stored(ContentReader),
+}
+
+impl Mesh {
+    /// Opens a content, and wakes the links to its writer and to members that probably have it.
+    pub(crate) async fn open_content(
+        &self,
+        id: ContentId,
+        writer: Option<ReplicaId>,
+    ) -> Result<ContentReader, FileError> {
+        let contents = self.running.contents.as_ref().ok_or(FileError::Simulated)?;
+        let reader = contents.open(id).await?;
+        if reader.is_here() {
+            return Ok(reader);
+        }
+        let mut holders = contents.likely_holders(id).await;
+        let woken = self.call(move |node, clock| {
+            for holder in &holders {
+                node.wake(clock.now, *holder);
+            }
+            holders.extend(writer.and_then(|it| node.wake_replica(clock.now, it)));
+            holders
+        });
+        Ok(reader.expected_at(woken.await.unwrap_or_default()))
+    }
 }
 
 impl FileSource {

@@ -17,8 +17,10 @@
 
 use std::time::Duration;
 
+use meshwork_base::platform::blocking;
 use meshwork_crdt::{ApplyOp, CausalContext, Draft, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
+use meshwork_store::content::PinnedContent;
 use meshwork_store::file_value::{FileReference, FileValue, ReferenceId};
 use meshwork_sync::{Expires, Key, KeyChange, Level, WorkFunction, WriteError};
 
@@ -129,7 +131,8 @@ impl Mesh {
     /// Adds references of a file whose content this node may lack, because the file comes from a
     /// backup or from the history of its key.
     ///
-    /// Holders may be about to delete the content, unless a quorum has the references.
+    /// Holders may be about to delete the content, unless a quorum has the references. Without a
+    /// reachable quorum, it suffices that this node has the content, as for a new file.
     #[doc(hidden)]
     pub async fn refer_at_quorum(
         &self,
@@ -137,9 +140,30 @@ impl Mesh {
         references: &[FileReference],
         options: Options,
     ) -> Result<HeldReferences, RequestError<WriteError>> {
-        let level = options.level.max(Level::Quorum);
+        let mut pinned = Vec::new();
+        for reference in references {
+            pinned.extend(self.pin_without_quorum(reference.root).await);
+        }
+        let level = match pinned.len() == references.len() {
+            true => options.level,
+            false => options.level.max(Level::Quorum),
+        };
         self.refer_to(file, references, Options { level, ..options })
             .await
+    }
+
+    /// Pins a content if this node has all of it, and reaches no quorum for its references.
+    async fn pin_without_quorum(&self, root: [u8; 32]) -> Option<PinnedContent> {
+        let store = self.running.contents.as_ref()?.store().clone();
+        let reaches =
+            self.call(move |node, _| node.replication().reaches(&key_of(&root), Level::Quorum));
+        (!reaches.await?).then_some(())?;
+        let pin = move || {
+            let [first, ..] = root;
+            let id = store.list(first).iter().find(|it| it.id.root == root)?.id;
+            Some(store.pin(id)).filter(|_| store.has_whole(id))
+        };
+        blocking(pin).await.ok()?
     }
 
     /// Adds references of a file to contents, before the file is written.
@@ -246,7 +270,7 @@ impl Mesh {
         added.await.is_ok()
     }
 
-    async fn add_reference(
+    pub(crate) async fn add_reference(
         &self,
         file: &Key,
         reference: FileReference,

@@ -74,6 +74,12 @@ pub struct ValueReader<'a> {
 }
 
 impl<'a> ValueReader<'a> {
+    /// Returns a reader outside of any node, which has no rights on bounded counters.
+    pub const fn detached(merges: &'a Merges) -> Self {
+        let replica = ReplicaId::from_bytes([0; 8]);
+        Self { replica, merges }
+    }
+
     pub fn of(mesh: &'a Mesh) -> Self {
         Self {
             replica: mesh.replica(),

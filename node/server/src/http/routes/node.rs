@@ -7,7 +7,7 @@ use meshwork_sync::Right::{Admin, Invite, Read};
 use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
-use super::super::{dashboard, fleet, folders, members, node, tokens, usage};
+use super::super::{backup, dashboard, fleet, folders, members, node, tokens, usage};
 #[cfg(test)]
 use super::About;
 use super::routes;
@@ -201,6 +201,24 @@ routes! {
     /// This node refuses the token at once, and the other nodes do as soon as they learn of it.
     DELETE "/v1/tokens/{id}" => tokens::revoke, Node, Everywhere(Admin), About::default()
         .answer::<TokenRevoked>("The token is revoked, if it existed.");
+
+    /// Export or import replicated state
+    ///
+    /// Only for `meshwork backup` and `meshwork restore` of the same release as the node: the
+    /// encoding may change.
+    POST "/v1/backup/state" => backup::call, Node, Everywhere(Admin), About::default()
+        .bytes("The request.").answer_bytes("The result.").fails(&[504]);
+
+    /// Read the content of a long file by its hash
+    GET "/v1/backup/content" => backup::export_content, Node, Everywhere(Admin), About::default()
+        .query::<backup::SavedContentQuery>().answer_bytes("The content.");
+
+    /// Supply the content of a long file that the mesh has lost
+    ///
+    /// 400 `bad_backup`: the body has another hash.
+    PUT "/v1/backup/content" => backup::import_content, Node, Everywhere(Admin), About::default()
+        .query::<backup::SavedContentQuery>().bytes("The content.")
+        .answer::<Done>("This node has the content.").fails(&[507]);
 
     /// List the folders of this machine that are in sync with files in the mesh
     ///

@@ -1,0 +1,104 @@
+//! Merges the objects of a backup.
+
+use futures::{StreamExt, stream};
+use meshwork_crdt::{CausalContext, Limits, Object};
+use meshwork_sync::{Expires, Item, Key, KeyChange, SeenRecord, Work, WriteError};
+use serde::{Deserialize, Serialize};
+
+use super::pages::PATIENT;
+use crate::files::files_in;
+use crate::mesh::{Mesh, RequestError};
+
+/// The effect of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreMode {
+    /// Nothing changes.
+    DryRun,
+    /// The mesh gains the writes that it lacks. Later writes stay.
+    Merge,
+    /// After the merge, the saved values replace later writes.
+    GoBack,
+}
+
+/// The state of a key after its import.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedKey {
+    /// Whether the merge has changed the values.
+    pub has_changed: bool,
+    /// Whether the key has other writes than the saved ones. [`RestoreMode::Merge`] does not check.
+    pub may_differ: bool,
+}
+
+/// The number of keys that are merged together, and thus share a flush.
+const AT_ONCE: usize = 512;
+
+impl Mesh {
+    /// Merges objects or deltas. Returns the result of each, or the reason for its refusal.
+    #[doc(hidden)]
+    pub async fn import_states(
+        &self,
+        items: Vec<Item>,
+        mode: RestoreMode,
+    ) -> Vec<Result<ImportedKey, String>> {
+        self.call(|node, clock| node.replication_mut().pause_collection(clock.now))
+            .await;
+        let imports = stream::iter(items).map(|Item { key, object }| async move {
+            key.check().map_err(|error| error.to_string())?;
+            let saved = Object::decode(&object, &Limits::LOCAL).map_err(|it| it.to_string())?;
+            let imported = self.import_state(&key, &saved, mode).await;
+            imported.map_err(|error| error.to_string())
+        });
+        imports.buffered(AT_ONCE).collect().await
+    }
+
+    async fn import_state(
+        &self,
+        key: &Key,
+        saved: &Object,
+        mode: RestoreMode,
+    ) -> Result<ImportedKey, RequestError<WriteError>> {
+        // A key that cannot be read counts as absent, because a needless merge does no harm.
+        let read = || async { self.read_state(key).await.map(|it| it.object) };
+        let before = read().await.unwrap_or_default();
+        let mut imported = ImportedKey {
+            has_changed: false,
+            may_differ: mode != RestoreMode::Merge && differs(&before, saved),
+        };
+        if mode == RestoreMode::DryRun {
+            return Ok(imported);
+        }
+        if !before.version().is_superset(saved.version()) {
+            let change = KeyChange {
+                key: key.clone(),
+                work: Work::Merge(saved.clone()),
+                expires: Expires::Never,
+                level: PATIENT.level,
+                timeout: PATIENT.timeout,
+            };
+            let merged = self.change_in_time(change, &CausalContext::new()).await;
+            merged.ok_or(RequestError::Stopped)??;
+            // The replicas drop writes that were deleted after the backup.
+            let after = read().await.unwrap_or_default();
+            imported.has_changed = differs(&before, &after);
+            imported.may_differ = mode != RestoreMode::Merge && differs(&after, saved);
+        }
+        // The references follow their file here: a holder would retire the reference of a lost
+        // store at once if the file were missing.
+        let files = files_in(key, saved);
+        for reference in files.iter().filter_map(|file| file.reference()) {
+            Box::pin(self.add_reference(key, reference, PATIENT)).await?;
+        }
+        Ok(imported)
+    }
+
+    /// Adds the seen writes of a backup to a lone node that has merged all its objects.
+    #[doc(hidden)]
+    pub async fn import_seen(&self, seen: Vec<SeenRecord>) -> Option<()> {
+        self.call(move |node, _| node.replication_mut().import_seen(&seen))
+            .await
+    }
+}
+
+fn differs(one: &Object, other: &Object) -> bool {
+    one.values().ne(other.values()) || one.expires_ms() != other.expires_ms()
+}

@@ -1,0 +1,119 @@
+//! Exports keys by listing and reading them.
+//!
+//! This finds no tombstones. It serves prefixes, for which a scan of whole stores would take too
+//! long, and partitions that are only on mirrors or on members before protocol 5.
+
+use std::collections::VecDeque;
+
+use futures::future::join_all;
+use meshwork_dht::Position;
+use meshwork_sync::{Item, KEPT_BY_NODES, Key, List, Listed, Prefix, ReadError};
+use serde::{Deserialize, Serialize};
+
+use super::pages::{ExportResult, PAGE_BYTES_MAX, PATIENT, is_saved};
+use super::scan::StatePage;
+use crate::mesh::{Mesh, RequestError};
+
+/// The position of a listing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct KeyListing {
+    prefixes: VecDeque<Prefix>,
+    after: Option<Vec<u8>>,
+    /// The number of keys that are read together. It follows the size of the previous ones.
+    window: usize,
+}
+
+const FIRST_WINDOW: usize = 16;
+const WINDOW_MAX: usize = 512;
+
+impl KeyListing {
+    pub(super) fn new(prefixes: Vec<Prefix>) -> Self {
+        Self {
+            prefixes: prefixes.into(),
+            after: None,
+            window: FIRST_WINDOW,
+        }
+    }
+
+    /// Starts a listing of all namespaces.
+    pub(super) async fn of_all(mesh: &Mesh, page: &mut StatePage) -> ExportResult<Self> {
+        let own = KEPT_BY_NODES.into_iter().filter(|it| is_saved(it));
+        let (mut all, mut after) = (own.map(Prefix::whole).collect::<Vec<_>>(), None);
+        loop {
+            let listed = list(mesh, (None, after), usize::MAX, page).await?;
+            for name in listed.names.iter().flat_map(|name| str::from_utf8(name)) {
+                if mesh.policy(name).await.is_none_or(|it| !it.is_strong()) {
+                    all.push(Prefix::whole(name));
+                }
+            }
+            after = listed.next;
+            if after.is_none() {
+                return Ok(Self::new(all));
+            }
+        }
+    }
+
+    /// Adds the next keys to a page. Returns `None` at the end.
+    pub(super) async fn next(
+        mut self,
+        mesh: &Mesh,
+        is_wanted: impl Fn(Position) -> bool,
+        page: &mut StatePage,
+    ) -> ExportResult<Option<Self>> {
+        let Some(prefix) = self.prefixes.front() else {
+            return Ok(None);
+        };
+        let from = (Some(prefix.clone()), self.after.take());
+        let listed = match list(mesh, from, self.window, page).await {
+            Err(RequestError::Refused(error @ ReadError::NotAllowed { .. })) => {
+                page.lacks.push(format!("{prefix}: {error}"));
+                Listed::default()
+            }
+            listed => listed?,
+        };
+        let keys = listed.names.iter();
+        let keys = keys.flat_map(|name| Key::new(&prefix.namespace, name));
+        let keys: Vec<Key> = keys.filter(|key| is_wanted(key.position())).collect();
+        let found = join_all(keys.iter().map(|key| mesh.read_state(key))).await;
+        for (key, found) in keys.into_iter().zip(found) {
+            match found {
+                Ok(found) if found.object.has_value() => {
+                    let object = found.object.encode();
+                    page.items.push(Item { key, object });
+                }
+                Ok(_) => {}
+                Err(error) => page.lacks.push(format!("{key}: {error}")),
+            }
+        }
+        let bytes: usize = page.items.iter().map(|it| it.object.len()).sum();
+        let fitting = (PAGE_BYTES_MAX as usize).saturating_mul(self.window) / bytes.max(1);
+        self.window = fitting
+            .min(self.window.saturating_mul(8))
+            .clamp(1, WINDOW_MAX);
+        self.after = listed.next;
+        if self.after.is_none() {
+            self.prefixes.pop_front();
+            self.window = FIRST_WINDOW;
+        }
+        Ok((!self.prefixes.is_empty()).then_some(self))
+    }
+}
+
+async fn list(
+    mesh: &Mesh,
+    (prefix, after): (Option<Prefix>, Option<Vec<u8>>),
+    names_max: usize,
+    page: &mut StatePage,
+) -> ExportResult<Listed> {
+    let list = List {
+        prefix,
+        after,
+        names_max,
+        level: PATIENT.level,
+        timeout: PATIENT.timeout,
+    };
+    let listed = mesh.list(list).await?;
+    page.missing = page.missing.max(listed.missing);
+    page.stale |= listed.stale;
+    Ok(listed)
+}

@@ -1,0 +1,16 @@
+//! The node's part of backups and restores.
+//!
+//! A backup consists of a [scan] of all objects, the [records] that every node knows, the
+//! [contents] of files and the state of the strong group. A continuous backup adds the [changes]. A
+//! restore [merges](import) them, so each write keeps its identity, and counts once beside any
+//! surviving copy.
+#![doc(hidden)]
+
+pub(crate) mod changes;
+pub(crate) mod contents;
+pub(crate) mod import;
+mod listing;
+mod pages;
+pub(crate) mod records;
+pub(crate) mod request;
+pub(crate) mod scan;

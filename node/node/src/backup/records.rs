@@ -1,0 +1,103 @@
+//! The part of a backup that describes the mesh: settings, views, tokens, tickets and rights.
+
+use std::collections::BTreeSet;
+
+use meshwork_crdt::ReplicaId;
+use meshwork_sync::{Policy, is_own};
+use serde::{Deserialize, Serialize};
+
+use super::import::RestoreMode;
+use crate::mesh::Mesh;
+
+/// The records that every node knows. Backups store their encoding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshRecords {
+    /// The id of the mesh.
+    pub mesh: [u8; 32],
+    pub mesh_name: String,
+    /// Whether these are all records, and not only those of some namespaces.
+    pub is_whole: bool,
+    /// The stores of the members.
+    pub stores: BTreeSet<ReplicaId>,
+    pub policies: Vec<(String, Policy)>,
+}
+
+/// The result of restoring [`MeshRecords`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ImportedRecords {
+    /// Whether the records belong to this mesh. Another mesh takes only the settings and views.
+    pub is_same_mesh: bool,
+    /// The namespaces with settings that were refused, each with the reason.
+    pub refused: Vec<(String, String)>,
+}
+
+impl MeshRecords {
+    /// Returns the records of the namespaces of applications.
+    pub fn namespaces(&self) -> impl Iterator<Item = &(String, Policy)> {
+        self.policies.iter().filter(|(name, _)| !is_own(name))
+    }
+
+    /// Keeps only the records of some namespaces.
+    pub fn select(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        self.is_whole = false;
+        self.policies
+            .retain(|(name, _)| !is_own(name) && is_wanted(name));
+    }
+}
+
+impl Mesh {
+    /// Returns the records for a backup, or `None` if the node has stopped.
+    #[doc(hidden)]
+    pub async fn export_records(&self) -> Option<MeshRecords> {
+        let (mesh, mesh_name) = (self.running.mesh_key, self.mesh_name().to_owned());
+        self.call(move |node, _| {
+            let records = node.replication().policies().records();
+            MeshRecords {
+                mesh,
+                mesh_name,
+                is_whole: true,
+                stores: node.replication().member_stores(),
+                policies: records
+                    .map(|(name, it)| (name.clone(), it.clone()))
+                    .collect(),
+            }
+        })
+        .await
+    }
+
+    /// Merges the records of a backup. This must precede the import of its objects.
+    #[doc(hidden)]
+    pub async fn import_records(
+        &self,
+        saved: MeshRecords,
+        mode: RestoreMode,
+    ) -> Option<ImportedRecords> {
+        let mut imported = ImportedRecords {
+            is_same_mesh: saved.mesh == self.running.mesh_key,
+            refused: Vec::new(),
+        };
+        if mode == RestoreMode::DryRun {
+            return Some(imported);
+        }
+        self.call(move |node, _| {
+            // A member that is down may be removed later, and its store is then lost, too.
+            let lost = &saved.stores - &node.replication().connected_stores();
+            let mut policies = node.replication_mut().administer();
+            policies.note_lost_stores(&lost);
+            for (name, record) in &saved.policies {
+                if imported.is_same_mesh {
+                    policies.merge_record(name, record.clone());
+                } else if !is_own(name) {
+                    policies.merge_settings(name, record.clone());
+                }
+            }
+            for (name, record) in saved.namespaces().filter(|_| mode == RestoreMode::GoBack) {
+                if let Err(error) = policies.revert_settings(name, record) {
+                    imported.refused.push((name.clone(), error.to_string()));
+                }
+            }
+            imported
+        })
+        .await
+    }
+}

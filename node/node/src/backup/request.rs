@@ -1,0 +1,57 @@
+//! The requests by which the program `meshwork` saves and restores the state of its node.
+
+use meshwork_store::content::ContentId;
+use meshwork_sync::{Item, SeenRecord};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::changes::ChangeCursor;
+use super::import::RestoreMode;
+use super::pages::ExportResult;
+use super::records::MeshRecords;
+use super::scan::ScanPosition;
+use crate::mesh::{Mesh, RequestError};
+
+/// A call of the method of [`Mesh`] with the same name.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum BackupRequest {
+    ExportRecords,
+    ExportStates(Box<ScanPosition>),
+    ExportChanges(ChangeCursor),
+    ImportRecords(Box<MeshRecords>, RestoreMode),
+    ImportStates(Vec<Item>, RestoreMode),
+    ImportSeen(Vec<SeenRecord>),
+    MissingContents(Vec<ContentId>),
+}
+
+/// The first byte of each encoding.
+const VERSION: u8 = 1;
+
+/// Encodes a request, an answer or a part of a backup.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, vec![VERSION]).expect("encoding into a growing vector cannot fail")
+}
+
+/// Decodes the result of [`encode`].
+#[must_use]
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
+}
+
+impl BackupRequest {
+    /// Carries out the request, and returns the encoded result.
+    pub async fn answer(self, mesh: &Mesh) -> ExportResult<Vec<u8>> {
+        let answer = match self {
+            Self::ExportRecords => mesh.export_records().await.as_ref().map(encode),
+            Self::ExportStates(at) => Some(encode(&mesh.export_states(*at).await?)),
+            Self::ExportChanges(since) => Some(encode(&mesh.export_changes(since).await?)),
+            Self::ImportRecords(saved, mode) => {
+                mesh.import_records(*saved, mode).await.as_ref().map(encode)
+            }
+            Self::ImportStates(items, mode) => Some(encode(&mesh.import_states(items, mode).await)),
+            Self::ImportSeen(seen) => mesh.import_seen(seen).await.as_ref().map(encode),
+            Self::MissingContents(wanted) => Some(encode(&mesh.missing_contents(wanted).await)),
+        };
+        answer.ok_or(RequestError::Stopped)
+    }
+}

@@ -1,0 +1,150 @@
+//! The stream of all keys with their replicated state.
+//!
+//! Each partition comes from one replica with a complete copy: first from those with current
+//! copies, and then from the others. If a replica fails, the next one continues at the same position.
+//! The remaining partitions are [listed](super::listing).
+
+use std::collections::BTreeSet;
+
+use meshwork_dht::{Partitions, Position};
+use meshwork_membership::NodeId;
+use meshwork_sync::{ExportOf, ExportPage, Item, PartitionSet, Prefix, SeenRecord};
+use serde::{Deserialize, Serialize};
+
+use super::listing::KeyListing;
+use super::pages::{ExportResult, PageSize};
+use crate::mesh::Mesh;
+
+/// The position from which a scan continues. The default is the start of a scan of all keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ScanPosition {
+    /// The partitions that are not complete.
+    left: PartitionSet,
+    /// The last exported position of each partition that was begun.
+    after: Vec<Position>,
+    source: Option<ScanSource>,
+    /// The nodes that have nothing more to export in this round.
+    tried: BTreeSet<NodeId>,
+    is_current_only: bool,
+    listing: Option<KeyListing>,
+}
+
+/// The node that exports the next page.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct ScanSource {
+    node: NodeId,
+    partitions: PartitionSet,
+    size: PageSize,
+    /// The seen writes of the partition in progress. They hold only if this node completes it.
+    seen: Vec<SeenRecord>,
+}
+
+/// A page of a scan.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct StatePage {
+    /// Objects and tombstones. Each key occurs once in a scan.
+    pub items: Vec<Item>,
+    /// The seen writes of the partitions that this page completes.
+    pub seen: Vec<SeenRecord>,
+    /// `None` at the end of the scan.
+    pub next: Option<ScanPosition>,
+    /// The number of partitions of which no reachable replica has all keys.
+    pub missing: usize,
+    /// The keys that could not be read, each with the reason.
+    pub lacks: Vec<String>,
+    /// Whether other members may have newer values.
+    pub stale: bool,
+}
+
+impl Default for ScanPosition {
+    fn default() -> Self {
+        Self {
+            left: PartitionSet::of(&Partitions::all()),
+            after: Vec::new(),
+            source: None,
+            tried: BTreeSet::new(),
+            is_current_only: true,
+            listing: None,
+        }
+    }
+}
+
+impl ScanPosition {
+    /// Starts a scan of the keys with a value under some prefixes, in the order of their names.
+    #[must_use]
+    pub fn of_prefixes(prefixes: Vec<Prefix>) -> Self {
+        Self {
+            listing: Some(KeyListing::new(prefixes)),
+            ..Self::default()
+        }
+    }
+
+    fn next_source(&mut self, sources: &[(NodeId, Partitions)]) -> Option<ScanSource> {
+        let left = self.left.first_half();
+        let untried = sources.iter().filter(|(id, _)| !self.tried.contains(id));
+        let mut open = untried.map(|(id, held)| (*id, held & &left));
+        let Some((node, partitions)) = open.find(|(_, held)| !held.is_empty()) else {
+            self.tried.clear();
+            std::mem::take(&mut self.is_current_only).then_some(())?;
+            return self.next_source(sources);
+        };
+        self.tried.insert(node);
+        Some(ScanSource {
+            node,
+            partitions: PartitionSet::of(&partitions),
+            size: PageSize::default(),
+            seen: Vec::new(),
+        })
+    }
+
+    /// Moves behind a page. Returns the seen writes of the partitions that it completes.
+    fn advance(&mut self, mut source: ScanSource, page: ExportPage) -> Vec<SeenRecord> {
+        let covered = &page.covered.first_half() & &source.partitions.first_half();
+        self.left = PartitionSet::of(&(&self.left.first_half() - &covered));
+        let begun = page.upto.map(|upto| upto.partition());
+        self.after
+            .retain(|it| !covered.contains(it.partition()) && Some(it.partition()) != begun);
+        self.after.extend(page.upto);
+        source.seen.extend(page.seen);
+        let seen = source.seen.extract_if(.., |it| it.is_of(&covered));
+        let seen = seen.collect();
+        self.source = page.has_more.then_some(source);
+        seen
+    }
+}
+
+impl Mesh {
+    /// Returns the next page of a scan, which may be empty.
+    #[doc(hidden)]
+    pub async fn export_states(&self, mut at: ScanPosition) -> ExportResult<StatePage> {
+        let left = at.left.first_half();
+        let mut states = StatePage::default();
+        if let Some(listing) = at.listing.take() {
+            let is_left = |key: Position| {
+                let is_before = |it: &Position| it.partition() == key.partition() && key <= *it;
+                left.contains(key.partition()) && !at.after.iter().any(is_before)
+            };
+            at.listing = listing.next(self, is_left, &mut states).await?;
+            states.next = at.listing.is_some().then_some(at);
+            return Ok(states);
+        }
+        if at.source.is_none() {
+            at.source = at.next_source(&self.export_sources().await?);
+        }
+        if let Some(mut source) = at.source.take() {
+            let of = ExportOf::States {
+                after: at.after.clone(),
+                is_current_only: at.is_current_only,
+            };
+            let wanted = (source.node, &(&source.partitions.first_half() & &left));
+            if let Some((page, items)) = self.export_page(wanted, of, &mut source.size).await {
+                (states.items, states.stale) = (items, page.is_stale);
+                states.seen = at.advance(source, page);
+            }
+        } else {
+            at.listing = Some(KeyListing::of_all(self, &mut states).await?);
+        }
+        states.next = (!at.left.first_half().is_empty()).then_some(at);
+        Ok(states)
+    }
+}
