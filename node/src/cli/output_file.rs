@@ -195,7 +195,12 @@ fn place(beside: NamedTempFile, path: &Path, overwrite: Overwrite) -> io::Result
             unnamed = Some(failed.path);
             failed.error
         })
-    })
+    })?;
+    // The name is durable only with its directory, which a drop box does not let us open.
+    match path.parent().map_or(Ok(()), platform::sync_folder) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Follows symbolic links. The target may not exist yet. Other paths are returned unchanged.

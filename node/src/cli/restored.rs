@@ -20,6 +20,10 @@ pub(crate) struct RestoredKeys {
     pub(crate) left_out: Vec<LeftOutKey>,
     /// The failure after which the remaining keys are not tried.
     ended: Option<Failure>,
+    /// The number of keys in a row that have failed for another reason than a refusal.
+    failed_in_a_row: usize,
+    /// The exit code of the last such failure.
+    exit: Option<Exit>,
 }
 
 /// A key that was not restored, with the reason.
@@ -36,14 +40,15 @@ const TOLD_MAX: usize = 10;
 
 impl RestoredKeys {
     /// Calls `restore` in parallel for all items, which returns whether the key had another value.
-    /// A refused key is left out. If the node or the other members are unreachable, the remaining
-    /// keys are not tried.
+    /// A key that fails is left out. If many fail in a row, because the node or the other members
+    /// are unreachable, the remaining keys are not tried.
     pub(crate) fn restore<T: Sync>(
         &mut self,
         items: &[T],
         key: fn(&T) -> &Key,
         restore: impl Fn(&T) -> Result<bool, Failure> + Sync,
     ) -> Result<(), Failure> {
+        let writers = WRITERS.min(items.len());
         let (left, all) = (Locked::new(items.iter()), Locked::new(&mut *self));
         let next = || left.lock().next();
         let work = || {
@@ -56,7 +61,7 @@ impl RestoredKeys {
                 }
             }
         };
-        thread::scope(|scope| (0..WRITERS).for_each(|_| drop(scope.spawn(work))));
+        thread::scope(|scope| (0..writers).for_each(|_| drop(scope.spawn(work))));
         match self.ended.take() {
             Some(failure) => {
                 Err(failure.hint("restored keys stay. To continue, run the same command again"))
@@ -65,7 +70,12 @@ impl RestoredKeys {
         }
     }
 
-    fn note(&mut self, key: &Key, restored: Result<bool, Failure>) {
+    /// Counts the result for a key.
+    pub(crate) fn note(&mut self, key: &Key, restored: Result<bool, Failure>) {
+        match restored.as_ref().map_err(|failure| failure.exit) {
+            Ok(_) | Err(Exit::Refused | Exit::NotFound) => self.failed_in_a_row = 0,
+            Err(exit) => (self.failed_in_a_row, self.exit) = (self.failed_in_a_row + 1, Some(exit)),
+        }
         match restored {
             Ok(true) => {
                 self.restored += 1;
@@ -74,7 +84,7 @@ impl RestoredKeys {
                     .for_each(|it| it.push(key.to_string()));
             }
             Ok(false) => self.same += 1,
-            Err(failure) if matches!(failure.exit, Exit::Refused | Exit::NotFound) => {
+            Err(failure) if failure.exit != Exit::NoNode && self.failed_in_a_row <= WRITERS => {
                 let (key, why) = (key.to_string(), failure.message);
                 self.left_out.push(LeftOutKey { key, why });
             }
@@ -97,7 +107,7 @@ impl RestoredKeys {
         }
         let count = output::counted(self.left_out.len(), "key");
         Err(Failure::new(
-            Exit::Refused,
+            self.exit.unwrap_or(Exit::Refused),
             format!("not restored: {count}"),
         ))
     }

@@ -119,7 +119,7 @@ fn a_file_that_is_no_whole_backup_changes_nothing() {
     let end = whole.find("{\"end\"").unwrap();
     for (damaged, why) in [
         (&whole[..end], "is incomplete"),
-        (&whole[..end - 9], "line 3"),
+        (&whole[..end - 9], "line 4"),
         ("", "is empty"),
         ("{}", "not a backup"),
         ("{\"meshwork\":\"backup\",\"version\":9}\n", "later release"),

@@ -10,6 +10,7 @@
 
 mod attachments;
 mod backup;
+mod backup_state;
 mod bench;
 mod bridge;
 mod browsers;

@@ -1,169 +1,137 @@
-//! The file format of backups: one JSON object per line, optionally compressed with gzip.
+//! Reads a backup file.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Cursor, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
-use std::time::SystemTime;
 
-use flate2::Compression;
+use data_encoding::{BASE64, HEXLOWER};
 use flate2::bufread::MultiGzDecoder;
-use flate2::write::GzEncoder;
 use meshwork::decode_text;
-use meshwork_sync::Key;
+use meshwork::internals::ms_of;
+use meshwork_node::internals::backup::decode;
+use meshwork_sync::{Item, Key};
 use serde::Deserialize;
 use serde_json::de::IoRead;
-use serde_json::{StreamDeserializer, Value as Json, json};
+use serde_json::{StreamDeserializer, Value as Json};
 
-use crate::cli::age_file::{BackupWriter, Identities, RecipientArgs};
+use super::checksum::LineChecksum;
+use super::new_file::{FORMAT, VERSION};
+use super::saved::{
+    RestoreMode, SavedBackup, SavedContent, SavedEntry, SavedHead, SourceArgs, VisitContent,
+};
+use super::source::{line_of, object_of};
+use crate::cli::age_file::Identities;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::output_file::{Overwrite, unwritable};
+use crate::cli::selection::Selection;
 use crate::cli::{input, key};
 
-/// The name and version of the format, in the first line.
-const FORMAT: &str = "backup";
-const VERSION: u64 = 1;
-
-/// A backup that is being written.
-pub(super) struct NewFile {
-    name: String,
-    is_standard_output: bool,
-    to: Packing,
-}
-
-enum Packing {
-    None(Box<BufWriter<BackupWriter>>),
-    Gzip(Box<GzEncoder<BufWriter<BackupWriter>>>),
-}
-
-impl NewFile {
-    /// Creates the file, compressed if its name ends with `.gz`.
-    pub(super) fn create(
-        path: &Path,
-        overwrite: Overwrite,
-        recipients: &RecipientArgs,
-    ) -> Result<Self, Failure> {
-        let file = recipients.create(path, overwrite)?;
-        let (name, is_standard_output) = (file.name().to_owned(), file.is_standard_output());
-        let to = BufWriter::new(recipients.wrap(file)?);
-        let is_packed = [".gz", ".gz.age"]
-            .iter()
-            .any(|ending| name.ends_with(ending));
-        let mut new = Self {
-            name,
-            is_standard_output,
-            to: match is_packed {
-                true => Packing::Gzip(Box::new(GzEncoder::new(to, Compression::fast()))),
-                false => Packing::None(to.into()),
-            },
-        };
-        let at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        new.line(&json!({"meshwork": FORMAT, "version": VERSION, "at": at}))?;
-        Ok(new)
-    }
-
-    /// The name of the file in messages.
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// Whether the backup goes to standard output.
-    pub(super) const fn is_standard_output(&self) -> bool {
-        self.is_standard_output
-    }
-
-    pub(super) fn line(&mut self, line: &Json) -> Result<(), Failure> {
-        let to: &mut dyn Write = match &mut self.to {
-            Packing::None(to) => to,
-            Packing::Gzip(to) => to,
-        };
-        writeln!(to, "{line}").map_err(|error| unwritable(&self.name, &error))
-    }
-
-    /// Writes the last line, and completes the file. A regular file gets its name only when all
-    /// data is on the disk.
-    pub(super) fn finish(mut self, keys: u64, lacks: &[String]) -> Result<(), Failure> {
-        let mut end = json!({"end": {"keys": keys}});
-        if let (false, Some(end)) = (lacks.is_empty(), end.as_object_mut()) {
-            end.insert("lacks".into(), lacks.into());
-        }
-        self.line(&end)?;
-        let file = match self.to {
-            Packing::None(to) => Ok(*to),
-            Packing::Gzip(to) => to.finish(),
-        };
-        let file = file.and_then(|to| to.into_inner()?.finish());
-        file.map_err(|error| unwritable(&self.name, &error))?
-            .finish()
-    }
-}
-
-/// A backup that can be read several times. A pipe is copied to a temporary file first.
+/// A verified backup, which can be read several times. A pipe is copied to a temporary file first.
 pub(super) struct SavedFile {
     name: String,
     file: File,
     identities: Identities,
     /// Whether the file may end anywhere.
-    pub(super) is_partial: bool,
-}
-
-/// The lines of a backup, as an iterator.
-pub(super) struct SavedLines {
-    name: String,
     is_partial: bool,
-    from: StreamDeserializer<'static, IoRead<Box<dyn BufRead>>, Json>,
+    /// Whether the checksum has proved that the file is unchanged.
+    is_intact: bool,
+    head: SavedHead,
+    /// The number of bytes that the file has of each content.
+    contents: BTreeMap<SavedContent, u64>,
 }
 
-/// A line of a backup.
-pub(super) enum SavedLine {
-    /// A key and its values.
-    Key(Key, Json),
-    /// The settings of a namespace.
-    Namespace(String, Json),
-    /// The name of a namespace for claims.
-    Claims(String),
-    /// A part of the state of the strong group.
-    Strong(Vec<u8>),
-    /// The last line.
-    End(SavedEnd),
+/// The lines of a backup after the first one.
+struct SavedLines<'a> {
+    file: &'a SavedFile,
+    first: Json,
+    from: StreamDeserializer<'static, IoRead<BufReader<Box<dyn BufRead>>>, Json>,
 }
 
-/// The content of the last line.
-pub(super) struct SavedEnd {
-    /// The number of keys in the file.
-    pub(super) keys: u64,
-    /// The parts that could not be read when the backup was made.
-    pub(super) lacks: Vec<String>,
+/// The content of a long file, which continues in the next lines.
+struct ContentLines<'a, 'f> {
+    lines: &'a mut SavedLines<'f>,
+    part: Cursor<Vec<u8>>,
 }
 
 impl SavedFile {
-    pub(super) fn open(path: &Path, identities: Identities) -> Result<Self, Failure> {
-        Ok(Self {
+    /// Reads the whole file. Fails if it is incomplete or damaged.
+    pub(super) fn open(path: &Path, options: &SourceArgs) -> Result<Self, Failure> {
+        let mut file = Self {
             name: input::name(path),
+            identities: options.identities.load()?,
             file: input::open_seekable(path)?,
-            identities,
-            is_partial: false,
+            is_partial: options.partial,
+            is_intact: false,
+            head: SavedHead::default(),
+            contents: BTreeMap::new(),
+        };
+        let (mut head, mut contents) = (SavedHead::default(), BTreeMap::new());
+        let (mut lines, mut checksum) = (file.lines()?, LineChecksum::default());
+        checksum.add(&lines.first);
+        let (mut keys, mut counted, mut stated) = (0, None, None);
+        // The checksums of gzip and age follow the last line.
+        while let Some(mut line) = lines.next()? {
+            if let Some(count) = line.pointer("/end/keys").and_then(Json::as_u64) {
+                stated = line.as_object_mut().and_then(|it| it.remove("checksum"));
+                let lacks = line.get("lacks").and_then(|it| Vec::deserialize(it).ok());
+                (counted, head.lacks) = (Some(count), lacks.unwrap_or_default());
+            }
+            checksum.add(&line);
+            keys += u64::from(line.get("key").is_some());
+            if let Some((content, part)) = content_of(&line).zip(file.bytes(&line, "data")?) {
+                *contents.entry(content).or_default() += part.len() as u64;
+            }
+            for (name, whole) in [("mesh", &mut head.mesh), ("strong", &mut head.strong)] {
+                if let Some(part) = file.bytes(&line, name)? {
+                    whole.get_or_insert_default().extend(part);
+                }
+            }
+        }
+        let at = lines.first.get("at").and_then(Json::as_str);
+        head.saved_ms = at
+            .and_then(|at| humantime::parse_rfc3339(at).ok())
+            .map_or(0, |at| ms_of(at).unsigned_abs());
+        let has_checksum = stated.is_some() || lines.first.get("hash").is_some();
+        file.is_intact = stated.is_some_and(|stated| stated == checksum.text());
+        if counted.is_none_or(|it| it != keys && !has_checksum && !options.edited) {
+            file.accept_incomplete(keys, &mut head)?;
+        } else if has_checksum && !file.is_intact && !options.edited {
+            return Err(file.damaged("its checksum does not match").hint(
+                "nothing was changed. Use another copy, or add --edited if you have changed the file on purpose",
+            ));
+        }
+        Ok(Self {
+            head,
+            contents,
+            ..file
         })
     }
 
-    /// The name of the file in messages.
-    pub(super) fn name(&self) -> &str {
-        &self.name
+    fn accept_incomplete(&self, keys: u64, head: &mut SavedHead) -> Result<(), Failure> {
+        if !self.is_partial {
+            let name = &self.name;
+            let message =
+                format!("{name} is incomplete: it holds {keys} keys, and more were written to it");
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("copy the file again, or add --partial to restore the keys that it holds"));
+        }
+        head.strong
+            .take_if(|it| meshwork::strong::Backup::decode(it).is_err());
+        head.lacks
+            .push("everything after the point at which the file is cut off".into());
+        Ok(())
     }
 
     /// Reads the file from its first line. Only one reader can be in use at a time, because all
     /// share the position in the file.
-    pub(super) fn lines(&self) -> Result<SavedLines, Failure> {
+    fn lines(&self) -> Result<SavedLines<'_>, Failure> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
         let text = Self::text(self.identities.open(&self.name, file)?);
         let text = text.map_err(|error| input::unreadable(&self.name)(error))?;
-        let mut lines = SavedLines {
-            name: self.name.clone(),
-            is_partial: self.is_partial,
-            from: serde_json::Deserializer::from_reader(text).into_iter(),
-        };
-        let head = lines.json().ok().flatten().unwrap_or_default();
-        if head.get("meshwork").and_then(Json::as_str) != Some(FORMAT) {
+        let mut from = serde_json::Deserializer::from_reader(BufReader::new(text)).into_iter();
+        let first: Json = from.next().and_then(Result::ok).unwrap_or_default();
+        if first.get("meshwork").and_then(Json::as_str) != Some(FORMAT) {
             let message = match self.file.metadata().is_ok_and(|file| file.len() == 0) {
                 true => format!("{} is empty", self.name),
                 false => format!("{} is not a backup of keys", self.name),
@@ -171,8 +139,12 @@ impl SavedFile {
             return Err(Failure::new(Exit::Refused, message)
                 .hint("a file written by `meshwork strong backup` is restored with `meshwork strong restore`"));
         }
-        match head.get("version").and_then(Json::as_u64) {
-            Some(1..=VERSION) => Ok(lines),
+        match first.get("version").and_then(Json::as_u64) {
+            Some(1..=VERSION) => Ok(SavedLines {
+                file: self,
+                first,
+                from,
+            }),
             _ => {
                 let why = "was written by a later release: restore it with that release";
                 Err(Failure::new(Exit::Refused, format!("{} {why}", self.name)))
@@ -201,51 +173,128 @@ impl SavedFile {
         }
         Ok(text)
     }
-}
 
-impl SavedLines {
-    /// Returns the next line of a type that this release knows.
-    pub(super) fn next(&mut self) -> Result<Option<SavedLine>, Failure> {
-        match self.next_known() {
-            Err(_) if self.is_partial => Ok(None),
-            line => line,
-        }
+    /// Returns the binary data in a field of a line.
+    fn bytes(&self, line: &Json, field: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let text = line.get(field).and_then(Json::as_str);
+        let bytes = text.map(|text| BASE64.decode(text.as_bytes())).transpose();
+        bytes.map_err(|error| self.damaged(error))
     }
 
-    fn next_known(&mut self) -> Result<Option<SavedLine>, Failure> {
-        while let Some(line) = self.json()? {
-            if let Some(key) = line.get("key").and_then(key::of_json) {
-                return Ok(Some(SavedLine::Key(key, line)));
+    /// Returns the entry in a line, if this release knows its type.
+    fn entry(&self, line: Json) -> Result<Option<SavedEntry>, Failure> {
+        let state: Option<Item> = self.bytes(&line, "state")?.and_then(|it| decode(&it));
+        let text = |field: &str| line.get(field).and_then(Json::as_str).map(str::to_owned);
+        Ok(if let Some(key) = line.get("key").and_then(key::of_json) {
+            match state.filter(|state| self.is_intact || is_unedited(&key, &line, state)) {
+                Some(state) => Some(SavedEntry::State(state)),
+                None => Some(SavedEntry::Values(key, line)),
             }
-            if let Some(name) = line.get("namespace").and_then(Json::as_str) {
-                let settings = line.get("settings").cloned().unwrap_or_default();
-                return Ok(Some(SavedLine::Namespace(name.to_owned(), settings)));
-            }
-            if let Some(name) = line.get("claims").and_then(Json::as_str) {
-                return Ok(Some(SavedLine::Claims(name.to_owned())));
-            }
-            if let Some(part) = line.get("strong").and_then(Json::as_str) {
-                let part = data_encoding::BASE64.decode(part.as_bytes());
-                let part = part.map_err(|error| self.wrong(&error))?;
-                return Ok(Some(SavedLine::Strong(part)));
-            }
-            if let Some(keys) = line.pointer("/end/keys").and_then(Json::as_u64) {
-                let lacks = line.get("lacks").map(Vec::deserialize);
-                let lacks = lacks.and_then(Result::ok).unwrap_or_default();
-                return Ok(Some(SavedLine::End(SavedEnd { keys, lacks })));
-            }
-        }
-        Ok(None)
-    }
-
-    fn json(&mut self) -> Result<Option<Json>, Failure> {
-        let json = self.from.next().transpose();
-        json.map_err(|error| self.wrong(&error))
+        } else if let Some(name) = text("namespace") {
+            // The records of the mesh have the same settings.
+            let settings = line.get("settings").filter(|_| !self.is_intact);
+            settings.map(|settings| SavedEntry::Settings(name, settings.clone()))
+        } else if let Some(seen) = self.bytes(&line, "seen")? {
+            // Seen writes would delete the surviving copies of keys that an editor has removed.
+            decode(&seen)
+                .filter(|_| self.is_intact)
+                .map(SavedEntry::Seen)
+        } else {
+            text("claims")
+                .map(SavedEntry::Claims)
+                .or(state.map(SavedEntry::State))
+        })
     }
 
     /// Returns the failure for a damaged file. The errors of the parser contain the line number.
-    fn wrong(&self, error: &dyn std::error::Error) -> Failure {
-        let message = format!("{} is damaged: {error}", self.name);
-        Failure::new(Exit::Refused, message)
+    fn damaged(&self, why: impl std::fmt::Display) -> Failure {
+        Failure::new(Exit::Refused, format!("{} is damaged: {why}", self.name))
+    }
+}
+
+/// Whether the readable part of a line still shows its state.
+fn is_unedited(key: &Key, line: &Json, state: &Item) -> bool {
+    let shown = object_of(state).and_then(|object| line_of(key, &object));
+    let fields = ["values", "expires_at_ms"];
+    *key == state.key && shown.is_ok_and(|it| fields.iter().all(|of| it.get(of) == line.get(of)))
+}
+
+fn content_of(line: &Json) -> Option<SavedContent> {
+    let root = HEXLOWER.decode(line.get("content")?.as_str()?.as_bytes());
+    Some(SavedContent {
+        root: root.ok()?.try_into().ok()?,
+        bytes: line.get("bytes")?.as_u64()?,
+    })
+}
+
+impl SavedBackup for SavedFile {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn head(&self) -> &SavedHead {
+        &self.head
+    }
+
+    fn has_verified_contents(&self) -> bool {
+        self.is_intact
+    }
+
+    fn entries(
+        &self,
+        _: &[Selection],
+        _: RestoreMode,
+        visit: &mut dyn FnMut(SavedEntry) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut lines = self.lines()?;
+        // The contents are the last part of the file.
+        let is_over = |line: &Json| self.is_intact && content_of(line).is_some();
+        while let Some(line) = lines.next()?.filter(|line| !is_over(line)) {
+            self.entry(line)?.map_or(Ok(()), &mut *visit)?;
+        }
+        Ok(())
+    }
+
+    fn contents(
+        &self,
+        wanted: &BTreeSet<SavedContent>,
+        visit: &VisitContent<'_>,
+    ) -> Result<(), Failure> {
+        let mut left = wanted.clone();
+        left.retain(|content| self.contents.get(content) == Some(&content.bytes));
+        let lines = &mut self.lines()?;
+        while !left.is_empty()
+            && let Some(line) = lines.next()?
+        {
+            if let Some(content) = content_of(&line).filter(|it| left.remove(it)) {
+                let part = Cursor::new(self.bytes(&line, "data")?.unwrap_or_default());
+                visit(
+                    content,
+                    &mut ContentLines { lines, part }.take(content.bytes),
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SavedLines<'_> {
+    fn next(&mut self) -> Result<Option<Json>, Failure> {
+        match self.from.next().transpose() {
+            Err(_) if self.file.is_partial => Ok(None),
+            line => line.map_err(|error| self.file.damaged(error)),
+        }
+    }
+}
+
+impl Read for ContentLines<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.part.fill_buf()?.is_empty() {
+            let line = self.lines.next().map(Option::unwrap_or_default);
+            let part = line.and_then(|line| self.lines.file.bytes(&line, "data"));
+            let part = part.map_err(|failure| io::Error::other(failure.message))?;
+            self.part = Cursor::new(part.unwrap_or_default());
+        }
+        self.part.read(buffer)
     }
 }

@@ -1,48 +1,46 @@
-//! `meshwork restore`: writes keys from a backup to the mesh.
+//! `meshwork restore`: verifies a backup, and then brings its parts back in their order.
 
-use std::mem::take;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use data_encoding::BASE64;
 use indicatif::ProgressBar;
-use meshwork::internals::doors::answers::bytes::Bytes;
-use meshwork::internals::doors::answers::keys::FoundKeys;
-use meshwork::internals::doors::answers::strong::StrongValue;
-use meshwork::internals::protocol::EPOCH_NAMESPACE;
 use meshwork::strong::Backup;
-use meshwork_crdt::Op;
-use meshwork_sync::Key;
+use meshwork_base::locked::Locked;
+use meshwork_node::internals::backup::{BackupRequest, ImportedRecords};
+use meshwork_sync::{Key, SeenRecord};
 use serde_json::{Value as Json, json};
 use ureq::http::Method;
 
-use super::file::{SavedFile, SavedLine};
-use super::ops::{changes, ops, ops_beside_document, values};
-use super::save::strong_namespaces;
-use super::{REACH, is_meant, progress};
-use crate::cli::age_file::IdentityArgs;
-use crate::cli::api_path::ApiPath;
+use super::file::SavedFile;
+use super::keys::KeyRestore;
+use super::saved::{RestoreMode, SavedBackup, SavedContent, SavedEntry, SourceArgs};
+use super::source::{call, content_path, contents_of, line_of, object_of};
+use super::strong::{self, StrongPlan};
+use super::{claims, content_progress, is_meant, progress, tell_lacks};
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::missing::Sought;
 use crate::cli::namespace::settings_path;
+use crate::cli::output;
 use crate::cli::restored::{LeftOutKey, RestoredKeys};
 use crate::cli::selection::{Selection, SelectionArgs};
-use crate::cli::{claim, key, output};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Keys that differ from the backup are written again, and later changes to them are replaced. \
-Concurrent values are restored as such. Keys that are not in the backup stay. An interrupted \
-restore can be repeated. In a new mesh the strong group is restored as a whole; if it already \
-holds something, strong keys are written one by one.
+The backup is verified first, and then merged into the mesh, so that no write counts twice. Keys \
+that still differ are written again, which replaces later changes to them. Keys that are not in \
+the backup stay. An interrupted restore can be repeated.
+
+After the loss of all servers, use `meshwork init --restore` instead.
 
 Examples:
   meshwork restore home.json.gz notes/paper            only this key
   meshwork restore home.json.gz notes/                 one namespace
   meshwork restore home.json.gz --prefix notes/pap     all keys that begin with notes/pap
   meshwork restore home.json.gz                        everything, into this mesh or a new one
+  meshwork restore home.json.gz --merge                add lost writes, and keep later changes
   meshwork restore home.json.gz --dry-run              list the keys that differ now
   meshwork restore home.gz.age --identity key.txt      an encrypted backup
   ssh nas 'cat home.json' | meshwork restore -")]
@@ -52,10 +50,10 @@ pub(crate) struct RestoreKeysArgs {
     #[command(flatten)]
     only: SelectionArgs,
     #[command(flatten)]
-    identities: IdentityArgs,
-    /// Restore the readable part of a file that is cut off
-    #[arg(long)]
-    partial: bool,
+    source: SourceArgs,
+    /// Only add the writes that the mesh has lost; later changes and deletions stay
+    #[arg(long, conflicts_with = "dry_run")]
+    merge: bool,
     /// List the keys that would be written, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -64,371 +62,395 @@ pub(crate) struct RestoreKeysArgs {
     json: bool,
 }
 
-/// The number of keys that are compared with the mesh in one request.
-const PAGE: usize = 200;
+/// The number of contents, or of records of seen writes, in one request.
+const PAGE: usize = 64;
 
 /// A restore in progress.
 struct Restoring<'a> {
-    door: NodeClient,
-    args: &'a RestoreKeysArgs,
-    only: Vec<Selection>,
-    all: RestoredKeys,
-    /// The next keys of the backup.
-    page: Vec<SavedKey>,
-    claims: &'a [String],
+    door: &'a NodeClient,
+    backup: &'a dyn SavedBackup,
+    only: &'a [Selection],
+    mode: RestoreMode,
+    keys: KeyRestore<'a>,
+    /// The namespaces for claims.
+    claims: BTreeSet<String>,
+    /// The contents of the selected files, each with one of its files.
+    contents: BTreeMap<SavedContent, Key>,
+    seen: Vec<SeenRecord>,
+    /// The number of keys without their replicated state.
+    stateless: usize,
 }
 
-/// A key of the backup.
-struct SavedKey {
-    key: Key,
-    line: Json,
-    /// The present values in the mesh.
-    now: Json,
-}
-
-/// The content of a backup, which is read before anything is written.
-#[derive(Default)]
-struct SavedContent {
-    /// The number of selected keys, without strong ones.
-    meant: u64,
-    /// The state of the strong group.
-    strong: Option<Backup>,
-    strong_bytes: Vec<u8>,
-    /// The selected namespaces for claims.
-    claims: Vec<String>,
-    /// The parts that could not be read when the backup was made.
-    lacks: Vec<String>,
+/// The result of a restore.
+pub(crate) struct RestoreReport {
+    pub(crate) keys: RestoredKeys,
+    /// The number of bytes of contents that were copied to the node.
+    pub(crate) content_bytes: u64,
+    /// The parts that the backup lacks.
+    pub(crate) lacks: Vec<String>,
+    /// Whether the exit code has to report these parts.
+    is_incomplete: bool,
 }
 
 pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failure> {
-    let mut file = SavedFile::open(&args.file, args.identities.load()?)?;
-    file.is_partial = args.partial;
-    let only = args.only.all();
-    let content = SavedContent::read(&file, &only)?;
-    let mut restoring = Restoring {
-        door: NodeClient::open(folder)?,
-        args,
-        only,
-        all: RestoredKeys::default(),
-        page: Vec::new(),
-        claims: &content.claims,
+    let (backup, only) = (open(&args.file, &args.source)?, args.only.all());
+    let mode = match (args.dry_run, args.merge) {
+        (true, _) => RestoreMode::DryRun,
+        (false, true) => RestoreMode::Merge,
+        (false, false) => RestoreMode::GoBack,
     };
-    restoring.all.names = args.dry_run.then(Vec::new);
-    let bar = progress(Some(content.meant));
-    let is_claim = |namespace: &str| content.claims.iter().any(|it| it == namespace);
-    restoring.write_keys(&file, &bar, |namespace| !is_claim(namespace))?;
-    if let Some(backup) = &content.strong {
-        let restored = restoring.strong(backup, &content.strong_bytes);
-        restored.map_err(|failure| match failure.hint {
-            None => failure.hint(
-                "all ordinary keys are restored. For the strong keys, run the same command again",
-            ),
-            Some(_) => failure,
-        })?;
+    let total = verify(&*backup, &only, mode)?;
+    let door = NodeClient::open(folder)?;
+    let mut restoring = Restoring::begin(&door, &*backup, &only, mode)?;
+    restoring.ordinary_keys(&progress(Some(total)))?;
+    let report = restoring.finish()?;
+    match args.json {
+        true => output::json(&report.json())?,
+        false => report.tell()?,
     }
-    // Claims come last, because the strong group takes a backup only while it is blank.
-    if !content.claims.is_empty() {
-        for name in content.claims.iter().filter(|_| !args.dry_run) {
-            restoring.door.post::<Json>(
-                ApiPath::from("claims").within(REACH.timeout),
-                &json!({"name": name}),
-            )?;
+    report.check()
+}
+
+/// Opens a backup.
+pub(crate) fn open(source: &Path, options: &SourceArgs) -> Result<Box<dyn SavedBackup>, Failure> {
+    Ok(Box::new(SavedFile::open(source, options)?))
+}
+
+/// Merges a whole backup into a new node that has no other member. Damage ends it halfway, so the
+/// node must not serve before this has succeeded.
+pub(crate) fn fill(door: &NodeClient, backup: &dyn SavedBackup) -> Result<RestoreReport, Failure> {
+    let mut restoring = Restoring::begin(door, backup, &[], RestoreMode::Merge)?;
+    restoring.ordinary_keys(&progress(None))?;
+    let seen = std::mem::take(&mut restoring.seen);
+    let mut report = restoring.finish()?;
+    // Seen writes would delete the surviving copies of the keys that were left out.
+    for seen in seen
+        .chunks(PAGE)
+        .filter(|_| report.keys.left_out.is_empty())
+    {
+        call::<()>(door, &BackupRequest::ImportSeen(seen.to_vec()))?;
+    }
+    report.is_incomplete = !report.lacks.is_empty();
+    Ok(report)
+}
+
+/// Reads all selected parts. Fails if one is damaged or absent. Returns the number of keys.
+fn verify(backup: &dyn SavedBackup, only: &[Selection], mode: RestoreMode) -> Result<u64, Failure> {
+    let mut sought: Vec<Sought> = only.iter().cloned().map(Sought::new).collect();
+    let (bar, mut contents) = (progress(None), BTreeSet::new());
+    backup.entries(only, mode, &mut |entry| {
+        let key = match &entry {
+            SavedEntry::State(state) => {
+                if is_meant(only, &state.key) {
+                    contents.extend(contents_of(state));
+                }
+                Some(&state.key).filter(|_| object_of(state).is_ok_and(|it| it.shows_value()))
+            }
+            SavedEntry::Values(key, _) => Some(key),
+            SavedEntry::Settings(name, _) => {
+                sought.iter_mut().for_each(|it| it.look_at_namespace(name));
+                None
+            }
+            SavedEntry::Seen(_) | SavedEntry::Claims(_) => None,
+        };
+        if let Some(key) = key {
+            sought.iter_mut().for_each(|it| it.look_at(key));
+            bar.inc(is_meant(only, key).into());
         }
-        restoring.write_keys(&file, &bar, is_claim)?;
-    }
+        Ok(())
+    })?;
     bar.finish_and_clear();
-    for lacking in &content.lacks {
-        let lacking = output::one_line(lacking);
-        output::note(format_args!("# not in this backup: {lacking}"));
+    for (name, _) in backup
+        .head()
+        .records()?
+        .iter()
+        .flat_map(|it| it.namespaces())
+    {
+        sought.iter_mut().for_each(|it| it.look_at_namespace(name));
     }
-    restoring.tell()
+    if let Some(bytes) = &backup.head().strong {
+        let strong = Backup::decode(bytes).map_err(|it| Failure::from_error(Exit::Refused, &it))?;
+        for (key, _) in &strong.keys {
+            sought.iter_mut().for_each(|it| it.look_at(key));
+        }
+    }
+    let name = output::one_line(backup.name());
+    sought.iter().try_for_each(|sought| sought.check(&name))?;
+    if !backup.has_verified_contents() && mode != RestoreMode::DryRun {
+        verify_contents(backup, &contents)?;
+    }
+    Ok(bar.position())
 }
 
-impl SavedContent {
-    /// Reads the whole file. Fails if the file is incomplete, or lacks a selected key.
-    fn read(file: &SavedFile, only: &[Selection]) -> Result<Self, Failure> {
-        let mut content = Self::default();
-        let mut sought: Vec<Sought> = only.iter().cloned().map(Sought::new).collect();
-        let (mut lines, mut keys, mut is_whole) = (file.lines()?, 0, false);
-        while !is_whole && let Some(line) = lines.next()? {
-            match line {
-                SavedLine::Key(key, _) => {
-                    keys += 1;
-                    sought.iter_mut().for_each(|sought| sought.look_at(&key));
-                    content.meant += u64::from(is_meant(only, &key));
-                }
-                SavedLine::Claims(name) => {
-                    if only.is_empty() || only.iter().any(|it| it.namespace() == name) {
-                        content.claims.push(name);
-                    }
-                }
-                SavedLine::Strong(part) => content.strong_bytes.extend(part),
-                SavedLine::Namespace(name, _) => {
-                    let sought = sought.iter_mut();
-                    sought.for_each(|sought| sought.look_at_namespace(&name));
-                }
-                SavedLine::End(end) => {
-                    is_whole = end.keys == keys;
-                    content.lacks = end.lacks;
-                }
-            }
-        }
-        if !is_whole && file.is_partial {
-            content.strong_bytes.clear();
-        } else if !is_whole {
-            let name = file.name();
-            let message =
-                format!("{name} is incomplete: it holds {keys} keys, and more were written to it");
-            return Err(Failure::new(Exit::Refused, message)
-                .hint("copy the file again, or add --partial to restore the keys that it holds"));
-        }
-        if !content.strong_bytes.is_empty() {
-            let backup = Backup::decode(&content.strong_bytes)
-                .map_err(|error| Failure::from_error(Exit::Refused, &error))?;
-            for (key, _) in &backup.keys {
-                sought.iter_mut().for_each(|sought| sought.look_at(key));
-            }
-            content.strong = Some(backup);
-        }
-        let name = output::one_line(file.name());
-        sought.iter().try_for_each(|sought| sought.check(&name))?;
-        Ok(content)
-    }
-}
-
-impl Restoring<'_> {
-    /// Restores the selected keys and settings of some namespaces.
-    fn write_keys(
-        &mut self,
-        file: &SavedFile,
-        bar: &ProgressBar,
-        is_due: impl Fn(&str) -> bool,
-    ) -> Result<(), Failure> {
-        let mut lines = file.lines()?;
-        while let Some(line) = lines.next()? {
-            match line {
-                SavedLine::Key(key, line)
-                    if is_meant(&self.only, &key) && is_due(key.namespace()) =>
-                {
-                    let now = Json::Null;
-                    self.page.push(SavedKey { key, line, now });
-                    bar.inc(1);
-                }
-                SavedLine::Namespace(name, settings) if !self.args.dry_run && is_due(&name) => {
-                    self.set(&name, &settings)?;
-                }
-                SavedLine::Key(..)
-                | SavedLine::Namespace(..)
-                | SavedLine::Claims(_)
-                | SavedLine::Strong(_)
-                | SavedLine::End(_) => {}
-            }
-            if self.page.len() >= PAGE {
-                self.write_page()?;
-            }
-        }
-        self.write_page()
-    }
-
-    /// Writes those of the next keys that have other values in the mesh.
-    fn write_page(&mut self) -> Result<(), Failure> {
-        let mut page = take(&mut self.page);
-        if page.is_empty() {
-            return Ok(());
-        }
-        let keys: Vec<Json> = page.iter().map(|saved| key::as_json(&saved.key)).collect();
-        let path = ApiPath::from("keys").patient(REACH.timeout);
-        let FoundKeys::<Json> { found } = self.door.post(path, &json!({"keys": keys}))?;
-        for (saved, now) in page.iter_mut().zip(found) {
-            saved.now = now;
-        }
-        let (door, is_dry, claims) = (&self.door, self.args.dry_run, self.claims);
-        self.all.restore(
-            &page,
-            |saved| &saved.key,
-            |saved| {
-                let differs = !is_same(&saved.line, &saved.now);
-                if !is_dry && claims.iter().any(|it| it == saved.key.namespace()) {
-                    claim_again(door, &saved.key, &saved.line)?;
-                } else if differs && !is_dry {
-                    write(door, &saved.key, &saved.line)?;
-                }
-                Ok(differs)
-            },
+fn verify_contents(backup: &dyn SavedBackup, all: &BTreeSet<SavedContent>) -> Result<(), Failure> {
+    let bar = content_progress(all.iter().map(|it| it.bytes).sum());
+    backup.contents(all, &|content, from| {
+        let why = match hash_of(bar.wrap_read(from)) {
+            Ok(hash) if hash == content.root => return Ok(()),
+            Ok(_) => "the content of a file has another hash".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(Failure::new(
+            Exit::Refused,
+            format!("{} is damaged: {why}", backup.name()),
         )
-    }
+        .hint("nothing was changed. Use another backup, or restore only other keys"))
+    })?;
+    bar.finish_and_clear();
+    Ok(())
+}
 
-    /// Restores the settings of a namespace if the whole namespace is restored.
-    fn set(&mut self, name: &str, settings: &Json) -> Result<(), Failure> {
-        let is_whole = |only: &Selection| only.is_namespace() && only.namespace() == name;
-        if !self.only.is_empty() && !self.only.iter().any(is_whole) {
-            return Ok(());
-        }
-        let settings = settings.to_string();
-        let path = settings_path(name);
-        match self
-            .door
-            .send::<Json>(Method::PUT, path, settings.as_bytes())
-        {
-            Err(failure) if failure.exit == Exit::Refused => {
-                let (key, why) = (format!("the settings of {name}"), failure.message);
-                self.all.left_out.push(LeftOutKey { key, why });
-                Ok(())
-            }
-            set => set.map(drop),
-        }
+fn hash_of(from: impl Read) -> io::Result<blake3::Hash> {
+    let (mut from, mut hasher) = (
+        BufReader::with_capacity(256 << 10, from),
+        blake3::Hasher::new(),
+    );
+    while let piece @ [_, ..] = from.fill_buf()? {
+        let bytes = piece.len();
+        hasher.update(piece);
+        from.consume(bytes);
     }
+    Ok(hasher.finalize())
+}
 
-    /// Restores the strong group as a whole if it is empty, and otherwise key by key.
-    fn strong(&mut self, backup: &Backup, bytes: &[u8]) -> Result<(), Failure> {
-        let (door, is_dry) = (&self.door, self.args.dry_run);
-        let mut there = strong_namespaces(door)?;
-        // After a reset the group is empty, although the mesh still lists its namespaces.
-        if self.only.is_empty() && !is_dry {
-            match door.upload::<Json>("strong/restore", bytes, bytes.len() as u64) {
-                Ok(_) => {
-                    self.all.restored += backup
-                        .keys
-                        .iter()
-                        .filter(|(key, _)| key.namespace() != EPOCH_NAMESPACE)
-                        .count();
-                    return Ok(());
-                }
-                // The group is not empty: it has, for example, a lock.
-                Err(failure) if failure.exit == Exit::Refused => there = strong_namespaces(door)?,
-                Err(failure) => return Err(failure),
+/// Whether the selections include the settings of a namespace.
+fn has_settings(only: &[Selection], name: &str) -> bool {
+    only.is_empty()
+        || only
+            .iter()
+            .any(|it| it.is_namespace() && it.namespace() == name)
+}
+
+impl<'a> Restoring<'a> {
+    /// Restores the records of the mesh.
+    fn begin(
+        door: &'a NodeClient,
+        backup: &'a dyn SavedBackup,
+        only: &'a [Selection],
+        mode: RestoreMode,
+    ) -> Result<Self, Failure> {
+        let (mut claims, mut imported) = (BTreeSet::new(), ImportedRecords::default());
+        if let Some(mut records) = backup.head().records()? {
+            let reserved = records.namespaces().filter(|(_, it)| it.has_claims());
+            claims.extend(reserved.map(|(name, _)| name.clone()));
+            if !only.is_empty() {
+                records.select(|name| has_settings(only, name));
             }
-        }
-        let keys = backup.keys.iter();
-        let keys: Vec<_> = keys
-            .filter(|(key, _)| is_meant(&self.only, key) && key.namespace() != EPOCH_NAMESPACE)
-            .collect();
-        self.all.restore(&keys, |(key, _)| key, |(key, then)| {
-            let namespace = key.namespace();
-            if !there.iter().any(|name| name == namespace) {
-                let why = format!(
-                    "its namespace is not strong here. Create it: `meshwork namespace create {namespace} --strong`"
+            let has_rights = records.is_whole && mode == RestoreMode::GoBack;
+            imported = call(door, &BackupRequest::ImportRecords(records.into(), mode))?;
+            if has_rights && !imported.is_same_mesh {
+                output::note(
+                    "# this is another mesh, so tokens, tickets and members are not restored. `meshwork init --restore` continues the same mesh",
                 );
-                return Err(Failure::new(Exit::Refused, why));
             }
-            let path = ApiPath::of("strong/keys", key).within(REACH.timeout);
-            let differs = match door.get::<StrongValue<'_>>(path.clone()) {
-                Err(failure) if failure.exit == Exit::NotFound => true,
-                now => *now?.value.0 != *then.value,
+        }
+        let mut restoring = Self {
+            door,
+            backup,
+            only,
+            mode,
+            keys: KeyRestore::new(door, mode, &imported),
+            claims,
+            contents: BTreeMap::new(),
+            seen: Vec::new(),
+            stateless: 0,
+        };
+        for (name, why) in imported.refused {
+            restoring.leave_out_settings(&name, why);
+        }
+        Ok(restoring)
+    }
+
+    fn ordinary_keys(&mut self, bar: &ProgressBar) -> Result<(), Failure> {
+        let (backup, only) = (self.backup, self.only);
+        backup.entries(only, self.mode, &mut |entry| {
+            let is_due = |key: &Key| is_meant(only, key) && !self.claims.contains(key.namespace());
+            match entry {
+                SavedEntry::State(state) if is_due(&state.key) => {
+                    let contents = contents_of(&state).into_iter();
+                    self.contents
+                        .extend(contents.map(|it| (it, state.key.clone())));
+                    self.keys.add_state(state)?;
+                }
+                SavedEntry::Values(key, line) if is_due(&key) => {
+                    self.stateless += 1;
+                    self.keys.add_values(key, line)?;
+                }
+                SavedEntry::Settings(name, settings) => self.set(&name, &settings)?,
+                SavedEntry::Claims(name) => drop(self.claims.insert(name)),
+                SavedEntry::Seen(seen) => self.seen.push(seen),
+                SavedEntry::State(_) | SavedEntry::Values(..) => {}
+            }
+            bar.set_position((self.keys.all.restored + self.keys.all.same) as u64);
+            Ok(())
+        })?;
+        bar.finish_and_clear();
+        self.keys.flush()
+    }
+
+    /// Restores the parts that follow the ordinary keys.
+    fn finish(mut self) -> Result<RestoreReport, Failure> {
+        if self.stateless > 0 {
+            let keys = output::counted(self.stateless, "key");
+            output::note(format_args!(
+                "# warning: the backup has no replicated state for {keys}, because it is older or was edited. If a surviving copy of lost data returns, counters and lists count twice"
+            ));
+        }
+        let (content_bytes, mut lacks) = self.file_contents()?;
+        self.keys.flush_files()?;
+        let (head, only, mode) = (self.backup.head(), self.only, self.mode);
+        if let Some(bytes) = &head.strong {
+            let plan = StrongPlan {
+                only,
+                mode,
+                saved_ms: head.saved_ms,
             };
-            if differs && !is_dry {
-                door.send::<Json>(Method::PUT, path, &then.value)?;
-            }
-            Ok(differs)
+            let restored = strong::restore(self.door, bytes, &plan, &mut self.keys.all);
+            restored.map_err(|failure| match failure.hint {
+                None => failure.hint(
+                    "all ordinary keys are restored. For the strong keys, run the same command again",
+                ),
+                Some(_) => failure,
+            })?;
+        }
+        self.claimed_keys()?;
+        let is_incomplete = !lacks.is_empty();
+        lacks.extend(head.lacks.iter().cloned());
+        Ok(RestoreReport {
+            keys: self.keys.all,
+            content_bytes,
+            lacks,
+            is_incomplete,
         })
     }
 
-    fn tell(mut self) -> Result<(), Failure> {
-        let (all, is_dry) = (&mut self.all, self.args.dry_run);
-        if self.args.json {
-            output::json(&json!({
-                "restored": all.restored, "same": all.same, "left_out": all.left_out,
-                "dry_run": is_dry,
-            }))?;
-            return all.check();
+    /// Copies the contents that the mesh lacks. Returns their size, and those that stay missing.
+    fn file_contents(&self) -> Result<(u64, Vec<String>), Failure> {
+        let (door, mut wanted) = (self.door, BTreeSet::new());
+        // A refused file, such as an erased one, must not bring its content back.
+        let refused: BTreeSet<&String> = self.keys.all.left_out.iter().map(|it| &it.key).collect();
+        let all = self
+            .contents
+            .iter()
+            .filter(|(_, file)| !refused.contains(&file.to_string()));
+        let all: Vec<SavedContent> = all.map(|(content, _)| *content).collect();
+        for page in all
+            .chunks(PAGE)
+            .filter(|_| self.mode != RestoreMode::DryRun)
+        {
+            let request = BackupRequest::MissingContents(page.to_vec());
+            wanted.extend(call::<Vec<SavedContent>>(door, &request)?);
         }
-        all.tell_left_out();
-        if let Some(names) = &mut all.names {
-            names.sort();
-            names
-                .iter()
-                .try_for_each(|key| output::line(output::one_line(key)))?;
-        } else {
-            let restored = output::counted(all.restored, "key");
-            output::line(format_args!(
-                "Restored {restored}; unchanged: {}.",
-                all.same
-            ))?;
-        }
-        all.check()
+        let bar = content_progress(wanted.iter().map(|it| it.bytes).sum());
+        let left = Locked::new(wanted.clone());
+        self.backup.contents(&wanted, &|content, from| {
+            let body = (bar.wrap_read(from), content.bytes);
+            door.put_content::<Json>(content_path(content), "", body)?;
+            left.lock().remove(&content);
+            Ok(())
+        })?;
+        let (bytes, left) = (bar.position(), left.lock());
+        bar.finish_and_clear();
+        let files = left.iter().filter_map(|content| self.contents.get(content));
+        Ok((
+            bytes,
+            files.map(|file| format!("the content of {file}")).collect(),
+        ))
     }
-}
 
-/// Whether a key has the same values in the backup and in the mesh.
-fn is_same(then: &Json, now: &Json) -> bool {
-    let texts = |shown: &Json| -> Option<Vec<_>> {
-        let values = values(shown)?.into_iter();
-        Some(values.map(|value| (value.kind, value.value)).collect())
-    };
-    let is_alike = match then.get("chunks") {
-        Some(_) => {
-            texts(then) == texts(now) && ops_beside_document(then) == ops_beside_document(now)
+    /// Restores the claims, which need the strong group.
+    fn claimed_keys(&mut self) -> Result<(), Failure> {
+        let only = self.only;
+        self.claims
+            .retain(|name| only.is_empty() || only.iter().any(|it| it.namespace() == name));
+        if self.claims.is_empty() {
+            return Ok(());
         }
-        None => ops(then).is_some_and(|then| Some(then) == ops(now)),
-    };
-    is_alike && then.get("expires_at_ms").is_some() == now.get("expires_at_ms").is_some()
-}
-
-fn write(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Failure> {
-    let expires_ms = match line.get("expires_at_ms").and_then(Json::as_u64) {
-        None => "never".to_owned(),
-        Some(at) => {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH);
-            let now = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
-            if at < now + 1_000 {
-                let message = "it has expired since the backup";
-                return Err(Failure::new(Exit::Refused, message));
+        for name in self
+            .claims
+            .iter()
+            .filter(|_| self.mode != RestoreMode::DryRun)
+        {
+            claims::reserve(self.door, name)?;
+        }
+        let is_due = |key: &Key| is_meant(only, key) && self.claims.contains(key.namespace());
+        self.backup.entries(only, self.mode, &mut |entry| {
+            if let SavedEntry::State(state) = &entry
+                && is_due(&state.key)
+                && let Some(object) = Some(object_of(state)?).filter(|it| it.has_value())
+            {
+                self.keys
+                    .add_claim(state.key.clone(), line_of(&state.key, &object)?)?;
+            } else if let SavedEntry::Values(key, line) = entry
+                && is_due(&key)
+            {
+                self.keys.add_claim(key, line)?;
             }
-            (at - now).to_string()
-        }
-    };
-    let ops = match line.get("chunks").and_then(Json::as_array) {
-        Some(chunks) => {
-            write_document(door, key, &expires_ms, chunks)?;
-            ops_beside_document(line).unwrap_or_default()
-        }
-        None => {
-            let mut ops = ops(line).ok_or_else(unwritable)?;
-            ops.insert(0, Op::Delete);
-            ops
-        }
-    };
-    let path = REACH.path("keys", key).with("expires_ms", expires_ms);
-    for change in changes(ops).ok_or_else(unwritable)? {
-        if !change.is_empty() {
-            door.post::<Json>(path.clone(), &Json::from(change))?;
-        }
+            Ok(())
+        })?;
+        self.keys.flush()
     }
-    Ok(())
+
+    /// Restores the settings of a namespace from their readable form.
+    fn set(&mut self, name: &str, settings: &Json) -> Result<(), Failure> {
+        if self.mode != RestoreMode::GoBack || !has_settings(self.only, name) {
+            return Ok(());
+        }
+        let settings = settings.to_string();
+        match self
+            .door
+            .send::<Json>(Method::PUT, settings_path(name), settings.as_bytes())
+        {
+            Err(it) if it.exit == Exit::Refused => self.leave_out_settings(name, it.message),
+            set => drop(set?),
+        }
+        Ok(())
+    }
+
+    fn leave_out_settings(&mut self, name: &str, why: String) {
+        let key = format!("the settings of {name}");
+        self.keys.all.left_out.push(LeftOutKey { key, why });
+    }
 }
 
-fn claim_again(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Failure> {
-    let value = line
-        .pointer("/values/0/value")
-        .cloned()
-        .ok_or_else(unwritable)?;
-    let Bytes(value) = serde_json::from_value(value)?;
-    claim::check_won(key, &claim::claim(door, key, &value, REACH.timeout)?)
-}
-
-fn unwritable() -> Failure {
-    let message = "this release cannot write a value of this type, or a number this large";
-    Failure::new(Exit::Refused, message)
-}
-
-/// Restores a document with its history.
-fn write_document(
-    door: &NodeClient,
-    key: &Key,
-    expires_ms: &str,
-    chunks: &[Json],
-) -> Result<(), Failure> {
-    let decode = |chunk: &Json| BASE64.decode(chunk.as_str()?.as_bytes()).ok();
-    let chunks: Option<Vec<Vec<u8>>> = chunks.iter().map(decode).collect();
-    let chunks = chunks.ok_or_else(|| Failure::new(Exit::Refused, "its changes are damaged"))?;
-    match door.send::<Json>(Method::DELETE, REACH.path("keys", key), b"") {
-        Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
-        Ok(_) | Err(_) => {}
+impl RestoreReport {
+    pub(crate) fn json(&self) -> Json {
+        let all = &self.keys;
+        json!({
+            "restored": all.restored, "same": all.same, "left_out": all.left_out,
+            "dry_run": all.names.is_some(), "content_bytes": self.content_bytes, "lacks": self.lacks,
+        })
     }
-    let path = REACH.path_below(key, "chunks");
-    let path = path.with("expires_ms", expires_ms);
-    for chunk in chunks {
-        door.send::<Json>(Method::POST, path.clone(), &chunk)?;
+
+    pub(crate) fn tell(&self) -> Result<(), Failure> {
+        tell_lacks("not in this backup", &self.lacks);
+        self.keys.tell_left_out();
+        if let Some(names) = &self.keys.names {
+            let mut names = BTreeSet::from_iter(names).into_iter();
+            return names.try_for_each(|key| output::line(output::one_line(key)));
+        }
+        let mut restored = output::counted(self.keys.restored, "key");
+        if self.content_bytes > 0 {
+            restored += &format!(
+                " and {} of files",
+                indicatif::DecimalBytes(self.content_bytes)
+            );
+        }
+        output::line(format_args!(
+            "Restored {restored}; unchanged: {}.",
+            self.keys.same
+        ))
     }
-    Ok(())
+
+    /// Fails if keys were left out, or if parts are missing.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        self.keys.check()?;
+        match self.is_incomplete {
+            true => Err(Failure::new(
+                Exit::Incomplete,
+                "the backup lacks some parts; all others are restored",
+            )),
+            false => Ok(()),
+        }
+    }
 }

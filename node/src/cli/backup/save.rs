@@ -1,39 +1,36 @@
-//! `meshwork backup`: saves keys to a file while the mesh is in use.
+//! `meshwork backup FILE`: saves the mesh to a file while it is in use.
 
+use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use data_encoding::BASE64;
-use indicatif::ProgressBar;
-use meshwork::crdt::{Limits, Object};
-use meshwork::internals::doors::answers::bytes::Bytes;
-use meshwork::internals::doors::answers::keys::NamesPage;
-use meshwork::strong::StrongStatus;
-use meshwork_sync::{Key, Prefix};
+use data_encoding::{BASE64, HEXLOWER};
+use meshwork_node::internals::backup::{ScanPosition, encode};
+use meshwork_sync::{Item, Key, Prefix, is_own};
 use serde_json::{Map, Value as Json, json};
 
-use super::file::NewFile;
-use super::{REACH, ops, progress};
+use super::new_file::NewFile;
+use super::saved::SavedContent;
+use super::strong::{self, strong_namespaces};
+use super::{REACH, content_progress, progress, source};
 use crate::cli::age_file::RecipientArgs;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::key::{self, prefix_bytes};
 use crate::cli::missing::check_present;
 use crate::cli::namespace::settings_path;
 use crate::cli::output_file::Overwrite;
 use crate::cli::selection::{self, Selection};
-use crate::cli::strong_backup;
-use crate::cli::{claim, output, values};
+use crate::cli::{key, output};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The mesh stays in use during the backup: each key is saved as it is at that moment, and the state \
-of the strong group (strong keys, sequences) as a whole. The file has one line of JSON per key. It \
-is encrypted only with --encrypt-to; only its owner may read it. `meshwork restore` restores all of it, one namespace \
-or one key.
+The mesh stays in use during the backup. It holds all keys, the contents of files, the strong \
+group, settings, views, tokens, tickets and members, but not the mesh key. A file has one line of \
+JSON per key. It is encrypted only with --encrypt-to; only its owner may read it.
 
-The state of the strong group needs a majority of the voters. Without it, the backup has all \
-ordinary keys, the output lists the missing parts, and the exit code is 9.
+If a part cannot be read, such as the strong group without a majority of the voters, the output \
+lists it, and the exit code is 9.
 
 Examples:
   meshwork backup home.json.gz             everything
@@ -67,9 +64,7 @@ const SETTINGS: [&str; 5] = [
     "history_ms",
     "file_copies",
 ];
-/// The maximum number of keys in a request.
-const PAGE: usize = 200;
-/// The number of bytes of the strong group's state in each line.
+/// The number of bytes of the strong group's state, or of a content, in each line.
 const PART_BYTES: usize = 768 << 10;
 
 /// A backup in progress.
@@ -77,8 +72,12 @@ struct Saving<'a> {
     door: &'a NodeClient,
     file: NewFile,
     keys: u64,
+    /// The contents of long files, each with one of its files.
+    contents: BTreeMap<SavedContent, Key>,
     /// The number of partitions of which no reachable replica has all keys.
     missing: usize,
+    /// The parts that could not be read.
+    lacks: Vec<String>,
     /// Whether other members may have newer values, and more keys.
     stale: bool,
 }
@@ -102,29 +101,13 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
         door: &door,
         file: NewFile::create(&args.file, args.overwrite, &args.recipients)?,
         keys: 0,
+        contents: BTreeMap::new(),
         missing: 0,
+        lacks: Vec::new(),
         stale: false,
     };
-    let is_whole = args.only.is_empty();
-    let mut only = args.only.clone();
-    if is_whole {
-        only = saving.namespaces()?;
-        only.retain(|selection| !strong.iter().any(|name| name == selection.namespace()));
-    }
-    for name in claim::report(&door)?.namespaces {
-        if is_whole || only.iter().any(|it| it.namespace() == name) {
-            saving.file.line(&json!({"claims": name}))?;
-        }
-    }
-    let bar = progress(None);
-    for selection in &only {
-        saving.selection(selection, &bar)?;
-    }
-    let state = match is_whole && !strong.is_empty() {
-        true => saving.strong(),
-        false => Ok(0),
-    };
-    bar.finish_and_clear();
+    saving.records(&args.only)?;
+    saving.states(&args.only)?;
     if saving.missing > 0 && !args.partial {
         let message = format!(
             "no backup written: no reachable replica has all of {} of 4096 partitions, so keys would be missing",
@@ -134,36 +117,160 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
             "see which members are offline: `meshwork status`. To save the keys that can be read, add --partial",
         ));
     }
-    saving.finish(args, state)
+    let strong_bytes = match args.only.is_empty() {
+        true => saving.strong()?,
+        false => Some(0),
+    };
+    saving.contents()?;
+    saving.finish(args, strong_bytes)
+}
+
+/// Returns the prefixes of selections, so that no key is under two of them.
+fn disjoint(only: &[Selection]) -> Vec<Prefix> {
+    let mut all: Vec<Prefix> = only.iter().map(Selection::listed).collect();
+    all.sort();
+    all.dedup_by(|next, it| next.namespace == it.namespace && next.name.starts_with(&it.name));
+    all
 }
 
 impl Saving<'_> {
+    /// Writes the records of the mesh, and the settings of namespaces in a readable form.
+    fn records(&mut self, only: &[Selection]) -> Result<(), Failure> {
+        let mut records = source::records(self.door)?;
+        let of =
+            |name: &str| -> Vec<_> { only.iter().filter(|it| it.namespace() == name).collect() };
+        for (name, _) in records.namespaces().filter(|(_, it)| it.has_claims()) {
+            if only.is_empty() || !of(name).is_empty() {
+                self.file.line(&json!({"claims": name}))?;
+            }
+        }
+        if !only.is_empty() {
+            records.select(|name| of(name).iter().any(|it| it.is_namespace()));
+        }
+        for (name, _) in records.namespaces().filter(|(_, it)| !it.is_strong()) {
+            self.settings(name)?;
+        }
+        self.file
+            .line(&json!({"mesh": BASE64.encode(&encode(&records))}))
+    }
+
+    /// Writes the settings of a namespace, if it has any.
+    fn settings(&mut self, namespace: &str) -> Result<(), Failure> {
+        let shown: Json = self.door.get(settings_path(namespace))?;
+        let said = SETTINGS.into_iter();
+        let said = said.filter_map(|name| Some((name.to_owned(), shown.get(name)?.clone())));
+        let said: Map<String, Json> = said.filter(|(_, value)| !value.is_null()).collect();
+        if said.is_empty() {
+            return Ok(());
+        }
+        self.file
+            .line(&json!({"namespace": namespace, "settings": said}))
+    }
+
+    fn states(&mut self, only: &[Selection]) -> Result<(), Failure> {
+        let mut next = Some(match only.is_empty() {
+            true => ScanPosition::default(),
+            false => ScanPosition::of_prefixes(disjoint(only)),
+        });
+        let bar = progress(None);
+        while let Some(at) = next {
+            let page = source::states(self.door, &at)?;
+            page.items.iter().try_for_each(|item| self.state(item))?;
+            for seen in &page.seen {
+                self.file
+                    .line(&json!({"seen": BASE64.encode(&encode(seen))}))?;
+            }
+            self.missing = self.missing.max(page.missing);
+            self.lacks.extend(page.lacks);
+            self.stale |= page.stale;
+            bar.set_position(self.keys);
+            next = page.next;
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+
+    /// Writes a key. Tombstones and the mesh's own keys have no readable part.
+    fn state(&mut self, item: &Item) -> Result<(), Failure> {
+        let (key, mut line) = (&item.key, json!({}));
+        let Ok(object) = source::object_of(item) else {
+            self.lacks.push(format!("{key}: its value is damaged"));
+            return Ok(());
+        };
+        if object.shows_value() && !is_own(key.namespace()) && !source::has_expired(&object) {
+            line = source::line_of(key, &object)?;
+            self.keys += 1;
+        }
+        let contents = source::contents_in(key, &object);
+        self.contents.extend(contents.map(|it| (it, key.clone())));
+        if let Some(line) = line.as_object_mut() {
+            line.insert("state".into(), BASE64.encode(&encode(item)).into());
+        }
+        self.file.line(&line)
+    }
+
+    /// Writes the state of the strong group. Returns its size, or `None` if it is unavailable.
+    fn strong(&mut self) -> Result<Option<usize>, Failure> {
+        let bytes = match strong::fetch(self.door) {
+            Ok(bytes) => bytes.unwrap_or_default(),
+            // The backup is useful without this state, because ordinary keys need no majority.
+            Err(Failure { message, .. }) => {
+                self.lacks
+                    .push(format!("the state of the strong group: {message}"));
+                return Ok(None);
+            }
+        };
+        for part in bytes.chunks(PART_BYTES) {
+            self.file.line(&json!({"strong": BASE64.encode(part)}))?;
+        }
+        Ok(Some(bytes.len()))
+    }
+
+    fn contents(&mut self) -> Result<(), Failure> {
+        let bar = content_progress(self.contents.keys().map(|it| it.bytes).sum());
+        for (content, file) in &self.contents {
+            let mut from = source::content(self.door, *content).map(|it| bar.wrap_read(it));
+            let hash = HEXLOWER.encode(&content.root);
+            while let Ok(reader) = &mut from {
+                let mut part = Vec::new();
+                match reader.take(PART_BYTES as u64).read_to_end(&mut part) {
+                    Ok(0) => break,
+                    Ok(_) => self.file.line(&json!({
+                        "content": hash, "bytes": content.bytes, "data": BASE64.encode(&part),
+                    }))?,
+                    Err(error) => from = Err(error.into()),
+                }
+            }
+            match from {
+                Err(failure) if failure.exit == Exit::NoNode => return Err(failure),
+                Err(it) => self
+                    .lacks
+                    .push(format!("the content of {file}: {}", it.message)),
+                Ok(_) => {}
+            }
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+
     /// Completes the file, and prints its content and the missing parts.
-    fn finish(self, args: &BackupKeysArgs, state: Result<usize, Failure>) -> Result<(), Failure> {
+    fn finish(self, args: &BackupKeysArgs, strong: Option<usize>) -> Result<(), Failure> {
         let Self {
             file,
             keys,
             missing,
-            stale,
+            mut lacks,
             ..
         } = self;
-        let mut lacks = Vec::new();
         if missing > 0 {
-            lacks.push(format!(
-                "keys of {missing} of 4096 partitions, of which no reachable replica has all"
-            ));
+            lacks.insert(
+                0,
+                format!(
+                    "keys of {missing} of 4096 partitions, of which no reachable replica has all"
+                ),
+            );
         }
-        let (strong_bytes, no_state) = match state {
-            Ok(bytes) => (bytes, None),
-            // The backup is useful without this state: it has all ordinary keys, which need no
-            // majority.
-            Err(failure) if matches!(failure.exit, Exit::Unavailable | Exit::Failed) => {
-                let why = &failure.message;
-                lacks.push(format!("the state of the strong group: {why}"));
-                (0, Some(failure))
-            }
-            Err(failure) => return Err(failure),
-        };
+        let strong_bytes = strong.unwrap_or_default();
         let name = output::one_line(file.name());
         let is_printed = file.is_standard_output();
         file.finish(keys, &lacks)?;
@@ -182,157 +289,20 @@ impl Saving<'_> {
             true => output::note(said),
             false => output::line(said)?,
         }
-        if stale {
+        if self.stale {
             key::note_stale(self.door);
         }
-        for lacking in &lacks {
-            output::note(format_args!("# missing: {}", output::one_line(lacking)));
-        }
-        match no_state {
-            None => Ok(()),
-            Some(_) => Err(Failure::new(
-                Exit::Incomplete,
-                "the backup has all ordinary keys, but not the state of the strong group",
-            )
-            .hint(
+        super::tell_lacks("missing", &lacks);
+        if strong.is_none() {
+            let message = "the backup has the ordinary keys, but not the state of the strong group";
+            return Err(Failure::new(Exit::Incomplete, message).hint(
                 "save that when a majority of the voters answers (`meshwork strong status`): `meshwork strong backup FILE`",
-            )),
+            ));
         }
-    }
-}
-
-/// The names of the strong namespaces.
-pub(super) fn strong_namespaces(door: &NodeClient) -> Result<Vec<String>, Failure> {
-    let StrongStatus { namespaces, .. } = door.get("strong/status")?;
-    Ok(namespaces)
-}
-
-impl Saving<'_> {
-    fn page(
-        &mut self,
-        only: Option<&Selection>,
-        after: Option<&[u8]>,
-    ) -> Result<NamesPage<'static, Json>, Failure> {
-        let mut path = REACH.on("names").with_some("after", after);
-        if let Some(only) = only {
-            // A key sorts before all others that begin with its name.
-            let limit = match only {
-                Selection::Key(_) => 1,
-                Selection::Prefix(_) => PAGE,
-            };
-            path = path
-                .with("values", "1")
-                .with("limit", limit.to_string())
-                .with("prefix", prefix_bytes(&only.listed()));
+        match lacks.is_empty() || args.partial {
+            true => Ok(()),
+            false => Err(Failure::new(Exit::Incomplete, "the backup is incomplete")
+                .hint("see which members are offline (`meshwork status`), and repeat the backup when they are back")),
         }
-        let page: NamesPage<'_, Json> = self.door.get(path)?;
-        self.missing = self.missing.max(page.missing);
-        self.stale |= page.stale;
-        Ok(page)
-    }
-
-    fn namespaces(&mut self) -> Result<Vec<Selection>, Failure> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let page = self.page(None, after.as_deref())?;
-            let names = page.names.into_iter();
-            let names = names.filter_map(|Bytes(name)| String::from_utf8(name.into_owned()).ok());
-            let names = names.map(|namespace| Prefix {
-                namespace,
-                name: Vec::new(),
-            });
-            all.extend(names.map(Selection::from));
-            after = page.next.map(|Bytes(next)| next.into_owned());
-            if after.is_none() {
-                return Ok(all);
-            }
-        }
-    }
-
-    /// Writes the settings of a namespace, if it has any.
-    fn settings(&mut self, namespace: &str) -> Result<(), Failure> {
-        let shown: Json = self.door.get(settings_path(namespace))?;
-        let said = SETTINGS.into_iter();
-        let said = said.filter_map(|name| Some((name.to_owned(), shown.get(name)?.clone())));
-        let said: Map<String, Json> = said.filter(|(_, value)| !value.is_null()).collect();
-        if said.is_empty() {
-            return Ok(());
-        }
-        self.file
-            .line(&json!({"namespace": namespace, "settings": said}))
-    }
-
-    fn selection(&mut self, only: &Selection, bar: &ProgressBar) -> Result<(), Failure> {
-        if only.is_namespace() {
-            self.settings(only.namespace())?;
-        }
-        let mut after = None;
-        loop {
-            let page = self.page(Some(only), after.as_deref())?;
-            for shown in page.found.into_iter().flatten() {
-                self.key(only, shown)?;
-            }
-            bar.set_position(self.keys);
-            after = page.next.map(|Bytes(next)| next.into_owned());
-            if after.is_none() || matches!(only, Selection::Key(_)) {
-                return Ok(());
-            }
-        }
-    }
-
-    fn key(&mut self, only: &Selection, mut shown: Json) -> Result<(), Failure> {
-        if shown.get("deleted").is_some() {
-            return Ok(());
-        }
-        let key = shown.get("key").and_then(key::of_json);
-        let key =
-            key.ok_or_else(|| Failure::new(Exit::Failed, "the node shows a key without a name"))?;
-        if !only.covers(&key) {
-            return Ok(());
-        }
-        if shown.get("values").is_none() {
-            // The value was too long for the page, or could not be read at that moment.
-            shown = match values::read(self.door, &key, &REACH) {
-                Err(failure) if failure.exit == Exit::NotFound => return Ok(()),
-                shown => shown?.json,
-            };
-        }
-        let values = ops::values(&shown).ok_or_else(|| {
-            let message = format!("the node's answer for {key} has no values");
-            Failure::new(Exit::Failed, message)
-        })?;
-        let chunks = match values.iter().any(ops::is_document) {
-            true => self.chunks(&key)?,
-            false => Vec::new(),
-        };
-        let mut line = Map::new();
-        for name in ["key", "values", "expires_at_ms"] {
-            let said = shown.get_mut(name).map(Json::take);
-            line.extend(said.map(|said| (name.to_owned(), said)));
-        }
-        if !chunks.is_empty() {
-            line.insert("chunks".to_owned(), Json::from(chunks));
-        }
-        self.file.line(&Json::Object(line))?;
-        self.keys += 1;
-        Ok(())
-    }
-
-    /// Returns the changes of a document, because its text alone has no history.
-    fn chunks(&self, key: &Key) -> Result<Vec<String>, Failure> {
-        let path = REACH.path_below(key, "missing");
-        let bytes = self.door.post_bytes(path, b"")?;
-        let object = Object::decode(&bytes, &Limits::LOCAL)?;
-        let chunks = object.as_document().into_iter().flat_map(|of| of.chunks());
-        Ok(chunks.map(|(_, chunk)| BASE64.encode(chunk)).collect())
-    }
-
-    /// Writes the state of the strong group, and returns its size in bytes.
-    fn strong(&mut self) -> Result<usize, Failure> {
-        let (bytes, _) = strong_backup::fetch(self.door)?;
-        for part in bytes.chunks(PART_BYTES) {
-            self.file.line(&json!({"strong": BASE64.encode(part)}))?;
-        }
-        Ok(bytes.len())
     }
 }

@@ -1,0 +1,139 @@
+//! Tests that a backup holds the replicated state and the contents, and is verified before its use.
+
+use std::fs;
+
+use crate::site::{Site, eventually};
+
+fn path(site: &Site, name: &str) -> String {
+    site.root.path().join(name).display().to_string()
+}
+
+fn backup(site: &Site, name: &str) -> String {
+    site.ok(&["backup", &path(site, name)]);
+    path(site, name)
+}
+
+/// Stores `album/photo`, which takes several lines of a backup. Returns its content.
+fn put_photo(site: &Site) -> Vec<u8> {
+    let mut photo = vec![0; 900_000];
+    blake3::Hasher::new().finalize_xof().fill(&mut photo);
+    fs::write(path(site, "photo"), &photo).unwrap();
+    site.ok(&["files", "put", "album/", &path(site, "photo")]);
+    photo
+}
+
+fn photo_on(site: &Site) -> Vec<u8> {
+    site.run(&["files", "get", "album/photo", "-o", "-"]).stdout
+}
+
+#[test]
+fn two_backups_of_the_same_writes_count_once() {
+    let site = Site::founded("one");
+    site.ok(&["incr", "shop/stock", "10"]);
+    site.ok(&["list", "add", "shop/sales", "tea"]);
+    site.ok(&["put", "shop/state", "yesterday"]);
+    site.ok(&["put", "shop/offer", "ends"]);
+    site.ok(&["op", "shop/seats", r#"{"op":"deposit","amount":7}"#]);
+    site.ok(&["namespace", "set", "unused", "--expires", "30d"]);
+    let older = backup(&site, "older.json");
+    site.ok(&["incr", "shop/stock", "1"]);
+    site.ok(&["list", "add", "shop/sales", "milk"]);
+    site.ok(&["put", "shop/state", "today"]);
+    site.ok(&["del", "shop/offer"]);
+    let newer = backup(&site, "newer.json");
+
+    let other = Site::founded("other");
+    other.ok(&["restore", &older]);
+    for file in [&newer, &older, &newer] {
+        other.ok(&["restore", file, "--merge"]);
+        for key in ["shop/stock", "shop/sales", "shop/state"] {
+            let values = |site: &Site| site.json(&["get", key, "--json"])["values"].take();
+            assert_eq!(values(&other), values(&site), "{key}");
+        }
+        assert_eq!(other.fails(&["get", "shop/offer"]).0, 4);
+    }
+    other.ok(&["op", "shop/seats", r#"{"op":"withdraw","amount":7}"#]);
+    other.shows(&["namespace", "show", "unused"], "30d");
+}
+
+#[test]
+fn a_backup_has_the_contents_of_files_or_names_the_missing_ones() {
+    let mut site = Site::founded("one");
+    let photo = put_photo(&site);
+    let whole = backup(&site, "whole.json.gz");
+    let other = Site::founded("other");
+    other.ok(&["restore", &whole]);
+    assert!(photo_on(&other) == photo);
+
+    site.stop();
+    fs::remove_dir_all(site.folder().join("content")).unwrap();
+    site.up();
+    let lacking = path(&site, "lacking.json");
+    site.refuses(&["backup", &lacking], 9, "the content of album/photo");
+    site.refuses(&["restore", &lacking], 9, "the content of album/photo");
+    site.ok(&["restore", &whole, "album/"]);
+    assert!(photo_on(&site) == photo);
+}
+
+#[test]
+fn a_deleted_file_comes_back_while_the_other_member_sleeps() {
+    let site = Site::founded("one");
+    let mut laptop = Site::joined("laptop", &site.invite());
+    eventually("both are alive", || (site.alive() == 2).then_some(()));
+    let photo = put_photo(&site);
+    let file = backup(&site, "home.json");
+    laptop.stop();
+    eventually("the laptop is off", || (site.alive() == 1).then_some(()));
+    site.ok(&["files", "rm", "album/photo"]);
+    site.ok(&["restore", &file]);
+    assert!(photo_on(&site) == photo);
+}
+
+#[test]
+fn damage_changes_nothing_and_an_edit_needs_its_flag() {
+    let site = Site::founded("one");
+    site.ok(&["put", "bank/a", "1441258"]);
+    site.ok(&["put", "bank/b", "then"]);
+    let (plain, packed) = (backup(&site, "home.json"), backup(&site, "home.json.gz"));
+    site.ok(&["put", "bank/b", "now"]);
+    for file in [&plain, &packed] {
+        let whole = fs::read(file).unwrap();
+        // The first ten bytes of gzip have no checksum, and no meaning for the data.
+        for at in (10..whole.len() - 1).rev().step_by(whole.len() / 20) {
+            let mut damaged = whole.clone();
+            damaged[at] ^= 1;
+            fs::write(file, damaged).unwrap();
+            site.fails(&["restore", file]);
+        }
+        fs::write(file, whole).unwrap();
+    }
+    let edited = fs::read_to_string(&plain).unwrap().replace("1441258", "7");
+    fs::write(&plain, edited).unwrap();
+    site.refuses(&["restore", &plain], 6, "--edited");
+    assert_eq!(site.ok(&["get", "bank/b"]), "now");
+    let restored = site.run(&["restore", &plain, "--edited"]);
+    let warning = String::from_utf8(restored.stderr).unwrap();
+    assert!(
+        warning.contains("no replicated state for 1 key"),
+        "{warning}"
+    );
+    assert_eq!(
+        ["bank/a", "bank/b"].map(|key| site.ok(&["get", key])),
+        ["7", "then"]
+    );
+}
+
+#[test]
+fn a_value_that_is_longer_than_a_page_comes_back_once() {
+    let site = Site::founded("one");
+    let long = "long value".repeat(450_000);
+    assert!(
+        site.given(&["put", "notes/long", "-"], long.as_bytes())
+            .status
+            .success()
+    );
+    let file = backup(&site, "home.json");
+    let other = Site::founded("other");
+    other.shows(&["restore", &file], "Restored 1 key");
+    assert!(other.ok(&["get", "notes/long"]) == long);
+}
