@@ -200,6 +200,9 @@ impl RequestTurn {
 /// The paths of requests with a body that change nothing.
 pub(super) const ONLY_READ: [&str; 2] = ["/v1/keys", "/v1/query"];
 
+/// The paths of answers with a secret. Records are in backups, so these answers stay in memory.
+const WITH_SECRET: [&str; 3] = ["/v1/tokens", "/v1/invites", "/v1/dashboard"];
+
 /// Carries out a request once, however often it is sent with the same idempotency key.
 pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
     let path = request.uri().path();
@@ -217,6 +220,7 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
         return DoorFailure::bad("bad_idempotency_key", message).into_response();
     }
     let identity = RequestIdentity::of(&door.mesh, &request, key, scope);
+    let has_secret = WITH_SECRET.contains(&path);
     let slot = door.answers.slot(identity.name);
     let (answer, answered) = oneshot::channel();
     let here = door.clone();
@@ -252,7 +256,10 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
         // A client that has disconnected repeats the request.
         drop(answer.send(response));
         match given {
-            Some(given) => turn.end(given).await,
+            Some(mut given) => {
+                given.answer.take_if(|_| has_secret);
+                turn.end(given).await;
+            }
             None => turn.give_back_released().await,
         }
     });

@@ -20,7 +20,7 @@ pub(super) struct GivenAnswer {
     pub(super) request: [u8; 32],
     /// The hash of the body, or `None` if the node that answered did not record it.
     pub(super) body: Option<[u8; 32]>,
-    /// `None` if the answer was too long to be stored.
+    /// `None` if the answer was too long to be stored, or contains a secret.
     pub(super) answer: Option<StoredAnswer>,
 }
 
@@ -52,7 +52,7 @@ impl GivenAnswer {
         match &self.answer {
             Some(answer) => answer.again(),
             None => {
-                let message = "this request was carried out, and its answer was too long to be remembered: read the result";
+                let message = "this request was carried out, and its answer was not stored, because it is long or has a secret: read the result";
                 DoorFailure::conflict("answer_not_kept", message).into_response()
             }
         }
