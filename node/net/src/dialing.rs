@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId};
@@ -20,6 +21,7 @@ use super::event::{DialFailure, NetEvent};
 use super::link::LinkHandle;
 use super::meeting::Meeting;
 use super::names::NamedPlace;
+use super::path::relay_of;
 use super::relay::Reservation;
 use super::silence::Silence;
 use super::stats::add;
@@ -85,6 +87,9 @@ impl NetDriver {
         let Some(peer) = peer_id.as_ref().and_then(node_id) else {
             return;
         };
+        if let DialError::WrongPeerId { obtained, address } = error {
+            self.dial_successor(*obtained, address);
+        }
         if self.dial_elsewhere(peer, id, error) {
             return;
         }
@@ -96,6 +101,24 @@ impl NetDriver {
         };
         tracing::debug!(peer = %peer, %error, "dial failed");
         self.dial_failed(peer, id, reason);
+    }
+
+    /// Dials an unknown node that has answered at the address of a member. It may have replaced this
+    /// member, and be unable to reach this node. As with a contact, the handshake decides.
+    fn dial_successor(&mut self, found: PeerId, address: &Multiaddr) {
+        let Some(peer) = node_id(&found).filter(|_| relay_of(address).is_none()) else {
+            return;
+        };
+        let is_known = {
+            let desired = self.shared.desired.lock();
+            desired.addresses.contains_key(&peer) || desired.shuts_out(peer).is_some()
+        };
+        self.nearby.retain(|_, at| at.elapsed() < SELDOM);
+        if !is_known && !self.is_linked(peer) && !self.nearby.contains_key(&peer) {
+            self.nearby.insert(peer, Instant::now());
+            let way = address.iter().filter(|it| !matches!(it, Protocol::P2p(_)));
+            self.dial_by(peer, found, vec![way.collect()]);
+        }
     }
 
     /// Dials the remaining addresses of a peer if another node has answered at one of them.

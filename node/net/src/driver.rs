@@ -64,8 +64,8 @@ pub(super) struct NetDriver {
     pub(super) resolver: Resolver,
     /// Tasks that listen for announcements on the local network, by listening address.
     pub(super) ears: BTreeMap<SocketAddr, AbortHandle>,
-    /// Members that were dialled after an announcement on the local network, with the time of the
-    /// dial.
+    /// Members that were dialled after an announcement on the local network, or at the address of
+    /// another member, with the time of the dial.
     pub(super) nearby: BTreeMap<NodeId, Instant>,
     pub(super) sleep_watch: SleepWatch,
     /// Dials in progress that both sides have started at the same time.
