@@ -80,6 +80,17 @@ impl Membership {
         }
     }
 
+    /// Lets a dead member expire on all nodes before its deadline.
+    #[doc(hidden)]
+    pub fn expire_early(&mut self, now: Time, id: NodeId) {
+        let down = self.member(id).filter(|it| it.state == State::Down);
+        if let Some(mut claim) = down.map(|it| Claim::down(id, it.incarnation)) {
+            claim.gone_secs = Claim::FOR_GOOD;
+            self.expire(now, id);
+            self.tell_all(now, claim);
+        }
+    }
+
     /// Sets the dead members that stay in the list beyond
     /// [`Config::dead_remembered_max`](crate::Config::dead_remembered_max). The caller bounds their number.
     pub fn set_pinned(&mut self, members: BTreeSet<NodeId>) {

@@ -46,7 +46,7 @@ impl Node {
         self.replication.forget_displaced(gone);
         self.speak_for_known(now);
         self.follow_departures(now);
-        self.follow_removals();
+        self.follow_removals(now);
         self.follow_founder(now);
         self.tell_able(now);
         self.follow_links(now);

@@ -28,6 +28,7 @@ mod room;
 mod servers;
 mod status;
 mod steady;
+mod takeover;
 #[cfg(feature = "query")]
 mod views;
 
@@ -47,3 +48,5 @@ pub use status::{
     FilesStatus, FindMember, GatheredStatus, HAND_OVER_TIMEOUT, LinkStatus, MemberStatus, Status,
     StoreStatus, Word, known_word,
 };
+#[doc(hidden)]
+pub use takeover::{SavedMember, SavedMembers, Takeover};

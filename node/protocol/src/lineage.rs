@@ -105,6 +105,11 @@ impl Lineages {
         heard.is_some_and(|at| *at + OTHERS_SPEAK <= now)
     }
 
+    /// Returns the known machines with their issuers.
+    pub(super) fn issuers(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+        self.came.iter().map(|(id, came)| (*id, came.by))
+    }
+
     /// Returns the certificate chain of a node, as pairs of a member and its issuer.
     pub(super) fn of(&self, node: NodeId) -> impl Iterator<Item = (NodeId, NodeId)> {
         let pair = |subject: NodeId| Some((subject, self.came.get(&subject)?.by));

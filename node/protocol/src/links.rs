@@ -278,6 +278,7 @@ impl Node {
                 self.membership.join(now, peer);
             }
             self.membership.handle_reachable(now, peer);
+            self.note_return(peer);
             if let Some(newcomer) = &mut self.newcomer {
                 newcomer.meet(peer);
             }

@@ -204,12 +204,13 @@ impl Node {
     }
 
     /// Informs the driver when the set of removed members has changed.
-    pub(super) fn follow_removals(&mut self) {
+    pub(super) fn follow_removals(&mut self, now: Time) {
         let shut_out = self.replication.policies().shut_out_members();
         let shut_out = shut_out.filter(|id| *id != self.me);
         let barred: BTreeSet<NodeId> = self.membership.removed().chain(shut_out).collect();
         if barred != self.barred {
             self.knocks.retain(|peer, _| barred.contains(peer));
+            self.strong.handle_removals(now, &barred);
             self.barred.clone_from(&barred);
             self.outputs.push_back(Output::Barred(barred));
         }

@@ -26,6 +26,7 @@ use super::lineage::Lineages;
 use super::links::Links;
 use super::places::Newcomer;
 use super::servers::with_assigned_role;
+use super::takeover::Takeover;
 
 /// One member of a mesh as a pure state machine.
 ///
@@ -59,6 +60,7 @@ pub struct Node {
     pub(super) outputs: VecDeque<Output>,
     pub(super) view_changed: bool,
     pub(super) newcomer: Option<Newcomer>,
+    pub(super) takeover: Option<Takeover>,
     pub(super) last_copies: LastCopies,
     /// When this node started, or last refuted a suspicion.
     pub(super) missed_at: Time,
@@ -229,9 +231,10 @@ impl Node {
         let floor = own.map_or(0, |r| r.incarnation.saturating_add(1));
         // A node stores a record about itself once it has received the list of its mesh.
         let is_newcomer = own.is_none() && setup.origin == Origin::Joiner;
+        let takeover = Takeover::read(&*store)?;
         // A node that was admitted by another one and knows no members has lost its list, and
         // stopped before it received another.
-        let has_lost_list = remembered.len() < 2 && setup.founder != setup.id;
+        let has_lost_list = remembered.len() < 2 && setup.founder != setup.id && takeover.is_none();
         let (identity, strong) = (setup.identity(), setup.strong());
         let mut meta = setup.meta;
         if let Some(store) = own.and_then(|own| own.meta.field(Meta::INSTEAD_OF)) {
@@ -256,11 +259,7 @@ impl Node {
         )?;
 
         remembered.retain(|other| other.id != setup.id);
-        // A seed is dialled even after it has left the list, and a worker does not return to its address.
-        let lasting = remembered
-            .iter()
-            .filter(|it| it.meta.role() != meshwork_membership::MemberRole::Ephemeral);
-        let known = lasting.map(|other| &other.id);
+        let known = lasting(&remembered);
         let seeds = setup.seeds.keys().chain(known).copied().collect();
         if is_newcomer {
             members.await_list();
@@ -289,6 +288,7 @@ impl Node {
             outputs: VecDeque::new(),
             view_changed: true,
             newcomer: is_newcomer.then(|| Newcomer::new(now)),
+            takeover,
             last_copies: LastCopies::restore(&*store)?,
             missed_at: now,
             disk_failed_at: Time::ZERO,
@@ -299,6 +299,7 @@ impl Node {
             node.want(peer, addresses);
         }
         node.follow_members(now);
+        node.open_takeover(now);
         Ok(node)
     }
 
@@ -408,6 +409,7 @@ impl Node {
             self.strong.handle_timeout(now);
         }
         self.claims.handle_timeout(now);
+        self.review_takeover(now);
         self.take_place(now);
         self.say_steady(now);
         self.say_disk(now);
@@ -631,6 +633,13 @@ const fn ability(roles: u32) -> Ability {
         0 => Ability::Asks,
         _ => Ability::Votes,
     }
+}
+
+/// Returns the members that make good seeds. A seed is dialled even after it has left the list, and
+/// a worker does not return to its address.
+fn lasting(remembered: &[Remembered]) -> impl Iterator<Item = &NodeId> {
+    let lasts = |it: &&Remembered| it.meta.role() != meshwork_membership::MemberRole::Ephemeral;
+    remembered.iter().filter(lasts).map(|other| &other.id)
 }
 
 /// Reads the members that an earlier run has stored. Unreadable records are skipped, because gossip

@@ -13,6 +13,7 @@ use meshwork::internals::net::{Address, JoinMesh};
 use meshwork::setup::{self, Member, SetUp, SetupOptions};
 use serde_json::json;
 
+use super::backup::takeover::{MeshRestore, TakeoverArgs};
 use super::confirm::Consent;
 use super::exit::{Exit, Failure};
 use super::folder_key::{FolderKeyArgs, print_recovery_key};
@@ -29,11 +30,15 @@ in settings.toml.
 With --mesh-key, the node becomes an administrator of the existing mesh of that key. Use this if \
 no remaining member can run `meshwork invite`. Removing or limiting the founder revokes the key.
 
+With --restore, the node also gets all data of a backup, and becomes the only server and voter. The \
+servers and voters of the backup are removed for good. Other machines return by themselves.
+
 Examples:
   meshwork init --mesh home
   meshwork init --mesh home --server --name cellar --zone house --dir /srv/meshwork
   meshwork init --mesh home --encrypt --key-file /run/credentials/meshwork
-  meshwork init --mesh home --mesh-key /media/safe/mesh.key")]
+  meshwork init --mesh home --mesh-key /media/safe/mesh.key
+  meshwork init --restore home.json.gz --mesh-key /media/safe/mesh.key")]
 pub(crate) struct InitArgs {
     /// The name of the new mesh
     #[arg(long, value_name = "NAME", required_unless_present = "mesh_key")]
@@ -43,6 +48,8 @@ pub(crate) struct InitArgs {
     mesh_key: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
 }
 
 #[derive(Debug, Args)]
@@ -108,6 +115,10 @@ struct NodeArgs {
 }
 
 pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
+    if let (Some(source), Some(key_file)) = (&args.takeover.restore, &args.mesh_key) {
+        let planned = MeshRestore::plan(source, key_file, &args.takeover)?;
+        return restore(folder, &planned, &args.node);
+    }
     let (mesh, options) = (args.mesh.as_deref().unwrap_or("mesh"), args.node.options());
     let unlocked = args.node.unlock(folder)?;
     let member = match &args.mesh_key {
@@ -117,7 +128,7 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     let member = member.map_err(failure)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
-        return json(folder, &member, unlocked.as_ref());
+        return output::json(&json(folder, &member, unlocked.as_ref()));
     }
     unlocked.iter().try_for_each(print_recovery_key)?;
     let (shown, name) = (folder.display(), output::one_line(&member.settings.name));
@@ -143,6 +154,25 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
   node id    {id}
 {NEXT}"
     ))
+}
+
+fn restore(folder: &Path, planned: &MeshRestore, node: &NodeArgs) -> Result<(), Failure> {
+    let unlocked = node.unlock(folder)?;
+    let (member, report) = planned.run(folder, &node.options())?;
+    if node.json {
+        output::json(&planned.json(&report, json(folder, &member, unlocked.as_ref())))?;
+        return report.check();
+    }
+    unlocked.iter().try_for_each(print_recovery_key)?;
+    planned.tell(&report, "removed")?;
+    let [mesh, name] = [&member.mesh_name, &member.settings.name].map(|it| output::one_line(it));
+    output::line(format_args!(
+        "Node {name} in {} is the server and voter of mesh {mesh}.
+If a removed machine has survived, delete this folder, and add --survivor NODE.
+{NEXT} Devices find it at the address or name of an old server.",
+        folder.display()
+    ))?;
+    report.check()
 }
 
 const NEXT: &str = "Next: start the node with `meshwork up`.";
@@ -178,7 +208,7 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     let member = thread_runtime()?.block_on(joining).map_err(failure)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
-        return json(folder, &member, unlocked.as_ref());
+        return output::json(&json(folder, &member, unlocked.as_ref()));
     }
     unlocked.iter().try_for_each(print_recovery_key)?;
     let (mesh, name) = (&member.mesh_name, &member.settings.name);
@@ -192,7 +222,7 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     })
 }
 
-fn json(folder: &Path, member: &Member, unlocked: Option<&UnlockedFolder>) -> Result<(), Failure> {
+fn json(folder: &Path, member: &Member, unlocked: Option<&UnlockedFolder>) -> serde_json::Value {
     let mut node = json!({
         "mesh": member.mesh_name,
         "name": member.settings.name,
@@ -204,7 +234,7 @@ fn json(folder: &Path, member: &Member, unlocked: Option<&UnlockedFolder>) -> Re
     if let (Some(unlocked), Some(node)) = (unlocked, node.as_object_mut()) {
         node.insert("recovery_key".into(), unlocked.recovery_key().into());
     }
-    output::json(&node)
+    node
 }
 
 impl NodeArgs {

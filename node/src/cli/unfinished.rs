@@ -14,8 +14,8 @@ use super::signals::Signals;
 static PATHS: Locked<BTreeSet<PathBuf>> = Locked::new(BTreeSet::new());
 static LISTENS: Once = Once::new();
 
-/// The name of a file that has no content of value yet. If a signal ends the program while this
-/// value exists, the file is removed.
+/// The name of a file or folder that has no content of value yet. If a signal ends the program
+/// while this value exists, it is removed.
 #[derive(Debug)]
 pub(super) struct UnfinishedFile(PathBuf);
 
@@ -43,10 +43,22 @@ fn change(change: impl FnOnce(&mut BTreeSet<PathBuf>) -> bool) {
     change(&mut paths);
 }
 
+fn remove(path: &Path) -> std::io::Result<()> {
+    if !path.is_dir() {
+        return fs::remove_file(path);
+    }
+    // Other threads may still add files, or create the folder again.
+    let mut removed = Ok(());
+    for _ in (0..100).take_while(|_| path.exists()) {
+        removed = fs::remove_dir_all(path);
+    }
+    removed
+}
+
 fn end() -> bool {
     let paths = PATHS.lock();
     for path in &*paths {
-        if let Err(error) = fs::remove_file(path) {
+        if let Err(error) = remove(path) {
             tracing::debug!(path = %path.display(), %error, "an unfinished file was not removed");
         }
     }

@@ -37,6 +37,7 @@ mod namespaces;
 mod query;
 mod readme;
 mod records;
+mod recovery;
 mod released;
 mod roles;
 mod routers;

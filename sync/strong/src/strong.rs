@@ -15,6 +15,7 @@ mod roster;
 mod rumour;
 mod sleep;
 mod survey;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use super::growth::{Able, Growth};
 use super::guests::Guests;
 use super::leader::{Leader, leader_of};
 use super::message::{Message, Roster};
-use super::records::VoterId;
+use super::records::{GroupId, VoterId};
 use super::request::{StrongDone, StrongError, StrongRequest};
 use super::sessions::Answer;
 use fence::CONTINUED;
@@ -110,6 +111,10 @@ pub struct Strong {
     roster: Option<Roster>,
     /// The latest era that any member has reported, whether or not this node believed it.
     era_heard: u64,
+    /// The known group, if too many of its voters were removed for a majority.
+    dead_group: Option<GroupId>,
+    /// The nodes of the last reported group that neither replaces the known one nor is older.
+    rivals: BTreeSet<NodeId>,
     /// A newer roster that this node does not believe yet.
     rumour: Option<Rumour>,
     /// On the founder: the node that may form the group. This never changes.
@@ -191,6 +196,8 @@ impl Strong {
             backups: Backups::default(),
             roster: None,
             era_heard: 0,
+            dead_group: None,
+            rivals: BTreeSet::new(),
             rumour: None,
             formed_by: None,
             permit_under_way: false,

@@ -35,7 +35,7 @@ use super::request_spans::RequestSpans;
 use super::{Command, DriverCommand, Ended, SharedRunning, reply};
 use crate::setup::listen::{KeptPort, worth_telling};
 use crate::setup::standing::{self, Out};
-use crate::setup::{Member, contacts};
+use crate::setup::{Member, contacts, is_restoring};
 
 /// The owner of the core, and of all resources through which the core acts.
 #[derive(Debug)]
@@ -54,6 +54,8 @@ pub(crate) struct Driver {
     /// Whether the store has refused the last batch. While a disk is full, the same batch is tried
     /// again each second.
     is_refused: bool,
+    /// Whether a backup is still filling the node, so that it must not dial members.
+    is_restoring: bool,
     marker: FolderMarker,
     folder: PathBuf,
     kept_port: Option<KeptPort>,
@@ -118,6 +120,7 @@ impl Driver {
             held: Vec::new(),
             to_store: VecDeque::new(),
             is_refused: false,
+            is_restoring: is_restoring(dir.folder()),
             folder: dir.folder().to_path_buf(),
             marker: FolderMarker::new(dir, Instant::now()),
             kept_port,
@@ -347,6 +350,7 @@ impl Driver {
                 Output::Replication(Replicated::Refused { peer, by, reason }) => {
                     note_refusal(peer, by, reason);
                 }
+                Output::Want { .. } if self.is_restoring => {}
                 Output::Want { peer, addresses } => {
                     let places = addresses.iter().filter_map(|address| address.parse().ok());
                     self.net.set_places(peer, places.collect());

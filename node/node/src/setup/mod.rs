@@ -6,6 +6,7 @@ pub(crate) mod invites;
 mod key_files;
 pub(crate) mod listen;
 mod rejoin;
+mod restoring;
 pub(crate) mod settings;
 pub(crate) mod standing;
 mod unused;
@@ -31,6 +32,8 @@ use meshwork_store::{DataDir, OpenDataDir, explained};
 
 use self::key_files::{load_or_make, node_key};
 use self::rejoin::Former;
+#[doc(hidden)]
+pub use self::restoring::{begin_restore, finish_restore, is_restoring};
 #[doc(hidden)]
 pub use self::unused::{is_unused, leave_unused};
 use crate::setup::settings::{ReadSettings, Settings};
@@ -200,6 +203,12 @@ pub enum LoadMember {
     /// The folder is encrypted, and is not [unlocked](crate::encryption::UnlockedFolder).
     #[error(transparent)]
     Encryption(#[from] EncryptionError),
+    /// The restore of a backup into the folder was interrupted, so the node lacks data. Repeat it.
+    #[error("the restore into {} has not finished: run the same `meshwork init --restore` again", folder.display())]
+    Restoring {
+        /// The folder.
+        folder: PathBuf,
+    },
 }
 
 /// Names of the files in a data folder.

@@ -16,7 +16,7 @@ use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{MemberRole, Meta, NodeId, Time};
 use meshwork_net::{Address, Net, NetConfig, NetEvents, NetLimits, StartNet, WebCertificate};
 use meshwork_protocol::node_clock::NodeClock;
-use meshwork_protocol::{Battery, Node, NodeConfig, NodeSetup, OpenNode, roles};
+use meshwork_protocol::{Battery, Node, NodeConfig, NodeSetup, OpenNode, Takeover, roles};
 use meshwork_store::encryption::{DataFiles, EncryptionError, FolderKey, UnlockedFolder};
 use meshwork_store::{DataDir, OpenDataDir, OpenStoreError, Opened};
 use meshwork_sync::{Config, ReadStore, Store, Terms};
@@ -75,6 +75,7 @@ pub struct Builder {
     first_start: Option<FirstStart>,
     spans: Option<SpanSink>,
     key: Option<FolderKey>,
+    takeover: Option<Box<Takeover>>,
 }
 
 /// The way in which a folder without a node becomes one.
@@ -216,6 +217,7 @@ impl Builder {
             first_start: None,
             spans: None,
             key: None,
+            takeover: None,
         }
     }
 
@@ -412,6 +414,14 @@ impl Builder {
         self
     }
 
+    /// Starts the node of [`setup::begin_restore`], which contacts no member in this run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_over(mut self, plan: Takeover) -> Self {
+        self.takeover = Some(Box::new(plan));
+        self
+    }
+
     /// Replaces settings of the folder by those that the application has set.
     fn overrule(&mut self, settings: &mut Settings) {
         if !self.advertise.is_empty() {
@@ -431,6 +441,10 @@ impl Builder {
 
     /// Reads the node in the folder, and applies its settings.
     fn load(&mut self) -> Result<Member, LoadMember> {
+        if self.takeover.is_none() && setup::is_restoring(&self.folder) {
+            let folder = self.folder.clone();
+            return Err(LoadMember::Restoring { folder });
+        }
         let (mut member, role) = Member::load_with_role(&self.folder)?;
         if role != MemberRole::Member {
             self.role = role;
@@ -485,6 +499,10 @@ impl Builder {
         chosen: Option<SocketAddr>,
         settings: &Settings,
     ) -> (Vec<SocketAddr>, Option<KeptPort>) {
+        if self.takeover.is_some() {
+            (self.net.nearby, self.net.port_mapping) = (false, false);
+            return (vec![SocketAddr::from(([127, 0, 0, 1], 0))], None);
+        }
         let wanted = chosen.unwrap_or(settings.listen);
         // If an HTTP API uses this port over TCP, the node listens for members over UDP alone.
         self.net.tcp &= wanted.port() == 0 || !settings.has_door_at(wanted.port());
@@ -525,7 +543,7 @@ impl Builder {
         let listen = self.listen.take().transpose().map_err(StartMesh::Address)?;
         let (opened, files, member) = self.open_folder().await?;
         let mut disk = OpenedStore::open(&opened, &files, &member.settings)?;
-        let adopted = adopt(opened, &mut disk, &member).await?;
+        let adopted = adopt(opened, &mut disk, &member, self.takeover.as_deref()).await?;
         first_kept::forget(&self.folder);
         let instance = random_u64()?;
         let (listen, kept_port) = self.listeners(listen, &member.settings).await;
@@ -638,6 +656,9 @@ fn seeds(member: &Member) -> BTreeMap<NodeId, Vec<String>> {
 
 /// Looks for members at the addresses from the operator. The log contains the results.
 fn look_at_contacts(net: &Net, folder: &Path) {
+    if setup::is_restoring(folder) {
+        return;
+    }
     for address in contacts::read(folder) {
         drop(net.look_at(address));
     }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use meshwork_crdt::ReplicaId;
+use meshwork_protocol::Takeover;
 use meshwork_store::encryption::DataFiles;
 use meshwork_store::{
     Committer, DataDir, OpenDataDir, OpenStore, OpenStoreError, Opened, Origin, Outcome,
     StoreConfig,
 };
-use meshwork_sync::{ReadStore, Space, Store};
+use meshwork_sync::{Batch, ReadStore, Space, Store};
 use tokio::sync::mpsc;
 
 use super::builder::{StartMesh, random_u64};
@@ -49,6 +50,16 @@ impl OpenedStore {
             outcomes,
         })
     }
+
+    async fn write_first(&mut self, batch: Batch) -> Result<(), String> {
+        let submitted = self.committer.submit_first(0, batch);
+        submitted.map_err(|error| error.to_string())?;
+        match self.outcomes.recv().await {
+            Some(Outcome::Stored { .. }) => Ok(()),
+            Some(Outcome::StoreFailed { reason, .. }) => Err(reason.to_string()),
+            None => Err("the storage thread has ended".into()),
+        }
+    }
 }
 
 /// A store whose records are confirmed to belong to this node.
@@ -64,6 +75,7 @@ pub(super) async fn adopt(
     mut opened: Opened,
     disk: &mut OpenedStore,
     member: &Member,
+    takeover: Option<&Takeover>,
 ) -> Result<Adopted, StartMesh> {
     let found = opened.origin(&*disk.store)?;
     let recorded = match disk.store.get(Space::Meta, REPLICA) {
@@ -90,10 +102,14 @@ pub(super) async fn adopt(
         }
         (Origin::New | Origin::Here, _) => random_u64()?.to_be_bytes(),
     };
-    let origin = match (found, member.founder) {
+    // A node that has taken over its mesh began as its only member, like a founder.
+    let is_first = member.founder
+        || takeover.is_some()
+        || member.continues_mesh() && Takeover::read(&*disk.store)?.is_some();
+    let origin = match (found, is_first) {
         _ if came_back => meshwork_sync::Origin::Restored,
         // No member has admitted this node, so there may be none left that could send the list.
-        _ if others == 0 && member.continues_mesh() => meshwork_sync::Origin::Restored,
+        (_, false) if others == 0 && member.continues_mesh() => meshwork_sync::Origin::Restored,
         // Without other members, no node can have writes that an older state of the store lacks.
         (Origin::Copied(_), founder) if !founder || others > 1 => meshwork_sync::Origin::Restored,
         (Origin::New | Origin::Here | Origin::Copied(_), true) => meshwork_sync::Origin::Founder,
@@ -101,6 +117,7 @@ pub(super) async fn adopt(
     };
     let mut batch = opened.dir.next_generation();
     batch.put(Space::Meta, REPLICA, replica);
+    takeover.inspect(|plan| plan.write(&mut batch));
     for namespace in first_kept::read(opened.dir.folder()) {
         meshwork_sync::keep_from_start(&mut batch, &namespace);
     }
@@ -112,22 +129,15 @@ pub(super) async fn adopt(
         } else {
             meshwork_sync::forget_complete(&mut batch);
         }
+        // An older state of the store does not know which members have returned.
+        Takeover::forget(&mut batch);
         let sign = match found {
             Origin::Copied(sign) => sign.to_string(),
             Origin::New | Origin::Here => String::new(),
         };
         meshwork_strong::set_group_aside(&*disk.store, &mut batch, &sign)?;
     }
-    disk.committer
-        .submit_first(0, batch)
-        .map_err(|error| StartMesh::Write(error.to_string()))?;
-    match disk.outcomes.recv().await {
-        Some(Outcome::Stored { .. }) => {}
-        Some(Outcome::StoreFailed { reason, .. }) => {
-            return Err(StartMesh::Write(reason.to_string()));
-        }
-        None => return Err(StartMesh::Write("the storage thread has ended".into())),
-    }
+    disk.write_first(batch).await.map_err(StartMesh::Write)?;
     let mut dir = opened.dir;
     let folder = dir.folder().to_path_buf();
     dir.confirm()

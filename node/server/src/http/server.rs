@@ -273,8 +273,11 @@ impl Http {
             stop: stop.clone(),
         };
         let door = Door::new(mesh, plan)?;
-        go_on_with_sagas(&door);
-        sync_folders(&door);
+        // The sagas of a backup must not call their services before the restore is complete.
+        if !meshwork_node::setup::is_restoring(&opening.folder) {
+            go_on_with_sagas(&door);
+            sync_folders(&door);
+        }
         if door.gate.has_page() {
             usage::record(&door);
         }

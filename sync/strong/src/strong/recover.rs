@@ -138,12 +138,21 @@ impl Strong {
         rewritten: &[(Key, Vec<u8>)],
     ) -> Result<(), RecoverStrong> {
         self.check_lost()?;
+        self.continue_copy(now, Some(copy), rewritten)
+    }
+
+    pub(super) fn continue_copy(
+        &mut self,
+        now: Time,
+        expected: Option<CopyId>,
+        rewritten: &[(Key, Vec<u8>)],
+    ) -> Result<(), RecoverStrong> {
         let CopyHeld {
             id,
             at_rest,
             mut state,
         } = self.held()?;
-        if id != copy {
+        if expected.is_some_and(|copy| copy != id) {
             return Err(RecoverStrong::Changed);
         }
         let mut roster = self.next_era(&state);

@@ -5,6 +5,7 @@
 //! voter when it reports a group of a later era. The node begins such a group only when an operator
 //! requests it, because only an operator knows that the old store will not return.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_membership::{NodeId, Time};
@@ -79,8 +80,13 @@ impl Strong {
         let era = lost.map_or(self.era_heard, |lost| lost.era) + 1;
         let namespaces = lost.map(|lost| lost.namespaces.clone()).unwrap_or_default();
         self.forget_group()?;
-        let group = self.draw_group_id();
         tracing::warn!(era, "the strong group is lost, and a new one begins");
+        self.begin_era(now, era, namespaces);
+        Ok(())
+    }
+
+    pub(super) fn begin_era(&mut self, now: Time, era: u64, namespaces: BTreeSet<String>) {
+        let group = self.draw_group_id();
         // The namespaces stay strong, even while the new group does not contain them. Otherwise
         // their keys could be written as ordinary keys.
         let roster = Roster {
@@ -94,7 +100,6 @@ impl Strong {
         // The new group reports the roster to other members once all of this is on disk.
         self.keep_roster(now, roster);
         self.begin(now, group);
-        Ok(())
     }
 
     /// Returns why the group cannot continue without an operator, if this node knows the reason.
@@ -117,11 +122,11 @@ impl Strong {
     ///
     /// This node believes members of the known group, because one of them has begun the next group.
     /// It believes other members only if it is connected to no member of the known group and does
-    /// not vote.
+    /// not vote, or if removals have left that group without a majority.
     pub(super) fn succeeds(&self, known: &Roster, from: NodeId, roster: &Roster) -> bool {
         let belongs = known.nodes.values().any(|node| *node == from);
         let believed = belongs || (self.is_cut_off(known) && !self.stays(roster));
-        roster.era > known.era && believed
+        roster.era > known.era && (believed || self.dead_group == Some(known.group))
     }
 
     /// Returns whether this node is connected to no member of the group. After a long absence of

@@ -59,6 +59,7 @@ impl Strong {
                 }
                 if !succeeds && roster.era >= known.era {
                     tracing::error!(peer = %from, "a member reports a second strong group, which this node ignores");
+                    self.rivals = roster.nodes.values().copied().collect();
                 }
                 succeeds
             }
