@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use meshwork_crdt::ReplicaId;
+use meshwork_protocol::SavedMembers;
 use meshwork_sync::{Policy, is_own};
 use serde::{Deserialize, Serialize};
 
 use super::import::RestoreMode;
 use crate::mesh::Mesh;
+use crate::setup::is_restoring;
 
 /// The records that every node knows. Backups store their encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +22,7 @@ pub struct MeshRecords {
     /// The stores of the members.
     pub stores: BTreeSet<ReplicaId>,
     pub policies: Vec<(String, Policy)>,
+    pub members: SavedMembers,
 }
 
 /// The result of restoring [`MeshRecords`].
@@ -40,6 +43,7 @@ impl MeshRecords {
     /// Keeps only the records of some namespaces.
     pub fn select(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.is_whole = false;
+        self.members = SavedMembers::default();
         self.policies
             .retain(|(name, _)| !is_own(name) && is_wanted(name));
     }
@@ -56,6 +60,7 @@ impl Mesh {
                 mesh,
                 mesh_name,
                 is_whole: true,
+                members: node.saved_members(),
                 stores: node.replication().member_stores(),
                 policies: records
                     .map(|(name, it)| (name.clone(), it.clone()))
@@ -72,8 +77,10 @@ impl Mesh {
         saved: MeshRecords,
         mode: RestoreMode,
     ) -> Option<ImportedRecords> {
+        // The node of a drill has a throwaway mesh key.
+        let takes_over = self.running.files.iter().any(|it| is_restoring(&it.folder));
         let mut imported = ImportedRecords {
-            is_same_mesh: saved.mesh == self.running.mesh_key,
+            is_same_mesh: takes_over || saved.mesh == self.running.mesh_key,
             refused: Vec::new(),
         };
         if mode == RestoreMode::DryRun {

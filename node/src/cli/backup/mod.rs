@@ -15,6 +15,7 @@ mod save;
 pub(crate) mod saved;
 pub(crate) mod source;
 pub(crate) mod strong;
+pub(crate) mod takeover;
 
 use std::time::Duration;
 

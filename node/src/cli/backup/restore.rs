@@ -18,6 +18,7 @@ use super::keys::KeyRestore;
 use super::saved::{RestoreMode, SavedBackup, SavedContent, SavedEntry, SourceArgs};
 use super::source::{call, content_path, contents_of, line_of, object_of};
 use super::strong::{self, StrongPlan};
+use super::takeover::Drill;
 use super::{claims, content_progress, is_meant, progress, tell_lacks};
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
@@ -42,6 +43,7 @@ Examples:
   meshwork restore home.json.gz                        everything, into this mesh or a new one
   meshwork restore home.json.gz --merge                add lost writes, and keep later changes
   meshwork restore home.json.gz --dry-run              list the keys that differ now
+  meshwork restore home.json.gz --drill                test that the backup can be restored
   meshwork restore home.gz.age --identity key.txt      an encrypted backup
   ssh nas 'cat home.json' | meshwork restore -")]
 pub(crate) struct RestoreKeysArgs {
@@ -57,6 +59,9 @@ pub(crate) struct RestoreKeysArgs {
     /// List the keys that would be written, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Test the backup: restore all of it into a temporary folder (in TMPDIR), without any node
+    #[arg(long, conflicts_with_all = ["dry_run", "merge", "keys", "prefix"])]
+    drill: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -94,6 +99,14 @@ pub(crate) struct RestoreReport {
 
 pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failure> {
     let (backup, only) = (open(&args.file, &args.source)?, args.only.all());
+    if args.drill {
+        let drill = Drill::run(backup)?;
+        match args.json {
+            true => output::json(&drill.json())?,
+            false => drill.tell()?,
+        }
+        return drill.report.check();
+    }
     let mode = match (args.dry_run, args.merge) {
         (true, _) => RestoreMode::DryRun,
         (false, true) => RestoreMode::Merge,

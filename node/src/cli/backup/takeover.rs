@@ -28,7 +28,12 @@ use crate::cli::unfinished::UnfinishedFile;
 #[derive(Debug, Args)]
 pub(crate) struct TakeoverArgs {
     /// Bring a mesh back from this file, directory or s3:// address, after all servers were lost
-    #[arg(long, value_name = "BACKUP", requires = "mesh_key", conflicts_with = "mesh")]
+    #[arg(
+        long,
+        value_name = "BACKUP",
+        requires = "mesh_key",
+        conflicts_with = "mesh"
+    )]
     pub(crate) restore: Option<PathBuf>,
     /// Keep this server or voter of the backup as a member; can be repeated
     #[arg(long, value_name = "NODE", requires = "restore")]
@@ -58,7 +63,11 @@ pub(super) struct Drill {
 }
 
 impl MeshRestore {
-    pub(crate) fn plan(source: &Path, key_file: &Path, args: &TakeoverArgs) -> Result<Self, Failure> {
+    pub(crate) fn plan(
+        source: &Path,
+        key_file: &Path,
+        args: &TakeoverArgs,
+    ) -> Result<Self, Failure> {
         let key = Keypair::load(key_file, KeyPurpose::Mesh).map_err(|it| failure(it.into()))?;
         let backup = restore::open(source, &args.source)?;
         let refused = |why: &str| {
@@ -78,7 +87,9 @@ impl MeshRestore {
             lost.remove(&find(&records.members, name)?);
         }
         if records.members.has_majority_without(&lost) {
-            return Err(refused("a majority of the voters has survived, so the mesh still works"));
+            return Err(refused(
+                "a majority of the voters has survived, so the mesh still works",
+            ));
         }
         Ok(Self {
             backup,
@@ -89,8 +100,18 @@ impl MeshRestore {
     }
 
     /// Sets up the node, and fills it. After a failure, the folder stays marked as unfinished.
-    pub(crate) fn run(&self, folder: &Path, options: &SetupOptions) -> Result<(Member, RestoreReport), Failure> {
-        let member = setup::begin_restore(folder, &self.mesh_name, &self.key, self.plan.saved(), options);
+    pub(crate) fn run(
+        &self,
+        folder: &Path,
+        options: &SetupOptions,
+    ) -> Result<(Member, RestoreReport), Failure> {
+        let member = setup::begin_restore(
+            folder,
+            &self.mesh_name,
+            &self.key,
+            self.plan.saved(),
+            options,
+        );
         let (member, report) = (member.map_err(failure)?, self.fill(folder)?);
         // Another attempt would neither find missing parts nor be allowed to write refused keys.
         match report.check() {
@@ -119,7 +140,11 @@ impl MeshRestore {
             mesh.stop().await;
             mesh.ended().await
         });
-        if ended == Ended::Stopped { filled } else { Err(ended.into()) }
+        if ended == Ended::Stopped {
+            filled
+        } else {
+            Err(ended.into())
+        }
     }
 
     fn age_ms(&self) -> u64 {
@@ -128,9 +153,7 @@ impl MeshRestore {
 
     /// Returns the report as one JSON object, with the fields of `more`.
     pub(crate) fn json(&self, report: &RestoreReport, more: Json) -> Json {
-        let shown = |(id, it): (&NodeId, &SavedMember)| {
-            json!({"id": id.to_string(), "name": it.name, "addresses": it.addresses})
-        };
+        let shown = |(id, it): (&NodeId, &SavedMember)| json!({"id": id.to_string(), "name": it.name, "addresses": it.addresses});
         let own = json!({
             "mesh": self.mesh_name,
             "saved_ms": self.backup.head().saved_ms,
@@ -139,7 +162,13 @@ impl MeshRestore {
             "absent": Vec::from_iter(self.plan.absent().map(shown)),
         });
         let parts = [report.json(), own, more];
-        Json::Object(parts.iter().filter_map(Json::as_object).flat_map(Clone::clone).collect())
+        Json::Object(
+            parts
+                .iter()
+                .filter_map(Json::as_object)
+                .flat_map(Clone::clone)
+                .collect(),
+        )
     }
 
     /// Prints the counts, the age of the backup, and the lost members under this label.
@@ -149,7 +178,11 @@ impl MeshRestore {
         let age = humantime::format_duration(Duration::from_secs(self.age_ms() / 1_000));
         output::line(format_args!("  saved      {saved}, {age} ago"))?;
         for (id, member) in self.plan.lost() {
-            let line = format!("{} ({id:.8}) at {}", member.name, member.addresses.join(", "));
+            let line = format!(
+                "{} ({id:.8}) at {}",
+                member.name,
+                member.addresses.join(", ")
+            );
             output::line(format_args!("  {label:<10} {}", output::one_line(&line)))?;
         }
         let absent = output::counted(self.plan.absent().count(), "other member");
@@ -174,13 +207,25 @@ impl Drill {
         // The folder is announced before it exists, so that a signal cannot come between.
         let name = format!("meshwork-drill-{:.16}", restore.key.mesh_id());
         let _unfinished = UnfinishedFile::new(&std::env::temp_dir().join(&name));
-        let scratch = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir()?;
+        let scratch = tempfile::Builder::new()
+            .prefix(&name)
+            .rand_bytes(0)
+            .tempdir()?;
         let local = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        let options = SetupOptions { listen: local, http: local, ..SetupOptions::default() };
+        let options = SetupOptions {
+            listen: local,
+            http: local,
+            ..SetupOptions::default()
+        };
         let (_, report) = restore.run(&scratch.path().join("data"), &options)?;
         let took = begun.elapsed();
         scratch.close()?;
-        Ok(Self { restore, report, took, obstacle })
+        Ok(Self {
+            restore,
+            report,
+            took,
+            obstacle,
+        })
     }
 
     pub(super) fn json(&self) -> Json {
@@ -191,18 +236,26 @@ impl Drill {
     pub(super) fn tell(&self) -> Result<(), Failure> {
         self.restore.tell(&self.report, "replaces")?;
         if let Some(why) = self.obstacle {
-            output::note(format_args!("# warning: `meshwork init --restore` would fail: {why}"));
+            output::note(format_args!(
+                "# warning: `meshwork init --restore` would fail: {why}"
+            ));
         }
         let seconds = self.took.as_secs_f64();
-        output::line(format_args!("The drill took {seconds:.1} s, and has changed nothing."))
+        output::line(format_args!(
+            "The drill took {seconds:.1} s, and has changed nothing."
+        ))
     }
 }
 
 /// Returns the records of a backup if a new node can continue their mesh, and otherwise the reason.
 fn continuable(records: Option<MeshRecords>) -> Result<MeshRecords, &'static str> {
     match records.filter(|records| records.is_whole) {
-        None => Err("this backup has no members and tokens, because it is from an earlier release or has only selected keys"),
-        Some(records) if records.members.is_key_revoked => Err("the mesh key was revoked when the founder or a node from `init --mesh-key` was removed or limited"),
+        None => Err(
+            "this backup has no members and tokens, because it is from an earlier release or has only selected keys",
+        ),
+        Some(records) if records.members.is_key_revoked => Err(
+            "the mesh key was revoked when the founder or a node from `init --mesh-key` was removed or limited",
+        ),
         Some(records) => Ok(records),
     }
 }
@@ -219,5 +272,8 @@ fn find(saved: &SavedMembers, name: &str) -> Result<NodeId, Failure> {
     }
     let names = Vec::from_iter(all().map(|(id, it)| format!("{} ({id:.8})", it.name)));
     let message = format!("{name:?} fits {} members of the backup", found.len());
-    Err(Failure::new(Exit::Usage, message).hint(format!("name one of these: {}", output::one_line(&names.join(", ")))))
+    Err(Failure::new(Exit::Usage, message).hint(format!(
+        "name one of these: {}",
+        output::one_line(&names.join(", "))
+    )))
 }
