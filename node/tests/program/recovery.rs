@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
@@ -124,8 +125,8 @@ const FEATURES: &[Feature] = &[
     },
     Feature {
         name: "logs",
-        set_up: |w| w.server.does("log append orders/ann entry"),
-        offline: |w| w.laptop.does("log append orders/ann entry"),
+        set_up: |w| w.server.does(r#"log append orders/ann "entry""#),
+        offline: |w| w.laptop.does(r#"log append orders/ann "entry""#),
         together: |w| {
             w.server.soon("log read orders/ann", |log| {
                 log.matches("entry").count() == 1 + w.fires
@@ -291,6 +292,7 @@ fn every_feature_survives_two_fires() {
         world.phone.up();
         world.each(|it| it.together);
     }
+    assert_eq!(world.failed.take(), [""; 0]);
 }
 
 #[test]
@@ -460,6 +462,7 @@ struct World {
     /// The number of the present fire.
     fires: usize,
     kept: RefCell<BTreeMap<&'static str, String>>,
+    failed: RefCell<Vec<&'static str>>,
 }
 
 const BROWSER: &str = "
@@ -515,14 +518,18 @@ impl World {
             apps,
             fires: 0,
             kept: RefCell::default(),
+            failed: RefCell::default(),
         }
     }
 
+    /// Runs a stage of all features, so that one failure does not hide others.
     fn each(&self, stage: fn(&Feature) -> fn(&Self)) {
         for feature in FEATURES {
             let begun = Instant::now();
             print!("fire {}, {}: ", self.fires, feature.name);
-            stage(feature)(self);
+            if catch_unwind(AssertUnwindSafe(|| stage(feature)(self))).is_err() {
+                self.failed.borrow_mut().push(feature.name);
+            }
             println!("{} ms", begun.elapsed().as_millis());
         }
     }
