@@ -46,6 +46,11 @@ groups:
         for: 2m
         annotations:
           summary: "No majority of the voters answers: strong keys and locks wait."
+      - alert: MeshworkArchiveBehind
+        expr: meshwork_archives_failing > 0 or meshwork_archives < max_over_time(meshwork_archives[1d])
+        for: 10m
+        annotations:
+          summary: "A continuous backup of {{ $labels.instance }} is late, incomplete or stopped."
       - alert: MeshworkServiceFailing
         expr: meshwork_services_failing > 0
         for: 10m

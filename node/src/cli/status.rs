@@ -62,6 +62,9 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     }
     summary(&answer.status)?;
     availability(&answer.availability)?;
+    for archive in &answer.archives {
+        output::line(output::one_line(&archive.to_string()))?;
+    }
     for failing in &answer.failing_services {
         let since = output::date(failing.since_ms);
         let (name, problem) = (&failing.service, output::one_line(&failing.problem));

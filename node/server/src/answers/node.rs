@@ -62,6 +62,48 @@ pub struct NodeReport {
     /// Services that steps of sagas call and that do not work. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_services: Vec<FailingService>,
+    /// The continuous backups that have reported to this node since its start. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub archives: Vec<ArchiveStatus>,
+}
+
+/// The state of a continuous backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ArchiveStatus {
+    /// The directory or bucket.
+    pub archive: String,
+    /// The archive may lack the writes of this last period.
+    pub lag_ms: u64,
+    /// The reason why the archive is late or incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+impl std::fmt::Display for ArchiveStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "archive {} is {} s behind",
+            self.archive,
+            self.lag_ms / 1_000
+        )?;
+        self.problem
+            .iter()
+            .try_for_each(|problem| write!(f, ": {problem}"))
+    }
+}
+
+/// The report of a continuous backup to its node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ArchiveProgress {
+    /// The directory or bucket.
+    pub archive: String,
+    /// The archive may lack the writes of this last period. Absent before the first snapshot.
+    pub lag_ms: Option<u64>,
+    /// The reason why the backup fails or is incomplete.
+    pub problem: Option<String>,
 }
 
 /// Counters of the traffic to and from other members since the start.

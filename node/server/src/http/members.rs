@@ -23,7 +23,16 @@ pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
 
 pub(super) async fn doctor(door: Door) -> JsonResult<Diagnosis> {
     let found = door.mesh.diagnose().await;
-    found.map(Json).ok_or_else(DoorFailure::stopped)
+    let mut found = found.ok_or_else(DoorFailure::stopped)?;
+    let late = door
+        .archives
+        .statuses()
+        .into_iter()
+        .filter(|it| it.problem.is_some());
+    found
+        .advice
+        .extend(late.map(|status| format!("The {status}")));
+    Ok(Json(found))
 }
 
 /// A member to remove.

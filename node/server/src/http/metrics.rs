@@ -14,6 +14,7 @@ use meshwork_node::strong::StrongStatus;
 use meshwork_protocol::{FilesStatus, Status};
 
 use super::tally::{AnsweredRequests, RequestTally, reason_name};
+use crate::answers::node::ArchiveStatus;
 
 /// The content type of the page.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -68,6 +69,21 @@ pub(super) fn page(
     requests(&mut page, &tally.snapshot());
     calls(&mut page, services);
     fleet(&mut page, leaves);
+    page.text
+}
+
+/// Returns the part of the page about continuous backups.
+pub(super) fn archives(archives: &[ArchiveStatus]) -> String {
+    let mut page = Page::default();
+    let lag_ms = archives.iter().map(|it| it.lag_ms).max().unwrap_or(0);
+    metrics! { page
+        /// Continuous backups that have reported to this node since its start.
+        gauge meshwork_archives: archives.len();
+        /// Continuous backups that are late, incomplete or failing.
+        gauge meshwork_archives_failing: archives.iter().filter(|it| it.problem.is_some()).count();
+        /// The longest period of recent writes that an archive may lack; 0 without archives.
+        gauge meshwork_archive_lag_seconds: Duration::from_millis(lag_ms).as_secs_f64();
+    }
     page.text
 }
 
@@ -534,7 +550,7 @@ mod tests {
             &services,
             &LeafCounts::default(),
             0,
-        );
+        ) + &archives(&[]);
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let exported: BTreeSet<&str> = types.filter_map(|it| it.split(' ').next()).collect();
         let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");

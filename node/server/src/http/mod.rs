@@ -15,6 +15,7 @@
 #[cfg(test)]
 mod about;
 mod answer;
+mod archives;
 mod backup;
 mod batch;
 mod body;

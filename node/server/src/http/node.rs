@@ -61,6 +61,7 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         status,
         availability: mesh.availability().await.unwrap_or_default(),
         failing_services: door.calls.caller().services().failing(),
+        archives: door.archives.statuses(),
     }))
 }
 
@@ -97,7 +98,7 @@ pub(super) async fn metrics(door: Door) -> Response {
         door.calls.caller().services(),
         &door.mesh.running.extensions.get(""),
         door.started_s,
-    );
+    ) + &metrics::archives(&door.archives.statuses());
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response()
 }
 

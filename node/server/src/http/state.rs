@@ -19,6 +19,7 @@ use meshwork_protocol::Status;
 use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use super::archives::ArchiveReports;
 use super::clients::ClientActivity;
 use super::feeds::Feeds;
 use super::gate::Gate;
@@ -63,6 +64,7 @@ pub(super) struct DoorState {
     /// The documents that clients with their own automerge have open.
     pub(super) documents: Arc<OpenDocuments>,
     pub(super) history: Arc<UsageHistory>,
+    pub(super) archives: Arc<ArchiveReports>,
     pub(super) answers: Arc<GivenAnswers>,
     /// The locks of WebDAV clients, and the files that stay out of the mesh.
     pub(super) webdav: DavState,
@@ -121,6 +123,7 @@ impl Door {
             gate: plan.gate,
             documents: Arc::new(documents),
             history: mesh.running.extensions.get(""),
+            archives: mesh.running.extensions.get(""),
             answers: GivenAnswers::of(&mesh),
             webdav: DavState::default(),
             jobs: JobsAtWork::default(),

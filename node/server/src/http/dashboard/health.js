@@ -6,7 +6,7 @@ const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [] }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [] }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
@@ -14,7 +14,7 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
   shares = availability?.members ?? {};
-  const problems = findProblems(status, there, failing, availability).sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  const problems = findProblems(status, there, failing, availability, archives).sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;
@@ -22,7 +22,8 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   const others = isCalm ? problems : problems.slice(1);
   showCure($('cure'), !isCalm ? worst : there.length < 2 ? { cure: { label: 'Invite a member', act: invite } } : {});
   showKeyCount(status.counting ? null : status.objects);
-  setText($('totals'), `${online} of ${many(there.length, 'member')} online · ${status.counting ? 'more than ' : ''}${many(status.objects, 'key')} on this node · release ${version}`);
+  const backup = archives.map(({ lag_ms: ms }) => ` · archive ${span(Math.floor(ms / 1000))} behind`).join('');
+  setText($('totals'), `${online} of ${many(there.length, 'member')} online · ${status.counting ? 'more than ' : ''}${many(status.objects, 'key')} on this node${backup} · release ${version}`);
   $('more').hidden = !others.length;
   setText($('more').firstChild, isCalm ? many(others.length, 'note') : `${count(others.length)} more`);
   keep($('notes'), others, ({ text }, at) => `${at} ${text.replace(/\d+/g, '')}`, () => el('li', {}, el('span'), el('span')), (item, note) => {
@@ -47,7 +48,7 @@ function showCure(place, { command, cure }) {
 }
 
 /** All that `meshwork status` warns of, and members that do not answer, each with its cure if there is one. */
-function findProblems(status, there, failing, availability) {
+function findProblems(status, there, failing, availability, archives) {
   const { strong, store, partitions_filling: filling, partitions_leaving: leaving } = status;
   const found = [];
   const add = (holds, level, text, cure = {}) => { if (holds) found.push({ level, text, ...cure }); };
@@ -62,6 +63,7 @@ function findProblems(status, there, failing, availability) {
   for (const { text, command } of availability?.problems ?? []) add(true, 'warn', `${text}:`, { command });
   add(strong.no_majority, 'warn', strong.no_majority);
   add(strong.group && strong.role !== 'none' && !strong.leader && !strong.no_majority, 'warn', 'The strong group is electing a leader. Strong keys and locks wait for it.');
+  for (const { archive, lag_ms: ms, problem } of archives) add(problem, 'warn', `The archive ${archive} is ${span(Math.floor(ms / 1000))} behind: ${problem}`);
   for (const { service, problem, since_ms: since } of failing) add(true, 'warn', `Sagas wait for the service ${service}, which has failed since ${clock(Number(since))}: ${problem}`);
   for (const { name, disk, me } of there.slice(0, 64)) add(disk && !me, 'warn', `The disk of ${name} ${disk === 'full' ? 'is full' : 'has failed'}. It stores no new copies.`);
   for (const { namespace, copies, copies_least: least } of status.gathered ?? []) add(copies > least, 'warn', `Keys of ${namespace}/ should have ${count(copies)} copies, and have ${count(least)}.`);

@@ -7,7 +7,7 @@ use meshwork_sync::Right::{Admin, Invite, Read};
 use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
-use super::super::{backup, dashboard, fleet, folders, members, node, tokens, usage};
+use super::super::{archives, backup, dashboard, fleet, folders, members, node, tokens, usage};
 #[cfg(test)]
 use super::About;
 use super::routes;
@@ -23,8 +23,8 @@ use crate::answers::members::{
 };
 #[cfg(test)]
 use crate::answers::node::{
-    InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer, Readiness,
-    UsageAnswer,
+    ArchiveProgress, InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer,
+    Readiness, UsageAnswer,
 };
 #[cfg(test)]
 use crate::answers::tokens::{DashboardLink, OwnToken, TokenAnswer, TokenList, TokenRevoked};
@@ -57,6 +57,13 @@ routes! {
     /// port 443, by WebSocket in TLS, whether or not it is connected already.
     GET "/v1/doctor" => members::doctor, Node, Everywhere(Read), About::default()
         .answer::<Diagnosis>("The protocols that the network permits, and advice.");
+
+    /// Report the progress of a continuous backup
+    ///
+    /// `meshwork backup --follow` calls this. The node shows the lag in its status and its metrics.
+    POST "/v1/archives" => archives::report, Node, Everywhere(Admin), About::default()
+        .body::<ArchiveProgress>()
+        .answer::<Done>("The report is noted.");
 
     /// Show the members that hold each of the 4,096 partitions
     GET "/v1/placement" => dashboard::placement, Node, Everywhere(Read), About::default()
