@@ -104,6 +104,10 @@ pub mod sagas {
     pub use crate::sagas::worker::{SagaChoice, SagaTurn, SagaWorker, TTL};
 }
 
+pub mod settings {
+    pub use crate::setup::settings::backup::BackupSettings;
+}
+
 pub mod spans {
     pub use crate::spans::OpenSpan;
 }

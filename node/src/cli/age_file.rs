@@ -1,5 +1,6 @@
 //! Backups in the format of `age` (<https://age-encryption.org/v1>).
 
+use std::collections::BTreeSet;
 use std::io::{self, BufReader, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use super::folder_key::read_secret;
 use super::output_file::{OutputFile, Overwrite, unwritable};
 use super::{input, output};
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct RecipientArgs {
     /// Encrypt the file for this public key from `age-keygen` (age1...); can be repeated
     #[arg(long, value_name = "RECIPIENT")]
@@ -38,6 +39,16 @@ pub(super) enum BackupWriter {
 pub(super) struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
 
 impl RecipientArgs {
+    pub(super) const fn new(encrypt_to: Vec<String>) -> Self {
+        Self { encrypt_to }
+    }
+
+    /// Returns the same text for the same set of keys.
+    pub(super) fn canonical(&self) -> String {
+        let keys = self.encrypt_to.iter().map(|it| it.trim().to_lowercase());
+        keys.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.encrypt_to.is_empty()
     }
@@ -53,16 +64,33 @@ impl RecipientArgs {
         OutputFile::create(path, overwrite)
     }
 
-    pub(super) fn wrap(&self, file: OutputFile) -> Result<BackupWriter, Failure> {
-        if self.encrypt_to.is_empty() {
-            return Ok(BackupWriter::Plain(file));
+    /// Encrypts bytes, if there are recipients.
+    pub(super) fn encrypt(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Failure> {
+        if self.is_empty() {
+            return Ok(bytes);
         }
+        let room = Vec::with_capacity(bytes.len() + (8 << 10));
+        let mut stream = self.encryptor()?.wrap_output(room)?;
+        stream.write_all(&bytes)?;
+        Ok(stream.finish()?)
+    }
+
+    fn encryptor(&self) -> Result<Encryptor, Failure> {
         let recipients: Result<Vec<_>, _> = self
             .encrypt_to
             .iter()
             .map(|it| recipient(it.trim()))
             .collect();
-        let encryptor = Encryptor::with_recipients(recipients?.iter().map(|it| &**it))?;
+        Ok(Encryptor::with_recipients(
+            recipients?.iter().map(|it| &**it),
+        )?)
+    }
+
+    pub(super) fn wrap(&self, file: OutputFile) -> Result<BackupWriter, Failure> {
+        if self.encrypt_to.is_empty() {
+            return Ok(BackupWriter::Plain(file));
+        }
+        let encryptor = self.encryptor()?;
         let name = file.name().to_owned();
         encryptor
             .wrap_output(file)
@@ -142,6 +170,10 @@ impl IdentityArgs {
 }
 
 impl Identities {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the plain bytes of a backup. Reading them fails where the file was changed or cut off.
     pub(super) fn open(
         &self,

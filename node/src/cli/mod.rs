@@ -8,6 +8,7 @@
 
 mod age_file;
 pub(crate) mod api_path;
+mod archive;
 pub(crate) mod backup;
 pub(crate) mod child;
 pub(crate) mod claim;

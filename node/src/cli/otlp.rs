@@ -199,7 +199,7 @@ impl Client {
 }
 
 /// The certificate authorities that this machine trusts.
-fn trust() -> TlsConfig {
+pub(super) fn trust() -> TlsConfig {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
         tracing::warn!(%error, "some of this machine's certificates cannot be read");

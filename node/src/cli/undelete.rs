@@ -174,7 +174,7 @@ fn ask(count: usize, prefix: &Prefix) -> Result<(), Failure> {
 }
 
 /// Parses a past time, and returns it in milliseconds since 1970.
-fn past(text: &str) -> Result<u64, String> {
+pub(super) fn past(text: &str) -> Result<u64, String> {
     let now = SystemTime::now();
     let moment = match date(text) {
         Some(moment) => moment,

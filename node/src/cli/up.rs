@@ -18,6 +18,7 @@ use meshwork::setup::{LoadMember, Member};
 use meshwork::{Builder, ByteSize, Ended, Mesh, StartMesh};
 use tokio::task::spawn_blocking;
 
+use super::archive::{ArchiveFollower, ArchivePlan};
 use super::child::spawn;
 use super::collector_choice::choose;
 use super::exit::{Exit, Failure};
@@ -233,6 +234,7 @@ async fn serve(
     let http = args.http.unwrap_or(member.settings.http);
     let apps = wanted_apps(folder, member, args)
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
+    let backup = ArchivePlan::of_node(folder)?;
     let doors = [Some(http), apps.as_ref().map(|apps| apps.listen)];
     let is_taken = |port| doors.iter().flatten().any(|door| door.port() == port);
     let limits = NetLimits {
@@ -258,6 +260,8 @@ async fn serve(
             return Err(error.into());
         }
     };
+    let follower = backup.map(|plan| ArchiveFollower::start(folder, plan));
+    let follower = follower.transpose()?;
     introduce(folder, &mesh, member, &door, apps.as_ref())?;
     warn(&mesh, member).await;
     let ended = tokio::select! {
@@ -272,6 +276,7 @@ async fn serve(
         if let Some(apps) = &apps {
             apps.stop().await;
         }
+        finish_backup(&mesh, follower).await;
         door.stop().await;
         let is_delivered = mesh.deliver_and_stop().await;
         if let Some(collector) = collector {
@@ -282,6 +287,16 @@ async fn serve(
     tokio::select! {
         () = signals.next() => Err(Failure::new(Exit::Failed, "stopped at once")),
         is_delivered = stopped => if is_delivered { end(&ended) } else { Err(undelivered(folder)) },
+    }
+}
+
+/// Saves the last writes to the archive, unless the node has already ended.
+async fn finish_backup(mesh: &Mesh, follower: Option<ArchiveFollower>) {
+    if let Some(follower) = follower
+        && mesh.status().await.is_some()
+        && let Ok(Err(failure)) = spawn_blocking(|| follower.stop()).await
+    {
+        output::note(format_args!("# {}", output::one_line(&failure.message)));
     }
 }
 

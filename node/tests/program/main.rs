@@ -8,6 +8,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod archive;
 mod attachments;
 mod backup;
 mod backup_state;

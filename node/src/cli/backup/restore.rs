@@ -20,13 +20,14 @@ use super::source::{call, content_path, contents_of, line_of, object_of};
 use super::strong::{self, StrongPlan};
 use super::takeover::Drill;
 use super::{claims, content_progress, is_meant, progress, tell_lacks};
+use crate::cli::archive::{ArchivedBackup, is_archive};
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::missing::Sought;
 use crate::cli::namespace::settings_path;
 use crate::cli::output;
 use crate::cli::restored::{LeftOutKey, RestoredKeys};
-use crate::cli::selection::{Selection, SelectionArgs};
+use crate::cli::selection::{self, Selection, SelectionArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -45,10 +46,15 @@ Examples:
   meshwork restore home.json.gz --dry-run              list the keys that differ now
   meshwork restore home.json.gz --drill                test that the backup can be restored
   meshwork restore home.gz.age --identity key.txt      an encrypted backup
+  meshwork restore --from /mnt/nas/home --at 2h notes/  from an archive, as it was two hours ago
   ssh nas 'cat home.json' | meshwork restore -")]
 pub(crate) struct RestoreKeysArgs {
     /// The backup; `-` reads standard input
-    file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
+    /// Read an archive instead of FILE: a directory, or s3://bucket/path
+    #[arg(long, value_name = "ARCHIVE")]
+    from: Option<PathBuf>,
     #[command(flatten)]
     only: SelectionArgs,
     #[command(flatten)]
@@ -97,9 +103,29 @@ pub(crate) struct RestoreReport {
     is_incomplete: bool,
 }
 
+impl RestoreKeysArgs {
+    /// With `--from`, the first argument is a key like the others.
+    fn source_and_keys(&self) -> Result<(&Path, Vec<Selection>), Failure> {
+        let mut only = self.only.all();
+        if let (Some(_), Some(first)) = (&self.from, &self.file) {
+            let first = selection::parse(&first.to_string_lossy());
+            only.insert(
+                0,
+                first.map_err(|error| Failure::from_error(Exit::Usage, &error))?,
+            );
+        }
+        let source = self.from.as_ref().or(self.file.as_ref());
+        Ok((source.expect("the parser requires a source"), only))
+    }
+}
+
 pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failure> {
-    let (backup, only) = (open(&args.file, &args.source)?, args.only.all());
+    let (source, only) = args.source_and_keys()?;
+    let backup = open(source, &args.source)?;
     if args.drill {
+        if !only.is_empty() {
+            return Err(Failure::new(Exit::Usage, "--drill restores all keys"));
+        }
         let drill = Drill::run(backup)?;
         match args.json {
             true => output::json(&drill.json())?,
@@ -126,6 +152,19 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
 
 /// Opens a backup.
 pub(crate) fn open(source: &Path, options: &SourceArgs) -> Result<Box<dyn SavedBackup>, Failure> {
+    if is_archive(source) {
+        return Ok(Box::new(ArchivedBackup::open(
+            &source.to_string_lossy(),
+            options,
+        )?));
+    }
+    if options.at.is_some() {
+        let message = format!(
+            "--at needs an archive, and {} is not a directory",
+            source.display()
+        );
+        return Err(Failure::new(Exit::Usage, message));
+    }
     Ok(Box::new(SavedFile::open(source, options)?))
 }
 

@@ -15,6 +15,7 @@ use super::saved::SavedContent;
 use super::strong::{self, strong_namespaces};
 use super::{REACH, content_progress, progress, source};
 use crate::cli::age_file::RecipientArgs;
+use crate::cli::archive::{self, ArchiveArgs};
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::missing::check_present;
@@ -37,10 +38,13 @@ Examples:
   meshwork backup notes.json notes/        one namespace
   meshwork backup notes.json notes/2026    all keys that begin with notes/2026
   meshwork backup home.gz.age --encrypt-to age1...
+  meshwork backup --to /mnt/nas/home       an archive; each run adds the difference
+  meshwork backup --to s3://bucket/home --follow
   meshwork backup - | ssh nas 'cat > home.json'")]
 pub(crate) struct BackupKeysArgs {
     /// The file to write, compressed if its name ends with .gz or .gz.age; `-` writes to standard output
-    file: PathBuf,
+    #[arg(required_unless_present = "to")]
+    file: Option<PathBuf>,
     /// Only keys that begin with this, such as notes/ or notes/2026
     #[arg(value_parser = selection::prefix, value_name = "PREFIX")]
     only: Vec<Selection>,
@@ -51,9 +55,8 @@ pub(crate) struct BackupKeysArgs {
     overwrite: Overwrite,
     #[command(flatten)]
     recipients: RecipientArgs,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    archive: ArchiveArgs,
 }
 
 /// The settings of a namespace that are saved.
@@ -83,6 +86,9 @@ struct Saving<'a> {
 }
 
 pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> {
+    let Some(file) = &args.file else {
+        return archive::save(folder, &args.archive, &args.recipients);
+    };
     let door = NodeClient::open(folder)?;
     if args.recipients.is_empty() && meshwork::encryption::is_encrypted(folder) {
         output::note("# unlike the data folder, this backup is not encrypted: see --encrypt-to");
@@ -99,7 +105,7 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
     }
     let mut saving = Saving {
         door: &door,
-        file: NewFile::create(&args.file, args.overwrite, &args.recipients)?,
+        file: NewFile::create(file, args.overwrite, &args.recipients)?,
         keys: 0,
         contents: BTreeMap::new(),
         missing: 0,
@@ -275,7 +281,7 @@ impl Saving<'_> {
         let is_printed = file.is_standard_output();
         file.finish(keys, &lacks)?;
         let counted = output::counted(keys, "key");
-        let said = match args.json {
+        let said = match args.archive.json {
             true => json!({
                 "keys": keys, "missing": missing, "strong_bytes": strong_bytes, "lacks": lacks,
             })

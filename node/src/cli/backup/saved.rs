@@ -19,7 +19,10 @@ use crate::cli::selection::Selection;
 pub(crate) struct SourceArgs {
     #[command(flatten)]
     pub(crate) identities: IdentityArgs,
-    /// Restore the readable part of a backup that is cut off
+    /// Restore an archive as it was at this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
+    #[arg(long, value_parser = crate::cli::undelete::past, value_name = "TIME")]
+    pub(crate) at: Option<u64>,
+    /// Restore the readable part of a file that is cut off, or of a damaged archive
     #[arg(long)]
     pub(crate) partial: bool,
     /// Accept a file that was changed on purpose, although its checksum no longer matches

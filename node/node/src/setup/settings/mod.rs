@@ -2,6 +2,7 @@
 //!
 //! The recipe "Add a setting" in `docs/recipes.md` lists all places that a new setting needs.
 
+pub(crate) mod backup;
 mod role;
 
 use std::io;
@@ -16,6 +17,8 @@ use meshwork_membership::MemberRole;
 use meshwork_store::{EngineKind, explained, write_atomically};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+
+use self::backup::BackupSettings;
 
 /// The settings of a node.
 ///
@@ -328,6 +331,10 @@ impl Settings {
     /// # Errors
     /// [`ReadSettings`] if the file cannot be read or has an error.
     pub fn read_with_role(folder: &Path) -> Result<(Self, MemberRole), ReadSettings> {
+        Self::read_all(folder).map(|(settings, role, _)| (settings, role))
+    }
+
+    fn read_all(folder: &Path) -> Result<(Self, MemberRole, BackupSettings), ReadSettings> {
         let path = Self::path(folder);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -343,7 +350,8 @@ impl Settings {
         };
         let parse = |text: &str| {
             let (role, rest) = role::split(text)?;
-            Self::parse(&rest).map(|settings| (settings, role))
+            let (backup, rest) = BackupSettings::split(&rest)?;
+            Self::parse(&rest).map(|settings| (settings, role, backup))
         };
         let source = match parse(&text) {
             Ok(settings) => return Ok(settings),
@@ -369,7 +377,8 @@ impl Settings {
     /// # Errors
     /// The error of the system. The existing file is then unchanged.
     pub fn write_with_role(&self, folder: &Path, role: MemberRole) -> io::Result<()> {
-        let text = role::line(role) + &self.to_toml();
+        let backup = BackupSettings::read(folder).unwrap_or_default();
+        let text = role::line(role) + &backup.lines() + &self.to_toml();
         let path = Self::path(folder);
         let written = write_atomically(&path, text.as_bytes());
         written.map_err(|error| explained(&path, error))

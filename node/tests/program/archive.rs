@@ -1,0 +1,285 @@
+//! Tests archives: `meshwork backup --to` and `meshwork restore --from`.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Output, Stdio};
+use std::time::{Duration, Instant, SystemTime};
+
+use age::secrecy::ExposeSecret;
+use serde_json::Value as Json;
+
+use crate::site::{Site, eventually, kill};
+
+/// A process that ends with the test.
+pub(crate) struct Background(pub(crate) Child);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+/// Runs a command line, in which paths are relative to the site.
+fn output(site: &Site, line: &str) -> Output {
+    let mut command = site.command(&Vec::from_iter(line.split(' ')));
+    command.current_dir(site.root.path()).output().unwrap()
+}
+
+pub(crate) fn ok(site: &Site, line: &str) -> String {
+    let output = output(site, line);
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+pub(crate) fn fails(site: &Site, line: &str, code: i32, text: &str) {
+    let output = output(site, line);
+    let is_named = String::from_utf8_lossy(&output.stderr).contains(text);
+    assert!(
+        output.status.code() == Some(code) && is_named,
+        "{line}: {output:?}"
+    );
+}
+
+pub(crate) fn start(site: &Site, line: &str) -> Background {
+    let mut command = site.command(&Vec::from_iter(line.split(' ')));
+    Background(
+        command
+            .current_dir(site.root.path())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    )
+}
+
+/// Creates a file that cannot be compressed.
+fn noise(site: &Site, name: &str, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    getrandom::fill(&mut bytes).unwrap();
+    fs::write(site.root.path().join(name), &bytes).unwrap();
+    bytes
+}
+
+pub(crate) fn put_photo(site: &Site, length: usize) -> Vec<u8> {
+    let bytes = noise(site, "photo", length);
+    ok(site, "files put photos/ photo");
+    bytes
+}
+
+pub(crate) fn photo(site: &Site) -> Vec<u8> {
+    output(site, "files get photos/photo -o -").stdout
+}
+
+fn status(site: &Site) -> Json {
+    site.json(&["status", "--json"])["archives"][0].clone()
+}
+
+/// Waits until the node reports that the archive has all earlier writes.
+pub(crate) fn until_saved(site: &Site) {
+    let written = Instant::now();
+    eventually("the archive has the writes", || {
+        let (waited, status) = (written.elapsed(), status(site));
+        let lag = Duration::from_millis(status["lag_ms"].as_u64()? + 100);
+        (status["problem"].is_null() && lag < waited).then_some(())
+    });
+}
+
+fn path(site: &Site) -> PathBuf {
+    site.root.path().join("nas")
+}
+
+fn objects(site: &Site, folder: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(path(site).join(folder)).unwrap();
+    let mut paths: Vec<_> = entries.map(|it| it.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+fn now() -> String {
+    humantime::format_rfc3339_millis(SystemTime::now()).to_string()
+}
+
+#[test]
+fn a_further_run_adds_the_difference_and_each_state_can_be_restored() {
+    let site = Site::voter();
+    ok(&site, "namespace create config --strong");
+    for key in ["notes/long", "config/a", "config/b", "config/c"] {
+        noise(
+            &site,
+            "value",
+            if key == "notes/long" { 200_000 } else { 50_000 },
+        );
+        ok(&site, &format!("put {key} --file value"));
+    }
+    let bytes = put_photo(&site, 5 << 20);
+    ok(&site, "put notes/a first");
+    ok(&site, "backup --to nas");
+    let between = now();
+    ok(&site, "put notes/a second");
+    ok(&site, "put config/a1 on");
+    let report: Json = serde_json::from_str(&ok(&site, "backup --to nas --json")).unwrap();
+    assert!(
+        report["added_bytes"].as_u64().unwrap() < 120_000,
+        "{report}"
+    );
+    ok(&site, &format!("restore --from nas --at {between} notes/"));
+    assert_eq!(ok(&site, "get notes/a"), "first");
+    fails(&site, "restore --from nas --at 1h", 4, "goes back only to");
+
+    let (other, nas) = (Site::voter(), path(&site));
+    fails(
+        &other,
+        &format!("backup --to {}", nas.display()),
+        6,
+        "another mesh",
+    );
+    ok(&other, &format!("restore --from {}", nas.display()));
+    assert_eq!(ok(&other, "get notes/a"), "second");
+    assert_eq!(ok(&other, "get config/a1"), "on");
+    assert!(photo(&other) == bytes);
+}
+
+#[test]
+fn damage_changes_nothing_and_a_further_backup_replaces_lost_objects() {
+    let site = Site::founded("one");
+    put_photo(&site, 100_000);
+    ok(&site, "put notes/a saved");
+    ok(&site, "backup --to nas");
+    ok(&site, "put notes/a later");
+    for object in ["snapshots", "segments", "contents"]
+        .iter()
+        .flat_map(|it| objects(&site, it))
+    {
+        let intact = fs::read(&object).unwrap();
+        fs::write(&object, &intact[1..]).unwrap();
+        fails(&site, "restore --from nas", 6, "is damaged");
+        assert_eq!(ok(&site, "get notes/a"), "later");
+        fs::write(&object, intact).unwrap();
+    }
+    for object in ["segments", "contents"]
+        .iter()
+        .flat_map(|it| objects(&site, it))
+    {
+        fs::remove_file(object).unwrap();
+    }
+    fails(&site, "restore --from nas", 6, "--partial");
+    ok(&site, "backup --to nas");
+    ok(&site, "restore --from nas");
+    assert_eq!(objects(&site, "contents").len(), 1);
+
+    fails(&site, "backup --to unmounted/nas", 1, "cannot be created");
+    fails(&site, "backup --to ftp://nas", 2, "s3://");
+    fails(&site, "backup file.json --follow", 2, "--follow");
+    fs::remove_dir_all(path(&site).join("owner")).unwrap();
+    fails(&site, "backup --to nas", 6, "is not an archive");
+}
+
+#[test]
+fn retention_waits_for_other_writers_and_keeps_the_last_complete_snapshot() {
+    let mut site = Site::founded("one");
+    put_photo(&site, 100_000);
+    ok(&site, "backup --to nas");
+    put_photo(&site, 100_001);
+    let lock = File::create(path(&site).join("locks/write-1")).unwrap();
+    ok(&site, "backup --to nas --keep 0s");
+    assert_eq!(objects(&site, "contents").len(), 2);
+    lock.set_modified(SystemTime::now() - Duration::from_secs(61))
+        .unwrap();
+    ok(&site, "backup --to nas --keep 0s");
+    assert_eq!(objects(&site, "contents").len(), 1);
+
+    let bytes = put_photo(&site, 100_002);
+    for mut writer in [(); 3].map(|()| start(&site, "backup --to nas --keep 0s")) {
+        assert!(writer.0.wait().unwrap().success());
+    }
+    let complete = now();
+    put_photo(&site, 100_003);
+    site.stop();
+    fs::remove_dir_all(site.folder().join("content")).unwrap();
+    site.up();
+    for _ in 0..2 {
+        fails(&site, "backup --to nas --keep 0s", 9, "photos/photo");
+    }
+    ok(&site, &format!("restore --from nas --at {complete}"));
+    assert!(photo(&site) == bytes);
+}
+
+#[test]
+#[expect(deprecated, reason = "`age-keygen` creates X25519 keys by default")]
+fn a_node_follows_by_its_settings_and_saves_its_last_writes() {
+    let mut site = Site::voter();
+    ok(&site, "namespace create config --strong");
+    ok(&site, "incr stock/tea 10");
+    site.stop();
+    let (identity, nas) = (age::x25519::Identity::generate(), path(&site));
+    let settings = format!(
+        "backup_to = {nas:?}\nbackup_encrypt_to = [\n  '{}',\n] # Büro\n",
+        identity.to_public()
+    );
+    let file = site.folder().join("settings.toml");
+    fs::write(&file, settings + &fs::read_to_string(&file).unwrap()).unwrap();
+    // Commands that change other settings keep these.
+    meshwork::Settings::read(&site.folder())
+        .unwrap()
+        .write(&site.folder())
+        .unwrap();
+    site.up();
+    until_saved(&site);
+    site.shows(&["status"], "s behind");
+    fails(&site, "backup --to nas", 6, "--encrypt-to");
+    let bytes = put_photo(&site, 100_000);
+    ok(&site, "incr stock/tea 1");
+    ok(&site, "put config/mode on");
+    assert!(site.stop().success());
+    for object in ["segments", "logs", "contents"]
+        .iter()
+        .flat_map(|it| objects(&site, it))
+    {
+        assert!(fs::read(object).unwrap().starts_with(b"age-encryption"));
+    }
+
+    let other = Site::voter();
+    fs::write(
+        other.root.path().join("key"),
+        identity.to_string().expose_secret(),
+    )
+    .unwrap();
+    let restore = format!("restore --from {}", nas.display());
+    fails(&other, &restore, 6, "--identity");
+    ok(&other, &format!("{restore} --identity key"));
+    assert_eq!(ok(&other, "get stock/tea"), "11\n");
+    assert_eq!(ok(&other, "get config/mode"), "on");
+    assert!(photo(&other) == bytes);
+}
+
+#[test]
+fn a_follower_outlasts_an_outage_and_pruning_and_its_log_is_checked() {
+    let site = Site::founded("one");
+    let mut follower = start(&site, "backup --to nas --follow");
+    until_saved(&site);
+    let away = site.root.path().join("away");
+    fs::rename(path(&site), &away).unwrap();
+    ok(&site, "put notes/a first");
+    eventually("the node shows the problem", || {
+        status(&site)["problem"].as_str().map(drop)
+    });
+    site.shows(&["doctor"], "cannot be written");
+    fs::rename(away, path(&site)).unwrap();
+    until_saved(&site);
+    let between = now();
+    for _ in 0..2 {
+        ok(&site, "backup --to nas --keep 0s");
+    }
+    ok(&site, "put notes/a second");
+    kill("-INT", &follower.0.id().to_string());
+    assert!(follower.0.wait().unwrap().success());
+    let lag = status(&site)["lag_ms"].as_u64();
+
+    ok(&site, &format!("restore --from nas --at {between}"));
+    assert_eq!(ok(&site, "get notes/a"), "first");
+    fs::remove_file(&objects(&site, "logs")[0]).unwrap();
+    fails(&site, "restore --from nas", 6, "is missing");
+    ok(&site, "restore --from nas --partial");
+    assert_eq!(ok(&site, "get notes/a"), "second");
+    assert!(status(&site)["lag_ms"].as_u64() > lag);
+}
