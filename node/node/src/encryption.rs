@@ -19,5 +19,5 @@
 #[doc(inline)]
 pub use meshwork_store::encryption::{
     ConversionProgress, EncryptionError, FolderKey, UnlockedFolder, decrypt, encrypt, is_encrypted,
-    rekey, unencrypted_remains,
+    rekey, replace_data_key, unencrypted_remains,
 };

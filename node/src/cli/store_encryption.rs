@@ -28,11 +28,15 @@ pub(crate) struct ConvertArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Stop the node first. No data is rewritten, and the recovery key stays valid. If the key is lost, \
-give the recovery key in its place.
+Stop the node first. If the key is lost, give the recovery key in its place.
+
+Without --data-key, no data is rewritten, and the recovery key stays valid. With it, the disk needs \
+room for a second copy of the store and of the largest file. If the command is interrupted, run it \
+again with the same keys.
 
 Examples:
   meshwork store rekey                            asks for both passphrases
+  meshwork store rekey --data-key                 after a key has leaked
   meshwork store rekey --key-file old --new-key-command 'secret-tool lookup app meshwork'")]
 pub(crate) struct RekeyArgs {
     #[command(flatten)]
@@ -43,6 +47,9 @@ pub(crate) struct RekeyArgs {
     /// A shell command that prints the new key
     #[arg(long, conflicts_with = "new_key_file", value_name = "COMMAND")]
     new_key_command: Option<String>,
+    /// Also encrypt all data with a new data key, and print the new recovery key
+    #[arg(long)]
+    data_key: bool,
 }
 
 #[derive(Debug, Args)]
@@ -70,12 +77,7 @@ pub(super) fn encrypt(folder: &Path, args: &ConvertArgs) -> Result<(), Failure> 
     output::line(
         "Old blocks of the disk, and earlier copies of the folder, can still hold plain data.",
     )?;
-    for path in encryption::unencrypted_remains(folder) {
-        output::line(format_args!(
-            "not converted; delete it unless you need it: {}",
-            path.display()
-        ))?;
-    }
+    print_remains(folder)?;
     output::line("If the node runs as a service, give the service the key: see docs/encryption.md.")
 }
 
@@ -99,8 +101,31 @@ pub(super) fn rekey(folder: &Path, args: &RekeyArgs) -> Result<(), Failure> {
         key_file: args.new_key_file.clone(),
         key_command: args.new_key_command.clone(),
     };
-    drop(encryption::rekey(folder, &present, &new.new_key(folder, "--new-key")?).map_err(failure)?);
-    output::line("The data folder has its new key. The recovery key is the same as before.")
+    let new = new.new_key(folder, "--new-key")?;
+    if !args.data_key {
+        drop(encryption::rekey(folder, &present, &new).map_err(failure)?);
+        return output::line(
+            "The data folder has its new key. The recovery key is the same as before.",
+        );
+    }
+    print_recovery_key(&with_progress(|report| {
+        encryption::replace_data_key(folder, &present, &new, report)
+    })?)?;
+    output::line(
+        "The old keys still open earlier copies of the folder, which contain the node's identity.",
+    )?;
+    print_remains(folder)
+}
+
+fn print_remains(folder: &Path) -> Result<(), Failure> {
+    encryption::unencrypted_remains(folder)
+        .iter()
+        .try_for_each(|path| {
+            let path = path.display();
+            output::line(format_args!(
+                "not converted; delete it unless you need it: {path}"
+            ))
+        })
 }
 
 pub(super) fn export(folder: &Path, args: &ExportArgs) -> Result<(), Failure> {

@@ -18,6 +18,11 @@ pub(crate) enum FolderFormat {
     Encrypted(KeyId),
     /// The plain copy of the store is complete. Other files are in either form.
     Decrypting(KeyId),
+    /// The copy of the store under the new key is complete. Other files have either key.
+    Rekeying {
+        old: KeyId,
+        new: KeyId,
+    },
 }
 
 /// A hash of a data key.
@@ -28,12 +33,15 @@ pub(crate) const FORMAT_FILE: &str = "format";
 impl FolderFormat {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let text = str::from_utf8(bytes).ok()?;
-        let id = KeyId::from_str_radix(text.split_whitespace().next_back()?, 16).ok()?;
+        let words = text.split_whitespace().rev();
+        let mut ids = words.filter_map(|word| KeyId::from_str_radix(word, 16).ok());
+        let (id, old) = (ids.next()?, ids.next().unwrap_or_default());
         let known = [
             Self::Plain,
             Self::Encrypting(id),
             Self::Encrypted(id),
             Self::Decrypting(id),
+            Self::Rekeying { old, new: id },
         ];
         known.into_iter().find(|format| format.to_string() == text)
     }
@@ -56,6 +64,9 @@ impl fmt::Display for FolderFormat {
                 writeln!(f, "meshwork data 1, being encrypted with key {id:016x}")
             }
             Self::Encrypted(id) => writeln!(f, "meshwork data 1, encrypted with key {id:016x}"),
+            Self::Rekeying { old, new } => {
+                writeln!(f, "meshwork data 1, replacing key {old:016x} by {new:016x}")
+            }
             Self::Decrypting(id) => {
                 writeln!(f, "meshwork data 1, being decrypted with key {id:016x}")
             }

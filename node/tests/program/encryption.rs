@@ -262,6 +262,61 @@ fn a_wrong_key_changes_nothing_and_the_recovery_key_sets_a_new_one() {
 }
 
 #[test]
+fn a_new_data_key_voids_the_old_keys_and_survives_interruptions() {
+    const NEW: &str = "printf %064d 8";
+    let mut site = encrypted();
+    write_marks(&mut site, "fjall");
+    let (folder, printed) = (site.folder(), run(&site, "store encrypt"));
+    let old_file = fs::read(folder.join("data.key")).unwrap();
+    let old_logs = files_in(&folder.join("folder-versions"));
+    let rekey = |new| ["store", "rekey", "--data-key", "--new-key-command", new];
+    // A directory in the place of its copy stops the conversion at each content in turn.
+    let mut contents: Vec<PathBuf> = files_in(&folder.join("content")).into_keys().collect();
+    contents.retain(|path| path.file_name().unwrap().len() > 64 && path.extension().is_none());
+    assert_eq!(contents.len(), 2);
+    for path in &contents {
+        fs::create_dir(path.with_extension("new")).unwrap();
+    }
+    for _ in &contents {
+        let (_, message) = site.fails(&rekey(NEW));
+        let stopped = contents
+            .iter()
+            .find(|it| message.contains(it.to_str().unwrap()));
+        fs::remove_dir(stopped.expect(&message).with_extension("new")).unwrap();
+    }
+    assert_eq!(marks_in(&site, EngineKind::Fjall), BTreeSet::new());
+    site.refuses(&["up"], 1, "store rekey --data-key");
+    site.refuses(&rekey("printf %064d 9"), 1, "is wrong");
+    site.ok(&rekey(NEW));
+    let renewed = site.ok(&rekey(NEW));
+    for (path, old) in old_logs {
+        let new = fs::read(path).unwrap();
+        assert!(new != old && new.len() > 68, "the log is not empty");
+    }
+
+    let export = ["store", "export", "mesh.key", "-"];
+    let recovery = |text: &str| format!("echo {}", text.lines().nth(1).unwrap());
+    let new_file = fs::read(folder.join("data.key")).unwrap();
+    fs::write(folder.join("data.key"), old_file).unwrap();
+    for (key, opens) in [
+        (KEY.1.into(), false),
+        (recovery(&printed), false),
+        (recovery(&renewed), true),
+    ] {
+        site.variables = vec![(KEY.0, key)];
+        assert_eq!(site.run(&export).status.success(), opens);
+    }
+    fs::write(folder.join("data.key"), new_file).unwrap();
+    site.variables = vec![(KEY.0, NEW.into())];
+    // The synced folder must not repair its content.
+    fs::remove_dir_all(site.root.path().join("MARK-folder")).unwrap();
+    site.up();
+    site.shows(&["files", "get", "g/a", "-o", "-"], "MARK-synced");
+    site.stop();
+    read_marks(&mut site);
+}
+
+#[test]
 fn a_changed_record_is_repaired_from_a_replica() {
     let (first, mut second) = (Site::founded("one"), encrypted());
     assert!(second.join("two", &first.invite()).status.success());

@@ -106,6 +106,23 @@ impl PieceFile {
         Ok(())
     }
 
+    /// Whether a cipher decrypts the piece with this plain length.
+    pub(super) fn opens_with(
+        &self,
+        cipher: &Cipher,
+        piece: Piece,
+        length: u64,
+    ) -> io::Result<bool> {
+        let mut bytes = vec![0; in_memory(length)? + Cipher::OVERHEAD_BYTES];
+        match self.raw.read_at(&mut bytes, self.position(piece)) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
+            read => read?,
+        }
+        Ok(cipher
+            .decrypt(place(&piece.position.to_le_bytes()), bytes)
+            .is_some())
+    }
+
     /// Reads pieces with this plain length. An absent or damaged piece of an encrypted file reads
     /// as zeros, like a hole in a plain file, so that the hash tree rejects it.
     pub(super) fn read(&self, mut piece: Piece, length: u64) -> io::Result<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! Encrypts and decrypts the folder of a stopped node, and replaces its key.
+//! Encrypts and decrypts the folder of a stopped node, and replaces its keys.
 //!
 //! A conversion first copies the store, while the folder stays valid. A new format then commits the
 //! conversion. Each later step replaces one file atomically, and the next attempt skips the files
@@ -7,10 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use meshwork_base::platform::{available_space, folder_bytes};
+use meshwork_base::platform::{available_space, folder_bytes, rename_durably};
 use meshwork_cipher::Cipher;
 
-use super::key::{DataKey, KEY_FILE};
+use super::key::{DataKey, KEY_FILE, NEXT_KEY_FILE, saved_key_id};
 use super::store_copy::{adopt_store_copy, discard_store_copy, write_store_copy};
 use super::{DataFiles, EncryptionError, FolderKey, UnlockedFolder, is_encrypted};
 use crate::content::ContentStore;
@@ -63,7 +63,9 @@ pub fn encrypt(
             DataKey::generate().map_err(failed)?
         }
         FolderFormat::Encrypting(id) => DataKey::load(folder, id, key)?,
-        FolderFormat::Encrypted(_) | FolderFormat::Decrypting(_) => {
+        FolderFormat::Encrypted(_)
+        | FolderFormat::Decrypting(_)
+        | FolderFormat::Rekeying { .. } => {
             return UnlockedFolder::open(folder, key);
         }
     };
@@ -132,6 +134,70 @@ pub fn rekey(
         .save(folder, new)
         .map_err(EncryptionError::io(folder))?;
     Ok(unlocked)
+}
+
+/// Encrypts the folder of a stopped node with a new data key, which is also its new recovery key.
+/// No plain data reaches the disk. `new` may equal `present`.
+///
+/// This blocks. After an interruption, call it again with the same keys.
+///
+/// # Errors
+/// [`EncryptionError`].
+pub fn replace_data_key(
+    folder: impl AsRef<Path>,
+    present: &FolderKey,
+    new: &FolderKey,
+    mut progress: impl FnMut(ConversionProgress),
+) -> Result<UnlockedFolder, EncryptionError> {
+    let folder = folder.as_ref();
+    new.check_new()?;
+    let locked = is_encrypted(folder)
+        .then(|| lock_folder(folder))
+        .transpose()?;
+    let (failed, next_file) = (EncryptionError::io(folder), folder.join(NEXT_KEY_FILE));
+    // An attempt that was interrupted after its last step has left a folder that only `new` opens.
+    let load_old = |id| {
+        DataKey::load(folder, id, present)
+            .or_else(|error| DataKey::load(folder, id, new).or(Err(error)))
+    };
+    let complete = |key: DataKey| {
+        FolderFormat::Encrypted(key.id())
+            .write(folder)
+            .map_err(failed)?;
+        Ok(UnlockedFolder::new(key))
+    };
+    let format = locked.as_ref().map_or(FolderFormat::Plain, |it| it.1);
+    let (old, next) = match format {
+        FolderFormat::Encrypted(id) => (load_old(id)?, DataKey::generate().map_err(failed)?),
+        FolderFormat::Rekeying { new: id, .. } if saved_key_id(folder) == Some(id) => {
+            return complete(DataKey::load(folder, id, new)?);
+        }
+        FolderFormat::Rekeying { old, new: id } => (
+            load_old(old)?,
+            DataKey::load_from(folder, NEXT_KEY_FILE, id, new)?,
+        ),
+        FolderFormat::Plain | FolderFormat::Encrypting(_) | FolderFormat::Decrypting(_) => {
+            let plain = EncryptionError::NotEncrypted {
+                folder: folder.into(),
+            };
+            return Err(EncryptionError::unfinished(folder, format).unwrap_or(plain));
+        }
+    };
+    let ciphers = [Some(old.cipher()), Some(next.cipher())];
+    let mut conversion = Conversion::new(folder, ciphers, &mut progress);
+    if format == FolderFormat::Encrypted(old.id()) {
+        conversion.prepare()?;
+        // The old keys may have leaked, so they never wrap the new data key.
+        next.save_as(&next_file, new).map_err(failed)?;
+    }
+    let rekeying = FolderFormat::Rekeying {
+        old: old.id(),
+        new: next.id(),
+    };
+    rekeying.write(folder).map_err(failed)?;
+    conversion.finish().map_err(failed)?;
+    rename_durably(&next_file, &folder.join(KEY_FILE)).map_err(failed)?;
+    complete(next)
 }
 
 /// Returns the data that [`encrypt`] neither converts nor deletes: stores that were set aside after

@@ -43,7 +43,7 @@ pub enum EncryptionError {
     Unfinished {
         /// The data folder.
         folder: PathBuf,
-        /// The conversion: `encrypt` or `decrypt`.
+        /// The conversion: `encrypt`, `decrypt` or `rekey --data-key`.
         command: &'static str,
     },
     /// The disk has no room for a conversion, which has not begun.
@@ -88,6 +88,7 @@ impl EncryptionError {
         let command = match format {
             FolderFormat::Encrypting(_) => "encrypt",
             FolderFormat::Decrypting(_) => "decrypt",
+            FolderFormat::Rekeying { .. } => "rekey --data-key",
             FolderFormat::Plain | FolderFormat::Encrypted(_) => return None,
         };
         Some(Self::Unfinished {

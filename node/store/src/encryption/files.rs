@@ -100,6 +100,7 @@ impl DataFiles {
                 || is_log(&name) && stored.windows(PREFIX.len()).any(|it| it == PREFIX);
             // A damaged file stays as it is, and its reader reports the damage.
             if is_encrypted == self.cipher.is_some()
+                && !(is_encrypted && target.file(&name).decrypted_lines(&stored).next().is_some())
                 && let Ok(bytes) = file.decode(stored)
             {
                 target.file(&name).write(&bytes)?;
@@ -143,19 +144,26 @@ impl DataFile {
     }
 
     fn decode(&self, stored: Vec<u8>) -> io::Result<Vec<u8>> {
-        let Some(cipher) = &self.cipher else {
+        if self.cipher.is_none() {
             return Ok(stored);
-        };
-        let mut lines = stored.split(|byte| *byte == b'\n').filter_map(|line| {
-            let digits = line.strip_prefix(PREFIX.trim_ascii())?;
-            cipher.decrypt(self.place(), BASE64.decode(digits).ok()?)
-        });
+        }
+        let mut lines = self.decrypted_lines(&stored);
         if is_log(&self.name) {
             return Ok(lines.flatten().collect());
         }
         lines.next().ok_or_else(|| {
             let message = format!("the encrypted file {} is damaged", self.name);
             io::Error::new(io::ErrorKind::InvalidData, message)
+        })
+    }
+
+    /// Returns the lines that the cipher of this file decrypts.
+    fn decrypted_lines(&self, stored: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        stored.split(|byte| *byte == b'\n').filter_map(|line| {
+            let digits = line.strip_prefix(PREFIX.trim_ascii())?;
+            self.cipher
+                .as_ref()?
+                .decrypt(self.place(), BASE64.decode(digits).ok()?)
         })
     }
 

@@ -55,6 +55,8 @@ enum KeyDerivation {
 }
 
 pub(super) const KEY_FILE: &str = "data.key";
+/// The new data key, until it has replaced the old key in all files.
+pub(super) const NEXT_KEY_FILE: &str = "data.key.next";
 const RECOVERY_PREFIX: &str = "meshwork-recovery-";
 const WRAPPED: Place<'_> = Place {
     kind: "data key",
@@ -152,6 +154,10 @@ impl DataKey {
 
     /// Wraps this key with the user's key, and replaces `data.key` atomically.
     pub(super) fn save(&self, folder: &Path, key: &FolderKey) -> io::Result<()> {
+        self.save_as(&folder.join(KEY_FILE), key)
+    }
+
+    pub(super) fn save_as(&self, path: &Path, key: &FolderKey) -> io::Result<()> {
         let derivation = match key.form == KeyForm::Random {
             true => KeyDerivation::Direct,
             false => KeyDerivation::Argon2id {
@@ -166,15 +172,24 @@ impl DataKey {
         };
         let mut bytes = postcard::to_allocvec(&wrapped).map_err(io::Error::other)?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        write_atomically(&folder.join(KEY_FILE), &bytes)
+        write_atomically(path, &bytes)
     }
 
     /// Returns the data key with this id, if the user's key opens the folder.
     pub(super) fn load(folder: &Path, id: KeyId, key: &FolderKey) -> Result<Self, EncryptionError> {
+        Self::load_from(folder, KEY_FILE, id, key)
+    }
+
+    pub(super) fn load_from(
+        folder: &Path,
+        name: &str,
+        id: KeyId,
+        key: &FolderKey,
+    ) -> Result<Self, EncryptionError> {
         let bytes = match key.form == KeyForm::Recovery {
             true => Some(key.bytes.clone()),
             false => {
-                let wrapped = WrappedKey::read(folder, Some(id))?;
+                let wrapped = WrappedKey::read(folder, name, Some(id))?;
                 let cipher = wrapped
                     .derivation
                     .cipher(key)
@@ -195,13 +210,12 @@ impl DataKey {
 
 /// Returns the id of the data key in a folder's `data.key`.
 pub(super) fn saved_key_id(folder: &Path) -> Option<KeyId> {
-    Some(WrappedKey::read(folder, None).ok()?.id)
+    Some(WrappedKey::read(folder, KEY_FILE, None).ok()?.id)
 }
 
 impl WrappedKey {
-    fn read(folder: &Path, id: Option<KeyId>) -> Result<Self, EncryptionError> {
-        let file =
-            if_exists(fs::read(folder.join(KEY_FILE))).map_err(EncryptionError::io(folder))?;
+    fn read(folder: &Path, name: &str, id: Option<KeyId>) -> Result<Self, EncryptionError> {
+        let file = if_exists(fs::read(folder.join(name))).map_err(EncryptionError::io(folder))?;
         file.unwrap_or_default()
             .split_last_chunk()
             .filter(|(body, sum)| xxh3_64(body).to_le_bytes() == **sum)

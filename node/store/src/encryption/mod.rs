@@ -10,7 +10,9 @@ mod key;
 mod store_copy;
 mod unlocked;
 
-pub use convert::{ConversionProgress, decrypt, encrypt, rekey, unencrypted_remains};
+pub use convert::{
+    ConversionProgress, decrypt, encrypt, rekey, replace_data_key, unencrypted_remains,
+};
 pub use error::EncryptionError;
 pub use files::{DataFile, DataFiles};
 pub use key::FolderKey;

@@ -14,8 +14,8 @@ use crate::{DataDir, EngineKind, Records};
 
 const MARK: &[u8] = b"a marked text, 32 bytes in all. ";
 const FILES: [&str; 2] = ["node.key", "webdav-reads.jsonl"];
-/// Encrypting with key 0, replacing it by key 1, and decrypting.
-pub(super) const STEPS: u64 = 3;
+/// Encrypting with key 0, replacing it by key 1, replacing that and the data key, and decrypting.
+pub(super) const STEPS: u64 = 4;
 
 fn key(number: u64) -> FolderKey {
     [number.to_le_bytes()[0]; 32].into()
@@ -63,13 +63,14 @@ pub(super) fn convert(folder: &Path, step: u64) {
                 .or_else(|_| UnlockedFolder::open(folder, &key(1)))
                 .unwrap(),
         ),
-        _ => decrypt(folder, &key(1), |_| ()).unwrap(),
+        2 => drop(replace_data_key(folder, &key(1), &key(2), |_| ()).unwrap()),
+        _ => decrypt(folder, &key(2), |_| ()).unwrap(),
     }
 }
 
 /// Checks that a folder has all data of [`fill`], in the form that follows a step.
 pub(super) fn check(folder: &Path, kind: EngineKind, step: u64) {
-    let unlocked = (step < 2).then(|| UnlockedFolder::open(folder, &key(step)).unwrap());
+    let unlocked = (step < 3).then(|| UnlockedFolder::open(folder, &key(step)).unwrap());
     assert_eq!(has_mark(folder), unlocked.is_none());
     let files = DataFiles::of(folder).unwrap();
     let engine = open_engine(&folder.join("store"), &config(kind)).unwrap();
@@ -155,8 +156,10 @@ fn a_moved_record_with_a_right_checksum_is_damaged_and_stays_so() {
         Err(ReadStore::Damaged { .. })
     ));
     store.close().unwrap();
-    convert(folder.path(), 2);
-    check(folder.path(), EngineKind::Fjall, 2);
+    for step in 2..STEPS {
+        convert(folder.path(), step);
+        check(folder.path(), EngineKind::Fjall, step);
+    }
     assert!(matches!(
         open().1.get(Space::Objects, b"b"),
         Err(ReadStore::Damaged { .. })

@@ -1,4 +1,4 @@
-//! Encrypts or decrypts all contents. The length of a file shows its form.
+//! Encrypts or decrypts all contents, or changes their key.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::{ContentStore, ListedContent, NEW, listed};
 use crate::content::GroupRanges;
 use crate::content::pieces::{Piece, PieceFile, in_memory};
 use crate::content::stored::decode_map;
-use crate::content::tree::HASHED_GROUPS;
+use crate::content::tree::{HASHED_GROUPS, TreeShape};
 use crate::existing::if_exists;
 use crate::fjall_engine::is_full_disk;
 
@@ -56,6 +56,32 @@ impl ContentStore {
         if_exists(sync_folder(&self.folder)).map(drop)
     }
 
+    /// Whether a file has its new form. The length tells a plain file from an encrypted file, and
+    /// the first intact piece tells two keys apart.
+    fn is_converted(
+        &self,
+        path: &Path,
+        shape: TreeShape,
+        cipher: Option<&Cipher>,
+    ) -> io::Result<bool> {
+        let Some((old, new)) = self.cipher.as_ref().zip(cipher) else {
+            return Ok(path.metadata()?.len() == Piece::end(shape).stored_at(cipher));
+        };
+        let file = self.pieces(self.disk.create(path)?);
+        let pages = shape
+            .pages()
+            .map(|(page, length)| (Piece::page(shape, page), length as u64));
+        let groups =
+            (0..shape.groups()).map(|it| (Piece::group(it), shape.bytes_of(&(it..it + 1))));
+        for (piece, length) in pages.chain(groups) {
+            let is_new = file.opens_with(new, piece, length)?;
+            if is_new || file.opens_with(old, piece, length)? {
+                return Ok(is_new);
+            }
+        }
+        Ok(false)
+    }
+
     /// Copies the pieces without verifying them: a damaged piece stays damaged, and is fetched again.
     fn convert_file(
         &self,
@@ -65,8 +91,7 @@ impl ContentStore {
         advance: &mut dyn FnMut(u64),
     ) -> io::Result<()> {
         let (shape, before) = (content.id.shape(), path.metadata()?);
-        let end = Piece::end(shape);
-        if before.len() == end.stored_at(cipher) {
+        if self.is_converted(path, shape, cipher)? {
             advance(allocated(&before));
             return Ok(());
         }
