@@ -13,7 +13,7 @@ use crate::webdav::has;
 
 impl Desk {
     /// Runs a script in the folder, and returns its output.
-    fn sh(&self, script: &str) -> String {
+    pub(crate) fn sh(&self, script: &str) -> String {
         let mut shell = Command::new("sh");
         shell
             .args(["-ec", script])
@@ -24,7 +24,7 @@ impl Desk {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn wait(&self) {
+    pub(crate) fn wait(&self) {
         self.site
             .ok(&["folder", "status", self.path(), "--wait", "1m"]);
     }

@@ -20,6 +20,7 @@ mod demo;
 mod encryption;
 mod expiry;
 mod files;
+mod folder_recovery;
 mod folder_users;
 mod footprint;
 mod full_disk;

@@ -13,6 +13,7 @@ use meshwork_sync::{Expires, Found, Key, ReadError, WriteError, Written};
 use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
+use super::references::{ContentUse, key_of, uses_in};
 use super::upload::{FileUpload, ReceivedFile};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
@@ -321,6 +322,26 @@ impl FileEntry {
             self.contents()?.protect(id);
         }
         Ok((info, written?.ok_or(FileError::Changed)?))
+    }
+
+    /// Lets other members keep the content of an existing version, which this node has.
+    ///
+    /// A mesh that was restored from a backup may also lack the reference of the version, without
+    /// which no member takes the content.
+    pub async fn supply(&self, file: &FileValue, content: PinnedContent) -> Result<(), FileError> {
+        if let Some(reference) = file.reference() {
+            let (mesh, key) = (self.mesh.without_session(), key_of(&reference.root));
+            let found = mesh.read(&key, CausalContext::new(), self.options).await;
+            let present = ContentUse::present(&self.key, reference.id);
+            if !found.is_ok_and(|found| uses_in(&found.object).contains(&present)) {
+                mesh.refer_to(&self.key, &[reference], self.options)
+                    .await?
+                    .settle();
+            }
+        }
+        drop(content);
+        self.contents()?.protect(file.content_id());
+        Ok(())
     }
 
     /// Deletes the file with all its concurrent versions. Returns `None` if there is none.

@@ -24,7 +24,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 impl Contents {
     /// Asks a member whether it keeps contents, or can take them. Returns `None` if it does not
     /// answer.
-    pub(crate) async fn ask_to_keep(
+    pub async fn ask_to_keep(
         &self,
         member: NodeId,
         wishes: &[(ContentId, KeepWish)],

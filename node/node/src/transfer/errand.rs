@@ -80,7 +80,7 @@ impl Contents {
     }
 
     /// Returns the members that probably have a content, best first.
-    pub(crate) async fn likely_holders(&self, id: ContentId) -> Vec<NodeId> {
+    pub async fn likely_holders(&self, id: ContentId) -> Vec<NodeId> {
         let errand = |answer| HolderErrand::Holders { id, answer };
         let holders = run_errand(&self.0.errands, errand).await;
         holders.unwrap_or_default()

@@ -49,7 +49,7 @@ use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
 pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
 use serve::{ContentServer, ServedContents};
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +82,8 @@ struct ContentsState {
     kept: KeptNamespaces,
     /// Notified when the node has received news about a member.
     members_changed: Notify,
+    /// The same news for any number of synced folders.
+    member_news: watch::Sender<()>,
     stop: CancellationToken,
 }
 
@@ -132,6 +134,7 @@ impl Contents {
             traffic,
             kept: KeptNamespaces::read(&files.folder),
             members_changed: Notify::new(),
+            member_news: watch::Sender::new(()),
             stop,
         }))
     }
@@ -161,6 +164,12 @@ impl Contents {
     /// Notes that the node has received news about a member.
     pub(crate) fn note_member(&self) {
         self.0.members_changed.notify_one();
+        self.0.member_news.send_replace(());
+    }
+
+    /// Returns a receiver that changes with all later news about members.
+    pub fn follow_members(&self) -> watch::Receiver<()> {
+        self.0.member_news.subscribe()
     }
 
     /// Waits for news about members.

@@ -33,6 +33,8 @@ struct BusyFile {
 
 /// The longest pause for which a step waits.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The most versions that count after a program has closed the file, for a pause of 15 seconds.
+const CLOSED_VERSIONS_MAX: u32 = 4;
 /// A file that never pauses is sent at growing intervals between these two.
 const INTERVAL_MIN: Duration = Duration::from_mins(1);
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
@@ -59,6 +61,13 @@ impl BusyFiles {
     /// Lets long files be read at once, because a user waits for them.
     pub(super) fn hurry(&mut self) {
         self.files.values_mut().for_each(|file| file.versions = 0);
+    }
+
+    /// Shortens the pause for a file that its program has closed, because this version is complete.
+    pub(super) fn note_closed(&mut self, path: &FolderPath) {
+        if let Some(file) = self.files.get_mut(path) {
+            file.versions = file.versions.min(CLOSED_VERSIONS_MAX);
+        }
     }
 
     fn waits_until(&mut self, step: &Step, now: Instant) -> Option<Instant> {
@@ -147,6 +156,18 @@ mod tests {
             }
         }
         assert_eq!(versions, 7);
+    }
+
+    #[test]
+    fn a_file_that_is_saved_a_dozen_times_waits_at_most_15_seconds() {
+        let (mut busy, mut now) = (BusyFiles::default(), Instant::now());
+        for file in (1..=12).map(|version| file(version << 17)) {
+            busy.note_closed(&file.path);
+            busy.hold_back(&mut vec![Step::Read(file.clone())], now);
+            now += Duration::from_secs(15);
+            assert!(busy.due_at().is_none_or(|due| due <= now));
+            busy.note_version(&file.path, file.facts, now);
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::content::id_of;
 use super::open::OpenFolder;
 
 /// The number of contents about which other members are asked at once.
-const ASKED_AT_ONCE: usize = 256;
+pub(super) const ASKED_AT_ONCE: usize = 256;
 
 impl OpenFolder {
     /// Returns the reason why the node stores no changes, so that it misses those of other machines.
@@ -25,6 +25,9 @@ impl OpenFolder {
     /// Whether this machine can be switched off: other members have its keys and contents. A server
     /// does not wait for sleeping laptops, and the only member of a mesh waits for nothing.
     pub(super) async fn is_delivered(&self) -> bool {
+        if !self.state.lock().doubted.unconfirmed.is_empty() {
+            return false;
+        }
         let (target, me) = (self.target.clone(), self.mesh.id());
         let found = self.mesh.call(move |node, _| {
             let is_alone = node.members().all(|it| it.state == State::Left);

@@ -165,6 +165,7 @@ impl MeshFollower {
                 }
                 Err(error) => {
                     tracing::debug!(%name, %error, "a file in the mesh is read again later");
+                    state.is_mesh_behind |= error.is_behind();
                     self.unread.insert(name);
                 }
             }

@@ -31,6 +31,7 @@ mod hints;
 mod host;
 mod journal;
 mod list;
+mod lost_versions;
 mod managed;
 mod open;
 mod past;
@@ -49,6 +50,7 @@ mod send;
 mod stage;
 mod state;
 mod status;
+mod supply;
 mod trash;
 mod versions;
 

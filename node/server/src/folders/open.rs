@@ -14,8 +14,8 @@ use meshwork_base::platform::{Beneath, EntryType, OpenWriters, disk_time, is_abs
 use meshwork_base::text::{DecodeText, decode_text};
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_folder::{
-    AgreedFile, Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX,
-    IGNORE_FILE, IgnoreRules, VersionId,
+    Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX, IGNORE_FILE,
+    IgnoreRules, VersionId,
 };
 use meshwork_node::internals::files::FileEntry;
 use meshwork_node::internals::transfer::Contents;
@@ -381,9 +381,6 @@ impl OpenFolder {
 
     /// Takes over the records of another store, because the folder was moved to this node, or the
     /// store was restored from a backup.
-    ///
-    /// Versions that only the other store has known are forgotten. Their files count as new, and
-    /// not as deleted ones.
     pub(super) fn take_over_records(&self) -> Result<(), FolderFailure> {
         let Some(marker) = SyncMarker::read(&self.folder)? else {
             return Err(FolderFailure::NoMarker);
@@ -391,22 +388,6 @@ impl OpenFolder {
         let own = self.mesh.replica().to_string();
         if marker.replica == own {
             return Ok(());
-        }
-        let replaced: Vec<AgreedFile> = {
-            let state = self.state.lock();
-            let is_replaced = |file: &&AgreedFile| {
-                let versions = state.mesh.get(&file.name).into_iter().flatten();
-                let mut ids = versions.map(|version| version.id);
-                !ids.any(|id| file.versions.contains(&id))
-            };
-            let agreed = state.records.agreed.values();
-            agreed.filter(is_replaced).cloned().collect()
-        };
-        for file in replaced {
-            let seen = self.wait(self.writes_to(&file.name))?;
-            if !file.versions.iter().any(|id| seen.contains(dot_of(id))) {
-                self.append(vec![FolderRecord::Gone(file.path)])?;
-            }
         }
         self.update_marker(|marker| (marker.replica, marker.age) = (own, FolderAge::Joining))
     }

@@ -59,6 +59,14 @@ impl PastVersions {
         }
     }
 
+    /// Stops treating a file as an outdated version, until it is added again.
+    pub(super) fn remove_file(&mut self, file: &AgreedFile) {
+        for name in [&file.name, &file.path] {
+            self.known
+                .remove(&fingerprint(name.as_bytes(), &file.content));
+        }
+    }
+
     /// Whether the folder has had a long content under any name.
     pub(super) fn has_had_content(&self, content: &Content) -> bool {
         self.known.contains(&fingerprint(b"", content))

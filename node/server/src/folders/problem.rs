@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use meshwork_node::FileError;
-use meshwork_sync::{InvalidKey, KeepNamespace};
+use meshwork_node::{FileError, RequestError};
+use meshwork_sync::{InvalidKey, KeepNamespace, ReadError};
 
 /// A folder cannot be synced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +20,7 @@ pub(crate) enum FolderFailure {
         "the file .meshwork/folder.json is missing, so nothing is changed or deleted here. Mount the disk of the folder, or begin anew with `meshwork folder sync`"
     )]
     NoMarker,
-    /// The records were restored from a backup, so the folder has to be opened again.
+    /// The records or the mesh were restored from a backup, so the folder has to be opened again.
     #[error("the records of this folder were replaced")]
     Replaced,
     /// Another process syncs the folder.
@@ -80,6 +80,7 @@ impl From<SyncFailure> for FolderFailure {
             SyncFailure::Interrupted => Self::Stopped,
             SyncFailure::Changed
             | SyncFailure::NoContent
+            | SyncFailure::UnknownVersion
             | SyncFailure::InUse
             | SyncFailure::Metered
             | SyncFailure::Unflushed(_)
@@ -107,6 +108,11 @@ pub(crate) enum SyncFailure {
     /// The content for which a placeholder stands is unknown.
     #[error("no file in the mesh has the content of this placeholder any more")]
     NoContent,
+    /// The reachable replicas know neither the version of the file nor its deletion.
+    #[error(
+        "the mesh lacks this version: the file stays until enough replicas can tell whether it was deleted"
+    )]
+    UnknownVersion,
     /// The content is on other machines, and the network is metered.
     #[error(
         "the content is fetched when the network is not metered any more, or by `meshwork files get`"
@@ -154,6 +160,14 @@ impl SyncFailure {
     /// Whether a version may have reached the mesh although its write has failed.
     pub(super) const fn may_have_written(&self) -> bool {
         matches!(self, Self::File(FileError::Write(_)) | Self::Interrupted)
+    }
+
+    /// Whether the replicas lack a version that the session of the folder has seen.
+    pub(super) const fn is_behind(&self) -> bool {
+        matches!(
+            self,
+            Self::File(FileError::Read(RequestError::Refused(ReadError::Behind)))
+        )
     }
 
     /// Whether the failure needs no report, because the next plan takes it into account.

@@ -29,6 +29,7 @@ use super::planning::Planning;
 use super::problem::{FolderFailure, SyncFailure};
 use super::queue::{StepQueue, StepResult};
 use super::state::ScannedPart;
+use super::supply::ContentChecks;
 use super::{off_runtime, quota, repair, trash};
 
 /// The loop of an open folder.
@@ -46,6 +47,7 @@ pub(super) struct FolderRunner {
     deletions: UserDeletions,
     renames: PossibleRenames,
     busy: BusyFiles,
+    checks: ContentChecks,
     /// The time of the disk before the last scan of the whole folder, until its changes are examined.
     scanned_ns: Option<i64>,
     /// The names of nodes by replica id.
@@ -164,6 +166,7 @@ impl FolderRunner {
             deletions: UserDeletions::default(),
             renames: PossibleRenames::default(),
             busy: BusyFiles::default(),
+            checks: ContentChecks::new(now),
             scanned_ns: None,
             writers: BTreeMap::new(),
             times: RunnerTimes {
@@ -183,7 +186,9 @@ impl FolderRunner {
     pub(super) async fn run(mut self) -> FolderFailure {
         let contents = self.folder.contents().ok();
         let mut cost = contents.as_ref().map(|it| it.traffic().follow_cost());
+        let mut members = contents.as_ref().map(|it| it.follow_members());
         let mut damaged = contents.map(|it| it.store().follow_damaged());
+        self.checks.note_members(&self.folder).await;
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -195,8 +200,15 @@ impl FolderRunner {
                 () = self.hints.added() => {}
                 Some(Ok(())) = OptionFuture::from(cost.as_mut().map(watch::Receiver::changed)) => {
                     self.queue.retry();
+                    self.checks.hurry();
                     self.times.is_outdated = true;
                 }
+                Some(Ok(())) = OptionFuture::from(members.as_mut().map(watch::Receiver::changed)) => {
+                    self.checks.note_members(&self.folder).await;
+                }
+                Some(ended) = self.checks.running.join_next() => if let Err(error) = ended {
+                    break FolderFailure::Io(error.to_string());
+                },
                 Some(Ok(())) = OptionFuture::from(damaged.as_mut().map(watch::Receiver::changed)) => {
                     self.times.upkeep = Instant::now();
                 }
@@ -213,10 +225,15 @@ impl FolderRunner {
         // The follower uses the folder until it has ended, and keeps it locked.
         drop(self.follower.await);
         while self.steps.join_next().await.is_some() {}
+        self.checks.running.shutdown().await;
         failure
     }
 
     async fn turn(&mut self) -> Result<(), FolderFailure> {
+        if self.folder.state.lock().is_mesh_behind {
+            // Only a new session can read the older state.
+            return Err(FolderFailure::Replaced);
+        }
         self.look_after().await?;
         self.take_requests()?;
         self.scan().await?;
@@ -226,6 +243,7 @@ impl FolderRunner {
             self.steps
                 .spawn_blocking(move || run_batch(&folder, number, steps));
         }
+        self.checks.begin_due(&self.folder);
         let looks_again = [
             self.times.look,
             self.deletions.due_at(),
@@ -239,7 +257,8 @@ impl FolderRunner {
         }
         let mut state = self.folder.state.lock();
         (state.progress.files, state.progress.bytes) = self.queue.left();
-        state.progress.is_at_rest = is_current && state.progress.files == 0;
+        state.progress.is_at_rest =
+            is_current && state.progress.files == 0 && self.checks.is_idle(&state.doubted);
         Ok(())
     }
 
@@ -271,7 +290,7 @@ impl FolderRunner {
             scan.map(|scan| self.scans_from().map_or(scan, |from| scan.max(from))),
         ];
         let due = due.into_iter().flatten();
-        let due = due.chain([times.upkeep]).min();
+        let due = due.chain([times.upkeep, self.checks.due_at()]).min();
         due.map_or(times.scan, |due| due.min(times.scan))
     }
 
@@ -318,6 +337,7 @@ impl FolderRunner {
         let folder = Arc::clone(&self.folder);
         let closed = self.hints.take_closed(&part);
         for path in &closed {
+            self.busy.note_closed(path);
             self.queue.retry_file(&folder.disk.rules.slot(path));
         }
         let scan = off_runtime(move || {
@@ -489,6 +509,7 @@ impl FolderRunner {
             Err(failure) => {
                 tracing::debug!(path = %ended.path, error = %failure, "a file is not in sync");
                 let mut state = self.folder.state.lock();
+                state.is_mesh_behind |= failure.is_behind();
                 state.failed.insert(ended.path, failure.to_string());
                 match failure == SyncFailure::InUse {
                     true => StepResult::InUse,
@@ -529,6 +550,7 @@ impl FolderRunner {
                 }
                 FolderRequest::Retry => {
                     self.busy.hurry();
+                    self.checks.hurry();
                     self.queue.retry();
                     self.times.scan = Instant::now();
                 }
@@ -625,13 +647,20 @@ fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {
             path: places.next().expect("each step has a place"),
             others: places.collect(),
             is_deletion: matches!(step, Step::Delete(file) if file.path.marked_directory().is_none()),
-            result: Ok(()),
+            result: folder.keep_lost_versions(step),
         }
     });
-    let begun: Vec<EndedStep> = begun.collect();
-    let ended = begun.into_iter().zip(carry_out(steps, folder));
-    let steps = ended
-        .map(|(step, result)| EndedStep { result, ..step })
-        .collect();
-    EndedBatch { number, steps }
+    let mut ended: Vec<EndedStep> = begun.collect();
+    let allowed = steps
+        .into_iter()
+        .zip(&mut ended)
+        .filter(|(_, it)| it.result.is_ok());
+    let (steps, allowed): (Vec<Step>, Vec<&mut EndedStep>) = allowed.unzip();
+    for (step, result) in allowed.into_iter().zip(carry_out(steps, folder)) {
+        step.result = result;
+    }
+    EndedBatch {
+        number,
+        steps: ended,
+    }
 }

@@ -150,7 +150,10 @@ impl OpenFolder {
     }
 
     /// Pins a long content if this node has all of it.
-    fn pin_stored(&self, content: &Content) -> Result<Option<PinnedContent>, SyncFailure> {
+    pub(super) fn pin_stored(
+        &self,
+        content: &Content,
+    ) -> Result<Option<PinnedContent>, SyncFailure> {
         let (contents, id) = (self.contents()?, id_of(content));
         let pinned = contents.store().pin(id);
         let found = contents.store().find(id)?;

@@ -13,6 +13,7 @@ use super::change_times::ChangeTimes;
 use super::content::is_short;
 use super::past::PastVersions;
 use super::privacy::PrivateParts;
+use super::supply::DoubtedContents;
 
 /// The trees of a folder, and the reasons why some files are not in sync.
 #[derive(Debug, Default)]
@@ -54,8 +55,11 @@ pub(super) struct FolderState {
     pub(super) made_private: BTreeSet<FolderPath>,
     /// The replica id of this node.
     pub(super) writer: [u8; 8],
-    /// The long versions by this node of which no other member is known to have the content.
+    /// The long contents from this node that no other member is known to have.
     pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
+    pub(super) doubted: DoubtedContents,
+    /// Whether the mesh has lost a version that the session of the folder has seen.
+    pub(super) is_mesh_behind: bool,
     /// The old names of placeholders that have a new name already, and are deleted next.
     pub(super) renamed: BTreeSet<FolderPath>,
     /// Whether some changed keys could not be read yet.
@@ -308,6 +312,7 @@ impl FolderState {
                 self.retire(&slot);
                 self.totals.count(file, u64::wrapping_add);
                 self.past.add_file(file);
+                self.doubted.note_agreed(&slot, file, &self.records);
                 if self.records.placing.contains_key(&slot) {
                     self.note_change(&slot);
                     self.disk.files.insert(slot, as_found(file));
@@ -316,6 +321,7 @@ impl FolderState {
             FolderRecord::Gone(path) => {
                 let slot = rules.slot(path);
                 self.retire(&slot);
+                self.doubted.unconfirmed.remove(&slot);
                 let known = self.records.agreed.get(&slot);
                 if known.is_none_or(|known| known.is_leaving) {
                     self.note_change(&slot);

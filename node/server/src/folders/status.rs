@@ -167,7 +167,11 @@ impl FolderStatus {
         let failed = failed.map(|(path, reason)| (path, reason.as_str()));
         let left_out = state.left_out.iter();
         let left_out = left_out.map(|(path, reason)| (path, *reason));
-        let problems = failed.chain(left_out).map(|(path, reason)| FileProblem {
+        let unsupplied = state.doubted.unconfirmed.iter();
+        let unsupplied = unsupplied.filter_map(|(path, reason)| Some((path, reason.as_deref()?)));
+        let problems = failed.chain(unsupplied).chain(left_out);
+        let problem_count = problems.clone().count() as u64;
+        let problems = problems.map(|(path, reason)| FileProblem {
             file: path.to_string(),
             reason: reason.to_owned(),
         });
@@ -197,7 +201,7 @@ impl FolderStatus {
             }),
             conflicts: conflicts.take(LISTED_MAX).collect(),
             problems: problems.take(LISTED_MAX).collect(),
-            problem_count: (state.failed.len() + state.left_out.len()) as u64,
+            problem_count,
             ..self
         }
     }

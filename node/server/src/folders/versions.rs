@@ -126,7 +126,11 @@ impl OpenFolder {
     }
 
     /// Returns the files that show other versions of a conflict.
-    fn shown_beside(&self, name: &FolderPath, versions: &[VersionId]) -> Vec<AgreedFile> {
+    pub(super) fn shown_beside(
+        &self,
+        name: &FolderPath,
+        versions: &[VersionId],
+    ) -> Vec<AgreedFile> {
         let state = self.state.lock();
         let mut live = state.mesh.get(name).into_iter().flatten();
         if live.all(|it| versions.contains(&it.id)) {

@@ -1,0 +1,98 @@
+//! Synced folders bring back the contents and versions that a mesh has lost.
+
+use std::fs;
+
+use crate::site::{Site, eventually};
+use crate::synced_folders::Desk;
+
+fn server() -> Site {
+    Site::with(&["init", "--mesh", "home", "--name", "cellar", "--server"])
+}
+
+fn lose_contents(site: &mut Site) {
+    site.stop();
+    fs::remove_dir_all(site.folder().join("content")).unwrap();
+}
+
+/// Waits until a node serves a file of the album as the folder has it.
+fn until_served(site: &Site, desk: &Desk, name: &str) {
+    let (key, content) = (
+        format!("photos/album/{name}"),
+        fs::read(desk.album.join(name)).unwrap(),
+    );
+    eventually(&format!("the mesh has {name}"), || {
+        (site.run(&["files", "get", &key, "-o", "-"]).stdout == content).then_some(())
+    });
+}
+
+#[test]
+fn new_and_old_folders_supply_lost_contents() {
+    let mut server = server();
+    let site = Site::empty();
+    let album = site.root.path().join("Album");
+    let mut desk = Desk { site, album };
+    desk.write("cat", [7; 100_000]);
+    server.ok(&[
+        "files",
+        "put",
+        "photos/album/",
+        &format!("{}/cat", desk.path()),
+    ]);
+    lose_contents(&mut server);
+    server.up();
+    assert!(desk.site.join("ann", &server.invite()).status.success());
+    desk.site.up();
+    let mut desk = Desk::new(desk.site, &[]);
+    lose_contents(&mut desk.site);
+    until_served(&server, &desk, "cat");
+
+    desk.site.up();
+    desk.wait();
+    lose_contents(&mut server);
+    server.up();
+    until_served(&server, &desk, "cat");
+}
+
+#[test]
+fn a_folder_sends_the_versions_that_a_restored_node_lacks() {
+    let mut desk = Desk::new(server(), &[]);
+    desk.sh("for name in edited deleted renamed; do echo $name >$name; done");
+    desk.wait();
+    desk.site.stop();
+    desk.sh("cp -a ../data ../saved");
+    desk.site.up();
+    desk.sh("seq 30000 >edited; seq 40000 >new; mv renamed moved; mkdir empty");
+    desk.wait();
+    desk.site.stop();
+    let mut expected = desk.tree();
+    desk.sh("rm -r ../data; mv ../saved ../data");
+    desk.site.up();
+    desk.site.ok(&["files", "rm", "photos/album/deleted"]);
+    expected.retain(|path, _| !path.ends_with("deleted"));
+    expected.insert("renamed".into(), "renamed\n".into());
+    for name in ["edited", "new", "moved"] {
+        until_served(&desk.site, &desk, name);
+    }
+    desk.wait();
+    assert!(desk.tree() == expected, "{:?}", desk.tree().keys());
+    assert!(desk.album.join("empty").exists());
+}
+
+#[test]
+fn an_expired_file_is_not_sent_again() {
+    let desk = Desk::new(server(), &[]);
+    desk.site
+        .ok(&["namespace", "set", "photos", "--expires", "2s"]);
+    desk.write("note", "short");
+    desk.wait();
+    desk.folder("pause");
+    desk.site
+        .ok(&["namespace", "set", "photos", "--expires", "1d"]);
+    eventually("the key expires", || {
+        (desk.site.fails(&["get", "photos/album/note"]).0 == 4).then_some(())
+    });
+    desk.folder("resume");
+    eventually("the file is deleted", || {
+        desk.tree().is_empty().then_some(())
+    });
+}
