@@ -1,4 +1,4 @@
-//! Keeps the files whose versions the mesh has lost, for example in a restore from an older backup.
+//! Keeps the files with versions that the mesh has lost, for example in a restore from a backup.
 //!
 //! To the planner, such a file looks deleted or replaced. But the replicas remember each version
 //! that a write has deleted or replaced, also after its tombstone was collected. A file is taken
@@ -59,7 +59,7 @@ impl OpenFolder {
         if is_known || !seen.is_disjoint(&dots) {
             return Ok(false);
         }
-        // This answer names the dots whose tombstone was collected.
+        // This answer names the dots of collected tombstones.
         let mesh = self.mesh.without_session();
         let found = mesh.read(entry.key(), dots.clone(), Options::default());
         let found = found.await.map_err(FileError::from)?;

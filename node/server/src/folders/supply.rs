@@ -32,11 +32,11 @@ pub(super) struct ContentChecks {
     retry_pause: Duration,
 }
 
-/// The slots of the files whose contents the mesh may lack.
+/// The slots of the files with contents that the mesh may lack.
 #[derive(Debug, Default)]
 pub(super) struct DoubtedContents {
     unchecked: BTreeSet<FolderPath>,
-    /// Files whose holders have not answered, or with the reason why they were not supplied.
+    /// Files without an answer from their holders, or with the reason why they were not supplied.
     pub(super) unconfirmed: BTreeMap<FolderPath, Option<String>>,
 }
 
