@@ -221,7 +221,7 @@ impl LocalNode {
     }
 
     pub(crate) fn record_complete(&mut self) {
-        self.io.add_task(Task::DropOutgrown);
+        self.io.add_task(Task::AdoptCopies);
         let complete = [
             &self.holdings.encode_complete(),
             self.storage.names().mark(),

@@ -93,7 +93,10 @@ impl Cache {
             let is_mine = |partition: &Partition| {
                 let replicas = placement.replicas(*partition);
                 let beside = self.assigned.beside(of, *partition, replicas);
+                // A mirror that becomes a replica may have last copies, which must not be evicted.
                 beside.contains(&node.io.me)
+                    || (replicas.contains(&node.io.me)
+                        && !self.copies.root(name, *partition).is_empty())
             };
             // A mirror of the whole namespace also mirrors the partitions of which it is a replica,
             // so that it loses nothing when they move.

@@ -60,8 +60,11 @@ impl Cache {
         node: &mut LocalNode,
     ) -> Result<(), Option<StoreFailure>> {
         let record = self.copies.read(node.io.store(), position);
-        // A complete replica has the contents of the copy, or knows that they were deleted.
-        let record = record.filter(|_| !node.holdings.is_whole(position.partition()));
+        if let Some(record) = &record
+            && node.holdings.is_whole(position.partition())
+        {
+            return self.adopt_copy(record, node);
+        }
         self.copies.drop_copy(&mut node.io.journal, position);
         let Some(record) = record else {
             return Ok(());
@@ -197,24 +200,6 @@ impl Cache {
                 .is_some_and(|at_ms| at_ms <= until_ms)
         {
             self.copies.drop_copy(&mut node.io.journal, position);
-        }
-    }
-
-    /// Drops the cached copies in partitions that have become complete on this node. Their contents
-    /// are among the objects, or were deleted.
-    pub(crate) fn drop_outgrown_copies(&mut self, node: &mut LocalNode) {
-        let resting = &self.copies.resting;
-        let placed = node.holdings.placed().iter();
-        let whole = placed.filter(|partition| node.holdings.is_complete(*partition));
-        let outgrown = whole.flat_map(|whole| resting.range(whole.first()..=whole.last()));
-        let outgrown: Vec<Position> = outgrown.map(|(position, _)| *position).collect();
-        for position in outgrown {
-            let record = self.copies.read(node.io.store(), &position);
-            self.copies.drop_copy(&mut node.io.journal, &position);
-            let found = node.storage.load(&position, &node.io);
-            if let Some(record) = record.filter(|_| matches!(found, Ok(None))) {
-                names::note(&mut node.io.journal, &record.key, None);
-            }
         }
     }
 

@@ -9,6 +9,7 @@
 //! 4. After an absence, a mirror compares checksums with the replicas in a [survey](surveys), and
 //!    fetches the keys that differ.
 //! 5. A setting of a namespace can [assign](assigned) mirrors to members.
+//! 6. If the replicas have lost writes, the [last copies](last_copies) return them.
 //!
 //! **Invariant:** these copies never count towards a consistency level. An answer from one of them
 //! says that it may be outdated, unless the mirror has received all changes of the partition.
@@ -18,6 +19,7 @@ pub(crate) mod assignment;
 pub(crate) mod copies;
 pub(crate) mod handoff;
 pub(crate) mod known_writes;
+pub(crate) mod last_copies;
 pub(crate) mod lifecycle;
 pub(crate) mod mirroring;
 pub(crate) mod mirrors;
@@ -29,6 +31,7 @@ use meshwork_dht::{Partition, Position};
 
 use crate::cache::assigned::AssignedMirrors;
 use crate::cache::copies::Copies;
+use crate::cache::last_copies::LastCopies;
 use crate::cache::mirrors::Mirrors;
 use crate::io::Io;
 use crate::local_node::LocalNode;
@@ -40,6 +43,7 @@ pub(crate) struct Cache {
     copies: Copies,
     mirrors: Mirrors,
     assigned: AssignedMirrors,
+    last_copies: LastCopies,
 }
 
 impl Cache {
@@ -49,6 +53,7 @@ impl Cache {
             copies: Copies::restore(store, node.io.config.copies_bytes_max)?,
             mirrors: Mirrors::restore(store, node.storage.names())?,
             assigned: AssignedMirrors::default(),
+            last_copies: LastCopies::default(),
         })
     }
 

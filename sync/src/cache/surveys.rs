@@ -429,9 +429,14 @@ impl Cache {
     /// Handles the answer of a complete replica, which also shows whether the key was deleted.
     pub(crate) fn answered_kept(&mut self, key: &Key, node: &mut LocalNode) {
         if self.mirrors.fetching.get(key) == Some(&GONE) {
-            let version = self.version_kept(key, node).unwrap_or(GONE);
-            self.mirrors.fetching.insert(key.clone(), version);
+            self.accept_kept(key, node);
         }
+    }
+
+    /// Makes this node's version of a key the one that its fetch expects.
+    pub(crate) fn accept_kept(&mut self, key: &Key, node: &mut LocalNode) {
+        let version = self.version_kept(key, node).unwrap_or(GONE);
+        self.mirrors.fetching.insert(key.clone(), version);
     }
 
     /// Evaluates the fetch of a key from `asked` replicas. The version that has arrived may be

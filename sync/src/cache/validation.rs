@@ -1,6 +1,6 @@
 //! Validates cached copies, and drops those of deleted keys.
 
-use meshwork_crdt::Object;
+use meshwork_crdt::{CausalContext, Object};
 use meshwork_dht::Position;
 
 use crate::cache::Cache;
@@ -15,7 +15,7 @@ use crate::local_node::LocalNode;
 const AHEAD: usize = 8;
 
 /// No such series continues while more validations are in progress.
-const ASKED_MAX: usize = 64;
+pub(super) const ASKED_MAX: usize = 64;
 
 impl Cache {
     /// Asks replicas for the changes that the next copies lack, and drops those without a value. A
@@ -42,16 +42,26 @@ impl Cache {
         };
         let object = record.object();
         if object.has_value() {
-            let have = object.version().clone();
-            self.copies.turns.asked += 1;
-            node.io.add_task(Task::Fetch(Fetch {
-                key: record.key,
-                have,
-                purpose: FetchPurpose::Validate,
-                replicas: 1,
-            }));
+            self.validate(record.key, object.version().clone(), 1, node);
         }
         object.has_value()
+    }
+
+    /// Asks this number of replicas for the changes that a copy with the version `have` lacks.
+    pub(super) fn validate(
+        &mut self,
+        key: Key,
+        have: CausalContext,
+        replicas: usize,
+        node: &mut LocalNode,
+    ) {
+        self.copies.turns.asked += 1;
+        node.io.add_task(Task::Fetch(Fetch {
+            key,
+            have,
+            purpose: FetchPurpose::Validate,
+            replicas,
+        }));
     }
 
     /// Counts a validation that has ended, with or without an answer.

@@ -177,6 +177,7 @@ impl Tombstones {
         let is_one_gone = known.any(|store| !there.contains(store));
         node.io.peers.stores = stores;
         if is_one_gone {
+            node.io.add_task(Task::SeekLastCopies);
             self.collect_soon();
             for peer in node.io.peers.near_peers() {
                 node.io.add_task(Task::SyncSoon(peer));

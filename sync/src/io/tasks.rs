@@ -20,8 +20,10 @@ pub(crate) enum Task {
     Merged(Key, Applied),
     /// A peer has changed a claim: restore its decided value, or its absence.
     RestoreClaim(Key, Option<Vec<u8>>),
-    /// Partitions have become complete on this node: drop the cached copies of their keys.
-    DropOutgrown,
+    /// Partitions have become complete on this node: adopt the cached copies of their keys.
+    AdoptCopies,
+    /// A store has left the mesh: look for copies with writes that the replicas lack.
+    SeekLastCopies,
     /// The names of all objects are recorded: record those of mirrored copies.
     NameMirrored,
     /// Sync with every peer on which a backfill, a handoff or a tombstone depends.

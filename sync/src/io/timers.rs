@@ -39,6 +39,8 @@ pub(crate) enum Timer {
     Collect,
     /// Copies that are no longer in use are prepared for their handoff.
     Handoff,
+    /// Further cached copies in complete partitions are adopted.
+    Adopt,
     /// Superseded states are collected.
     History,
     /// Replicas were asked for superseded states.

@@ -412,6 +412,7 @@ impl Replication {
             }
             Timer::Collect => self.gc.begin_collection(node),
             Timer::Handoff => cache.continue_handoff(node),
+            Timer::Adopt => cache.adopt_copies(node),
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
             Timer::Export(id) => self.exports.give_up(id, &mut node.io),
@@ -489,6 +490,7 @@ impl Replication {
         node.superseded.repeat_displaced(io, holdings);
         node.watch.renew_subscriptions(io);
         cache.make_copies_whole(node);
+        cache.check_copies(node);
         cache.refresh_copies(node);
         cache.pack_at_rest(node);
         node.history.collect_history(&mut node.io, &node.policies);

@@ -24,7 +24,8 @@ impl Replication {
                 Task::RestoreClaim(key, value) => {
                     coordinator.restore_claim(key, value, node, cache)
                 }
-                Task::DropOutgrown => cache.drop_outgrown_copies(node),
+                Task::AdoptCopies => cache.adopt_copies(node),
+                Task::SeekLastCopies => cache.seek_last_copies(node),
                 Task::NameMirrored => cache.name_all_kept(node),
                 Task::SyncWhereDue => anti_entropy.sync_where_due(node, gc),
                 Task::EndSyncs => anti_entropy.end_sessions(node),

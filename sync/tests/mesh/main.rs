@@ -43,6 +43,8 @@ mod isolated;
 #[cfg(test)]
 mod keeping;
 #[cfg(test)]
+mod last_copies;
+#[cfg(test)]
 mod load;
 #[cfg(test)]
 mod lost_batches;

@@ -193,6 +193,17 @@ impl Copies {
         self.resting.contains_key(position)
     }
 
+    pub(super) fn resting_in(&self, partition: Partition) -> impl Iterator<Item = Position> {
+        let copies = self.resting.range(partition.first()..=partition.last());
+        copies.map(|(position, _)| *position)
+    }
+
+    /// The positions of the copies that are not mirrored, the most recently used first.
+    pub(super) fn evictable(&self) -> impl Iterator<Item = Position> {
+        let copies = self.by_use.range(..(KEPT, Position::from_bytes([0; 32])));
+        copies.rev().map(|(_, position)| *position)
+    }
+
     /// Adds a copy to the cache with the journal's open batch, and evicts others until all fit.
     pub(super) fn rest(
         &mut self,

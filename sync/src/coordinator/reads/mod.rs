@@ -4,6 +4,7 @@
 //! outdated replicas.
 
 pub(crate) mod catch_up;
+mod fetches;
 pub(crate) mod pending;
 pub(crate) mod repair;
 
@@ -19,6 +20,7 @@ use crate::cache::Cache;
 use crate::coordinator::Coordinator;
 use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
+use crate::coordinator::reads::fetches::{compare_copy, end_mirroring};
 use crate::coordinator::reads::pending::{Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
 use crate::coordinator::waiting::Postponed;
@@ -350,7 +352,7 @@ impl Coordinator {
         match pending.purpose {
             ReadPurpose::BeforeWrite { .. }
             | ReadPurpose::Locate(_)
-            | ReadPurpose::Fetch(FetchPurpose::Mirror) => {
+            | ReadPurpose::Fetch(FetchPurpose::Mirror | FetchPurpose::Validate) => {
                 self.end_read(id, node, cache);
             }
             ReadPurpose::Fetch(FetchPurpose::Complete) => {
@@ -358,7 +360,6 @@ impl Coordinator {
                     cache.completed_copy(&pending.key, node);
                 }
             }
-            ReadPurpose::Fetch(FetchPurpose::Validate) => drop(self.take_read(id, node, cache)),
             ReadPurpose::Answer(request) => {
                 let is_behind = !pending.seen.is_empty();
                 if pending.alone && !is_behind {
@@ -407,7 +408,8 @@ impl Coordinator {
         };
         let position = pending.key.position();
         let asked = pending.replicas_asked();
-        let (is_outdated, gone) = (pending.is_outdated(), pending.gone());
+        let gone = pending.gone();
+        let standing = compare_copy(&pending, node, cache);
         take_out_deleted(&mut pending, node, cache);
         let teller = node.watch.teller(&pending.key);
         if teller.is_some_and(|teller| !pending.versions.contains_key(&teller)) {
@@ -432,21 +434,14 @@ impl Coordinator {
                 }
                 cache.completed_copy(&pending.key, node);
             }
-            ReadPurpose::Fetch(FetchPurpose::Validate) if whole => {
-                cache.refreshed_copy(&pending.key, &pending.merged, node)
-            }
-            ReadPurpose::Fetch(FetchPurpose::Validate) => {}
-            ReadPurpose::Fetch(FetchPurpose::Mirror) => {
+            ReadPurpose::Fetch(FetchPurpose::Validate) => {
                 if whole {
-                    if pending.needed > 1 {
-                        repair_after_read(&position, &pending, node);
-                    }
-                    if !(is_outdated && cache.drop_kept(&pending.key, node)) {
-                        cache.keep_found(&pending.key, &pending.merged, node);
-                    }
-                    cache.answered_kept(&pending.key, node);
+                    cache.refreshed_copy(&pending.key, &pending.merged, node);
                 }
-                cache.fetched_kept(&pending.key, pending.needed, node);
+                cache.checked_copy(&pending.key, standing, node);
+            }
+            ReadPurpose::Fetch(FetchPurpose::Mirror) => {
+                end_mirroring(&pending, standing, node, cache)
             }
             ReadPurpose::Answer(request) if pending.hides_damage() => {
                 node.io.output(not_found(request, ReadError::Damaged));

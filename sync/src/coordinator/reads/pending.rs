@@ -27,6 +27,8 @@ pub(crate) struct PendingRead {
     pub(in crate::coordinator) quorum: usize,
     /// The best copy that was merged. All replicas together are as good as a current copy.
     pub(super) best: CopyQuality,
+    /// Whether a peer with a complete copy has answered.
+    pub(super) has_complete_answer: bool,
     pub(super) merged: Object,
     /// Whether this node's own record of the key is damaged.
     pub(super) is_damaged: bool,
@@ -100,6 +102,7 @@ impl PendingRead {
             answered: 0,
             quorum: 1,
             best: CopyQuality::Incomplete,
+            has_complete_answer: false,
             merged: Object::new(),
             is_damaged: false,
             batch: 0,
@@ -117,6 +120,7 @@ impl PendingRead {
     /// Counts a copy whose state was merged.
     pub(super) fn count(&mut self, copy: CopyQuality) {
         self.answered += usize::from(copy.counts());
+        self.has_complete_answer |= copy.counts();
         self.best = self.best.max(copy);
     }
 
@@ -155,12 +159,12 @@ impl PendingRead {
         gone
     }
 
-    /// Whether the caller's copy contains writes of a deleted key that a replica no longer has.
-    pub(super) fn is_outdated(&self) -> bool {
+    /// Whether a copy contains writes that a replica with collected tombstones does not have.
+    pub(super) fn is_outdated(&self, copy: &CausalContext) -> bool {
         let mut told = self.forgotten.keys();
         told.any(|replica| {
             let version = self.versions.get(replica);
-            version.is_some_and(|version| !version.is_superset(&self.have))
+            version.is_some_and(|version| !version.is_superset(copy))
         })
     }
 

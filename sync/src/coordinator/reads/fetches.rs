@@ -1,0 +1,72 @@
+//! The results of the fetches that keep cached and mirrored copies up to date.
+
+use meshwork_crdt::CausalContext;
+
+use crate::cache::Cache;
+use crate::cache::last_copies::CopyStanding;
+use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
+use crate::coordinator::reads::repair::repair_after_read;
+use crate::local_node::LocalNode;
+
+/// Ends the fetch of a mirrored key.
+pub(super) fn end_mirroring(
+    pending: &PendingRead,
+    standing: CopyStanding,
+    node: &mut LocalNode,
+    cache: &mut Cache,
+) {
+    let (key, asks_all) = (&pending.key, pending.needed > 1);
+    if pending.answered > 0 {
+        if asks_all {
+            repair_after_read(&key.position(), pending, node);
+        }
+        let is_dropped = standing == CopyStanding::Outdated && cache.drop_kept(key, node);
+        if !is_dropped || (asks_all && !pending.merged.is_empty()) {
+            cache.keep_found(key, &pending.merged, node);
+        }
+        match standing {
+            CopyStanding::Covered | CopyStanding::Outdated => cache.answered_kept(key, node),
+            // The copy differs from the expected version, so that the key is fetched again.
+            CopyStanding::Unknown | CopyStanding::AheadOfOne => {}
+            CopyStanding::AheadOfAll => {
+                cache.return_copy(key, node);
+                cache.accept_kept(key, node);
+            }
+        }
+    }
+    cache.fetched_kept(key, pending.needed, node);
+}
+
+/// Compares a cached or mirrored copy with the answers to its fetch.
+pub(super) fn compare_copy(pending: &PendingRead, node: &LocalNode, cache: &Cache) -> CopyStanding {
+    let key = &pending.key;
+    if !matches!(pending.purpose, ReadPurpose::Fetch(_)) || !cache.rests(&key.position()) {
+        return CopyStanding::Covered;
+    }
+    // A mirror asks several replicas for their whole states, without the version of its copy.
+    let copy = match pending.needed {
+        1 => pending.have.clone(),
+        _ => cache.resting_version(key, node).unwrap_or_default(),
+    };
+    let mut lacking = copy.clone();
+    for known in pending.versions.values().chain(pending.forgotten.values()) {
+        lacking.subtract(known);
+    }
+    let is_absent =
+        pending.has_complete_answer && pending.versions.values().all(CausalContext::is_empty);
+    if CausalContext::new().has_writes_of(&lacking)
+        || (is_absent && !cache.rests_with_value(key, node))
+    {
+        match pending.is_outdated(&copy) {
+            true => CopyStanding::Outdated,
+            false => CopyStanding::Covered,
+        }
+    } else if !pending.has_complete_answer {
+        // A replica in backfill may not know yet which writes were deleted.
+        CopyStanding::Unknown
+    } else if pending.needed == 1 && node.reachable(&key.position()) > 1 {
+        CopyStanding::AheadOfOne
+    } else {
+        CopyStanding::AheadOfAll
+    }
+}
