@@ -115,6 +115,7 @@ pub mod spans {
 pub mod strong {
     pub use crate::strong::plain::revision_of;
     pub use crate::strong::records;
+    pub use crate::strong_merge::{MergedStrong, StrongMerge, StrongMergeMode};
 }
 
 pub mod transfer {

@@ -72,6 +72,16 @@ impl Node {
         })
     }
 
+    /// Returns the name of a voter or learner that does not speak a version of the protocol.
+    pub fn voter_before(&self, version: u16) -> Option<String> {
+        let group = self.strong.status().members;
+        let mut older = self
+            .present_members()
+            .filter(|it| spoken_version(&it.meta) < version);
+        let voter = older.find(|it| group.iter().any(|voter| voter.node == it.id.to_string()));
+        voter.map(|it| it.meta.name.clone())
+    }
+
     /// Returns the next output of claims, or one of the strong group that follows from it.
     pub(super) fn poll_claims(&mut self) -> Option<Output> {
         self.follow_roster();

@@ -103,6 +103,19 @@ impl Writer {
 }
 
 impl Backup {
+    /// Encodes the backup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        Writer::new(self.group)
+            .put(&self.revision)
+            .put(&self.token)
+            .list(self.namespaces.iter())
+            .list(self.sequences.iter())
+            .list(self.keys.iter())
+            .finish()
+    }
+
     /// Decodes a backup.
     ///
     /// This takes no more memory than a full group.

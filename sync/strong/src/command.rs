@@ -102,7 +102,11 @@ impl Command {
             Request::Acquire { note, .. } => note.len(),
             Request::Create { namespace } => namespace.len(),
             Request::Stage { bytes, .. } => bytes.len(),
-            Request::Release { .. } | Request::Draw { .. } | Request::Close | Request::Restore => 0,
+            Request::Release { .. }
+            | Request::Draw { .. }
+            | Request::Close
+            | Request::Restore
+            | Request::Advance { .. } => 0,
         };
         values + SMALL_BYTES
     }
@@ -124,7 +128,8 @@ impl Command {
             | Request::Create { .. }
             | Request::Close
             | Request::Stage { .. }
-            | Request::Restore => None,
+            | Request::Restore
+            | Request::Advance { .. } => None,
         });
         let transaction = request.and_then(|request| match request {
             Request::Transact(transaction) => Some(transaction),
@@ -134,7 +139,8 @@ impl Command {
             | Request::Draw { .. }
             | Request::Close
             | Request::Stage { .. }
-            | Request::Restore => None,
+            | Request::Restore
+            | Request::Advance { .. } => None,
         });
         let keys = transaction.into_iter().flat_map(Transaction::all_keys);
         named.into_iter().chain(keys)
@@ -202,6 +208,13 @@ pub enum Request {
     /// backup. Open sessions stay open; a backup contains no sessions. The staged parts are
     /// dropped, even if this request is refused.
     Restore,
+    /// Skips all revisions, fencing tokens and numbers of sequences up to `floor`. Answered by
+    /// [`Outcome::Restored`]. All voters and learners must speak version 5 of the protocol.
+    #[doc(hidden)]
+    Advance {
+        /// The last number to skip.
+        floor: u64,
+    },
 }
 
 impl Request {
@@ -217,7 +230,8 @@ impl Request {
             | Self::Create { .. }
             | Self::Draw { .. }
             | Self::Close
-            | Self::Restore => false,
+            | Self::Restore
+            | Self::Advance { .. } => false,
         }
     }
 }

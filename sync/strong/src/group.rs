@@ -176,6 +176,9 @@ pub(crate) struct Group {
     timeout: usize,
     /// Bytes of the entries that were applied since the last snapshot.
     since_snapshot: usize,
+    /// The last entry that earlier releases cannot read. Snapshots replace it as soon as possible,
+    /// so that nodes of these releases can still join the group.
+    compact_through: u64,
     /// The nodes from which messages have arrived. A new member needs them to answer before it
     /// knows the voters.
     answering: BTreeMap<VoterId, NodeId>,
@@ -316,6 +319,7 @@ impl Group {
             fresh: Freshness::default(),
             timeout: ELECTION_TICKS,
             since_snapshot,
+            compact_through: 0,
             answering: BTreeMap::new(),
             making: None,
             incoming: None,

@@ -142,7 +142,10 @@ fn may_do(request: &Request, grants: &[Grant]) -> bool {
         | Request::Release { lock: key }
         | Request::Draw { sequence: key, .. } => allow(grants, Right::Write, key),
         Request::Close => true,
-        Request::Create { .. } | Request::Stage { .. } | Request::Restore => false,
+        Request::Create { .. }
+        | Request::Stage { .. }
+        | Request::Restore
+        | Request::Advance { .. } => false,
     }
 }
 

@@ -12,6 +12,7 @@ mod change;
 mod client;
 mod command;
 mod deadlines;
+mod floor;
 mod frames;
 mod freshness;
 mod gathered;
@@ -44,6 +45,8 @@ pub use command::{
     Branch, Command, Condition, Found, Full, KeyOp, Link, Mode, Outcome, Owner, Refusal, Request,
     Revision, SessionId, Token, TooLarge, Transaction, Wait,
 };
+#[doc(hidden)]
+pub use floor::RESTORES;
 pub use group::GroupConfig;
 pub use growth::{Able, MemberCondition};
 pub use history::Change;

@@ -6,7 +6,7 @@ use meshwork_membership::NodeId;
 use meshwork_sync::{Key, Prefix, Terms};
 use serde::{Deserialize, Serialize};
 
-use super::command::{Command, Found, Link, Mode, Revision, SessionId, Token};
+use super::command::{Command, Found, Link, Mode, Request, Revision, SessionId, Token};
 use super::frames::{MESSAGES_MAX, SHARED_BYTES_MAX};
 use super::records::{GroupId, VoterId};
 use super::sessions::Answer;
@@ -103,7 +103,7 @@ const ERAS_MAX: u64 = 1 << 20;
 
 /// Distance between the first revisions, sessions and fencing tokens of two successive eras. It
 /// ensures that those of a lost group are never issued again.
-const COUNTS_PER_ERA: u64 = 1 << 40;
+pub(crate) const COUNTS_PER_ERA: u64 = 1 << 40;
 
 impl Roster {
     /// Returns the number after which revisions, sessions and fencing tokens of this group begin.
@@ -157,6 +157,12 @@ pub(crate) enum Ask {
 }
 
 impl Ask {
+    /// Returns whether this is a stale read of the revision alone. Continuous backups poll it, so it
+    /// does not wake the group: all voters of a sleeping group have the latest revision.
+    pub(crate) const fn polls_revision(&self) -> bool {
+        matches!(self, Self::Stale(Query::Get(keys)) if keys.is_empty())
+    }
+
     /// Turns [`Ask::Confirm`] into [`Ask::KeepAlive`], which ends no session.
     pub(crate) fn without_progress(self) -> Self {
         let Self::Confirm(sessions) = self else {
@@ -367,6 +373,14 @@ impl Message {
                 ..
             }
             | Self::Sleep(..) => Terms::V3,
+            Self::Ask {
+                ask:
+                    Ask::Command(Command::Request {
+                        request: Request::Advance { .. },
+                        ..
+                    }),
+                ..
+            } => Terms::V5,
             Self::ProposeToForm(_) | Self::ConsentToForm(_) => Terms::V4,
             Self::Count { .. } | Self::Counted { .. } | Self::AskRoster => Terms::GROWN,
             Self::Raft(..)

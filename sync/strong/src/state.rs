@@ -15,6 +15,7 @@ use super::command::{
     Command, Found, Full, Mode, Outcome, Refusal, Request, Revision, SessionId, Token, Transaction,
     Wait,
 };
+use super::floor::FLOOR_MAX;
 use super::history::{Change, History};
 use super::keys::{Keys, check_value};
 use super::locks::{Acquired, Lock, LockTurn, Locks};
@@ -50,7 +51,7 @@ use super::staging::Staging;
 pub struct State {
     kept: KeptState,
     /// Numbers up to this one are skipped in new sequences. 0 unless the group was continued from
-    /// one voter's copy.
+    /// one voter's copy, or from the backup of another group.
     sequences_after: u64,
     history: History,
 }
@@ -319,6 +320,11 @@ impl State {
         self.sequences_after > 0
     }
 
+    /// Returns the number up to which all counters were skipped by a recovery or a restore.
+    pub(crate) const fn floor(&self) -> u64 {
+        self.sequences_after
+    }
+
     /// Encodes a backup of the state: see [`Backup`].
     pub fn backup(&self, group: GroupId) -> Vec<u8> {
         Writer::new(group)
@@ -423,6 +429,7 @@ impl State {
                 Ok(Outcome::Staged { bytes })
             }
             Request::Restore => self.restore(session),
+            Request::Advance { floor } => Ok(self.advance(floor.min(FLOOR_MAX))),
         }
     }
 
@@ -537,6 +544,18 @@ impl State {
         self.kept.namespaces = backup.namespaces;
         let revision = self.skip_to(Revision(backup.revision.0 + 1), backup.token);
         Ok(Outcome::Restored { revision })
+    }
+
+    fn advance(&mut self, floor: u64) -> Outcome {
+        // A sequence that was only read must not look used afterwards.
+        let unused = self.sequences_after;
+        self.kept.sequences.retain(|_, last| *last != unused);
+        self.sequences_after = unused.max(floor);
+        for last in self.kept.sequences.values_mut() {
+            *last = (*last).max(floor + 1);
+        }
+        let revision = self.skip_to(Revision(floor), Token(floor));
+        Outcome::Restored { revision }
     }
 
     /// Skips all revisions and tokens up to these, so that they are never issued. Watches must read

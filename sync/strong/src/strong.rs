@@ -491,7 +491,9 @@ impl Strong {
                 self.ask_here(now, (to, id), ask);
             }
             ClientOutput::Ask(to, id, ask) => {
-                self.rouse(now);
+                if !ask.polls_revision() {
+                    self.rouse(now);
+                }
                 // A peer that cannot read `Ask::Confirm` cannot lead a recovered group either.
                 let ask = match self.know_no_recovery.contains(&to) {
                     true => ask.without_progress(),

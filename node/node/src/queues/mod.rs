@@ -17,6 +17,7 @@ mod names;
 mod packing;
 mod packs;
 mod records;
+pub(crate) mod restore;
 #[cfg(feature = "schedules")]
 mod schedule;
 mod shared;

@@ -201,7 +201,10 @@ impl JobQueue {
     }
 
     /// Returns the jobs of a pack, or `None` if a quorum of its replicas does not have it.
-    async fn read_pack(&self, name: &str) -> Result<Option<Arc<Vec<JobRecord>>>, QueueError> {
+    pub(super) async fn read_pack(
+        &self,
+        name: &str,
+    ) -> Result<Option<Arc<Vec<JobRecord>>>, QueueError> {
         if let Some(jobs) = self.shared.opened(name) {
             return Ok(Some(jobs));
         }

@@ -17,6 +17,7 @@ pub(crate) mod handle;
 pub(crate) mod held;
 pub(crate) mod plan;
 pub(crate) mod records;
+pub(crate) mod restore;
 pub(crate) mod run;
 pub(crate) mod served;
 pub(crate) mod services;

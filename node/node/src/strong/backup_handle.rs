@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::handle::{StrongFailure, unexpected};
+use super::restores::STEP_TIMEOUT;
 use super::{
     Finding, Outcome, PART_BYTES, Query, Request, ResetStrong, ResumeStrong, Revision, SessionId,
     StrongError,
@@ -50,9 +51,6 @@ pub enum FetchBackup {
     #[error(transparent)]
     Request(#[from] StrongFailure),
 }
-
-/// The timeout of one step. It allows for a change of the leader and for a large state.
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a restore stays open after its node is lost.
 const RESTORE_TTL: Duration = Duration::from_secs(30);

@@ -111,7 +111,7 @@ pub enum IdError {
 const TTL: Duration = Duration::from_secs(30);
 
 /// The namespace of worker numbers and their marks.
-pub(super) const NAMESPACE: &str = "meshwork.ids";
+pub(crate) const NAMESPACE: &str = "meshwork.ids";
 
 impl Mesh {
     /// Returns the options of a source of unique ids.
@@ -361,7 +361,7 @@ fn claim(mesh: &Mesh, worker: u64, since: Revision, mark: u64) -> Transaction {
 
 /// Returns marks for all worker numbers that lie beyond every id that may have been created after a
 /// backup.
-pub(super) fn marks_beyond(backup: &Backup, wall_ms: u64) -> Vec<(Key, Vec<u8>)> {
+pub(crate) fn marks_beyond(backup: &Backup, wall_ms: u64) -> Vec<(Key, Vec<u8>)> {
     let mut workers = Workers::default();
     for (key, found) in &backup.keys {
         if key.namespace() == NAMESPACE {

@@ -10,7 +10,7 @@
 mod backup_handle;
 mod election;
 mod handle;
-mod ids;
+pub(crate) mod ids;
 mod lease;
 mod lock_handle;
 mod mint;
@@ -19,6 +19,7 @@ pub(crate) mod ordinary;
 pub(crate) mod plain;
 pub mod records;
 mod recovery;
+pub(crate) mod restores;
 mod sequence;
 mod stale;
 mod watch;

@@ -310,6 +310,15 @@ impl OnceTurn {
     }
 }
 
+/// Adds the names of a saved slot to the present one, as its oldest names.
+pub(crate) fn join_slots(saved: &[u8], present: &[u8]) -> Option<Vec<u8>> {
+    let mut entries: Vec<OnceEntry> = decode(saved)?;
+    let present: Vec<OnceEntry> = decode(present)?;
+    entries.retain(|saved| present.iter().all(|it| it.name != saved.name));
+    entries.extend(present);
+    Some(encode(&kept(&entries)))
+}
+
 /// Drops the oldest names if a slot has too many. The names whose work ended last are at the end.
 fn kept(entries: &[OnceEntry]) -> &[OnceEntry] {
     let spare = entries.len().saturating_sub(SLOT_NAMES_MAX);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use meshwork_strong::RESTORES;
 use meshwork_sync::is_own;
 
 use super::{Refusal, Request, StrongDone, StrongError, StrongRequest, ids};
@@ -44,7 +45,8 @@ impl Mesh {
         let StrongRequest::Do(Request::Create { namespace }) = request else {
             return Ok(());
         };
-        if is_own(namespace) && ![ids::NAMESPACE, QUEUES, SAGAS, ONCE].contains(&namespace.as_str())
+        if is_own(namespace)
+            && ![ids::NAMESPACE, QUEUES, SAGAS, ONCE, RESTORES].contains(&namespace.as_str())
         {
             // An earlier release may have created the namespace already.
             let policy = self.policy(namespace).await.ok_or(RequestError::Stopped)?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use meshwork_base::wall_clock;
 use meshwork_store::encryption::DataFiles;
 
-use super::{Backup, RecoverStrong, StrongCopy, ids};
+use super::{Backup, RecoverStrong, StrongCopy, ids, restores};
 use crate::mesh::{Mesh, RequestError};
 
 /// The result of a recovery: the strong group continues from this node's copy.
@@ -53,7 +53,8 @@ impl Mesh {
         };
         let read = Backup::decode(&copy.backup).ok();
         let rewritten = read.map_or_else(Vec::new, |read| {
-            ids::marks_beyond(&read, wall_clock::now_ms())
+            let marks = ids::marks_beyond(&read, wall_clock::now_ms());
+            [marks, restores::cursors_after(&read)].concat()
         });
         let id = copy.id;
         let recover = self.call(move |node, clock| node.recover_strong(clock.now, id, &rewritten));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshwork_sync::Key;
 
 use super::handle::{StrongFailure, StrongKeyError, StrongNamespace, unexpected};
-use super::{Finding, Found, Query, Stale, StrongDone, StrongRequest};
+use super::{Finding, Found, Query, Revision, STRONG_TIMEOUT, Stale, StrongDone, StrongRequest};
 use crate::mesh::Mesh;
 
 impl StrongNamespace {
@@ -25,6 +25,16 @@ impl StrongNamespace {
 }
 
 impl Mesh {
+    /// Returns the revision of a voter or learner that has a leader, without waking the group.
+    #[doc(hidden)]
+    pub async fn poll_strong_revision(&self) -> Result<Revision, StrongFailure> {
+        let request = StrongRequest::Stale(Query::Get(Vec::new()));
+        let StrongDone::Stale(stale) = self.ask_strong(request, STRONG_TIMEOUT).await? else {
+            return Err(unexpected());
+        };
+        Ok(stale.revision)
+    }
+
     /// Reads a strong key from the copy of any reachable voter or learner.
     #[doc(hidden)]
     pub async fn find_stale(

@@ -8,15 +8,59 @@ use axum::extract::Request;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
-use meshwork_node::strong::{Backup, FetchBackup, RecoveredStrong, StrongCopy};
+use meshwork_node::internals::strong::{MergedStrong, StrongMerge, StrongMergeMode};
+use meshwork_node::strong::{BACKUP_BYTES_MAX, Backup, FetchBackup, RecoveredStrong, StrongCopy};
+use serde::Deserialize;
 
 use super::body::too_slow;
 use super::events::place;
-use super::{Door, DoorFailure, Json, JsonResult};
+use super::{Door, DoorFailure, Json, JsonResult, Parameters};
 use crate::answers::milliseconds;
 use crate::answers::strong::{
     AgreedRevision, CopyAnswer, CopyReport, CopyVoter, GroupRecovered, GroupReset, GroupResumed,
 };
+
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct StrongMergeQuery {
+    /// `add` (the default) keeps existing keys, `replace` overwrites them, and `dry_run` lists the
+    /// keys that `replace` would write.
+    #[cfg_attr(test, schemars(with = "Option<String>", extend("enum" = ["add", "replace", "dry_run"])))]
+    mode: Option<StrongMergeMode>,
+    /// The time of the backup, in milliseconds since 1970. Without it, only namespaces and keys are
+    /// restored.
+    saved_ms: Option<u64>,
+}
+
+pub(super) async fn revision(door: Door) -> JsonResult<AgreedRevision> {
+    let revision = door.mesh.poll_strong_revision().await?.0;
+    Ok(Json(AgreedRevision { revision }))
+}
+
+pub(super) async fn merge(
+    door: Door,
+    Parameters(query): Parameters<StrongMergeQuery>,
+    request: Request,
+) -> JsonResult<MergedStrong> {
+    let _place = place(&door)?;
+    let (mut body, mut whole) = (request.into_body().into_data_stream(), Vec::new());
+    while whole.len() <= BACKUP_BYTES_MAX
+        && let Some(bytes) = next(&mut body).await?
+    {
+        whole.extend(bytes);
+    }
+    let backup = decode(whole)?;
+    let merge = StrongMerge::new(&door.mesh, &backup, query.mode.unwrap_or_default());
+    Ok(Json(match query.saved_ms {
+        Some(saved_ms) => Box::pin(merge.all(saved_ms)).await?,
+        None => merge.keys_only().await?,
+    }))
+}
+
+fn decode(bytes: Vec<u8>) -> Result<Backup, DoorFailure> {
+    Backup::decode(&bytes).map_err(|error| DoorFailure::bad("bad_backup", error))
+}
 
 pub(super) async fn backup(door: Door) -> Result<Response, DoorFailure> {
     let place = place(&door)?;
@@ -37,11 +81,17 @@ pub(super) async fn restore(door: Door, request: Request) -> JsonResult<AgreedRe
     let _place = place(&door)?;
     // A request that cannot succeed is refused before any byte of its body is read.
     let mut restore = door.mesh.restore_strong().await?;
-    let mut body = request.into_body().into_data_stream();
+    let (mut body, mut whole) = (request.into_body().into_data_stream(), Vec::new());
     while let Some(bytes) = next(&mut body).await? {
         restore.push(&bytes).await?;
+        whole.extend(bytes);
     }
     let revision = restore.finish().await?.0;
+    let backup = decode(whole)?;
+    let mut merge = StrongMerge::new(&door.mesh, &backup, StrongMergeMode::Add);
+    if let Err(error) = merge.note_replaced().await {
+        tracing::warn!(%error, "a later `meshwork restore` may run the restored jobs again");
+    }
     Ok(Json(AgreedRevision { revision }))
 }
 

@@ -40,6 +40,7 @@ impl Group {
             Some(commands) => commands,
             None => postcard::from_bytes(&entry.data).ok()?,
         };
+        let floor = self.state.floor();
         let answers = commands
             .into_iter()
             .map(|command| self.state.apply(command));
@@ -48,6 +49,9 @@ impl Group {
             term: entry.term,
             answers: answers.collect(),
         };
+        if self.state.floor() != floor {
+            self.compact_through = entry.index;
+        }
         self.after(self.barrier, applied);
         Some(())
     }

@@ -122,7 +122,8 @@ impl Group {
         let enough = self.config.snapshot_after_bytes.max(last);
         // Members that fetch the current snapshot would have to start again with the new one.
         let wait = !self.fetching.is_empty() && self.since_snapshot / FETCH_PATIENCE < enough;
-        let due = self.since_snapshot >= enough && !wait;
+        let is_urgent = self.log().base().index < self.compact_through;
+        let due = (is_urgent || self.since_snapshot >= enough) && !wait;
         // A second snapshot at the same entry would have the same keys for its parts, and these are
         // deleted when it replaces the first one.
         let new = self.applied > self.log().snapshot().index;

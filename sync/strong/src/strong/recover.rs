@@ -16,6 +16,7 @@ use meshwork_sync::Key;
 
 use super::{Ability, Strong};
 use crate::command::{Command, KeyOp, Outcome, Owner, Request, Revision, Transaction};
+use crate::floor::{RESTORES, era_at};
 use crate::group::{Group, last_written, read_copy};
 use crate::keys::TRANSACTION_STEPS_MAX;
 use crate::log::Log;
@@ -157,6 +158,9 @@ impl Strong {
         }
         let mut roster = self.next_era(&state);
         state.recover(roster.counts_from());
+        if rewritten.iter().any(|(key, _)| key.namespace() == RESTORES) {
+            roster.namespaces.insert(RESTORES.into());
+        }
         complete(&mut state, &roster.namespaces, rewritten);
         tracing::warn!(
             era = roster.era,
@@ -237,7 +241,11 @@ impl Strong {
         );
         Roster {
             // Another copy may have been continued before, and lost since.
-            era: known.map_or(0, |known| known.era).max(self.era_heard) + 1,
+            era: known
+                .map_or(0, |known| known.era)
+                .max(self.era_heard)
+                .max(era_at(state.floor()))
+                + 1,
             index: 0,
             nodes: [].into(),
             voters: [].into(),

@@ -14,6 +14,7 @@ use rand::Rng;
 
 use super::participation::Participation;
 use super::{Ability, FoundingAuthority, Strong};
+use crate::floor::{RESTORES, count_at, era_at};
 use crate::group::Group;
 use crate::message::Roster;
 use crate::records::{self, GroupId};
@@ -77,7 +78,11 @@ impl Strong {
         if !self.participation.has_no_records() {
             return Err(ResetStrong::Restart);
         }
-        let era = lost.map_or(self.era_heard, |lost| lost.era) + 1;
+        // The numbers of a restored group follow the clock, and not its era.
+        let was_restored = lost.is_some_and(|lost| lost.namespaces.contains(RESTORES));
+        let wall = self.wall.filter(|_| was_restored);
+        let by_clock = wall.map_or(0, |wall| era_at(count_at(wall.ms)));
+        let era = lost.map_or(self.era_heard, |lost| lost.era).max(by_clock) + 1;
         let namespaces = lost.map(|lost| lost.namespaces.clone()).unwrap_or_default();
         self.forget_group()?;
         tracing::warn!(era, "the strong group is lost, and a new one begins");

@@ -301,8 +301,13 @@ impl Strong {
 
     /// Passes a request to the voter or learner on this node, and wakes the group.
     pub(super) fn ask_here(&mut self, now: Time, asker: Asker, ask: Ask) {
+        if ask.polls_revision() {
+            // A voter that is cut off from the leader would report an old revision for ever.
+            if self.group().and_then(crate::leader::leader_of).is_none() {
+                return self.leader.refuse(asker);
+            }
         // Planted bug: a sleeping leader answers a read from its state.
-        if !planted(Bug::StrongReadAsleep) || !matches!(ask, Ask::Read(_)) {
+        } else if !planted(Bug::StrongReadAsleep) || !matches!(ask, Ask::Read(_)) {
             self.rouse(now);
         }
         let is_held = self.is_waking(now) && self.sleep.held.len() < HELD_MAX;

@@ -1,6 +1,8 @@
 //! The routes of strong keys, locks, elections and ids, and of the strong group itself.
 
 #[cfg(test)]
+use meshwork_node::internals::strong::MergedStrong;
+#[cfg(test)]
 use meshwork_node::strong::StrongStatus;
 use meshwork_sync::Right::{Admin, Read, Write};
 
@@ -243,6 +245,22 @@ routes! {
         .answer::<AgreedRevision>("The group has the state of the backup, and continues from this \
             revision.")
         .fails(&[504]);
+
+    /// Merge a backup into a strong group that may be in use
+    ///
+    /// A group other than that of the backup also moves its sequences, revisions, fencing tokens
+    /// and ids ahead, and takes over jobs and sagas. The request can be repeated. 400 `bad_backup`:
+    /// the body is damaged, from a later release, or no backup.
+    POST "/v1/strong/merge" => strong_backup::merge, Strong, Everywhere(Admin), About::default()
+        .query::<strong_backup::StrongMergeQuery>().bytes("")
+        .answer::<MergedStrong>("The restored keys, and the parts that were left out.")
+        .fails(&[504]);
+
+    /// Poll the revision of the strong group
+    ///
+    /// Any voter or learner that has a leader answers from its copy. A sleeping group stays asleep.
+    GET "/v1/strong/revision" => strong_backup::revision, Strong, Everywhere(Admin),
+        About::default().answer::<AgreedRevision>("The revision of the copy.");
 
     /// Use the copy that was set aside because the data folder looked copied
     ///
