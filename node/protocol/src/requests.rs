@@ -59,6 +59,11 @@ impl Node {
         self.after(now);
     }
 
+    /// Passes the wall clock to the strong group, which needs it for a reset.
+    pub fn set_strong_wall(&mut self, clock: Clock) {
+        self.strong.set_wall(clock.now, clock.wall_ms);
+    }
+
     /// Starts a new strong group in place of one whose only voter was on this node and is lost.
     ///
     /// # Errors

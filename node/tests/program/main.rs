@@ -41,6 +41,7 @@ mod readme;
 mod records;
 mod recovery;
 mod released;
+mod restore_strong;
 mod roles;
 mod routers;
 mod service;

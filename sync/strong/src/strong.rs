@@ -303,7 +303,7 @@ impl Strong {
 
     /// Sets the wall clock, in milliseconds since 1970.
     ///
-    /// It is used only to show operators the age of a copy.
+    /// It shows operators the age of a copy, and chooses the era after a restored group was lost.
     pub fn set_wall(&mut self, now: Time, ms: u64) {
         let wall = WallAt { now, ms };
         self.wall = Some(wall);

@@ -114,7 +114,10 @@ impl Mesh {
     /// # Errors
     /// [`ResetStrong`]. The group is then unchanged.
     pub async fn reset_strong(&self) -> Result<(), RequestError<ResetStrong>> {
-        let reset = self.call(|node, clock| node.reset_strong(clock.now));
+        let reset = self.call(|node, clock| {
+            node.set_strong_wall(clock);
+            node.reset_strong(clock.now)
+        });
         Ok(reset.await.ok_or(RequestError::Stopped)??)
     }
 }

@@ -1,17 +1,17 @@
 //! The state of the strong group in a backup.
 
-use meshwork::internals::doors::answers::strong::StrongValue;
-use meshwork::internals::protocol::EPOCH_NAMESPACE;
-use meshwork::strong::{Backup, StrongStatus};
-use serde_json::Value as Json;
-use ureq::http::Method;
+use std::borrow::Cow;
 
+use meshwork::internals::doors::answers::strong::AgreedRevision;
+use meshwork::strong::{Backup, STRONG_TIMEOUT, StrongStatus};
+use meshwork_node::internals::strong::MergedStrong;
+
+use super::is_meant;
 use super::saved::RestoreMode;
-use super::{REACH, is_meant};
 use crate::cli::api_path::ApiPath;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::restored::RestoredKeys;
+use crate::cli::restored::{LeftOutKey, RestoredKeys};
 use crate::cli::selection::Selection;
 use crate::cli::strong_backup;
 
@@ -29,59 +29,74 @@ pub(super) fn strong_namespaces(door: &NodeClient) -> Result<Vec<String>, Failur
     Ok(namespaces)
 }
 
-/// Returns the state of the strong group, if it has any.
+/// Returns the state of the strong group, unless the mesh has no group or has never used it.
 pub(crate) fn fetch(door: &NodeClient) -> Result<Option<Vec<u8>>, Failure> {
-    match strong_namespaces(door)?.is_empty() {
-        true => Ok(None),
-        false => Ok(Some(strong_backup::fetch(door)?.0)),
+    if !has_group(door)? {
+        return Ok(None);
+    }
+    let (bytes, backup) = strong_backup::fetch(door)?;
+    let is_unused =
+        backup.namespaces.is_empty() && backup.sequences.is_empty() && backup.token.0 == 0;
+    Ok((!is_unused).then_some(bytes))
+}
+
+/// Returns a value that changes with the result of [`fetch`], or `None` if the mesh has no group.
+/// Unlike `fetch`, this does not wake a sleeping group. Call it first.
+pub(crate) fn mark(door: &NodeClient) -> Result<Option<u64>, Failure> {
+    if !has_group(door)? {
+        return Ok(None);
+    }
+    let AgreedRevision { revision } =
+        door.get(ApiPath::from("strong/revision").patient(STRONG_TIMEOUT))?;
+    Ok(Some(revision))
+}
+
+/// Fails at once if the group is known to lack a majority.
+fn has_group(door: &NodeClient) -> Result<bool, Failure> {
+    let status: StrongStatus = door.get("strong/status")?;
+    match status.no_majority {
+        Some(sentence) => Err(Failure::new(Exit::Unavailable, sentence)),
+        None => Ok(status.group.is_some()),
     }
 }
 
-/// Restores the strong group as a whole if it is empty, and otherwise key by key.
+/// Merges the selected keys into the strong group. Without a selection, this includes numbers, jobs
+/// and sagas.
 pub(super) fn restore(
     door: &NodeClient,
     bytes: &[u8],
     plan: &StrongPlan<'_>,
     all: &mut RestoredKeys,
 ) -> Result<(), Failure> {
-    let (backup, is_dry) = (Backup::decode(bytes)?, plan.mode == RestoreMode::DryRun);
-    let mut there = strong_namespaces(door)?;
-    // After a reset the group is empty, although the mesh still lists its namespaces.
-    if plan.only.is_empty() && !is_dry {
-        match door.upload::<Json>("strong/restore", bytes, bytes.len() as u64) {
-            Ok(_) => {
-                all.restored += backup
-                    .keys
-                    .iter()
-                    .filter(|(key, _)| key.namespace() != EPOCH_NAMESPACE)
-                    .count();
-                return Ok(());
-            }
-            // The group is not empty: it has, for example, a lock.
-            Err(failure) if failure.exit == Exit::Refused => there = strong_namespaces(door)?,
-            Err(failure) => return Err(failure),
+    let mode = match plan.mode {
+        RestoreMode::DryRun => "dry_run",
+        RestoreMode::Merge => "add",
+        RestoreMode::GoBack => "replace",
+    };
+    let (mut path, mut bytes) = (
+        ApiPath::from("strong/merge").with("mode", mode),
+        Cow::from(bytes),
+    );
+    if plan.only.is_empty() {
+        path = path.with("saved_ms", plan.saved_ms.to_string());
+    } else {
+        let mut part = Backup::decode(&bytes)?;
+        part.keys.retain(|(key, _)| is_meant(plan.only, key));
+        part.namespaces
+            .retain(|name| plan.only.iter().any(|it| it.namespace() == name));
+        if part.namespaces.is_empty() {
+            return Ok(());
         }
+        bytes = part.encode().into();
     }
-    let keys = backup.keys.iter();
-    let keys: Vec<_> = keys
-        .filter(|(key, _)| is_meant(plan.only, key) && key.namespace() != EPOCH_NAMESPACE)
-        .collect();
-    all.restore(&keys, |(key, _)| key, |(key, then)| {
-            let namespace = key.namespace();
-            if !there.iter().any(|name| name == namespace) {
-                let why = format!(
-                    "its namespace is not strong here. Create it: `meshwork namespace create {namespace} --strong`"
-                );
-                return Err(Failure::new(Exit::Refused, why));
-            }
-            let path = ApiPath::of("strong/keys", key).within(REACH.timeout);
-            let differs = match door.get::<StrongValue<'_>>(path.clone()) {
-                Err(failure) if failure.exit == Exit::NotFound => true,
-                now => *now?.value.0 != *then.value,
-            };
-            if differs && !is_dry {
-                door.send::<Json>(Method::PUT, path, &then.value)?;
-            }
-            Ok(differs)
-        })
+    let merged: MergedStrong = door.upload(path, &*bytes, bytes.len() as u64)?;
+    all.restored += merged.restored;
+    all.same += merged.same;
+    if let Some(names) = &mut all.names {
+        names.extend(merged.names);
+    }
+    let left_out = merged.left_out.into_iter();
+    all.left_out
+        .extend(left_out.map(|(key, why)| LeftOutKey { key, why }));
+    Ok(())
 }
