@@ -41,7 +41,8 @@ pub(crate) struct BackupArgs {
 The group must be empty: no namespace, no key, no lock. The whole backup is restored, or nothing. \
 Revisions, sequences and fencing tokens continue after those of the backup, and all locks are \
 free. Writes that the old group accepted after the backup are lost. Make sure that no program still \
-uses the old group: both groups could grant the same fencing token.
+uses the old group: both groups could grant the same fencing token. Numbers that were issued after \
+the backup are issued again; `meshwork backup` and `meshwork restore` avoid that.
 
 Example, in a new mesh:
   meshwork init --mesh home --voter

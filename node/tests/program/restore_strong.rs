@@ -117,6 +117,9 @@ fn a_lock_alone_is_saved_and_a_later_reset_stays_above_the_restore() {
     new.ok(&["restore", &file]);
     let before = numbers(&new);
     assert_above(before, numbers(&old));
+    // The only member of a mesh would resume its copy by itself.
+    let _other = Site::joined("two", &new.invite());
+    eventually("both are alive", || (new.alive() == 2).then_some(()));
     new.stop();
     let copy = new.root.path().join("copy");
     let copied = Command::new("cp")
@@ -218,4 +221,28 @@ fn a_refused_namespace_keeps_no_key_saga_or_id_from_coming_back() {
     assert_eq!(done(&new, 1), ["paid"]);
     ok(&new, "del clash/bob");
     new.shows(&["restore", &file], "Restored 1 key;");
+}
+
+#[test]
+fn a_group_falls_asleep_while_its_revision_is_polled() {
+    let voter = Site::voter();
+    let other = Site::joined("two", &voter.invite());
+    let read = |name| fs::read_to_string(other.folder().join(name)).unwrap();
+    let agent = ureq::Agent::config_builder()
+        .proxy(None)
+        .build()
+        .new_agent();
+    let poll = || {
+        let request = agent.get(format!("{}/v1/strong/revision", read("door.addr").trim()));
+        let request = request.header(
+            "authorization",
+            format!("Bearer {}", read("door.token").trim()),
+        );
+        request.call().ok()?.body_mut().read_to_string().ok()
+    };
+    let before = eventually("the group sleeps", || {
+        poll().filter(|_| voter.json(&["strong", "status", "--json"])["asleep"] == true)
+    });
+    ok(&voter, INVOICE);
+    assert_ne!(poll().unwrap(), before);
 }
