@@ -230,9 +230,13 @@ const FEATURES: &[Feature] = &[
     Feature {
         name: "limited members",
         set_up: |w| w.phone.does("incr phone/steps 100"),
+        after_backup: |w| {
+            w.phone.does("incr phone/steps 10");
+            w.phone.does("sync");
+        },
         offline: |w| w.phone.does("incr phone/steps 1"),
         together: |w| {
-            w.both("get phone/steps", 100 + w.fires);
+            w.both("get phone/steps", 100 + 11 * w.fires);
             w.server.soon_has("members --json", "write phone/");
         },
         ..NOTHING
@@ -362,6 +366,7 @@ fn a_restore_checks_its_key_and_folder_and_can_be_repeated() {
     let (safe, other) = (Safe::of(&old), Safe::of(&Site::founded("other")));
     safe.back_up(&old);
     other.back_up(&old);
+    old.ok(&["backup", "--to", &safe.path("archive")]);
     drop(old);
     let options = "--listen 127.0.0.1:0";
     new.refuses(&words(&other.init(options)), 6, "another mesh");
@@ -373,7 +378,8 @@ fn a_restore_checks_its_key_and_folder_and_can_be_repeated() {
     // The restore is interrupted before its last step.
     fs::write(new.folder().join("restoring"), "").unwrap();
     new.refuses(&["up"], 1, "init --restore");
-    safe.restore(&new, options);
+    let archive = safe.init(options).replace("/backup ", "/archive ");
+    new.does(&archive);
     new.up();
     assert_eq!(new.number("get app/stock --level quorum"), 10);
     new.does("sync");

@@ -135,6 +135,8 @@ impl MeshRestore {
         };
         let api = runtime.block_on(async { Http::start(mesh.clone(), config) })?;
         let filled = NodeClient::open(folder).and_then(|door| restore::fill(&door, &*self.backup));
+        let filled =
+            filled.and_then(|report| runtime.block_on(self.mirror_views(&mesh)).map(|()| report));
         let ended = runtime.block_on(async {
             api.stop().await;
             mesh.stop().await;
@@ -145,6 +147,18 @@ impl MeshRestore {
         } else {
             Err(ended.into())
         }
+    }
+
+    /// Mirrors the namespaces with a view, because only a mirror builds it.
+    async fn mirror_views(&self, mesh: &Mesh) -> Result<(), Failure> {
+        let records = self.backup.head().records()?;
+        let namespaces = records.iter().flat_map(MeshRecords::namespaces);
+        for (name, _) in namespaces.filter(|(_, settings)| settings.view().is_some()) {
+            if let Err(error) = mesh.keep(name).await {
+                output::note(format_args!("# this node has no view of {name:?}: {error}"));
+            }
+        }
+        Ok(())
     }
 
     fn age_ms(&self) -> u64 {
