@@ -85,6 +85,10 @@ pub use message::{
 pub use output::{Output, Refuser};
 pub use partitions::PartitionSet;
 pub use policy::access::AddToken;
+#[doc(hidden)]
+pub use policy::erasing::RefuseErasure;
+#[doc(hidden)]
+pub use policy::erasures::{ErasureState, Erasures};
 pub use policy::members::LimitMember;
 pub use policy::namespaces::{KEPT_BY_NODES, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;

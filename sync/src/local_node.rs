@@ -345,7 +345,7 @@ impl LocalNode {
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
         let is_kept = !policies.history(key.namespace()).is_zero();
         let is_replica = self.holdings.is_replica(key.position().partition());
-        if is_replica && is_kept && !is_own(key.namespace()) {
+        if is_replica && is_kept && !is_own(key.namespace()) && !policies.is_erased(key) {
             self.history.keep_superseded(key, delta, io, storage);
         }
         let is_claim = written.is_none() && policies.may_claim(&io.me, key);

@@ -412,6 +412,7 @@ impl Node {
         self.review_takeover(now);
         self.take_place(now);
         self.say_steady(now);
+        self.publish_erasures(now);
         self.say_disk(now);
         self.publish_sole_server(now);
         self.refuse_late(now);

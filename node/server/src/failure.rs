@@ -248,6 +248,7 @@ impl From<WriteError> for DoorFailure {
             | WriteError::NeedsUpgrade => Self::too_large(error),
             WriteError::Strong { .. } => Self::conflict(STRONG_NAMESPACE, error),
             WriteError::Lasting { .. } => Self::conflict("never_expires", error),
+            WriteError::Erased { .. } => Self::conflict("erased", error),
             WriteError::Reserved { .. } => Self::conflict("reserved", error),
             WriteError::WrittenOnce | WriteError::Claims { .. } => {
                 Self::conflict("written_once", error)

@@ -22,6 +22,7 @@ pub(crate) mod connection;
 pub(crate) mod doctor;
 pub(crate) mod document;
 pub(crate) mod elect;
+pub(crate) mod erase;
 pub(crate) mod events;
 pub(crate) mod exit;
 mod fields;

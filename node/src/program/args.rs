@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
-    backup, claim, collections, completions, connect, doctor, document, elect, files, history,
-    keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op, open,
-    query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
+    backup, claim, collections, completions, connect, doctor, document, elect, erase, files,
+    history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
+    open, query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
     synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
 use crate::{bench, demo};
@@ -85,6 +85,8 @@ pub(crate) enum Command {
     Undelete(undelete::UndeleteArgs),
     /// List deleted keys, and earlier values of a key
     History(history::HistoryArgs),
+    /// Erase keys with their history on all machines, for good
+    Erase(erase::EraseArgs),
     /// Copy, list and delete files of any size
     Files(Sub<files::FilesCommand>),
     /// Keep folders in sync with files in the mesh
@@ -174,6 +176,6 @@ Exit codes:
   6  refused: wrong type or unexpected value, a limit, or a used ticket
   7  this node left the mesh or was removed: it needs a new ticket
   8  unknown: the disk failed during the write; read the key before you write again
-  9  incomplete: the backup or copy was made, but lacks the parts that are listed
+  9  incomplete: the backup, copy or erasure was made, but lacks the parts that are listed
 
 `lock` and `elect` exit with the code of the command that they run.";

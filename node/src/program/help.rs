@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Start here", "init up invite join put get"),
     (
         "Data",
-        "ls update del query view log files folder watch incr set map flag list doc op history undelete backup restore namespace keep where sync",
+        "ls update del query view log files folder watch incr set map flag list doc op history undelete erase backup restore namespace keep where sync",
     ),
     (
         "Members",

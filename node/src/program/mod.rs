@@ -14,10 +14,10 @@ use clap::{CommandFactory, FromArgMatches};
 use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
-    backup, claim, collections, completions, connect, doctor, document, elect, files, folder,
-    history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
-    open, output, query, queue, receipts, saga, schedule, service, setup, sim, status, store,
-    strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
+    backup, claim, collections, completions, connect, doctor, document, elect, erase, files,
+    folder, history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh,
+    namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup, sim,
+    status, store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -85,6 +85,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Sync(args) => receipts::sync(&folder, args),
         Command::Del(args) => values::delete(&folder, args),
         Command::Undelete(args) => undelete::run(&folder, args),
+        Command::Erase(args) => erase::run(&folder, args),
         Command::History(args) => history::run(&folder, args),
         Command::Files(args) => files::run(&folder, &args.command),
         Command::Folder(args) => synced_folder::run(&folder, &args.command),

@@ -18,6 +18,7 @@ mod browsers;
 mod claims;
 mod demo;
 mod encryption;
+mod erase;
 mod expiry;
 mod files;
 mod folder_recovery;

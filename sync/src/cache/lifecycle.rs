@@ -88,6 +88,9 @@ impl Cache {
     /// Merges a replica's state of a key that is placed elsewhere into this node's copy. The copy
     /// serves reads while no replica is reachable.
     pub(crate) fn keep_found(&mut self, key: &Key, found: &Object, node: &mut LocalNode) {
+        if found.has_value() && node.policies.is_erased(key) {
+            return;
+        }
         let position = key.position();
         let is_kept = self.mirrors.keeps(key);
         let can = (keeps_copies(node) || is_kept) && node.io.store_failure().is_none();
@@ -393,6 +396,14 @@ impl Cache {
             names::note(&mut node.io.journal, key, None);
         }
         rests
+    }
+
+    /// Drops the cached or mirrored copy of an erased key, unless it is a tombstone.
+    pub(crate) fn erase_copy(&mut self, key: &Key, node: &mut LocalNode) {
+        let copy = self.copies.read(node.io.store(), &key.position());
+        if copy.is_some_and(|it| it.object().has_value()) && self.drop_kept(key, node) {
+            node.watch.note_change(key, &mut node.io);
+        }
     }
 
     /// Turns the copies of a namespace that is no longer mirrored on this node into evictable

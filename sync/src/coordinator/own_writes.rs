@@ -42,7 +42,7 @@ impl Coordinator {
     }
 
     /// Makes a change for which no client waits. Returns whether it succeeded.
-    fn write_unasked(
+    pub(crate) fn write_unasked(
         &mut self,
         key: Key,
         work: Work,

@@ -25,6 +25,7 @@ use crate::local_node::{CopyQuality, LocalNode};
 use crate::message::Item;
 use crate::message::policy::is_own;
 use crate::output::Output;
+use crate::policy::erasures::ErasureState;
 use crate::policy::namespaces::is_kept_by_nodes;
 use crate::policy::tokens::Right;
 use crate::request::lifetime::Expires;
@@ -95,6 +96,7 @@ impl Coordinator {
             .rights
             .check(&node.io.me, Right::Write, &write.key);
         allowed.map_err(|may| WriteError::NotAllowed { may })?;
+        check_open(write, node)?;
         // Keys that an earlier release has accepted there may still be deleted.
         let is_reserved = is_own(namespace) && !is_kept_by_nodes(namespace);
         if is_reserved && !write.work.is_deletion() {
@@ -443,6 +445,21 @@ impl Coordinator {
         let given_up = node.io.journal.take_answers(None);
         node.io.answer_without_disk(given_up, failure);
         self.fail_pending_writes(failure, node);
+    }
+}
+
+/// Refuses values under an erased path.
+fn check_open(KeyChange { key, work, .. }: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
+    let closed =
+        node.policies
+            .erasures()
+            .covering(key.namespace(), key.name(), ErasureState::Reopening);
+    let deletes = || work.is_deletion() || matches!(work, Work::Merge(it) if !it.has_value());
+    match closed.filter(|_| !deletes() && !work.is_decision()) {
+        Some(prefix) => Err(WriteError::Erased {
+            prefix: prefix.to_owned(),
+        }),
+        None => Ok(()),
     }
 }
 

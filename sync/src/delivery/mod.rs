@@ -139,6 +139,13 @@ impl Delivery {
         self.wake();
     }
 
+    /// Replaces the waiting deltas of a key by hints if they contain values.
+    pub(crate) fn fold_values(&mut self, position: Position, io: &mut Io) -> Result<(), ReadStore> {
+        self.wake();
+        let (store, journal) = io.disk();
+        self.outbox.fold_values(position, journal, store)
+    }
+
     /// Redirects the waiting changes to the present replicas.
     pub(crate) fn retarget(&mut self, io: &mut Io, holdings: &Holdings) {
         // Planted bug: deltas wait for ever for a node that is gone, and never reach the node that

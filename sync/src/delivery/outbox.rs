@@ -315,6 +315,28 @@ impl Outbox {
         Ok(())
     }
 
+    /// Folds the deltas of a key that contain values, for all peers.
+    pub(super) fn fold_values(
+        &mut self,
+        position: Position,
+        journal: &mut Journal,
+        store: &dyn Store,
+    ) -> Result<(), ReadStore> {
+        let is_deletion = |item: &Item| {
+            Object::decode(&item.object, &Limits::LOCAL).is_ok_and(|it| !it.has_value())
+        };
+        for seq in Vec::from_iter(self.seqs_at(position)) {
+            let entry = self
+                .entries
+                .get(&seq)
+                .filter(|it| !it.item.as_ref().is_some_and(is_deletion));
+            for peer in entry.map(|it| it.waiting.clone()).unwrap_or_default() {
+                self.fold_entry(peer, seq, journal, store)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces an entry by a hint for `peer`. A node that was to hold the delta in a hinted
     /// handoff gets no hint.
     fn fold_entry(

@@ -67,7 +67,7 @@ impl History {
         }))
     }
 
-    fn purge(&mut self, key: &Key, io: &mut Io) -> Result<HistoryPage, ReadStore> {
+    pub(crate) fn purge(&mut self, key: &Key, io: &mut Io) -> Result<HistoryPage, ReadStore> {
         let mut found = Vec::new();
         each_past(
             key,

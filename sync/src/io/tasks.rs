@@ -38,6 +38,8 @@ pub(crate) enum Task {
     AssignMirrors,
     /// Examine all superseded states, because a setting has changed.
     ReviewHistory,
+    /// Search the store for erased keys, because the erased paths have changed.
+    Erase,
     /// Report the expiry of a key to its watchers, if this node has the key.
     Expired(Key),
     /// A replica has acknowledged this delta of the outbox.

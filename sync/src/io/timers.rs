@@ -46,6 +46,8 @@ pub(crate) enum Timer {
     /// Replicas were asked for superseded states.
     Asked(u64),
     Export(RequestId),
+    /// The search for erased keys continues.
+    Erase,
     Index,
 }
 

@@ -10,12 +10,13 @@ use crate::io::tasks::Task;
 use crate::key::Key;
 use crate::message::Message;
 use crate::message::policy::Policy;
+use crate::policy::erasures::{self, ERASURE_RECORD, ErasureState};
 use crate::policy::namespaces::KEPT_FOR;
 use crate::policy::removed_members::LIST_RECORD;
 use crate::policy::retention::COLLECTS_GRANTS;
 use crate::policy::rights::{is_of_member, record_of};
 use crate::policy::token_ends::{
-    LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, RECORDS_MAX, REVOKED_MAX,
+    ERASURES_MAX, LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, RECORDS_MAX, REVOKED_MAX,
 };
 use crate::policy::tokens::{FORGOTTEN_AFTER_MS, is_token};
 use crate::policy::{Administration, Policies};
@@ -67,6 +68,10 @@ impl Policies {
             self.namespaces.ends.note(&name, &known);
             self.rights.note_token();
         }
+        if self.namespaces.erasures.note(&name, &known).is_some() {
+            self.rights.revision += 1;
+            io.add_task(Task::Erase);
+        }
         if was_gathered || known.is_gathered() {
             io.add_task(Task::AssignMirrors);
         }
@@ -74,6 +79,19 @@ impl Policies {
             io.add_task(Task::ReviewHistory);
         }
         Some((name, known))
+    }
+
+    /// Sends the reopened paths to a new peer, ahead of their keys. If its data folder was restored
+    /// from an old copy, it would otherwise erase these.
+    pub(crate) fn send_reopened(&self, peer: NodeId, io: &mut Io) {
+        let names = self
+            .erasures()
+            .paths(ErasureState::Open)
+            .map(|path| erasures::record_of(path));
+        let records: Vec<_> = names
+            .map(|name| (name.clone(), self.policy(&name)))
+            .collect();
+        send_policies(peer, &records, io);
     }
 
     /// Sends a digest of all records to a connected peer, so that it can detect differences.
@@ -167,11 +185,17 @@ impl Policies {
         if is_of_member(name) {
             return self.namespaces.members < MEMBERS_MAX;
         }
+        if name.starts_with(ERASURE_RECORD) {
+            return self.namespaces.erasure_records < ERASURES_MAX;
+        }
         let lists = self.namespaces.named(LIST_RECORD).count();
         if name.starts_with(LIST_RECORD) {
             return lists < LISTS_MAX;
         }
-        let stored = self.namespaces.len() - self.namespaces.members - lists;
+        let stored = self.namespaces.len()
+            - self.namespaces.members
+            - lists
+            - self.namespaces.erasure_records;
         if stored < RECORDS_MAX {
             return true;
         }

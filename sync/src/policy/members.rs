@@ -84,7 +84,7 @@ impl Policies {
         self.rights.refused.get(node).copied().unwrap_or_default()
     }
 
-    /// A number that grows with every change of a token or of a member's rights.
+    /// A number that grows with every change of a token, a member's rights or an erasure.
     ///
     /// It tells open streams when to check their own rights again.
     #[must_use]

@@ -16,6 +16,8 @@
 pub(crate) mod access;
 mod claims;
 pub(crate) mod enrolments;
+pub(crate) mod erasing;
+pub(crate) mod erasures;
 pub(crate) mod gossip;
 pub(crate) mod members;
 pub(crate) mod namespaces;

@@ -12,9 +12,11 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::message::policy::Policy;
 use crate::policy::Policies;
+use crate::policy::erasures::{ERASURE_RECORD, Erasures};
 use crate::policy::rights::is_of_member;
 use crate::policy::token_ends::{STORED_MAX, TokenEnds};
 use crate::records;
@@ -29,6 +31,9 @@ pub(super) struct Namespaces {
     pub(super) ends: TokenEnds,
     /// The number of records that belong to members.
     pub(super) members: usize,
+    /// The number of records of erased paths.
+    pub(super) erasure_records: usize,
+    pub(super) erasures: Arc<Erasures>,
     /// Grows with every change of the definition of a view.
     pub(super) views_revision: u64,
 }
@@ -44,6 +49,7 @@ impl Namespaces {
         let mut namespaces = Self::default();
         for (name, policy) in found.iter().filter_map(read) {
             namespaces.ends.note(&name, &policy);
+            namespaces.erasures.note(&name, &policy);
             *namespaces.entry(name) = policy;
         }
         Ok(namespaces)
@@ -53,6 +59,7 @@ impl Namespaces {
     pub(super) fn entry(&mut self, name: String) -> &mut Policy {
         self.records.entry(name).or_insert_with_key(|name| {
             self.members += usize::from(is_of_member(name));
+            self.erasure_records += usize::from(name.starts_with(ERASURE_RECORD));
             Policy::default()
         })
     }

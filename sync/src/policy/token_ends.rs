@@ -43,8 +43,12 @@ pub(super) const MEMBERS_RESERVED: usize = 2_048;
 /// Room for the revocation lists, and for other records about collected members.
 pub(super) const LISTS_MAX: usize = 512;
 
+/// Maximum number of records of erased paths.
+pub(super) const ERASURES_MAX: usize = 32_768;
+
 /// Maximum number of stored records of all kinds.
-pub(super) const STORED_MAX: usize = RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX + LISTS_MAX;
+pub(super) const STORED_MAX: usize =
+    RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX + LISTS_MAX + ERASURES_MAX;
 
 impl TokenEnds {
     /// Updates the expiry after a record has changed.

@@ -7,6 +7,7 @@
 //! [tasks](crate::io::tasks) for the others.
 
 mod backups;
+mod erasure;
 pub(crate) mod figures;
 mod members;
 mod mirrors;
@@ -39,6 +40,7 @@ use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
+use crate::replication::erasure::ErasureProgress;
 use crate::request::StoreFailure;
 use crate::store::{ReadStore, Space, Store};
 use crate::terms::Terms;
@@ -57,6 +59,7 @@ pub struct Replication {
     cache: Cache,
     coordinator: Coordinator,
     exports: Exports,
+    erasure: ErasureProgress,
 }
 
 impl Replication {
@@ -78,6 +81,7 @@ impl Replication {
             cache: Cache::open(&node)?,
             coordinator: Coordinator::new(merges, now),
             exports: Exports::default(),
+            erasure: ErasureProgress::default(),
             node,
         };
         let mut engine = engine.begun();
@@ -99,6 +103,7 @@ impl Replication {
         node.watch.lapse(&mut node.io);
         cache.watch_kept(node);
         node.begin_index();
+        self.begin_erasure();
         self
     }
 
@@ -167,6 +172,7 @@ impl Replication {
         let (node, cache) = (&mut self.node, &mut self.cache);
         node.io.now = now;
         node.io.peers.connect(peer, terms, now);
+        node.policies.send_reopened(peer, &mut node.io);
         self.coordinator.note_link(now);
         // The peer may accept changes that it refused before, because it may have another release
         // or another disk.
@@ -416,6 +422,7 @@ impl Replication {
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
             Timer::Export(id) => self.exports.give_up(id, &mut node.io),
+            Timer::Erase => self.continue_erasure(),
             Timer::Index => node.index_more(),
         }
     }

@@ -20,7 +20,11 @@ impl Replication {
             } = self;
             match task {
                 Task::Damaged(record) => self.handle_damaged(&record),
-                Task::Merged(key, applied) => cache.merged(&key, &applied, node),
+                Task::Merged(key, applied) => {
+                    cache.merged(&key, &applied, node);
+                    self.erase_merged(&key);
+                }
+                Task::Erase => self.begin_erasure(),
                 Task::RestoreClaim(key, value) => {
                     coordinator.restore_claim(key, value, node, cache)
                 }

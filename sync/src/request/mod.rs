@@ -323,6 +323,12 @@ pub enum WriteError {
         /// The namespace.
         namespace: String,
     },
+    /// An administrator has erased the key. Nothing has changed.
+    #[error("{prefix} was erased, and accepts no writes until `meshwork erase --reopen`")]
+    Erased {
+        /// The erased prefix or key.
+        prefix: String,
+    },
 }
 
 /// The result of a read.

@@ -189,6 +189,20 @@ impl Storage {
         Ok(applied)
     }
 
+    /// Stores a loaded object as one record, because its base may contain deleted values.
+    pub(crate) fn rewrite(&mut self, position: &Position, io: &mut Io) {
+        let objects = &mut self.objects;
+        if let Some(entry) = objects
+            .entries
+            .get_mut(position)
+            .filter(|it| it.next_seq > 1)
+        {
+            objects.bytes -= entry.bytes(objects.bytes_max);
+            entry.write_base(position, &mut io.journal);
+            objects.bytes += entry.bytes(objects.bytes_max);
+        }
+    }
+
     /// Removes an object with all of its records. Returns the digest of its version.
     pub(crate) fn remove(
         &mut self,

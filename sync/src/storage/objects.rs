@@ -529,7 +529,7 @@ impl CachedObject {
     }
 
     /// Replaces all records of the object by one.
-    fn write_base(&mut self, position: &Position, journal: &mut Journal) {
+    pub(super) fn write_base(&mut self, position: &Position, journal: &mut Journal) {
         journal.frees(Space::Objects, self.encoded_bytes());
         let object = self.object.encode();
         (self.base_bytes, self.log_bytes) = (object.len(), 0);

@@ -200,6 +200,9 @@ impl Uploader<'_> {
             Err(RequestError::Refused(WriteError::Strong { .. } | WriteError::Claims { .. })) => {
                 Outcome::Refused(Refusal::Invalid)
             }
+            Err(RequestError::Refused(WriteError::Erased { .. })) => {
+                Outcome::Refused(Refusal::NotAllowed)
+            }
             Err(error) => return Err(unwritten(error)),
         };
         if outcomes.first().is_some_and(|it| it.1.is_none())

@@ -19,6 +19,7 @@
 //!
 //! * when a file of this node refers to them;
 //! * when members join, leave, or have been down for an hour;
+//! * after an erasure;
 //! * once an hour in any case, to find contents that files do not need any more.
 //!
 //! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
@@ -55,5 +56,5 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
     };
     tokio::spawn(verify::verify_all(tools.clone()));
     tokio::spawn(mirror::mirror_all(tools.clone()));
-    tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands));
+    tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands, mesh.follow_erasures()));
 }

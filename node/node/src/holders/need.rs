@@ -7,7 +7,7 @@ use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
 use meshwork_protocol::StoreOwner;
 use meshwork_store::file_value::{FileReference, FileValue};
-use meshwork_sync::{Key, Level, ReadError};
+use meshwork_sync::{Erasures, Key, Level, ReadError};
 
 use super::map::COPIES;
 use super::plan::ContentNeed;
@@ -61,7 +61,14 @@ pub async fn read_references(
     kept: &BTreeSet<String>,
 ) -> ReadReferences {
     // This comes first, so that the read below sees all references of this node.
-    let is_delivered = has_arrived(mesh, &key_of(root)).await;
+    let key = key_of(root);
+    let known = mesh.call(move |node, _| {
+        (
+            node.has_key_arrived(&key),
+            node.replication().policies().erasures().clone(),
+        )
+    });
+    let (is_delivered, erasures) = known.await.unwrap_or_default();
     let mut found = ReadReferences {
         need: ContentNeed::Unknown,
         doubtful: Vec::new(),
@@ -71,11 +78,12 @@ pub async fn read_references(
         let uses = read_uses_at(mesh, root, Level::Any)
             .await
             .unwrap_or_default();
-        if !uses.is_empty() {
+        if !uses.iter().all(|it| is_erased(it, &erasures)) {
             found.need = ContentNeed::CopiesAndHere(copies_for(mesh, namespaces_of(&uses)).await);
         }
         return found;
     };
+    remove_erased(mesh, root, &erasures, &mut uses).await;
     let examined = examine(mesh, root, &uses).await;
     found.doubtful = examined.doubtful;
     if examined.has_removed {
@@ -93,6 +101,27 @@ pub async fn read_references(
         (false, _) => ContentNeed::CopiesAndHere(copies_for(mesh, namespaces).await),
     };
     found
+}
+
+fn is_erased(found: &ContentUse, erasures: &Erasures) -> bool {
+    found.file().is_some_and(|file| erasures.covers(&file.key))
+}
+
+/// Removes the references of erased files, which no history needs.
+async fn remove_erased(
+    mesh: &Mesh,
+    root: &[u8; 32],
+    erasures: &Erasures,
+    uses: &mut Vec<ContentUse>,
+) {
+    let erased: Vec<_> = uses.extract_if(.., |it| is_erased(it, erasures)).collect();
+    for some in erased.chunks(EXAMINED_MAX) {
+        let removed =
+            mesh.exchange_uses(root, some.into(), Vec::new(), Options::level(Level::Quorum));
+        if let Err(error) = removed.await {
+            tracing::debug!(%error, "the references of erased files were not removed");
+        }
+    }
 }
 
 /// Returns the number of members that should keep a content, or `None` if this is unknown.

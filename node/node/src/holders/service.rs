@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
 use meshwork_protocol::{MemberRoom, RoomSurvey};
 use meshwork_store::content::{ContentId, ListedContent};
+use meshwork_sync::Erasures;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -53,6 +55,10 @@ pub(super) struct HolderService {
     needed_here: BTreeSet<ContentId>,
     offered: MemberRoom,
     leaving: Option<HandOver>,
+    /// When this node last learned of an erasure.
+    erased_at: Option<Instant>,
+    /// When the search for erased contents is repeated, because some were undecided or in use.
+    erase_again_at: Option<Instant>,
 }
 
 /// The handover of a node that is about to leave the mesh.
@@ -72,6 +78,8 @@ const SURVEY_PAUSE_ON_BATTERY: Duration = Duration::from_secs(30);
 const COUNT_EVERY: Duration = Duration::from_mins(10);
 const COUNT_AFTER_CHANGE: Duration = Duration::from_secs(5);
 const COUNT_EVERY_FULL: Duration = Duration::from_secs(30);
+/// The time after an erasure in which sweeps are repeated, with exponential backoff.
+const ERASES_FOR: Duration = Duration::from_mins(30);
 /// The time after which other members replace one that is down. Most machines return before.
 const REPLACED_AFTER: Duration = Duration::from_hours(1);
 /// The time in which a node stops after it has handed over its contents. Later, it counts as
@@ -106,11 +114,17 @@ impl HolderService {
             needed_here: BTreeSet::new(),
             offered: MemberRoom::default(),
             leaving: None,
+            erased_at: None,
+            erase_again_at: None,
         }
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(mut self, mut errands: mpsc::Receiver<HolderErrand>) {
+    pub(super) async fn run(
+        mut self,
+        mut errands: mpsc::Receiver<HolderErrand>,
+        mut erasures: BoxStream<'static, Arc<Erasures>>,
+    ) {
         let contents = self.tools.contents.clone();
         let (stop, mut cost) = (contents.stopping(), contents.traffic().follow_cost());
         // The application may have changed the cost before this task began.
@@ -133,6 +147,10 @@ impl HolderService {
                     self.schedule.retry(Instant::now());
                 }
                 () = contents.members_changed() => self.survey_soon(),
+                Some(_) = erasures.next() => {
+                    (self.erased_at, self.erase_again_at) = (Some(Instant::now()), None);
+                    self.schedule.hurry(Instant::now());
+                }
                 Some(ended) = self.tasks.join_next() => match ended {
                     Ok(event) => self.handle_event(event),
                     Err(error) => tracing::error!(%error, "looking after contents ended in a panic"),
@@ -151,7 +169,7 @@ impl HolderService {
             Some(_) => leaving.until.min(Instant::now() + SURVEY_PAUSE),
             None => leaving.until,
         });
-        let due = [survey, self.count_at, care, leaving];
+        let due = [survey, self.count_at, care, leaving, self.erase_again_at];
         let next = due.into_iter().flatten().min();
         next.unwrap_or_else(|| Instant::now() + SURVEY_EVERY)
     }
@@ -159,6 +177,9 @@ impl HolderService {
     /// Begins all work that is due.
     fn begin_due(&mut self) {
         let now = Instant::now();
+        if self.erase_again_at.take_if(|at| *at <= now).is_some() {
+            self.schedule.hurry(now);
+        }
         // Without a count, this node does not know yet which room it can offer.
         if self.survey_at <= now && self.count.is_some() {
             self.survey_at = now + SURVEY_EVERY;
@@ -239,6 +260,15 @@ impl HolderService {
 
     fn handle_end(&mut self, id: ContentId, result: CareResult) {
         self.tools.contents.store().expect_no_removal(id);
+        if matches!(result, CareResult::Open | CareResult::InUse)
+            && let Some(past) = self
+                .erased_at
+                .map(|at| at.elapsed())
+                .filter(|it| *it < ERASES_FOR)
+        {
+            self.erase_again_at
+                .get_or_insert(Instant::now() + past + SURVEY_PAUSE);
+        }
         let aim = self.schedule.handle_end(Instant::now(), id, result);
         match result {
             CareResult::Open if aim == Some(HolderAim::Free) => {

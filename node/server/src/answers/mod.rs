@@ -9,6 +9,7 @@
 
 pub mod claims;
 pub mod documents;
+pub mod erasures;
 pub mod failures;
 pub mod files;
 pub mod fleet;

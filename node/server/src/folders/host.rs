@@ -482,6 +482,14 @@ impl OpenFolder {
             }
             source.rewind()?;
         }
+        // A synced file that was erased is removed next, and must leave no copy.
+        if self
+            .agreed(&file.path)
+            .is_some_and(|it| it.path == file.path)
+            && self.is_erased(&file.path)
+        {
+            return self.hash(source, file);
+        }
         let pinned = self.store_copy(source, file.facts.bytes)?;
         let id = pinned.id();
         let content = Content {

@@ -26,6 +26,7 @@ mod control;
 mod copies;
 mod deletions;
 mod delivery;
+mod erasure;
 mod follow;
 mod hints;
 mod host;

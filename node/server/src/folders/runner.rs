@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::OptionFuture;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::disk_time;
@@ -22,6 +23,7 @@ use super::busy_files::BusyFiles;
 use super::control::is_control;
 use super::copies::PossibleRenames;
 use super::deletions::UserDeletions;
+use super::erasure::FolderErasure;
 use super::follow::MeshFollower;
 use super::hints::ChangeHints;
 use super::open::OpenFolder;
@@ -48,6 +50,7 @@ pub(super) struct FolderRunner {
     renames: PossibleRenames,
     busy: BusyFiles,
     checks: ContentChecks,
+    erasure: FolderErasure,
     /// The time of the disk before the last scan of the whole folder, until its changes are examined.
     scanned_ns: Option<i64>,
     /// The names of nodes by replica id.
@@ -167,6 +170,7 @@ impl FolderRunner {
             renames: PossibleRenames::default(),
             busy: BusyFiles::default(),
             checks: ContentChecks::new(now),
+            erasure: FolderErasure::default(),
             scanned_ns: None,
             writers: BTreeMap::new(),
             times: RunnerTimes {
@@ -189,6 +193,7 @@ impl FolderRunner {
         let mut members = contents.as_ref().map(|it| it.follow_members());
         let mut damaged = contents.map(|it| it.store().follow_damaged());
         self.checks.note_members(&self.folder).await;
+        let mut erasures = self.folder.mesh.follow_erasures();
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -198,6 +203,12 @@ impl FolderRunner {
                 () = self.folder.stop.cancelled() => break FolderFailure::Stopped,
                 () = self.requests.news.notified() => self.times.is_outdated = true,
                 () = self.hints.added() => {}
+                Some(erasures) = erasures.next() => {
+                    self.erasure = FolderErasure::new(erasures);
+                    self.folder.pinned.lock().clear();
+                    self.queue.retry();
+                    self.times.is_outdated = true;
+                }
                 Some(Ok(())) = OptionFuture::from(cost.as_mut().map(watch::Receiver::changed)) => {
                     self.queue.retry();
                     self.checks.hurry();
@@ -238,6 +249,9 @@ impl FolderRunner {
         self.take_requests()?;
         self.scan().await?;
         self.plan().await?;
+        if self.queue.quick_steps() == 0 {
+            self.erasure.purge_trash(&self.folder).await;
+        }
         while let Some((number, steps)) = self.queue.next() {
             let folder = Arc::clone(&self.folder);
             self.steps
@@ -440,6 +454,7 @@ impl FolderRunner {
             let tick = Duration::from_nanos(self.folder.disk.tick_ns.unsigned_abs());
             self.times.look = Some(Instant::now() + 2 * tick);
         }
+        self.erasure.discard_edits(&self.folder, &mut plan.steps);
         self.deletions.hold_back(&mut plan, now);
         self.renames.hold_back(&mut plan.steps, &copies, now);
         self.busy.hold_back(&mut plan.steps, now);
@@ -491,6 +506,7 @@ impl FolderRunner {
     }
 
     fn end_step(&mut self, ended: EndedStep, now: Instant) -> StepResult {
+        self.erasure.note_step(&self.folder, &ended.path);
         // A renamed file was sent unread, and only a scan finds out whether it has changed, too.
         if ended.result.is_err() || !ended.others.is_empty() {
             for path in ended.others.iter().chain([&ended.path]) {

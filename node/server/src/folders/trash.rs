@@ -174,6 +174,22 @@ impl TrashSpace {
         }
     }
 
+    /// Deletes all versions of the files that had an erased path.
+    pub(super) fn purge(
+        &self,
+        folder: &Beneath,
+        is_erased: impl Fn(&FolderPath) -> bool,
+    ) -> io::Result<()> {
+        let _turn = self.trimmed.write();
+        for file in list(folder)? {
+            if mesh_path(&file.path).is_some_and(|path| is_erased(&path)) {
+                folder.remove_file(&file.place)?;
+                folder.remove_empty_parents(&file.place, |it| *it == control::trash());
+            }
+        }
+        Ok(())
+    }
+
     fn trim(&self, folder: &Beneath, bytes: u64) {
         let mut trimmed = self.trimmed.write().unwrap_or_else(PoisonError::into_inner);
         self.is_tidy.store(true, Ordering::Relaxed);

@@ -28,6 +28,7 @@ mod contents;
 mod dashboard;
 mod dispatch;
 mod documents;
+mod erasures;
 mod events;
 mod feeds;
 mod file_list;

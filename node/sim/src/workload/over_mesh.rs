@@ -113,6 +113,7 @@ fn failed(error: WriteError) -> Failure {
         | WriteError::Reserved { .. }
         | WriteError::WrittenOnce
         | WriteError::Claims { .. }
+        | WriteError::Erased { .. }
         | WriteError::Lasting { .. }
         | WriteError::NoClock
         | WriteError::NotAllowed { .. }

@@ -452,10 +452,13 @@ impl Coordinator {
                 if whole && completes_copy(&pending, node, cache) {
                     cache.keep_found(&pending.key, &pending.merged, node);
                 }
+                // A replica that has just returned may not know of an erasure yet.
+                let is_shown =
+                    !pending.merged.has_value() || !node.policies.is_erased(&pending.key);
                 let answer = Output::Found {
                     id: request,
                     result: Ok(Found {
-                        object: with_gone(Some(pending.merged), gone),
+                        object: with_gone(is_shown.then_some(pending.merged), gone),
                         answered: pending.answered,
                         stale: !shows_all,
                     }),

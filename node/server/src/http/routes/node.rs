@@ -7,12 +7,16 @@ use meshwork_sync::Right::{Admin, Invite, Read};
 use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
-use super::super::{archives, backup, dashboard, fleet, folders, members, node, tokens, usage};
+use super::super::{
+    archives, backup, dashboard, erasures, fleet, folders, members, node, tokens, usage,
+};
 #[cfg(test)]
 use super::About;
 use super::routes;
 #[cfg(test)]
 use crate::answers::Done;
+#[cfg(test)]
+use crate::answers::erasures::ErasureReport;
 #[cfg(test)]
 use crate::answers::fleet::{LeafPage, TicketList};
 #[cfg(test)]
@@ -106,6 +110,24 @@ routes! {
     POST "/v1/members/limit" => members::limit, Node, Everywhere(Admin), About::default()
         .body::<members::MemberLimits>()
         .answer::<MemberRights>("The new rights of the member.").fails(&[404, 504]);
+
+    /// Erase prefixes on all nodes, for good
+    ///
+    /// Waits for the reachable members. Later writes under the prefixes fail with 409 `erased`.
+    POST "/v1/erasures" => erasures::erase, Node, Everywhere(Admin), About::default()
+        .body::<erasures::ErasedPaths>()
+        .answer::<ErasureReport>("The erased and the refused prefixes, and unfinished members.");
+
+    /// List the erased prefixes
+    GET "/v1/erasures" => erasures::list, Node, Everywhere(Admin), About::default()
+        .answer::<ErasureReport>("The prefixes, and unfinished members.");
+
+    /// Accept writes under erased prefixes again
+    ///
+    /// 503 `unavailable`: a member has not confirmed this. 409 `erased`: a shorter prefix is erased.
+    POST "/v1/erasures/reopen" => erasures::reopen, Node, Everywhere(Admin), About::default()
+        .body::<erasures::ErasedPaths>()
+        .answer::<ErasureReport>("The prefixes are open.").fails(&[507]);
 
     /// Issue a ticket for members or leaves
     POST "/v1/invites" => node::invite, Node, Everywhere(Invite), About::default()

@@ -4,6 +4,7 @@
 //! the faults of the mesh, leaves crash, lose answers and lose rights, and one sends garbage.
 //! Afterwards their stores are also restored and cloned, which members detect only with a majority.
 
+mod erasure;
 mod link;
 mod records;
 
@@ -162,7 +163,8 @@ impl LeafRun {
         book.lose_confirmed(&mut devices).await?;
         book.check_effects().await?;
         book.check_records().await?;
-        book.check_deletion(&mut devices).await
+        book.check_deletion(&mut devices).await?;
+        Box::pin(book.check_erasure(&mut devices)).await
     }
 }
 

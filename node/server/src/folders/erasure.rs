@@ -1,0 +1,78 @@
+//! Erased files leave a folder like deleted ones, even if they were edited, and then leave its trash.
+//!
+//! A file that the mesh has never had stays, because it may be the only copy of other data.
+
+use std::sync::Arc;
+
+use meshwork_folder::{FolderPath, Removal, Step};
+use meshwork_sync::{ErasureState, Erasures};
+
+use super::off_runtime;
+use super::open::OpenFolder;
+
+/// The erasures, as a folder knows them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FolderErasure {
+    erasures: Arc<Erasures>,
+    /// Whether the trash may contain erased files.
+    is_due: bool,
+}
+
+impl OpenFolder {
+    /// Asks the node whether a file is erased. This blocks.
+    pub(super) fn is_erased(&self, path: &FolderPath) -> bool {
+        let erasures = self.runtime.block_on(self.mesh.erasures());
+        erasures.is_some_and(|it| FolderErasure::new(it).covers(self, path))
+    }
+}
+
+impl FolderErasure {
+    pub(super) const fn new(erasures: Arc<Erasures>) -> Self {
+        Self {
+            erasures,
+            is_due: true,
+        }
+    }
+
+    /// Removes edited files instead of sending them.
+    pub(super) fn discard_edits(&self, folder: &OpenFolder, steps: &mut [Step]) {
+        for step in steps {
+            if let Step::Send(new) = step
+                && !new.seen.is_empty()
+                && new.instead_of.is_none()
+                && self.covers(folder, &new.name)
+            {
+                *step = Step::Remove(new.file.clone(), Removal::Trash);
+            }
+        }
+    }
+
+    /// Notes the end of a step, which may have moved a file to the trash.
+    pub(super) fn note_step(&mut self, folder: &OpenFolder, path: &FolderPath) {
+        self.is_due |= self.covers(folder, path);
+    }
+
+    pub(super) async fn purge_trash(&mut self, folder: &Arc<OpenFolder>) {
+        if !self.is_due {
+            return;
+        }
+        let (known, folder) = (self.clone(), Arc::clone(folder));
+        let purged = off_runtime(move || {
+            folder.check()?;
+            Ok(folder
+                .trash
+                .purge(&folder.folder, |path| known.covers(&folder, path))?)
+        });
+        match purged.await {
+            Ok(()) => self.is_due = false,
+            Err(error) => tracing::warn!(%error, "erased files are still in the trash of a folder"),
+        }
+    }
+
+    fn covers(&self, OpenFolder { target, .. }: &OpenFolder, path: &FolderPath) -> bool {
+        let name = [&target.name, path.as_bytes()].concat();
+        self.erasures
+            .covering(&target.namespace, &name, ErasureState::Erased)
+            .is_some()
+    }
+}
