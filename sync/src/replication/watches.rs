@@ -67,7 +67,9 @@ impl Replication {
     /// Returns `None` for a moment until the disk has stored the previous changes.
     #[must_use]
     pub fn cursor(&self, prefix: &Prefix) -> Option<Cursor> {
-        self.node.watch.cursor(self.heard_since(prefix))
+        let cursor = self.node.watch.cursor(self.heard_since(prefix))?;
+        // A cursor from before a pending invalidation would make its caller ask again at once.
+        self.changed_since(prefix, cursor).is_ok().then_some(cursor)
     }
 
     /// The place in the order of changes behind all changes on this node so far, some of which may
