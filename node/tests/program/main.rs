@@ -9,6 +9,7 @@
 )]
 
 mod archive;
+mod archive_bucket;
 mod attachments;
 mod backup;
 mod backup_state;

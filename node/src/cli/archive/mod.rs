@@ -22,6 +22,7 @@ mod parallel;
 mod prune;
 mod read;
 mod records;
+mod s3;
 mod snapshot;
 mod storage;
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::directory::DirectoryStorage;
+use super::s3::BucketStorage;
 use super::storage::{FOLDERS, OWNER, ObjectStorage};
 use crate::cli::age_file::{Identities, RecipientArgs};
 use crate::cli::backup::source;
@@ -36,6 +37,7 @@ impl Archive {
     /// Checks the arguments, and does not touch the storage.
     pub(super) fn new(name: &str, recipients: RecipientArgs) -> Result<Self, Failure> {
         let storage: Arc<dyn ObjectStorage> = match name.split_once("://") {
+            Some(("s3", place)) => Arc::new(BucketStorage::new(place)?),
             None if !matches!(name, "" | "-") => Arc::new(DirectoryStorage(name.into())),
             _ => {
                 return Err(Failure::new(

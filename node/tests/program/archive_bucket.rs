@@ -1,0 +1,213 @@
+//! Tests archives in a bucket of a real S3 server, MinIO, on loopback.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+
+use crate::archive::{Background, fails, ok, photo, put_photo, start};
+use crate::site::{PATIENCE, Site, free_address, within};
+
+const USER: &str = "tester";
+const SECRET: &str = "only-for-this-test";
+
+/// Starts a server with the bucket `backups`. It uses TLS if the folder has a certificate.
+fn minio(folder: &Path) -> Option<(Background, SocketAddr)> {
+    let address = free_address();
+    fs::create_dir_all(folder.join("disk/backups")).unwrap();
+    let mut command = Command::new("minio");
+    command.args([
+        "server",
+        "disk",
+        "--certs-dir",
+        ".",
+        "--address",
+        &address.to_string(),
+    ]);
+    command.envs([
+        ("MINIO_ROOT_USER", USER),
+        ("MINIO_ROOT_PASSWORD", SECRET),
+        ("MINIO_UPDATE", "off"),
+        ("MINIO_BROWSER", "off"),
+    ]);
+    command.env("HOME", folder).current_dir(folder);
+    let Ok(server) = command
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .map(Background)
+    else {
+        println!("SKIPPED: minio is not installed");
+        return None;
+    };
+    within(3 * PATIENCE, "minio listens", || {
+        TcpStream::connect(address).ok()
+    });
+    Some((server, address))
+}
+
+fn client(endpoint: String) -> Site {
+    let mut site = Site::founded("one");
+    site.variables = vec![
+        ("AWS_ENDPOINT_URL_S3", endpoint),
+        ("AWS_ACCESS_KEY_ID", USER.into()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET.into()),
+        ("AWS_SESSION_TOKEN", String::new()),
+        ("NO_PROXY", "127.0.0.1".into()),
+    ];
+    site
+}
+
+fn bucket(server: SocketAddr) -> Bucket {
+    let url = format!("http://{server}").parse().unwrap();
+    Bucket::new(url, UrlStyle::Path, "backups", "us-east-1").unwrap()
+}
+
+/// A proxy that answers some requests with 503, shortens pages, and has limited room.
+struct Proxy {
+    server: SocketAddr,
+    requests: AtomicUsize,
+    later_pages: AtomicUsize,
+    body_bytes_max: AtomicUsize,
+}
+
+impl Proxy {
+    fn forward(&self, mut client: &TcpStream) -> io::Result<()> {
+        let mut reader = BufReader::new(client);
+        let lines = reader.by_ref().lines().map_while(Result::ok);
+        let mut head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let length = head
+            .iter()
+            .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        if head
+            .extract_if(.., |line| line.starts_with("expect:"))
+            .count()
+            > 0
+        {
+            client.write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;
+        }
+        let mut body = vec![0; length.unwrap_or(0)];
+        reader.read_exact(&mut body)?;
+        let mut refuse = |status| {
+            write!(
+                client,
+                "HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+            )
+        };
+        if self.requests.fetch_add(1, Relaxed).is_multiple_of(23) {
+            return refuse(503);
+        } else if body.len() > self.body_bytes_max.load(Relaxed) {
+            return refuse(507);
+        } else if head[0].contains("list-type") {
+            head = vec![self.short_page(&head[0]), format!("host: {}", self.server)];
+        }
+        let mut server = TcpStream::connect(self.server)?;
+        write!(server, "{}\r\nconnection: close\r\n\r\n", head.join("\r\n"))?;
+        server.write_all(&body)?;
+        io::copy(&mut server, &mut client).map(drop)
+    }
+
+    /// Returns the request line for the same listing in pages of two objects.
+    fn short_page(&self, line: &str) -> String {
+        let (bucket, credentials) = (bucket(self.server), Credentials::new(USER, SECRET));
+        let asked = bucket
+            .base_url()
+            .join(line.split(' ').nth(1).unwrap())
+            .unwrap();
+        let mut action = bucket.list_objects_v2(Some(&credentials));
+        action.with_max_keys(2);
+        for (name, value) in asked
+            .query_pairs()
+            .filter(|(name, _)| !name.starts_with("X-Amz"))
+        {
+            self.later_pages
+                .fetch_add(usize::from(name == "continuation-token"), Relaxed);
+            action.query_mut().insert(name, value);
+        }
+        let url = action.sign(Duration::from_mins(5));
+        format!("GET {}?{} HTTP/1.1", url.path(), url.query().unwrap())
+    }
+}
+
+#[test]
+fn an_archive_survives_a_busy_and_full_bucket_and_two_writers() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some((_server, server)) = minio(folder.path()) else {
+        return;
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [site, other] =
+        [(); 2].map(|()| client(format!("http://{}", listener.local_addr().unwrap())));
+    let proxy = Arc::new(Proxy {
+        server,
+        requests: 0.into(),
+        later_pages: 0.into(),
+        body_bytes_max: (1 << 20).into(),
+    });
+    let serving = Arc::clone(&proxy);
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let proxy = Arc::clone(&serving);
+            thread::spawn(move || proxy.forward(&client));
+        }
+    });
+    let backup = "backup --to s3://backups/Büro+1/ --keep 0s";
+    site.until_ok("minio is ready", &Vec::from_iter(backup.split(' ')));
+    let bytes = put_photo(&site, 9 << 20);
+    fails(&site, backup, 6, "507");
+    proxy.body_bytes_max.store(usize::MAX, Relaxed);
+    for mut writer in [(); 2].map(|()| start(&site, backup)) {
+        assert!(writer.0.wait().unwrap().success());
+    }
+    ok(&other, "restore --from s3://backups/Büro+1");
+    assert!(photo(&other) == bytes);
+    assert!(proxy.later_pages.load(Relaxed) > 0);
+}
+
+#[test]
+fn a_bucket_is_reached_by_https_and_refusals_name_their_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certificate = folder.path().join("public.crt");
+    fs::write(&certificate, made.cert.pem()).unwrap();
+    fs::write(
+        folder.path().join("private.key"),
+        made.key_pair.serialize_pem(),
+    )
+    .unwrap();
+    let Some((_server, server)) = minio(folder.path()) else {
+        return;
+    };
+    let mut site = client(format!("https://{server}"));
+    site.variables
+        .push(("SSL_CERT_FILE", certificate.display().to_string()));
+    let bytes = put_photo(&site, 1 << 20);
+    site.until_ok("minio is ready", &["backup", "--to", "s3://backups"]);
+    ok(&site, "del photos/photo");
+    ok(&site, "restore --from s3://backups");
+    assert!(photo(&site) == bytes);
+    fails(&site, "backup --to s3://absent/home", 6, "NoSuchBucket");
+    site.variables
+        .push(("AWS_SECRET_ACCESS_KEY", "wrong".into()));
+    fails(
+        &site,
+        "backup --to s3://backups",
+        6,
+        "SignatureDoesNotMatch",
+    );
+    site.variables
+        .push(("AWS_SECRET_ACCESS_KEY", String::new()));
+    fails(
+        &site,
+        "backup --to s3://backups",
+        2,
+        "AWS_SECRET_ACCESS_KEY",
+    );
+}
