@@ -75,7 +75,7 @@ fn status(site: &Site) -> Json {
 }
 
 /// Waits until the node reports that the archive has all earlier writes.
-pub(crate) fn until_saved(site: &Site) {
+fn until_saved(site: &Site) {
     let written = Instant::now();
     eventually("the archive has the writes", || {
         let (waited, status) = (written.elapsed(), status(site));
@@ -282,4 +282,24 @@ fn a_follower_outlasts_an_outage_and_pruning_and_its_log_is_checked() {
     ok(&site, "restore --from nas --partial");
     assert_eq!(ok(&site, "get notes/a"), "second");
     assert!(status(&site)["lag_ms"].as_u64() > lag);
+}
+
+#[test]
+fn a_server_that_was_restored_after_a_fire_continues_the_archive() {
+    let mut burnt = Site::founded("one");
+    ok(&burnt, "incr stock/tea 10");
+    let follower = start(&burnt, "backup --to nas --follow");
+    until_saved(&burnt);
+    ok(&burnt, "incr stock/tea 1");
+    until_saved(&burnt);
+    drop(follower);
+    burnt.kill();
+    let [nas, key] =
+        [path(&burnt), burnt.folder().join("mesh.key")].map(|it| it.display().to_string());
+    let site = Site::with(&["init", "--restore", &nas, "--mesh-key", &key]);
+    assert_eq!(ok(&site, "get stock/tea"), "11\n");
+    ok(&site, "incr stock/tea 1");
+    ok(&site, &format!("backup --to {nas}"));
+    assert_eq!(ok(&site, &format!("restore --from {nas} --dry-run")), "");
+    ok(&site, &format!("restore --from {nas} --drill"));
 }
