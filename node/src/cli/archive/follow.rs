@@ -29,6 +29,7 @@ use super::storage::USES;
 use super::{contents, parallel};
 use crate::cli::backup::saved::SavedContent;
 use crate::cli::backup::source::{self, ChangeCursor};
+use crate::cli::backup::strong;
 use crate::cli::child::spawn;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
@@ -126,11 +127,13 @@ impl ArchiveFollower {
             shared,
             threads: Vec::new(),
         };
-        let (mut cursor, mut pending, mut last) = Default::default();
+        let (mut cursor, mut pending, mut mark, mut last) = Default::default();
         follower.repeat("log", 2 * SECOND, move |it, door| {
             it.log(door, &mut cursor, &mut pending)
         })?;
-        follower.repeat("records", SECOND, move |it, door| it.fetch_records(door))?;
+        follower.repeat("records", SECOND, move |it, door| {
+            it.fetch_records(door, &mut mark)
+        })?;
         follower.repeat("contents", SECOND, FollowerShared::upload)?;
         follower.repeat("snapshot", SECOND, move |it, door| {
             it.snapshot(door, &mut last)
@@ -349,7 +352,7 @@ impl FollowerShared {
     }
 
     /// Reads the records. If the strong group does not answer, its last state stays in use.
-    fn fetch_records(&self, door: &NodeClient) -> Result<(), Failure> {
+    fn fetch_records(&self, door: &NodeClient, known: &mut Option<u64>) -> Result<(), Failure> {
         let began = Instant::now();
         let Some((records, fetched)) = self.state.lock().fetched.clone() else {
             let records = Arc::new(ChunkedRecords::fetch(door)?);
@@ -358,7 +361,13 @@ impl FollowerShared {
         };
         let mut records = Arc::unwrap_or_clone(records);
         records.fetch_mesh(door)?;
-        let result = records.fetch_strong(door);
+        let result = strong::mark(door).and_then(|mark| {
+            if mark != *known || records.outline.lack.is_some() {
+                records.fetch_strong(door)?;
+                *known = mark;
+            }
+            Ok(())
+        });
         self.state.lock().fetched = Some((
             Arc::new(records),
             if result.is_ok() { began } else { fetched },
