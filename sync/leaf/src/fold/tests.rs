@@ -283,3 +283,20 @@ fn a_write_is_later_than_the_value_that_it_replaces() {
     write(&mut leaf, "a", 900_000, put(1));
     assert!(open(2, leaf.replica.snapshot()).timestamp(&key("a"), 0, 0) > Hlc::new(900_000, 0));
 }
+
+#[test]
+fn a_retry_with_another_timestamp_ends_with_that_of_the_member() {
+    let (mut leaf, mut hub) = (open(1, []), Hub::default());
+    write(&mut leaf, "a", 900_000, put("long"));
+    // The first attempt had an earlier timestamp.
+    let mut first = open(1, []);
+    write(&mut first, "a", 800_000, put("long"));
+    hub.sync(&mut first);
+    let kept = hub.objects.get(&key("a")).unwrap().clone();
+    let mut leaf = open(2, leaf.replica.snapshot().collect::<Vec<_>>());
+    // Connections end before the leaf has fetched the key.
+    hub.sync(&mut leaf);
+    let fetched = ToLeaf::Fetched(vec![Fetched::Delta(kept.clone())]);
+    leaf.handle_message(0, fetched).unwrap();
+    assert_eq!(leaf.replica.get(&key("a")), Some(&kept));
+}
