@@ -110,7 +110,7 @@ impl LoadArgs {
 }
 
 /// Parses a number of seconds, which may be a fraction.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let seconds: f64 = text.parse().map_err(|error| format!("{error}"))?;
     match (0.05..=600.0).contains(&seconds) {
         true => Ok(Duration::from_secs_f64(seconds)),

@@ -12,6 +12,7 @@ mod http2;
 mod load;
 mod ours;
 mod page_cache;
+mod recovery;
 mod report;
 mod rivals;
 mod soak;
@@ -49,6 +50,8 @@ pub(crate) enum BenchCommand {
     Store(SoakArgs),
     /// Leaves: the cost of each, the time until a change reaches all, and the loss of a member
     Fleet(fleet::FleetArgs),
+    /// Backups: the cost of an archive, and the time and the loss after a fire, beside restic
+    Recovery(recovery::RecoveryArgs),
 }
 
 /// The maximum number of clients.
@@ -67,6 +70,7 @@ pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
         }
         BenchCommand::Claims(args) => claims::run(args),
         BenchCommand::Fleet(args) => fleet::run(args),
+        BenchCommand::Recovery(args) => recovery::run(args),
         BenchCommand::Store(args) => soak::run(args),
     }
 }

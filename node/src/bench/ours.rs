@@ -71,7 +71,7 @@ const CLAIMS: &str = "claims";
 const NODES: usize = 3;
 
 impl KeyKind {
-    const fn manner(self) -> Manner {
+    pub(super) const fn manner(self) -> Manner {
         Manner {
             mesh: "bench",
             set_up: match self {
