@@ -31,6 +31,8 @@ pub enum NodeBug {
     LeafRetryDoubled,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
+    /// A restore adds the sum of a counter anew.
+    RestoreAddsAgain,
 }
 
 thread_local! {

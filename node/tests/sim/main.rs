@@ -11,6 +11,7 @@ mod asleep;
 mod battery;
 mod claims;
 mod files;
+mod fire;
 mod keeping;
 mod leaves;
 mod long_life;

@@ -1,13 +1,14 @@
 //! Merges the objects of a backup.
 
 use futures::{StreamExt, stream};
-use meshwork_crdt::{CausalContext, Limits, Object};
+use meshwork_crdt::{CausalContext, Limits, Object, Op};
 use meshwork_sync::{Expires, Item, Key, KeyChange, SeenRecord, Work, WriteError};
 use serde::{Deserialize, Serialize};
 
 use super::pages::PATIENT;
 use crate::files::files_in;
 use crate::mesh::{Mesh, RequestError};
+use crate::planted::{NodeBug, planted};
 
 /// The effect of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,9 +43,13 @@ impl Mesh {
     ) -> Vec<Result<ImportedKey, String>> {
         self.call(|node, clock| node.replication_mut().pause_collection(clock.now))
             .await;
+        let erasures = &self.erasures().await.unwrap_or_default();
         let imports = stream::iter(items).map(|Item { key, object }| async move {
             key.check().map_err(|error| error.to_string())?;
             let saved = Object::decode(&object, &Limits::LOCAL).map_err(|it| it.to_string())?;
+            if saved.has_value() && erasures.covers(&key) {
+                return Err("its prefix was erased: see `meshwork erase --list`".into());
+            }
             let imported = self.import_state(&key, &saved, mode).await;
             imported.map_err(|error| error.to_string())
         });
@@ -70,7 +75,7 @@ impl Mesh {
         if !before.version().is_superset(saved.version()) {
             let change = KeyChange {
                 key: key.clone(),
-                work: Work::Merge(saved.clone()),
+                work: work_of(saved, &before),
                 expires: Expires::Never,
                 level: PATIENT.level,
                 timeout: PATIENT.timeout,
@@ -96,6 +101,14 @@ impl Mesh {
     pub async fn import_seen(&self, seen: Vec<SeenRecord>) -> Option<()> {
         self.call(move |node, _| node.replication_mut().import_seen(&seen))
             .await
+    }
+}
+
+fn work_of(saved: &Object, before: &Object) -> Work {
+    let sum = |it: &Object| i64::try_from(it.as_counter()?.value()).ok();
+    match sum(saved).filter(|_| planted(NodeBug::RestoreAddsAgain)) {
+        Some(saved) => Op::Add(saved - sum(before).unwrap_or_default()).into(),
+        None => Work::Merge(saved.clone()),
     }
 }
 

@@ -6,6 +6,7 @@ mod claims;
 mod expiring;
 mod fault;
 mod files;
+mod fire;
 #[cfg(feature = "planted")]
 mod hunt;
 mod isolated;

@@ -15,6 +15,7 @@ use super::claims::ClaimBook;
 use super::expiring::ExpiringKeys;
 use super::fault::Fault;
 use super::files::FileBook;
+use super::fire::ArchiveRun;
 use super::jobs::JobBook;
 use super::leaves::LeafRun;
 use super::sagas::SagaBook;
@@ -301,22 +302,27 @@ impl Plan {
         setup
     }
 
+    async fn start_machines(&self, world: &World) -> Result<Duration, Violation> {
+        world.begin_on_battery(&self.on_battery());
+        (0..self.servers()).for_each(|machine| world.set_role(machine, MemberRole::Server));
+        world.start(0);
+        world.sleep(secs(1)).await;
+        (1..self.nodes).for_each(|machine| world.start(machine));
+        world.settled(secs(60)).await
+    }
+
     async fn carry_out(
         &self,
         world: &World,
         judges: Judges,
         history: Option<Rc<History>>,
     ) -> Result<GoodEnd, Violation> {
-        world.begin_on_battery(&self.on_battery());
-        (0..self.servers()).for_each(|machine| world.set_role(machine, MemberRole::Server));
-        world.start(0);
-        world.sleep(secs(1)).await;
-        (1..self.nodes).for_each(|machine| world.start(machine));
-        world.settled(secs(60)).await?;
+        self.start_machines(world).await?;
         world.note(format_args!("load and faults begin, for {:?}", self.lasts));
         world.inner.borrow_mut().strong_oracle = Some(Rc::clone(&judges.strong));
         let open = Rc::new(Cell::new(0));
         let leaves = self.begin_leaves(world, &open).await;
+        let archive = self.has_fire().then(|| world.begin_archive());
         world.plan(&self.faults);
         self.report_full_disks(world.now(), &judges.oracle);
         let beside = self.begin_beside(world).await;
@@ -371,11 +377,38 @@ impl Plan {
                 world.reckon_asleep(&judges.strong).await?;
             }
         }
+        self.reckon_fire(world, archive, &judges.oracle).await?;
         self.reckon_after_load(world, leaves).await?;
         Ok(GoodEnd {
             converged,
             strong_served,
         })
+    }
+
+    /// Whether the run ends with a fire. Every fourth seed with leaves has one.
+    fn has_fire(&self) -> bool {
+        (self.seed % 16 == 13 || self.seed % 64 == 63) && !self.upgrades()
+    }
+
+    fn upgrades(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|it| matches!(it.fault, Fault::Upgrade { .. }))
+    }
+
+    async fn reckon_fire(
+        &self,
+        world: &World,
+        archive: Option<ArchiveRun>,
+        oracle: &Oracle,
+    ) -> Result<(), Violation> {
+        let Some(archive) = archive else {
+            return Ok(());
+        };
+        let laptops = Box::pin(world.burn_and_restore(archive)).await?;
+        self.reckon(world, oracle).await?;
+        Box::pin(world.wake(laptops)).await?;
+        self.reckon(world, oracle).await
     }
 
     /// Runs the checks that some seeds have once the mesh is idle.
@@ -400,11 +433,7 @@ impl Plan {
 
     async fn begin_leaves(&self, world: &World, open: &Rc<Cell<u32>>) -> Option<LeafRun> {
         // Release 0.1.0 knows no tickets with many uses.
-        let upgrades = self
-            .faults
-            .iter()
-            .any(|it| matches!(it.fault, Fault::Upgrade { .. }));
-        (self.seed % 16 == 15 && !upgrades).then_some(())?;
+        (self.seed % 16 == 15 && !self.upgrades()).then_some(())?;
         world
             .run_leaves(self.seed, self.lasts, Rc::clone(open))
             .await
