@@ -124,6 +124,12 @@ fn damage_changes_nothing_and_an_edit_needs_its_flag() {
 }
 
 #[test]
+fn the_runbook_brings_a_burned_mesh_back() {
+    crate::sessions::run("docs/backups.md");
+}
+
+#[test]
+#[ignore = "long: .ci/run includes it"]
 fn a_value_that_is_longer_than_a_page_comes_back_once() {
     let site = Site::founded("one");
     let long = "long value".repeat(450_000);

@@ -229,7 +229,7 @@ fn module_of(path: &Path) -> String {
 }
 
 /// Returns the files in a folder, each with its code up to its tests.
-fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
+pub(crate) fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
     let mut sources = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -3,6 +3,7 @@
 //! Each test checks one rule, and its message explains the remedy.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+mod backups;
 mod house;
 mod links;
 mod reference;
