@@ -9,7 +9,7 @@ pub mod access {
 
 pub mod backup {
     pub use crate::backup::changes::{ChangeCursor, ChangePage};
-    pub use crate::backup::import::{ImportedKey, RestoreMode};
+    pub use crate::backup::import::{ImportError, ImportedKey, RestoreMode};
     pub use crate::backup::records::{ImportedRecords, MeshRecords};
     pub use crate::backup::request::{BackupRequest, decode, encode};
     pub use crate::backup::scan::{ScanPosition, StatePage};

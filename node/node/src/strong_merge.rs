@@ -93,6 +93,9 @@ impl<'a> StrongMerge<'a> {
 
     /// Restores only the namespaces and the keys of applications.
     pub async fn keys_only(mut self) -> Result<MergedStrong, StrongFailure> {
+        if self.mode == StrongMergeMode::Add && self.has_lost_nothing(&self.present().await?) {
+            return Ok(self.report);
+        }
         for (key, _) in &self.backup.keys {
             if MergeRule::of(key) != MergeRule::ByMode {
                 self.leave_out(
@@ -110,8 +113,10 @@ impl<'a> StrongMerge<'a> {
     pub async fn all(mut self, saved_ms: u64) -> Result<MergedStrong, QueueError> {
         let mut present = self.present().await?;
         let is_own = present.group == self.backup.group;
-        // A group that was resumed from an old copy of its folder can be behind its own backup.
-        let is_safe = is_own && present.revision >= self.backup.revision
+        if self.mode == StrongMergeMode::Add && self.has_lost_nothing(&present) {
+            return Ok(self.report);
+        }
+        let is_safe = self.has_lost_nothing(&present)
             || self.mode == StrongMergeMode::DryRun
             || self.advance(present.revision, saved_ms).await?;
         self.create_namespaces(&present.namespaces).await?;
@@ -126,6 +131,12 @@ impl<'a> StrongMerge<'a> {
             self.list_sequences(&present).await?;
         }
         Ok(self.report)
+    }
+
+    /// Whether the group has had all keys of the backup, so that the absent ones were deleted. A
+    /// group that was resumed from an old copy of its folder can be behind its own backup.
+    fn has_lost_nothing(&self, present: &Backup) -> bool {
+        present.group == self.backup.group && present.revision >= self.backup.revision
     }
 
     /// Records that the group has all jobs and sagas of the backup, which has replaced its state.

@@ -279,7 +279,7 @@ fn a_follower_outlasts_an_outage_and_pruning_and_its_log_is_checked() {
     assert_eq!(ok(&site, "get notes/a"), "first");
     fs::remove_file(&objects(&site, "logs")[0]).unwrap();
     fails(&site, "restore --from nas", 6, "is missing");
-    ok(&site, "restore --from nas --partial");
+    fails(&site, "restore --from nas --partial", 9, "is missing");
     assert_eq!(ok(&site, "get notes/a"), "second");
     assert!(status(&site)["lag_ms"].as_u64() > lag);
 }
@@ -302,4 +302,27 @@ fn a_server_that_was_restored_after_a_fire_continues_the_archive() {
     ok(&site, &format!("backup --to {nas}"));
     assert_eq!(ok(&site, &format!("restore --from {nas} --dry-run")), "");
     ok(&site, &format!("restore --from {nas} --drill"));
+}
+
+#[test]
+fn a_log_without_its_snapshot_is_restored_and_its_erasure_holds() {
+    let site = Site::founded("one");
+    ok(&site, "put users/ann secret");
+    ok(&site, "backup --to nas");
+    let follower = start(&site, "backup --to nas --follow");
+    until_saved(&site);
+    ok(&site, "put notes/a later");
+    ok(&site, "erase users/ --yes");
+    until_saved(&site);
+    drop(follower);
+    fs::remove_file(objects(&site, "snapshots").last().unwrap()).unwrap();
+    let [nas, key] =
+        [path(&site), site.folder().join("mesh.key")].map(|it| it.display().to_string());
+    let mut new = Site::empty();
+    let restored = new.set_up(&["init", "--restore", &nas, "--mesh-key", &key]);
+    assert_eq!(restored.status.code(), Some(9), "{restored:?}");
+    drop(site);
+    new.up();
+    assert_eq!(ok(&new, "get notes/a"), "later");
+    assert!(!output(&new, "get users/ann").status.success());
 }

@@ -96,6 +96,8 @@ fn strong_keys_are_in_a_backup_of_everything() {
     let path = site.root.path().join("home.json");
     let file = path.to_str().unwrap();
     site.ok(&["backup", file]);
+    site.ok(&["del", "bank/alice"]);
+    site.shows(&["restore", file, "--merge"], "Restored 0 keys");
     site.ok(&["put", "bank/alice", "3"]);
     site.ok(&["restore", file, "bank/alice"]);
     assert_eq!(site.ok(&["get", "bank/alice"]).trim(), "100");

@@ -71,6 +71,9 @@ fn a_backup_has_the_contents_of_files_or_names_the_missing_ones() {
     let lacking = path(&site, "lacking.json");
     site.refuses(&["backup", &lacking], 9, "the content of album/photo");
     site.refuses(&["restore", &lacking], 9, "the content of album/photo");
+    site.ok(&["put", "album/photo", "newer"]);
+    site.refuses(&["restore", &lacking], 9, "the content of album/photo");
+    assert_eq!(site.ok(&["get", "album/photo"]), "newer");
     site.ok(&["restore", &whole, "album/"]);
     assert!(photo_on(&site) == photo);
 }

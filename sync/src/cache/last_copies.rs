@@ -251,5 +251,7 @@ fn has_room(record: &CopyRecord, node: &LocalNode) -> bool {
 /// Whether replicas accept this key from this node.
 fn may_send(key: &Key, node: &LocalNode) -> bool {
     let policies = &node.policies;
-    policies.rights.allow(&node.io.me, Right::Write, key) && !policies.is_strong(key.namespace())
+    policies.rights.allow(&node.io.me, Right::Write, key)
+        && !policies.is_strong(key.namespace())
+        && !policies.is_erased(key)
 }

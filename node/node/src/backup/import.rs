@@ -30,6 +30,36 @@ pub struct ImportedKey {
     pub may_differ: bool,
 }
 
+/// The reason why a key was not imported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ImportError {
+    #[error("its prefix was erased: see `meshwork erase --list`")]
+    Erased,
+    /// Another attempt would have the same result.
+    #[error("{0}")]
+    Refused(String),
+    /// The node or its disk has failed, so the restore has to be repeated.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<RequestError<WriteError>> for ImportError {
+    fn from(error: RequestError<WriteError>) -> Self {
+        use WriteError::{Busy, OutboxFull, Store, Timeout, Unknown};
+        let may_pass = matches!(
+            error,
+            RequestError::Stopped
+                | RequestError::Refused(
+                    Store(_) | Unknown { .. } | Busy | Timeout { .. } | OutboxFull { .. }
+                )
+        );
+        match may_pass {
+            true => Self::Failed(error.to_string()),
+            false => Self::Refused(error.to_string()),
+        }
+    }
+}
+
 /// The number of keys that are merged together, and thus share a flush.
 const AT_ONCE: usize = 512;
 
@@ -40,18 +70,20 @@ impl Mesh {
         &self,
         items: Vec<Item>,
         mode: RestoreMode,
-    ) -> Vec<Result<ImportedKey, String>> {
+    ) -> Vec<Result<ImportedKey, ImportError>> {
         self.call(|node, clock| node.replication_mut().pause_collection(clock.now))
             .await;
         let erasures = &self.erasures().await.unwrap_or_default();
         let imports = stream::iter(items).map(|Item { key, object }| async move {
-            key.check().map_err(|error| error.to_string())?;
-            let saved = Object::decode(&object, &Limits::LOCAL).map_err(|it| it.to_string())?;
+            let saved = key
+                .check()
+                .ok()
+                .and(Object::decode(&object, &Limits::LOCAL).ok());
+            let saved = saved.ok_or_else(|| ImportError::Refused("its state is damaged".into()))?;
             if saved.has_value() && erasures.covers(&key) {
-                return Err("its prefix was erased: see `meshwork erase --list`".into());
+                return Err(ImportError::Erased);
             }
-            let imported = self.import_state(&key, &saved, mode).await;
-            imported.map_err(|error| error.to_string())
+            Ok(self.import_state(&key, &saved, mode).await?)
         });
         imports.buffered(AT_ONCE).collect().await
     }

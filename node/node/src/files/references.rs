@@ -160,8 +160,15 @@ impl Mesh {
         (!reaches.await?).then_some(())?;
         let pin = move || {
             let [first, ..] = root;
-            let id = store.list(first).iter().find(|it| it.id.root == root)?.id;
-            Some(store.pin(id)).filter(|_| store.has_whole(id))
+            let find = || {
+                store
+                    .list(first)
+                    .into_iter()
+                    .find(|it| it.id.root == root && it.is_whole)
+            };
+            // The content may have been removed just before it was pinned.
+            let pinned = store.pin(find()?.id);
+            find().map(|_| pinned)
         };
         blocking(pin).await.ok()?
     }

@@ -178,7 +178,7 @@ impl World {
         for items in [archive.items.clone(), archive.items] {
             let imported = mesh.import_states(items, RestoreMode::Merge).await;
             if let Some(refusal) = imported.into_iter().find_map(Result::err) {
-                return Err(failed(&refusal));
+                return Err(failed(&refusal.to_string()));
             }
         }
         mesh.import_seen(archive.seen).await;

@@ -84,6 +84,18 @@ impl ArchiveCatalog {
             .rfind(|(_, ms)| **ms <= at_ms)
     }
 
+    /// Returns the starts of the logs that began after a snapshot and its log, the oldest first.
+    /// Their followers have not completed a snapshot of their own.
+    pub(super) fn later_runs(&self, snapshot: &SnapshotName, at_ms: u64) -> Vec<LogPlace> {
+        let later = self.reach_ms(snapshot, at_ms)..=at_ms;
+        let starts = self.logs.iter().filter(|(place, ms)| {
+            place.number == 0 && place.run != snapshot.log.run && later.contains(ms)
+        });
+        let mut starts: Vec<_> = starts.map(|(place, ms)| (*ms, *place)).collect();
+        starts.sort_unstable();
+        starts.into_iter().map(|(_, place)| place).collect()
+    }
+
     /// Returns the time up to which a snapshot and its log have all writes.
     pub(super) fn reach_ms(&self, snapshot: &SnapshotName, at_ms: u64) -> u64 {
         let logged_ms = self.last_log(snapshot, at_ms).map_or(0, |(_, ms)| *ms);

@@ -257,7 +257,8 @@ impl FollowerShared {
                 *pending = self.read_changes(door, cursor)?;
             }
             let Some(log) = pending else { return Ok(()) };
-            self.append(door, log)?;
+            self.append(door, log)
+                .inspect_err(|it| self.make_room(door, it))?;
             match pending.take().map(|log| (log.has_more, log.missing)) {
                 Some((true, _)) => {}
                 Some((_, missing @ 1..)) => {
@@ -268,6 +269,13 @@ impl FollowerShared {
                 }
                 _ => return self.report(door),
             }
+        }
+    }
+
+    /// Prunes after a refused write, because a full storage takes no further snapshot.
+    fn make_room(&self, door: &NodeClient, failure: &Failure) {
+        if failure.exit == Exit::Refused && self.plan.archive.check_owner(door).is_ok() {
+            drop(prune(&self.plan.archive, self.plan.keep));
         }
     }
 
@@ -432,7 +440,10 @@ impl FollowerShared {
             && !self.state.lock().needs_scan()
         {
             if last.checked.elapsed() > 60 * SECOND {
-                if !archive.storage.has(&last.name.path())? {
+                // A single run may be the repair of damage, which this log would otherwise hide.
+                let all = SnapshotName::list(archive)?;
+                let is_repair = |it: &SnapshotName| *it > last.name && it.log.number == 0;
+                if !all.contains(&last.name) || all.iter().any(is_repair) {
                     last.due = Instant::now();
                 }
                 last.is_pruned = last.is_pruned || prune(archive, *keep)?;
@@ -453,7 +464,7 @@ impl FollowerShared {
             keep: *keep,
             bar: ProgressBar::hidden(),
         };
-        let (name, report) = scan.write()?;
+        let (name, report) = scan.write().inspect_err(|it| self.make_room(door, it))?;
         tracing::info!(archive = %archive.name, keys = report.keys, lacks = report.lacks.len(), "saved a snapshot");
         let backoff = match report.lacks.is_empty() {
             true => Duration::ZERO,

@@ -50,6 +50,17 @@ struct SpoolRange {
 impl ArchivedBackup {
     /// Fetches and checks the state at a time, by default the latest, except for contents.
     pub(crate) fn open(name: &str, options: &SourceArgs) -> Result<Self, Failure> {
+        let backup = Self::open_at(name, options, options.at.unwrap_or(u64::MAX))?;
+        if options.at.is_some() {
+            let reached = exact(backup.head.saved_ms);
+            output::note(format_args!(
+                "# the last saved state before that time is from {reached}"
+            ));
+        }
+        Ok(backup)
+    }
+
+    fn open_at(name: &str, options: &SourceArgs, at_ms: u64) -> Result<Self, Failure> {
         let mut backup = Self {
             archive: Archive::new(name, RecipientArgs::new(Vec::new()))?,
             identities: options.identities.load()?,
@@ -60,17 +71,36 @@ impl ArchivedBackup {
             states: Vec::new(),
             logs: Vec::new(),
         };
-        let (mut catalog, at_ms) = (
-            ArchiveCatalog::read(&backup.archive)?,
-            options.at.unwrap_or(u64::MAX),
-        );
+        let mut catalog = ArchiveCatalog::read(&backup.archive)?;
         let (snapshot, manifest) = backup.choose(&mut catalog, at_ms)?;
         let mut records = backup.load_snapshot(manifest)?;
         backup.load_logs(&catalog, &snapshot, at_ms, &mut records)?;
+        for log in catalog.later_runs(&snapshot, at_ms) {
+            backup.load_logs(
+                &catalog,
+                &SnapshotName { log, ..snapshot },
+                at_ms,
+                &mut records,
+            )?;
+        }
         let head = &mut backup.head;
         head.saved_ms = catalog.reach_ms(&snapshot, at_ms);
         head.mesh = records.chunks.join(&records.outline.mesh);
         head.strong = records.chunks.join(&records.outline.strong);
+        // An older state of the strong group is better than none, because numbers continue above it.
+        if head.strong.is_none()
+            && records.outline.lack.is_some()
+            && let Some(older) = catalog.choose(at_ms, SnapshotCoverage::Complete)
+            && let older_ms = catalog.reach_ms(&older, at_ms).max(older.ended_ms)
+            && older_ms < at_ms
+            && let Ok(older) = Self::open_at(name, options, older_ms)
+        {
+            (head.strong, head.saved_ms) = (older.head.strong, older.head.saved_ms);
+            output::note(format_args!(
+                "# the strong group is restored as of {}",
+                exact(older_ms)
+            ));
+        }
         head.lacks.extend(records.outline.lack);
         let complete = catalog
             .snapshots

@@ -72,7 +72,9 @@ impl SavedFile {
         // The checksums of gzip and age follow the last line.
         while let Some(mut line) = lines.next()? {
             if let Some(count) = line.pointer("/end/keys").and_then(Json::as_u64) {
-                stated = line.as_object_mut().and_then(|it| it.remove("checksum"));
+                stated = line
+                    .as_object_mut()
+                    .and_then(|it| it.remove("file_checksum"));
                 let lacks = line.get("lacks").and_then(|it| Vec::deserialize(it).ok());
                 (counted, head.lacks) = (Some(count), lacks.unwrap_or_default());
             }

@@ -1,14 +1,15 @@
 //! Restores ordinary keys and claims, page by page.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use meshwork::internals::doors::answers::keys::FoundKeys;
 use meshwork_crdt::{Limits, Object, Value};
-use meshwork_node::internals::backup::{BackupRequest, ImportedKey, ImportedRecords};
+use meshwork_node::internals::backup::{BackupRequest, ImportError, ImportedKey, ImportedRecords};
 use meshwork_sync::{Item, Key, is_own};
 use serde_json::{Value as Json, json};
 
-use super::saved::RestoreMode;
+use super::saved::{RestoreMode, SavedContent};
 use super::source::{call, contents_in, line_of, object_of};
 use super::{REACH, claims, rewrite};
 use crate::cli::api_path::ApiPath;
@@ -28,7 +29,9 @@ pub(super) struct KeyRestore<'a> {
     /// The size of the next states.
     bytes: usize,
     /// The files that go back once their contents are here.
-    files: Vec<SavedKey>,
+    files: Vec<(BTreeSet<SavedContent>, SavedKey)>,
+    /// The contents of the merged files, each with one of its files.
+    pub(super) contents: BTreeMap<SavedContent, Key>,
 }
 
 /// A key that may have to be written anew.
@@ -67,6 +70,7 @@ impl<'a> KeyRestore<'a> {
             lines: Vec::new(),
             bytes: 0,
             files: Vec::new(),
+            contents: BTreeMap::new(),
         }
     }
 
@@ -114,12 +118,16 @@ impl<'a> KeyRestore<'a> {
             .try_for_each(|lines| self.rewrite(lines))
     }
 
-    pub(super) fn flush_files(&mut self) -> Result<(), Failure> {
-        self.lines.append(&mut self.files);
+    /// Lets the files go back. A version without its content replaces no present one.
+    pub(super) fn flush_files(&mut self, missing: &BTreeSet<SavedContent>) -> Result<(), Failure> {
+        self.files
+            .retain(|(contents, _)| contents.is_disjoint(missing));
+        self.lines
+            .extend(self.files.drain(..).map(|(_, file)| file));
         self.flush()
     }
 
-    fn merge(&self, states: Vec<Item>) -> Result<Vec<Result<ImportedKey, String>>, Failure> {
+    fn merge(&self, states: Vec<Item>) -> Result<Vec<Result<ImportedKey, ImportError>>, Failure> {
         match states.is_empty() {
             true => Ok(Vec::new()),
             false => call(self.door, &BackupRequest::ImportStates(states, self.mode)),
@@ -146,13 +154,20 @@ impl<'a> KeyRestore<'a> {
     fn merged(
         &mut self,
         state: &Item,
-        imported: Result<ImportedKey, String>,
+        imported: Result<ImportedKey, ImportError>,
     ) -> Result<(), Failure> {
         let key = state.key.clone();
         let imported = match imported {
             Ok(imported) => imported,
+            // An erasure is a later change, and these stay.
+            Err(ImportError::Erased) if self.mode == RestoreMode::Merge => return Ok(()),
+            Err(ImportError::Failed(why)) => {
+                let hint = "to continue, remove the cause and run the same command again";
+                return Err(Failure::new(Exit::Failed, why).hint(hint));
+            }
             Err(why) => {
-                self.all.note(&key, Err(Failure::new(Exit::Refused, why)));
+                self.all
+                    .note(&key, Err(Failure::from_error(Exit::Refused, &why)));
                 return Ok(());
             }
         };
@@ -160,6 +175,9 @@ impl<'a> KeyRestore<'a> {
         if !object.shows_value() || is_own(key.namespace()) {
             return Ok(());
         }
+        let contents: BTreeSet<_> = contents_in(&key, &object).collect();
+        self.contents
+            .extend(contents.iter().map(|it| (*it, key.clone())));
         // No member of another mesh can use the saved rights on a bounded counter.
         let needs_rights = !self.is_same_mesh
             && self.mode == RestoreMode::GoBack
@@ -174,9 +192,9 @@ impl<'a> KeyRestore<'a> {
             }
         };
         let line = line_of(&key, &object)?;
-        match contents_in(&key, &object).next() {
-            Some(_) => self.files.push(SavedKey { key, line, kind }),
-            None => self.lines.push(SavedKey { key, line, kind }),
+        match contents.is_empty() {
+            false => self.files.push((contents, SavedKey { key, line, kind })),
+            true => self.lines.push(SavedKey { key, line, kind }),
         }
         Ok(())
     }

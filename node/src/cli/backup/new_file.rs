@@ -87,7 +87,7 @@ impl NewFile {
         }
         self.checksum.add(&end);
         if let Some(end) = end.as_object_mut() {
-            end.insert("checksum".into(), self.checksum.text().into());
+            end.insert("file_checksum".into(), self.checksum.text().into());
         }
         self.line(&end)?;
         let file = match self.to {

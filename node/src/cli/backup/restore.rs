@@ -1,6 +1,6 @@
 //! `meshwork restore`: verifies a backup, and then brings its parts back in their order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -85,8 +85,6 @@ struct Restoring<'a> {
     keys: KeyRestore<'a>,
     /// The namespaces for claims.
     claims: BTreeSet<String>,
-    /// The contents of the selected files, each with one of its files.
-    contents: BTreeMap<SavedContent, Key>,
     seen: Vec<SeenRecord>,
     /// The number of keys without their replicated state.
     stateless: usize,
@@ -142,7 +140,9 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
     let door = NodeClient::open(folder)?;
     let mut restoring = Restoring::begin(&door, &*backup, &only, mode)?;
     restoring.ordinary_keys(&progress(Some(total)))?;
-    let report = restoring.finish()?;
+    let mut report = restoring.finish()?;
+    // The command that wrote a file has reported its gaps. Those of a continuous backup may be news.
+    report.is_incomplete |= is_archive(source) && only.is_empty() && !report.lacks.is_empty();
     match args.json {
         true => output::json(&report.json())?,
         false => report.tell()?,
@@ -303,7 +303,6 @@ impl<'a> Restoring<'a> {
             mode,
             keys: KeyRestore::new(door, mode, &imported),
             claims,
-            contents: BTreeMap::new(),
             seen: Vec::new(),
             stateless: 0,
         };
@@ -319,9 +318,6 @@ impl<'a> Restoring<'a> {
             let is_due = |key: &Key| is_meant(only, key) && !self.claims.contains(key.namespace());
             match entry {
                 SavedEntry::State(state) if is_due(&state.key) => {
-                    let contents = contents_of(&state).into_iter();
-                    self.contents
-                        .extend(contents.map(|it| (it, state.key.clone())));
                     self.keys.add_state(state)?;
                 }
                 SavedEntry::Values(key, line) if is_due(&key) => {
@@ -348,8 +344,10 @@ impl<'a> Restoring<'a> {
                 "# warning: the backup has no replicated state for {keys}, because it is older or was edited. If a surviving copy of lost data returns, counters and lists count twice"
             ));
         }
-        let (content_bytes, mut lacks) = self.file_contents()?;
-        self.keys.flush_files()?;
+        let (content_bytes, missing) = self.file_contents()?;
+        self.keys.flush_files(&missing)?;
+        let files = missing.iter().filter_map(|it| self.keys.contents.get(it));
+        let mut lacks = Vec::from_iter(files.map(|file| format!("the content of {file}")));
         let (head, only, mode) = (self.backup.head(), self.only, self.mode);
         if let Some(bytes) = &head.strong {
             let plan = StrongPlan {
@@ -377,15 +375,9 @@ impl<'a> Restoring<'a> {
     }
 
     /// Copies the contents that the mesh lacks. Returns their size, and those that stay missing.
-    fn file_contents(&self) -> Result<(u64, Vec<String>), Failure> {
+    fn file_contents(&self) -> Result<(u64, BTreeSet<SavedContent>), Failure> {
         let (door, mut wanted) = (self.door, BTreeSet::new());
-        // A refused file, such as an erased one, must not bring its content back.
-        let refused: BTreeSet<&String> = self.keys.all.left_out.iter().map(|it| &it.key).collect();
-        let all = self
-            .contents
-            .iter()
-            .filter(|(_, file)| !refused.contains(&file.to_string()));
-        let all: Vec<SavedContent> = all.map(|(content, _)| *content).collect();
+        let all: Vec<SavedContent> = self.keys.contents.keys().copied().collect();
         for page in all
             .chunks(PAGE)
             .filter(|_| self.mode != RestoreMode::DryRun)
@@ -403,11 +395,7 @@ impl<'a> Restoring<'a> {
         })?;
         let (bytes, left) = (bar.position(), left.lock());
         bar.finish_and_clear();
-        let files = left.iter().filter_map(|content| self.contents.get(content));
-        Ok((
-            bytes,
-            files.map(|file| format!("the content of {file}")).collect(),
-        ))
+        Ok((bytes, left.clone()))
     }
 
     /// Restores the claims, which need the strong group.

@@ -113,6 +113,11 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
         stale: false,
     };
     saving.records(&args.only)?;
+    // The packs of all saved jobs exist before the scan begins.
+    let strong_bytes = match args.only.is_empty() {
+        true => saving.strong()?,
+        false => Some(0),
+    };
     saving.states(&args.only)?;
     if saving.missing > 0 && !args.partial {
         let message = format!(
@@ -123,10 +128,6 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
             "see which members are offline: `meshwork status`. To save the keys that can be read, add --partial",
         ));
     }
-    let strong_bytes = match args.only.is_empty() {
-        true => saving.strong()?,
-        false => Some(0),
-    };
     saving.contents()?;
     saving.finish(args, strong_bytes)
 }
@@ -178,11 +179,12 @@ impl Saving<'_> {
             true => ScanPosition::default(),
             false => ScanPosition::of_prefixes(disjoint(only)),
         });
-        let bar = progress(None);
+        let (bar, lacking) = (progress(None), self.lacks.len());
         while let Some(at) = next {
             let page = source::states(self.door, &at)?;
             page.items.iter().try_for_each(|item| self.state(item))?;
-            for seen in &page.seen {
+            // Seen writes would delete the surviving copies of a key that is left out.
+            for seen in page.seen.iter().filter(|_| self.lacks.len() == lacking) {
                 self.file
                     .line(&json!({"seen": BASE64.encode(&encode(seen))}))?;
             }
