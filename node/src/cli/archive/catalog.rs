@@ -85,13 +85,12 @@ impl ArchiveCatalog {
     }
 
     /// Returns the starts of the logs that began after a snapshot and its log, the oldest first.
-    /// Their followers have not completed a snapshot of their own.
+    /// Their own snapshots are unfinished or lost.
     pub(super) fn later_runs(&self, snapshot: &SnapshotName, at_ms: u64) -> Vec<LogPlace> {
         let later = self.reach_ms(snapshot, at_ms)..=at_ms;
-        let starts = self.logs.iter().filter(|(place, ms)| {
-            place.number == 0 && place.run != snapshot.log.run && later.contains(ms)
-        });
-        let mut starts: Vec<_> = starts.map(|(place, ms)| (*ms, *place)).collect();
+        let mut starts = Vec::from_iter(self.logs.iter().map(|(place, ms)| (*ms, *place)));
+        starts.dedup_by_key(|(_, place)| place.run);
+        starts.retain(|(ms, place)| place.run != snapshot.log.run && later.contains(ms));
         starts.sort_unstable();
         starts.into_iter().map(|(_, place)| place).collect()
     }

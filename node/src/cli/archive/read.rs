@@ -76,6 +76,9 @@ impl ArchivedBackup {
         let mut records = backup.load_snapshot(manifest)?;
         backup.load_logs(&catalog, &snapshot, at_ms, &mut records)?;
         for log in catalog.later_runs(&snapshot, at_ms) {
+            // The first segment of a log reports the gap before it.
+            let lack = format!("changes before {LOGS}/{}", log.name());
+            backup.head.lacks.extend((log.number > 0).then_some(lack));
             backup.load_logs(
                 &catalog,
                 &SnapshotName { log, ..snapshot },
