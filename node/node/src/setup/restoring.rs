@@ -32,8 +32,12 @@ pub fn begin_restore(
         discard(&DataDir::open(folder)?.dir).map_err(SetUp::write(folder))?;
     }
     let dir = claim(folder)?;
-    if dir.store_folder().exists() && !unused::is_empty(&dir, &Settings::default()) {
-        let used = io::Error::other("it has data already. Name an empty folder with --dir");
+    // A full disk cannot open even a new store, which would then count as used.
+    let has_files = fs::read_dir(dir.store_folder()).is_ok_and(|mut it| it.next().is_some());
+    if has_files && !unused::is_empty(&dir, &Settings::default()) {
+        let used = io::Error::other(
+            "it has data already, or its disk is full. Name an empty folder with --dir",
+        );
         return Err(SetUp::write(&dir.store_folder())(used));
     }
     write_atomically(&folder.join(MARK), b"").map_err(SetUp::write(folder))?;

@@ -33,7 +33,7 @@ pub(crate) struct ArchiveArgs {
     #[arg(long, requires = "to", conflicts_with_all = ["file", "json"])]
     follow: bool,
     /// How far a restore from the archive can go back, 30d by default; older states are deleted
-    #[arg(long, requires = "to", conflicts_with = "file", value_parser = span::parse, value_name = "TIME")]
+    #[arg(long, requires = "to", conflicts_with = "file", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     keep: Option<Duration>,
     /// Print the result as JSON
     #[arg(long)]
@@ -149,7 +149,8 @@ pub(crate) fn save(
     tell_lacks("missing", &report.lacks);
     match report.lacks.is_empty() {
         true => Ok(()),
-        false => Err(Failure::new(Exit::Incomplete, "the backup is incomplete")),
+        false => Err(Failure::new(Exit::Incomplete, "the backup is incomplete").hint(
+"repeat it when the offline members are back (`meshwork status`). If a majority of the voters is lost for good, run `meshwork strong recover` first")),
     }
 }
 

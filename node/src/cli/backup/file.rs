@@ -147,7 +147,8 @@ impl SavedFile {
                 first,
                 from,
             }),
-            _ => {
+            None => Err(self.damaged("the version in its first line is not an integer")),
+            Some(_) => {
                 let why = "was written by a later release: restore it with that release";
                 Err(Failure::new(Exit::Refused, format!("{} {why}", self.name)))
             }

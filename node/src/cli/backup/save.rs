@@ -304,7 +304,7 @@ impl Saving<'_> {
         if strong.is_none() {
             let message = "the backup has the ordinary keys, but not the state of the strong group";
             return Err(Failure::new(Exit::Incomplete, message).hint(
-                "save that when a majority of the voters answers (`meshwork strong status`): `meshwork strong backup FILE`",
+                "repeat it when a majority of the voters answers (`meshwork strong status`). If they are lost for good, run `meshwork strong recover` first",
             ));
         }
         match lacks.is_empty() || args.partial {

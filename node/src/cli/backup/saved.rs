@@ -20,7 +20,7 @@ pub(crate) struct SourceArgs {
     #[command(flatten)]
     pub(crate) identities: IdentityArgs,
     /// Restore an archive as it was at this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
-    #[arg(long, value_parser = crate::cli::undelete::past, value_name = "TIME")]
+    #[arg(long, value_parser = crate::cli::undelete::past, value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) at: Option<u64>,
     /// Restore the readable part of a file that is cut off, or of a damaged archive
     #[arg(long)]
