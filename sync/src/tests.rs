@@ -207,3 +207,21 @@ impl Store for Disk {
         Ok(found.take(records_max).collect())
     }
 }
+
+#[test]
+fn a_tombstone_of_a_lost_store_hides_no_write_that_a_laptop_may_bring() {
+    let store = |n| ReplicaId::from_bytes([n; 8]);
+    for (lost, stays) in [(8, false), (9, true)] {
+        let mut here = TestNode::new(1, 1..=1);
+        let mut gc = crate::gc::tombstones::Tombstones::default();
+        gc.handle_stores([(id(1), store(1))].into(), &mut here.node);
+        let LocalNode { policies, io, .. } = &mut here.node;
+        crate::Administration { policies, io }.note_lost_stores(&[store(lost)].into());
+        here.merge("notes/a", (9, 1), &Op::Put("old".into()));
+        here.merge("notes/a", (9, 5), &Op::Delete);
+        here.outputs();
+        gc.begin_collection(&mut here.node);
+        here.outputs();
+        assert_eq!(here.object("notes/a").is_deleted(), stays);
+    }
+}

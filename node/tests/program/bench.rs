@@ -81,3 +81,12 @@ fn an_interrupted_comparison_leaves_no_process_and_no_file() {
     assert_eq!(status.code(), Some(1));
     assert!(is_empty(folder) && processes_in(folder) == 0);
 }
+
+#[test]
+#[ignore = "long: .ci/run includes it"]
+fn the_recovery_is_measured() {
+    let line = "bench recovery --keys 1000 --files 1 --seconds 0.1 --json";
+    let figures = crate::site::Site::empty().json(&Vec::from_iter(line.split(' ')));
+    assert!(figures["serves_seconds"].as_f64() > Some(0.0), "{figures}");
+    assert!(figures["further_bytes"].as_u64() > Some(0), "{figures}");
+}
