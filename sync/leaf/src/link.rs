@@ -27,9 +27,6 @@ pub struct LeafCore {
     /// The time for which the leaf stays with a member that reaches too few replicas.
     patience_ms: u64,
     oversized: BTreeSet<Key>,
-    /// The registers to fetch as a whole after a retry. The member keeps the first attempt, which
-    /// has the same version but may have another timestamp.
-    retried: BTreeSet<Key>,
 }
 
 /// The state of one connection.
@@ -103,7 +100,6 @@ impl LeafCore {
             unanswered: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
-            retried: BTreeSet::new(),
         }
     }
 
@@ -242,9 +238,6 @@ impl LeafCore {
 
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
-        for key in &self.retried {
-            self.link.wanted.insert(key.clone());
-        }
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
         let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);
         if self
@@ -320,29 +313,7 @@ impl LeafCore {
         }
     }
 
-    fn fetched(&mut self, now_ms: u64, key: Key, mut found: Fetched) {
-        let own = self
-            .replica
-            .entries
-            .get(&key)
-            .map(|it| it.confirmed.version());
-        // A member that lacks writes of the leaf has to judge them by the version of the leaf.
-        if self.retried.remove(&key) {
-            match found {
-                Fetched::Delta(all) | Fetched::Whole(all)
-                    if own.is_none_or(|it| all.version().is_superset(it)) =>
-                {
-                    found = Fetched::Whole(all);
-                }
-                Fetched::Delta(_)
-                | Fetched::Whole(_)
-                | Fetched::TooLarge
-                | Fetched::Unavailable => {
-                    self.link.wanted.insert(key);
-                    return;
-                }
-            }
-        }
+    fn fetched(&mut self, now_ms: u64, key: Key, found: Fetched) {
         // A join mostly suffices. Unlike a replacement, it commutes with the records of other tabs.
         if let Fetched::Whole(object) = &found {
             self.join(&key, object.clone());
@@ -395,9 +366,6 @@ impl LeafCore {
                     // A retry changes nothing, so no update follows it, although the key may be deleted by now.
                     if change.is_held || !is_first_attempt {
                         self.link.wanted.insert(change.key.clone());
-                        if change.delta.as_register().is_some() {
-                            self.retried.insert(change.key.clone());
-                        }
                     }
                     self.replica.record(Record::Saved(number));
                 }
@@ -578,7 +546,6 @@ impl LeafCore {
                 .replica
                 .entries
                 .get(&key)
-                .filter(|_| !self.retried.contains(&key))
                 .map(|it| it.confirmed.version().clone());
             let version = version.unwrap_or_default();
             bytes += 16 * version.runs_len();

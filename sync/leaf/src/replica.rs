@@ -459,7 +459,14 @@ impl Replica {
             return;
         };
         entry.pending.remove(&number);
-        entry.confirmed.join(&change.delta);
+        // The member's copy counts. It may be an earlier attempt, with another timestamp.
+        let is_known = entry
+            .confirmed
+            .version()
+            .is_superset(change.delta.version());
+        if !is_known {
+            entry.confirmed.join(&change.delta);
+        }
         let next = entry.pending.first().copied();
         entry
             .bases
@@ -468,7 +475,10 @@ impl Replica {
             .bases
             .iter_mut()
             .for_each(|(_, base)| base.join(&change.delta));
-        entry.joined.take_if(|_| next.is_none());
+        let shown = entry.joined.take_if(|_| next.is_none());
+        if is_known && shown.is_some_and(|it| it.hlc_max() != entry.confirmed.hlc_max()) {
+            self.changed.insert(change.key.clone());
+        }
         self.note_tombstone(change.key);
     }
 

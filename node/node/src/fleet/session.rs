@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, stream};
 use meshwork_base::admission::{TicketId, TicketSecret};
+use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{
     Allowance, Denial, FIRST_SYMBOLS, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf,
@@ -313,6 +314,7 @@ impl LeafSession {
                     instance,
                 ) = self.review().await?;
                 let link = (hub.mesh.id(), instance, self.number);
+                let corrections = &Locked::default();
                 let uploader = Uploader {
                     hub: &hub,
                     id: self.id,
@@ -323,8 +325,13 @@ impl LeafSession {
                     wall_ms,
                     link,
                     upload,
+                    corrections,
                 };
-                ToLeaf::Outcomes(uploader.run(self.ticket).await?)
+                let outcomes = uploader.run(self.ticket).await?;
+                let mut updates = std::mem::take(&mut *corrections.lock());
+                updates.retain(|it| self.may_read(&it.key));
+                self.updates.extend(updates.into_iter().map(Arc::new));
+                ToLeaf::Outcomes(outcomes)
             }
             ToMember::Compare(summary) => {
                 // A device that sleeps after its sync has to know the new members by then.

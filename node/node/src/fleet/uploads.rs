@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::join_all;
 use meshwork_base::admission::TicketId;
+use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
 use meshwork_leaf_core::{
-    Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, Outcome, Refusal, SentChange, Upload,
-    may_write, unseen_dots,
+    Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal,
+    SentChange, Update, Upload, may_write, unseen_dots, version_id,
 };
 use meshwork_membership::NodeId;
 use meshwork_sync::{EntryId, Grant, Key, Level, Right, Work, WriteError};
@@ -29,6 +30,9 @@ pub(super) struct Uploader<'a> {
     pub(super) wall_ms: u64,
     pub(super) link: (NodeId, u64, u64),
     pub(super) upload: Upload,
+    /// The keys in which a retry differs from its first attempt, as after a corrected clock. The
+    /// leaf needs them before the outcomes, because their versions will look equal.
+    pub(super) corrections: &'a Locked<Vec<Update>>,
 }
 
 /// The number of unknown dots that a change may remove while they cannot be looked up.
@@ -167,11 +171,11 @@ impl Uploader<'_> {
         if object.is_empty() && may_write(&self.grants, self.id, key) {
             object = self.delete_if_expired(key).await.unwrap_or_default();
         }
-        let (mut outcomes, mut repeated) = (Vec::new(), CausalContext::new());
+        let (mut outcomes, mut repeated) = (Vec::new(), Object::new());
         for change in changes {
             match self.check(change, &mut object).await? {
                 Ok(delta) if object.version().has_writes_of(delta.version()) => {
-                    repeated.join(delta.version())
+                    repeated.join(&delta)
                 }
                 Ok(delta) if refusal.is_none() => merged.join(&delta),
                 checked => refusal = refusal.or(checked.err()),
@@ -182,8 +186,12 @@ impl Uploader<'_> {
         // writes its own copy of them again.
         if !repeated.is_empty() {
             let mut others = object.version().clone();
-            others.subtract(&repeated);
-            merged.join(&object.delta_since(&others).unwrap_or_default());
+            others.subtract(repeated.version());
+            let kept = object.delta_since(&others).unwrap_or_default();
+            if kept.has_value() && kept.values().ne(repeated.values()) {
+                self.correct(key, &object);
+            }
+            merged.join(&kept);
         }
         let written = match merged.is_empty() {
             true => Ok(Level::Quorum),
@@ -214,6 +222,22 @@ impl Uploader<'_> {
             .into_iter()
             .map(|(number, it)| (number, it.map_or(outcome, Outcome::Refused)))
             .collect())
+    }
+
+    fn correct(&self, key: &Key, object: &Object) {
+        let bytes = Some(object.encode()).filter(|it| it.len() <= OBJECT_BYTES_MAX);
+        let mut all = self.corrections.lock();
+        // A hostile leaf must not make the member hold a long object for each of its changes.
+        let held: usize = all
+            .iter()
+            .flat_map(|it| &it.object)
+            .map(|it| it.len())
+            .sum();
+        all.push(Update {
+            key: key.clone(),
+            id: version_id(key, object),
+            object: bytes.filter(|_| held <= OBJECT_BYTES_MAX).map(Into::into),
+        });
     }
 
     /// Returns the tombstone of a key that only looked empty. A merge would revive its values.

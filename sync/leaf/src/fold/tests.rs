@@ -294,9 +294,14 @@ fn a_retry_with_another_timestamp_ends_with_that_of_the_member() {
     hub.sync(&mut first);
     let kept = hub.objects.get(&key("a")).unwrap().clone();
     let mut leaf = open(2, leaf.replica.snapshot().collect::<Vec<_>>());
-    // Connections end before the leaf has fetched the key.
-    hub.sync(&mut leaf);
-    let fetched = ToLeaf::Fetched(vec![Fetched::Delta(kept.clone())]);
-    leaf.handle_message(0, fetched).unwrap();
+    let outcomes = hub.take(&mut leaf).unwrap();
+    let update = Update {
+        key: key("a"),
+        id: version_id(&key("a"), &kept),
+        object: Some(kept.encode().into()),
+    };
+    for message in [ToLeaf::Updates(vec![update]), ToLeaf::Outcomes(outcomes)] {
+        leaf.handle_message(0, message).unwrap();
+    }
     assert_eq!(leaf.replica.get(&key("a")), Some(&kept));
 }
