@@ -220,7 +220,7 @@ pub(crate) fn read_present(
 
 /// Returns the edits that turn one text into another. The last one in the text comes first, so that
 /// no edit shifts the position of the next.
-fn splices(old: &str, new: &str) -> Vec<Splice> {
+pub(super) fn splices(old: &str, new: &str) -> Vec<Splice> {
     // Most edits change a line of a long text. The characters around it are not compared one by one.
     let (before, old, new) = differing(old, new);
     let first = before.chars().count();

@@ -146,3 +146,24 @@ fn a_value_that_is_longer_than_a_page_comes_back_once() {
     other.shows(&["restore", &file], "Restored 1 key");
     assert!(other.ok(&["get", "notes/long"]) == long);
 }
+
+#[test]
+fn a_document_that_goes_back_keeps_an_offline_edit() {
+    let edit = |site: &Site, text: &str| {
+        let edited = site.given(&["doc", "edit", "notes/d", "--stdin"], text.as_bytes());
+        assert!(edited.status.success(), "{edited:?}");
+    };
+    let (site, laptop) = (Site::founded("one"), Site::founded("laptop"));
+    site.ok(&["put", "notes/expired", "x", "--expires", "1s"]);
+    edit(&site, "one two");
+    eventually("the key expires", || {
+        (!site.run(&["get", "notes/expired"]).status.success()).then_some(())
+    });
+    let good = backup(&site, "good.json");
+    edit(&site, "BAD one two");
+    laptop.ok(&["restore", &backup(&site, "bad.json")]);
+    edit(&laptop, "BAD one two three");
+    site.ok(&["restore", &good]);
+    site.ok(&["restore", &backup(&laptop, "offline.json"), "--merge"]);
+    assert_eq!(site.ok(&["doc", "cat", "notes/d"]), "one two three");
+}

@@ -1,5 +1,6 @@
 //! Restores ordinary keys and claims, page by page.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -23,6 +24,8 @@ pub(super) struct KeyRestore<'a> {
     door: &'a NodeClient,
     mode: RestoreMode,
     is_same_mesh: bool,
+    /// The time of the backup. Keys that had expired by then count as deleted.
+    saved_ms: u64,
     pub(super) all: RestoredKeys,
     states: Vec<Item>,
     lines: Vec<SavedKey>,
@@ -58,13 +61,19 @@ const STATE_BYTES_MAX: usize = 4 << 20;
 const LINES_MAX: usize = 200;
 
 impl<'a> KeyRestore<'a> {
-    pub(super) fn new(door: &'a NodeClient, mode: RestoreMode, records: &ImportedRecords) -> Self {
+    pub(super) fn new(
+        door: &'a NodeClient,
+        mode: RestoreMode,
+        records: &ImportedRecords,
+        saved_ms: u64,
+    ) -> Self {
         let mut all = RestoredKeys::default();
         all.names = (mode == RestoreMode::DryRun).then(Vec::new);
         Self {
             door,
             mode,
             is_same_mesh: records.is_same_mesh,
+            saved_ms,
             all,
             states: Vec::new(),
             lines: Vec::new(),
@@ -172,7 +181,10 @@ impl<'a> KeyRestore<'a> {
             }
         };
         let object = object_of(state)?;
-        if !object.shows_value() || is_own(key.namespace()) {
+        let had_expired = object
+            .expires_ms()
+            .is_some_and(|at| at <= self.saved_ms.saturating_add(1_000));
+        if had_expired || !object.shows_value() || is_own(key.namespace()) {
             return Ok(());
         }
         let contents: BTreeSet<_> = contents_in(&key, &object).collect();
@@ -215,24 +227,22 @@ impl SavedKey {
     /// Returns whether the key counts as restored.
     fn restore(&self, door: &NodeClient, now: &Json, mode: RestoreMode) -> Result<bool, Failure> {
         let Self { key, line, kind } = self;
-        let differs = if mode == RestoreMode::Merge {
-            now.get("deleted").is_some()
-        } else if now.get("bytes").is_some() {
+        let mut now = Cow::Borrowed(now);
+        if now.get("bytes").is_some() && mode != RestoreMode::Merge {
             // The value was too long for the page.
             let bytes = door.post_bytes(REACH.path_below(key, "missing"), b"")?;
-            !rewrite::is_same(
-                line,
-                &line_of(key, &Object::decode(&bytes, &Limits::LOCAL)?)?,
-            )
-        } else {
-            !rewrite::is_same(line, now)
+            now = Cow::Owned(line_of(key, &Object::decode(&bytes, &Limits::LOCAL)?)?);
+        }
+        let differs = match mode {
+            RestoreMode::Merge => now.get("deleted").is_some(),
+            RestoreMode::DryRun | RestoreMode::GoBack => !rewrite::is_same(line, &now),
         };
         match kind {
             _ if mode == RestoreMode::DryRun => {}
             Rewrite::Claim => claims::claim_again(door, key, line)?,
             Rewrite::IfDifferent | Rewrite::AfterMerge if !differs => {}
             Rewrite::IfDifferent | Rewrite::AfterMerge | Rewrite::Always => {
-                rewrite::write(door, key, line)?;
+                rewrite::write(door, key, line, &now)?;
             }
         }
         Ok(differs || matches!(kind, Rewrite::AfterMerge | Rewrite::Always))

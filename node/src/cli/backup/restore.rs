@@ -301,7 +301,7 @@ impl<'a> Restoring<'a> {
             backup,
             only,
             mode,
-            keys: KeyRestore::new(door, mode, &imported),
+            keys: KeyRestore::new(door, mode, &imported, backup.head().saved_ms),
             claims,
             seen: Vec::new(),
             stateless: 0,
