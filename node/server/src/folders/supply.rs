@@ -161,6 +161,10 @@ impl DoubtedContents {
 impl OpenFolder {
     /// Checks the contents of some files, and supplies the missing contents. This blocks.
     fn check_contents(&self, slots: &[FolderPath]) {
+        // A metered node sends no content, and spares its links. Earlier doubts stay.
+        if self.contents().is_ok_and(|it| it.traffic().is_metered()) {
+            return;
+        }
         let files: Vec<(&FolderPath, AgreedFile)> = {
             let state = self.state.lock();
             let agreed = |slot| Some((slot, state.records.agreed.get(slot)?.clone()));
@@ -200,10 +204,6 @@ impl OpenFolder {
     ) -> Result<BTreeMap<ContentId, ContentPresence>, SyncFailure> {
         let (contents, others) = (&self.contents()?, self.other_members().await);
         let mut found = BTreeMap::new();
-        // A metered node sends no content, and spares its links.
-        if contents.traffic().is_metered() {
-            return Ok(found);
-        }
         let mut questions: BTreeMap<NodeId, Vec<(ContentId, KeepWish)>> = BTreeMap::new();
         for (&id, places) in ids.iter().zip(contents.places(&ids).await) {
             if places.others > 0 || (others.instances.is_empty() && places.here_bytes == id.bytes) {

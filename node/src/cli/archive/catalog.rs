@@ -84,13 +84,13 @@ impl ArchiveCatalog {
             .rfind(|(_, ms)| **ms <= at_ms)
     }
 
-    /// Returns the starts of the logs that began after a snapshot and its log, the oldest first.
+    /// Returns the places at which other logs outlast a snapshot and its log, the oldest first.
     /// Their own snapshots are unfinished or lost.
     pub(super) fn later_runs(&self, snapshot: &SnapshotName, at_ms: u64) -> Vec<LogPlace> {
-        let later = self.reach_ms(snapshot, at_ms)..=at_ms;
+        let later = self.reach_ms(snapshot, at_ms).saturating_add(1)..=at_ms;
         let mut starts = Vec::from_iter(self.logs.iter().map(|(place, ms)| (*ms, *place)));
-        starts.dedup_by_key(|(_, place)| place.run);
         starts.retain(|(ms, place)| place.run != snapshot.log.run && later.contains(ms));
+        starts.dedup_by_key(|(_, place)| place.run);
         starts.sort_unstable();
         starts.into_iter().map(|(_, place)| place).collect()
     }

@@ -101,6 +101,15 @@ fn retained(
         first_logs.insert(run, 0);
     }
     first_logs.extend(kept.iter().rev().map(|it| (it.log.run, it.log.number)));
+    // A follower with only partial snapshots continues the last whole one.
+    if let Some(whole) = catalog.choose(u64::MAX, SnapshotCoverage::AllKeys) {
+        first_logs.extend(
+            catalog
+                .later_runs(&whole, u64::MAX)
+                .iter()
+                .map(|it| (it.run, 0)),
+        );
+    }
     // This snapshot may be very old, so its log is not kept for it.
     kept.extend(all().rfind(|it| it.coverage == SnapshotCoverage::Complete));
     (kept, first_logs)
