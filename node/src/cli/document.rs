@@ -86,7 +86,7 @@ pub(crate) struct CatArgs {
 
 /// One edit of a text. Positions count code points.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Splice {
+pub(super) struct Splice {
     at: usize,
     delete: usize,
     insert: String,
