@@ -10,7 +10,7 @@ use clap::Args;
 use meshwork::internals::admission::KeyPurpose;
 use meshwork::internals::doors::http::{Http, HttpConfig};
 use meshwork::internals::platform;
-use meshwork::internals::protocol::{SavedMember, SavedMembers, Takeover};
+use meshwork::internals::protocol::{NodeConfig, SavedMember, SavedMembers, Takeover};
 use meshwork::setup::{self, Keypair, Member, SetupOptions};
 use meshwork::{Ended, Mesh, NodeId};
 use meshwork_base::wall_clock::now_ms;
@@ -127,7 +127,15 @@ impl MeshRestore {
     fn fill(&self, folder: &Path) -> Result<RestoreReport, Failure> {
         platform::raise_descriptor_limit();
         let runtime = tokio::runtime::Runtime::new()?;
-        let mesh = runtime.block_on(Mesh::builder(folder).take_over(self.plan.clone()).start())?;
+        // The usual cache grows with the machine, and no key is read again here.
+        let mut config = NodeConfig::default();
+        config.replication.object_cache_bytes = 8 << 20;
+        let mesh = runtime.block_on(
+            Mesh::builder(folder)
+                .config(config)
+                .take_over(self.plan.clone())
+                .start(),
+        )?;
         let config = HttpConfig {
             folder: folder.to_path_buf(),
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
