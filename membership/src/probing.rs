@@ -343,6 +343,13 @@ impl Membership {
         }
     }
 
+    /// Handles the progress of a long transfer with a member. It answers a probe of this member,
+    /// because the ack may wait in the same line.
+    #[doc(hidden)]
+    pub fn handle_transfer(&mut self, peer: NodeId) {
+        self.answered(|probe| probe.target == peer);
+    }
+
     /// Marks the current probe as answered if `this` matches it, and returns its target.
     fn answered(&mut self, this: impl Fn(&Probe) -> bool) -> Option<NodeId> {
         let probe = self.probe.as_mut().filter(|probe| this(probe))?;

@@ -37,6 +37,7 @@ mod identity;
 mod inspect;
 mod io;
 mod key;
+mod link_flow;
 mod local_node;
 mod message;
 mod output;
@@ -69,6 +70,8 @@ pub use inspect::{
 pub use io::gate::{Gate, SMALL_BATCHES_MAX};
 pub use io::refused_keys::RefusedKey;
 pub use key::{InvalidKey, Key, Prefix};
+#[doc(hidden)]
+pub use link_flow::LinkFlow;
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
 pub use message::export::{ChangeLogPlace, ExportOf, ExportPage, ExportQuestion};

@@ -37,7 +37,8 @@ impl Terms {
     /// for which `Message::known_since` returns it.
     pub const V4: u16 = 4;
 
-    /// The first protocol version with the export of state for backups.
+    /// The first protocol version with the export of state for backups, and with paced and
+    /// compressed links.
     pub const V5: u16 = 5;
 
     /// Whether the peer understands a version of the protocol.

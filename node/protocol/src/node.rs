@@ -12,7 +12,8 @@ use meshwork_strong::{
     StrongOutput, StrongSetup,
 };
 use meshwork_sync::{
-    Batch, Origin, ReadStore, Replication, RequestId, Space, Store, StoreFailure, readable_records,
+    Batch, LinkFlow, Origin, ReadStore, Replication, RequestId, Space, Store, StoreFailure,
+    readable_records,
 };
 
 use super::batches::{SharedBatches, Whose};
@@ -308,6 +309,16 @@ impl Node {
         if class != Class::Gossip && !strong::is_frame(frame) {
             self.replication.handle_unsent(now, peer, frame);
         }
+    }
+
+    /// Handles a new measurement of the link to a member. A driver reports all links that have
+    /// changed before it calls [`Node::handle_timeout`].
+    #[doc(hidden)]
+    pub fn handle_flow(&mut self, peer: NodeId, flow: LinkFlow) {
+        if flow.busy_at() > self.replication.flow(peer).busy_at() {
+            self.membership.handle_transfer(peer);
+        }
+        self.replication.handle_flow(peer, flow);
     }
 
     /// Prepares for the end of the process.

@@ -8,6 +8,7 @@ use meshwork_membership::{NodeId, Spared, Time};
 
 use crate::io::pace::Pace;
 use crate::io::refused_keys::RefusedKeys;
+use crate::link_flow::LinkFlow;
 use crate::message::{Message, Refusal};
 use crate::output::Refuser;
 use crate::terms::Terms;
@@ -35,6 +36,7 @@ pub(crate) struct Link {
     /// connected.
     pub(super) compared: Partitions,
     pub(super) pace: Pace,
+    pub(crate) flow: LinkFlow,
     pub(crate) refused: RefusedKeys,
 }
 
@@ -51,6 +53,7 @@ impl Link {
             unseen: Partitions::new(),
             compared: Partitions::new(),
             pace: Pace::default(),
+            flow: LinkFlow::default(),
             refused: RefusedKeys::default(),
         }
     }
@@ -81,6 +84,14 @@ impl Peers {
     /// Removes a connection. Returns whether there was one.
     pub(crate) fn disconnect(&mut self, peer: &NodeId) -> bool {
         self.links.remove(peer).is_some()
+    }
+
+    /// The measured state of the link to a peer.
+    pub(crate) fn flow(&self, peer: &NodeId) -> LinkFlow {
+        self.links
+            .get(peer)
+            .map(|link| link.flow)
+            .unwrap_or_default()
     }
 
     pub(crate) fn handle_steady(&mut self, steady: BTreeSet<NodeId>) {

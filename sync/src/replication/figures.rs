@@ -158,6 +158,21 @@ impl Replication {
             .handle_unsent(now, peer, message, &mut self.node.io)
     }
 
+    /// Handles a new measurement of the link to a peer.
+    #[doc(hidden)]
+    pub fn handle_flow(&mut self, peer: NodeId, flow: crate::LinkFlow) {
+        if let Some(link) = self.node.io.peers.links.get_mut(&peer) {
+            link.flow = flow;
+        }
+    }
+
+    /// Returns the latest measurement of the link to a peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flow(&self, peer: NodeId) -> crate::LinkFlow {
+        self.node.io.peers.flow(&peer)
+    }
+
     /// Returns the changes that have not reached a quorum of their replicas yet, as far as this
     /// node knows.
     ///
