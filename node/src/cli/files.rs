@@ -83,10 +83,6 @@ pub(crate) struct FilesRmArgs {
     reach: Reach,
 }
 
-/// The progress of copies.
-pub(super) const COPY_PROGRESS: &str =
-    "{bytes} of {total_bytes}  {bytes_per_sec}  {eta} left  {wide_msg}";
-
 pub(crate) fn run(folder: &Path, command: &FilesCommand) -> Result<(), Failure> {
     match command {
         FilesCommand::Put(args) => files_put::run(folder, args),

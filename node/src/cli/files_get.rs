@@ -14,11 +14,11 @@ use meshwork_sync::{Key, Prefix};
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::file_copies::{CopiedFile, FileFacts, copy_all, report};
-use super::files::{COPY_PROGRESS, FileSearch, is_folder, last_part, place_of};
+use super::files::{FileSearch, is_folder, last_part, place_of};
 use super::key::{self, Reach, prefix_bytes};
 use super::missing::with_nearest;
 use super::output_file::{OutputFile, Overwrite, unwritable};
-use super::{output, show};
+use super::{output, progress, show};
 use meshwork::internals::platform;
 use meshwork_folder::FolderPath;
 
@@ -84,7 +84,7 @@ pub(crate) fn run(folder: &Path, args: &FilesGetArgs) -> Result<(), Failure> {
     files.retain(|file| !file.is_here());
     let skipped = total - files.len();
     let bytes = files.iter().map(|file| file.file.bytes).sum();
-    let bar = output::progress(Some(bytes), COPY_PROGRESS);
+    let bar = progress::of_bytes(bytes);
     let copied = copy_all(files, &mut problems, |file| {
         bar.set_message(name(&file.file));
         file.copy(&door, args, &bar)

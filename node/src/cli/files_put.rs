@@ -17,9 +17,9 @@ use super::api_path::ApiPath;
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::file_copies::{CopiedFile, FileFacts, copy_all, report};
-use super::files::{COPY_PROGRESS, FileSearch, is_folder, place_of};
+use super::files::{FileSearch, is_folder, place_of};
 use super::key::{self, Reach, prefix_bytes};
-use super::output;
+use super::{output, progress};
 use meshwork::internals::platform::expand_wildcards;
 
 #[derive(Debug, Args)]
@@ -79,7 +79,7 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
     files.retain(|file| present.get(&file.key) != Some(&file.facts));
     let skipped = total - files.len();
     let bytes = files.iter().map(|file| file.facts.bytes).sum();
-    let bar = output::progress(Some(bytes), COPY_PROGRESS);
+    let bar = progress::of_bytes(bytes);
     let copied = copy_all(files, &mut problems, |file| {
         bar.set_message(output::one_line(&file.key.to_string()));
         file.copy(&door, &args.reach, &bar)

@@ -64,6 +64,7 @@ pub(crate) mod output;
 pub(crate) mod output_file;
 #[cfg(feature = "planted")]
 pub(crate) mod planted;
+mod progress;
 pub(crate) mod query;
 pub(crate) mod queue;
 pub(crate) mod receipts;

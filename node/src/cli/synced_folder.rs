@@ -16,7 +16,7 @@ use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::folder_trash::{self, RestoreFilesArgs, TrashArgs};
 use super::output::{self, counted, one_line};
-use super::span;
+use super::{progress, span};
 use meshwork::internals::platform;
 
 #[derive(Debug, Subcommand)]
@@ -368,7 +368,7 @@ fn details(folder: &FolderStatus) -> Vec<String> {
 
 /// Waits until a folder is in sync.
 fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure> {
-    let until = Instant::now() + wait;
+    let (until, line) = (Instant::now() + wait, progress::of_bytes(0));
     loop {
         let folders = folders(door)?;
         let Some(folder) = folders.iter().find(|folder| folder.folder == path) else {
@@ -395,6 +395,8 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
             return Err(Failure::new(Exit::Unavailable, message)
                 .hint("the sync continues in the background: see `meshwork folder status`"));
         }
+        line.set_message(summary(folder));
+        progress::set_left(&line, folder.left_bytes);
         sleep(LOOK_EVERY);
     }
 }
