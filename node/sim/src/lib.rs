@@ -25,6 +25,7 @@ mod routers;
 mod voters;
 mod wire;
 
+mod access_line;
 mod content_disk;
 mod disk;
 mod network;
@@ -35,6 +36,8 @@ mod trace;
 mod traffic;
 mod violation;
 
+#[doc(hidden)]
+pub use access_line::AccessLine;
 #[doc(hidden)]
 #[cfg(feature = "planted")]
 pub use meshwork_membership::planted::Bug;

@@ -138,6 +138,7 @@ impl Inner {
                 process.node.handle_connected(now, peer, terms, instance);
             });
         }
+        self.measure_round_trip(a, b);
         self.watch_idle(a, b);
     }
 

@@ -13,6 +13,7 @@ use meshwork_protocol::{Battery, Node};
 use meshwork_sync::{Key, Level, Origin, RequestId, Terms};
 use tokio::sync::{mpsc, watch};
 
+use super::access_line::Lane;
 use super::arrival::Underway;
 use super::custody::{Claims, Decided};
 use super::disk::Disk;
@@ -31,6 +32,8 @@ pub(crate) struct Machine {
     pub(crate) zone: String,
     pub(crate) role: MemberRole,
     pub(crate) distance: Distance,
+    pub(crate) uplink: Lane,
+    pub(crate) downlink: Lane,
     pub(crate) disk: Disk,
     /// Whether the node offers to store replicas and to vote.
     pub(crate) stores: bool,

@@ -11,6 +11,7 @@ use meshwork_sync::Terms;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::access_line::Outlet;
 use super::routers::Way;
 
 /// The latency and the bandwidth of a machine's network.
@@ -125,6 +126,7 @@ pub(crate) struct SimLink {
     pub(crate) way: Way,
     /// Whether each end believes that the link is up.
     pub(crate) up: Ends<bool>,
+    pub(crate) outlets: Ends<Outlet>,
     /// The frames that wait for a broken path, in each direction.
     stalled: Ends<VecDeque<Carried>>,
     stalled_bytes: Ends<usize>,
@@ -284,6 +286,7 @@ impl Network {
                 low: true,
                 high: true,
             },
+            outlets: Ends::default(),
             stalled: Ends::default(),
             stalled_bytes: Ends::default(),
             free_at: Ends::default(),

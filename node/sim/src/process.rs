@@ -345,7 +345,10 @@ impl Inner {
             garbage: false,
         };
         self.judge_sent(&carried);
-        self.give_to_network(carried);
+        match self.line_rate([machine, to]) {
+            Some(_) => self.give_to_line(carried),
+            None => self.give_to_network(carried),
+        }
     }
 
     pub(crate) fn give_to_network(&mut self, carried: Carried) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use meshwork_membership::{NodeId, Time};
 
+use super::access_line::{LineEvent, Route};
 use super::network::Carried;
 use super::proof::Act;
 
@@ -21,6 +22,8 @@ pub(crate) enum Event {
     },
     /// A frame arrives at a machine, and reaches the process that runs there by then.
     Arrive(Carried),
+    /// A packet or a measurement of a link is due.
+    OnLine(Route, LineEvent),
     /// A dial succeeds between two processes, each given by its machine and its run.
     Connect { ends: [(usize, u64); 2] },
     /// A link has been silent for so long that it counts as lost.

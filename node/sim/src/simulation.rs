@@ -142,6 +142,7 @@ impl Inner {
                     self.happen_or_wait(carried.to, Local::Frame(carried));
                 }
             }
+            Event::OnLine(route, event) => self.happen_on_line(route, event),
             Event::Connect { ends } => self.connect(ends),
             Event::LinkSilent {
                 pair,

@@ -15,6 +15,7 @@ use meshwork_sync::{Origin, Store, Terms};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::access_line::Lane;
 use super::custody::{Claims, Decided, Promised};
 use super::disk::Disk;
 use super::lost_puts::EarlyPut;
@@ -311,6 +312,8 @@ impl Inner {
             zone: format!("zone-{}", machine % 3),
             role: MemberRole::Member,
             distance,
+            uplink: Lane::default(),
+            downlink: Lane::default(),
             disk,
             stores: true,
             clock: MachineClock::default(),

@@ -374,10 +374,9 @@ impl Inner {
     }
 
     fn put_far(&mut self, machine: usize, distance: Distance, lasts: Duration) {
-        let before = std::mem::replace(&mut self.machines[machine].distance, distance);
-        self.later(lasts, move |inner| {
-            inner.machines[machine].distance = before
-        });
+        let before = self.machines[machine].distance.clone();
+        self.set_distance(machine, distance);
+        self.later(lasts, move |inner| inner.set_distance(machine, before));
     }
 
     /// Sets a clock far ahead for a while, and then corrects it.

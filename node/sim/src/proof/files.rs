@@ -390,12 +390,14 @@ impl World {
         if book.at(to, |host| host.whole(id))?.is_some() {
             return Some(());
         }
-        let from = (0..self.machines()).find_map(|machine| {
+        let (source, from) = (0..self.machines()).find_map(|machine| {
             let from = self.host(book, machine)?;
             let is_open = self.is_open(to.machine, machine);
             let found = book.at(from, |host| host.whole(id))?;
-            found.filter(|_| is_open)
+            Some(machine).zip(found).filter(|_| is_open)
         })?;
+        self.cross([source, to.machine], usize::try_from(id.bytes).ok()?)
+            .await;
         let half = id.shape().groups() / 2;
         for groups in [0..half, half..id.shape().groups()] {
             let (from, number) = (Arc::clone(&from), groups.clone());
