@@ -43,6 +43,8 @@ pub use access_line::AccessLine;
 pub use meshwork_membership::planted::Bug;
 pub use network::{Distance, Weather};
 #[doc(hidden)]
+pub use proof::{BulkJob, BulkWork};
+#[doc(hidden)]
 #[cfg(feature = "planted")]
 pub use proof::{Caught, Hunt, hunt};
 #[doc(hidden)]

@@ -145,6 +145,12 @@ pub enum Violation {
     /// Long after the last fault, the nodes still disagreed or were not idle.
     #[error("{seconds} s after the last fault: {what}")]
     NotConverged { seconds: u64, what: String },
+    /// Work took longer than its line explains.
+    #[error("too slow: {0}")]
+    TooSlow(String),
+    /// A line carried many more bytes than the useful ones.
+    #[error("too many bytes: {0}")]
+    TooManyBytes(String),
     /// A client received an answer that it must not receive.
     #[error("{0}")]
     Client(String),
@@ -186,6 +192,8 @@ impl Violation {
             Self::Spinning { .. } => "spinning",
             Self::Unanswered { .. } => "no answer",
             Self::NotConverged { .. } => "not converged",
+            Self::TooSlow(_) => "too slow",
+            Self::TooManyBytes(_) => "too many bytes",
             Self::Client(_) => "seen by a client",
             Self::Strong(_) => "strong keys",
             Self::Panicked(_) => "panic",

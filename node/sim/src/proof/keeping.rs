@@ -81,7 +81,7 @@ impl World {
 }
 
 /// The digest of a key with a value in a store, as the object of a replica or as a cached copy.
-fn digest(store: &dyn Store, key: &Key) -> Result<Option<[u8; 32]>, ReadStore> {
+pub(super) fn digest(store: &dyn Store, key: &Key) -> Result<Option<[u8; 32]>, ReadStore> {
     let position = key.position();
     if let Some((_, object)) = stored_object(store, &position)? {
         return Ok(object.has_value().then(|| object.digest()));

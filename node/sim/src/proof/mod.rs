@@ -2,6 +2,7 @@
 
 mod act;
 mod asleep;
+mod bulk;
 mod claims;
 mod expiring;
 mod fault;
@@ -25,6 +26,7 @@ mod tokens;
 mod transfers;
 
 pub(crate) use act::Act;
+pub use bulk::{BulkJob, BulkWork};
 pub use fault::Fault;
 #[cfg(feature = "planted")]
 pub use hunt::{Caught, Hunt, hunt};
