@@ -33,9 +33,9 @@ pub struct Config {
     /// Maximum size in bytes of the items in one push, except for a single longer value. Larger
     /// pushes use the link better, and smaller ones delay other messages less. Default 256 KiB.
     pub push_bytes_max: usize,
-    /// Maximum number of unacknowledged pushes to one peer. Default 8.
+    /// Maximum number of unacknowledged pushes to a peer on the local network. Default 8.
     pub pushes_in_flight_max: usize,
-    /// Time after which an unacknowledged push is sent again. Merging it twice has no effect.
+    /// Silence after which an unacknowledged push is sent again. Merging it twice has no effect.
     /// Default 5 s.
     pub push_timeout: Duration,
     /// Time after which a read that needs one answer asks the other replicas, too. It is up to ten

@@ -10,7 +10,7 @@ pub enum Class {
     Gossip,
     /// Requests, answers and deltas, and short messages of the strong group.
     Data,
-    /// Large pushes and snapshots.
+    /// Backlogs of pushes, long answers, surveys, exports and snapshots.
     Bulk,
 }
 

@@ -22,6 +22,7 @@ pub(crate) mod sessions;
 pub(crate) mod settling;
 pub(crate) mod shipment;
 mod synced_set;
+mod turns;
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ use meshwork_membership::{NodeId, Time};
 use crate::anti_entropy::rounds::Rounds;
 use crate::anti_entropy::sessions::SyncSessions;
 use crate::anti_entropy::shipment::Served;
+use crate::anti_entropy::turns::{Role, Turns};
 use crate::local_node::LocalNode;
 
 /// The sync sessions with all peers, and their schedule.
@@ -39,6 +41,7 @@ pub(crate) struct AntiEntropy {
     /// The peers that have started a sync session since they were connected.
     served: BTreeMap<NodeId, Served>,
     rounds: Rounds,
+    turns: Turns,
     /// When copies that are not current are synced next.
     contact_due: Option<Time>,
     /// The number of such syncs since the members, the connections or the contact last changed.
@@ -49,6 +52,7 @@ impl AntiEntropy {
     /// Handles the end of a connection.
     pub(crate) fn forget_peer(&mut self, peer: NodeId, node: &mut LocalNode) {
         self.end_session(peer, node);
+        self.turns.end((peer, Role::Responder));
         self.served.remove(&peer);
     }
 }

@@ -7,7 +7,8 @@ use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
 
 use crate::anti_entropy::AntiEntropy;
-use crate::anti_entropy::shipment::{Serving, Shipment, next_push};
+use crate::anti_entropy::shipment::{Serving, Shipment};
+use crate::anti_entropy::turns::Role;
 use crate::delivery::pushes::PushPurpose;
 use crate::local_node::LocalNode;
 use crate::message::{Message, RejectMessage, Step};
@@ -39,7 +40,23 @@ impl AntiEntropy {
             return Ok(());
         }
         let sketch = node.storage.sketch_of(&partitions);
-        let reply = match reconcile::respond(&request, &sketch) {
+        let (response, sync) = (
+            reconcile::respond(&request, &sketch),
+            (from, Role::Responder),
+        );
+        let differs = !matches!(response, Response::Reply(Reply::Same));
+        let begins = differs && matches!(request, Request::Probe { .. });
+        if begins && !self.turns.admit(sync, session, node) {
+            let (partitions, request) = (PartitionSet::of(&partitions), request.to_bytes());
+            let ask = Step::Ask {
+                partitions,
+                request,
+            };
+            self.turns.wait(sync, session, Some(ask), node);
+            return Ok(());
+        }
+        self.turns.extend(sync, node.io.now);
+        let reply = match response {
             Response::Reply(reply) => Some(reply),
             Response::Encode(range) if partitions.len() <= SCANNED_PARTITIONS_MAX => {
                 let mut encoder = Encoder::new(range);
@@ -95,6 +112,11 @@ impl AntiEntropy {
     }
 
     fn ship_wanted(&mut self, peer: NodeId, session: u64, ids: &[ShortId], node: &mut LocalNode) {
+        // A repeated request would mix up the acknowledgements of two shipments.
+        let serving = self.served.get(&peer).and_then(|it| it.serving.as_ref());
+        if serving.is_some_and(|serving| serving.session == session) {
+            return;
+        }
         if node.delivery.ships_long(peer, &node.io) {
             return node.io.send_step(peer, session, Step::Stop);
         }
@@ -119,12 +141,12 @@ impl AntiEntropy {
         node: &mut LocalNode,
     ) {
         let served = self.served.get_mut(&peer);
-        // Only one push is in transit at a time. The acknowledgement of an earlier session has no
-        // effect.
+        // The acknowledgement of an earlier session has no effect.
         if let Some(serving) = served.and_then(|served| served.serving.as_mut())
             && serving.session == session
         {
             serving.short |= refused > 0;
+            serving.shipment.in_transit -= 1;
             self.ship_served(peer, node);
         }
     }
@@ -137,13 +159,16 @@ impl AntiEntropy {
             return;
         };
         let session = serving.session;
-        let items = next_push(peer, &mut serving.shipment, node);
-        if items.is_empty() && serving.shipment.left_out {
+        serving
+            .shipment
+            .send(peer, &PushPurpose::Serve(session), node);
+        let has_ended = serving.shipment.in_transit == 0;
+        if has_ended && serving.shipment.left_out {
             // A peer that receives `Stop` starts again at once, and would do so until it runs a
             // later release. A peer that receives no answer waits.
             return;
         }
-        if items.is_empty() {
+        if has_ended {
             let step = if serving.short {
                 Step::Stop
             } else {
@@ -153,7 +178,5 @@ impl AntiEntropy {
             return;
         }
         self.served.entry(peer).or_default().serving = Some(serving);
-        node.delivery
-            .push(peer, PushPurpose::Serve(session), items, &mut node.io);
     }
 }

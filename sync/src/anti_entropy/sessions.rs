@@ -14,8 +14,9 @@ use meshwork_dht::Partitions;
 use meshwork_membership::{NodeId, Time};
 
 use crate::anti_entropy::AntiEntropy;
-use crate::anti_entropy::shipment::{Shipment, next_push};
+use crate::anti_entropy::shipment::Shipment;
 use crate::anti_entropy::synced_set::SyncedSet;
+use crate::anti_entropy::turns::{Role, WAIT_MAX};
 use crate::delivery::pushes::PushPurpose;
 use crate::gc::seen::{answer_seen, hear_seen};
 use crate::gc::tombstones::Tombstones;
@@ -82,6 +83,8 @@ struct Session {
     /// Whether an object of an earlier set was not transferred, and will not be for some time. The
     /// next sweep syncs the set again.
     rests: bool,
+    /// The time of the latest step.
+    active: Time,
     deadline: Time,
 }
 
@@ -120,7 +123,7 @@ const AT_ONCE_MAX: u32 = 10;
 
 const DOUBLED_MAX: u32 = 5;
 
-/// Time without progress after which a session is aborted.
+/// Time without a step or a backlog on the link after which a session is aborted.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl AntiEntropy {
@@ -190,6 +193,7 @@ impl AntiEntropy {
             differences: 0,
             unsettled: false,
             rests: false,
+            active: node.io.now,
             deadline: node.io.now,
         };
         self.next_set(session, node, gc);
@@ -214,6 +218,7 @@ impl AntiEntropy {
             session.phase = Phase::Symbols(Box::new(initiator));
             return self.ask_partitions(session, &request, node);
         }
+        self.turns.end((peer, Role::Initiator));
         node.io.counts.comparisons += 1;
         self.sessions.differences.insert(peer, session.differences);
         // The set has changed during the sync, or objects were refused. It is synced again after a
@@ -227,6 +232,24 @@ impl AntiEntropy {
         }
     }
 
+    /// Compares the present set again, after the session has waited for its turn.
+    pub(super) fn repeat_set(
+        &mut self,
+        peer: NodeId,
+        id: u64,
+        node: &mut LocalNode,
+        gc: &Tombstones,
+    ) {
+        if self.sessions.is_open(peer, id)
+            && let Some(mut session) = self.take_session(peer, node)
+        {
+            session
+                .todo
+                .push(core::mem::take(&mut session.set).partitions);
+            self.next_set(session, node, gc);
+        }
+    }
+
     fn ask_partitions(&mut self, session: Session, request: &Request, node: &mut LocalNode) {
         ask(&session, request, node);
         self.keep_session(session, node);
@@ -234,6 +257,9 @@ impl AntiEntropy {
 
     fn keep_session(&mut self, mut session: Session, node: &mut LocalNode) {
         let timer = Timer::Session(session.peer, session.id);
+        session.active = node.io.now;
+        self.turns
+            .extend((session.peer, Role::Initiator), node.io.now);
         session.deadline = node.io.set_timer_in(SESSION_TIMEOUT, timer);
         self.sessions.open.insert(session.peer, session);
     }
@@ -249,6 +275,7 @@ impl AntiEntropy {
     pub(crate) fn end_session(&mut self, peer: NodeId, node: &mut LocalNode) {
         self.sessions.in_vain.remove(&peer);
         self.take_session(peer, node);
+        self.turns.end((peer, Role::Initiator));
         if let Some(link) = node.io.peers.links.get_mut(&peer) {
             link.refused.otherwise_synced = Partitions::new();
         }
@@ -267,10 +294,27 @@ impl AntiEntropy {
         node: &mut LocalNode,
         gc: &Tombstones,
     ) {
-        if self.sessions.is_open(peer, id) {
-            self.end_session(peer, node);
-            self.sync_where_due(node, gc);
+        let Some(session) = self.sessions.open.get_mut(&peer).filter(|it| it.id == id) else {
+            return;
+        };
+        if self.turns.is_waiting((peer, Role::Initiator)) {
+            session.active = node.io.now;
         }
+        session.deadline = node
+            .io
+            .peers
+            .flow(&peer)
+            .silent_at(session.active, SESSION_TIMEOUT);
+        // A lost step must not hold the session for ever on a link that never rests.
+        let is_moving = matches!(session.phase, Phase::Objects { .. })
+            || node.io.now < session.active + WAIT_MAX;
+        if session.deadline > node.io.now && is_moving {
+            return node
+                .io
+                .set_timer(session.deadline, Timer::Session(peer, id));
+        }
+        self.end_session(peer, node);
+        self.sync_where_due(node, gc);
     }
 
     pub(crate) fn receive_step(
@@ -305,6 +349,13 @@ impl AntiEntropy {
                 let what = "reconciliation reply";
                 let reply = Reply::from_bytes(&reply).ok();
                 let reply = reply.ok_or(RejectMessage::OverLimit { what })?;
+                let sync = (from, Role::Initiator);
+                let begins = matches!(&session.phase, Phase::Symbols(it) if it.round_trips() == 0);
+                if begins && reply != Reply::Same && !self.turns.admit(sync, id, node) {
+                    self.turns.wait(sync, id, None, node);
+                    self.keep_session(session, node);
+                    return Ok(());
+                }
                 session.set.strays.extend(strays.first_half());
                 session.set.counting = strays.second_half();
                 session.set.elsewhere.extend(strays.third_part());
@@ -461,6 +512,9 @@ impl AntiEntropy {
             && let Some(mut session) = self.take_session(peer, node)
         {
             session.set.short |= refused > 0;
+            if let Phase::Objects { mine, .. } = &mut session.phase {
+                mine.in_transit -= 1;
+            }
             self.push_next(session, node, gc);
         }
     }
@@ -472,19 +526,13 @@ impl AntiEntropy {
         };
         // While a long push of an earlier session is in transit, nothing is sent. The whole set is
         // synced again after it has arrived.
-        let waits = node.delivery.ships_long(peer, &node.io);
-        let items = match waits {
-            true => Vec::new(),
-            false => next_push(peer, mine, node),
-        };
-        session.set.later |= waits || mine.left_out;
-        *pushing = !items.is_empty();
-        if items.is_empty() {
-            return self.exchanged(session, node, gc);
+        let waits = mine.in_transit == 0 && node.delivery.ships_long(peer, &node.io);
+        if !waits {
+            mine.send(peer, &PushPurpose::Repair(session.id), node);
         }
-        let purpose = PushPurpose::Repair(session.id);
-        self.keep_session(session, node);
-        node.delivery.push(peer, purpose, items, &mut node.io);
+        session.set.later |= waits || mine.left_out;
+        *pushing = mine.in_transit > 0;
+        self.exchanged(session, node, gc);
     }
 
     /// Handles the end of the requested objects, all of which the peer has sent.

@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use meshwork_dht::Position;
 use meshwork_membership::{NodeId, Time};
 
+use crate::delivery::pushes::PushPurpose;
+use crate::delivery::transit::{Lane, push_bytes};
 use crate::local_node::LocalNode;
 use crate::message::{Item, Refusal};
 use crate::output::Refuser;
 use crate::policy::tokens::Right;
 
-/// Objects on their way to a peer, one push at a time.
+/// Objects on their way to a peer.
 #[derive(Debug, Default)]
 pub(super) struct Shipment {
     positions: VecDeque<Position>,
@@ -18,6 +20,8 @@ pub(super) struct Shipment {
     parts: VecDeque<Item>,
     /// Whether objects were left out because they are too long for the peer's release.
     pub(super) left_out: bool,
+    /// The number of pushes that the peer has not acknowledged.
+    pub(super) in_transit: usize,
 }
 
 /// The objects that a peer has requested in its sync session.
@@ -44,16 +48,34 @@ impl Shipment {
             positions: positions.into_iter().collect(),
             parts: VecDeque::new(),
             left_out: false,
+            in_transit: 0,
+        }
+    }
+
+    /// Sends the next push, and to a distant peer as many as its window allows. The shipment has
+    /// ended if none is in transit afterwards.
+    pub(super) fn send(&mut self, peer: NodeId, purpose: &PushPurpose, node: &mut LocalNode) {
+        while self.in_transit == 0
+            || (node.io.peers.is_distant(peer)
+                && node.delivery.has_window(peer, Lane::Bulk, &node.io))
+        {
+            let items = next_push(peer, self, node);
+            if items.is_empty() {
+                break;
+            }
+            self.in_transit += 1;
+            node.delivery
+                .push(peer, purpose.clone(), items, &mut node.io);
         }
     }
 }
 
 /// Returns the items of the next push. The list is empty at the end of the shipment.
-pub(super) fn next_push(peer: NodeId, shipment: &mut Shipment, node: &mut LocalNode) -> Vec<Item> {
+fn next_push(peer: NodeId, shipment: &mut Shipment, node: &mut LocalNode) -> Vec<Item> {
     let bytes_max = node.io.config.push_bytes_max;
     let mut items: Vec<Item> = Vec::new();
     let mut bytes = 0;
-    while bytes < bytes_max {
+    while bytes < push_bytes(peer, &node.io) {
         if let Some(part) = shipment.parts.pop_front() {
             if !node.io.peers.takes(peer, part.object.len()) {
                 shipment.left_out = true;

@@ -45,8 +45,8 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
     let knows_taken = node.io.peers.is_grown(from) || planted(Bug::NewWordsToAll);
     let mut refused = Vec::new();
     let mut batch = 0;
-    for (at, item) in (0u32..).zip(items) {
-        match receive_item(from, &item, node) {
+    for (at, item) in (0u32..).zip(&items) {
+        match receive_item(from, item, node) {
             Ok(taken) => {
                 batch = batch.max(taken.batch);
                 node.io.counts.items_received += 1;
@@ -63,7 +63,8 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
             Err(refusal) => {
                 node.io.counts.items_refused += 1;
                 node.io.lose_contact(from, item.key.position().partition());
-                node.io.note_refused(from, item.key, Refuser::Us, refusal);
+                node.io
+                    .note_refused(from, item.key.clone(), Refuser::Us, refusal);
                 // Release 0.1.0 does not know this reason.
                 let is_new = refusal == Refusal::NotAllowed && !knows_taken;
                 let refusal = if is_new { Refusal::Malformed } else { refusal };
@@ -79,6 +80,11 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
     let reasons = refused.iter().map(|(_, reason)| *reason);
     let reasons = reasons.filter(|reason| *reason != Refusal::Deleted);
     node.io.tell_refusals(from, Refuser::Us, reasons);
+    // The other replicas check only the rights of this node, so it passes on no refused item.
+    let is_accepted = refused.iter().all(|(at, _)| at & TAKEN != 0);
+    let accepted = if is_accepted { items.as_slice() } else { &[] };
+    let (io, holdings) = (&mut node.io, &node.holdings);
+    node.delivery.forward((from, id), accepted, io, holdings);
     let ack = Output::Send {
         to: from,
         message: Message::PushAck { id, refused },

@@ -23,6 +23,7 @@ pub(super) struct PendingWrite {
     pub(super) needed: usize,
     /// The batch that makes the write durable on this node.
     pub(super) batch: u64,
+    pub(super) began: Time,
     pub(super) deadline: Time,
     /// Whether the write is acknowledged as stored on this node alone, if no replica has answered
     /// by the deadline.

@@ -33,6 +33,9 @@ use crate::request::work::Work;
 use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError, Written};
 use crate::store::ReadStore;
 
+/// Number of requests in progress from which writes count as bulk work, and overtake nothing.
+const URGENT_MAX: usize = 128;
+
 /// The error for a change that could not be merged: a failure of the store, or a damaged record.
 fn not_merged(failure: Option<StoreFailure>) -> WriteError {
     failure.map_or(WriteError::Damaged, WriteError::Store)
@@ -63,11 +66,14 @@ impl Coordinator {
         let reaches = node.reaches_any(&position);
         let here = node.quality(position.partition());
         let is_short = write.work.looks() && here < CopyQuality::Current;
-        if reaches && (!is_replica || is_short) {
+        if reaches && (!is_replica || is_short) && !is_mirrored(&write, node, cache) {
             let replicas = node.holdings.replicas(&position);
             let timeout = node.io.long_enough(node.io.config.fetch_timeout, replicas);
             let timeout = timeout.min(write.timeout);
             return self.fetch_before(id, write, timeout, node, cache);
+        }
+        if reaches {
+            cache.know_whole(&position, node);
         }
         match self.apply(&write, here, node, cache) {
             Err(WriteError::NotHere) if reaches => {
@@ -324,6 +330,9 @@ impl Coordinator {
                 if write.work.is_put() {
                     node.send_early(seq, position.partition());
                 }
+                if self.requests() < URGENT_MAX {
+                    node.delivery.hurry(seq);
+                }
                 let deadline = node.io.now + patience;
                 node.io.set_timer(deadline, Timer::Write(id));
                 self.waiting_for.insert(seq, id);
@@ -338,6 +347,7 @@ impl Coordinator {
                         batch: node.io.journal.latest(),
                         deadline,
                         alone,
+                        began: node.io.now,
                         answer_by: node.io.now + write.timeout,
                     },
                 );
@@ -382,6 +392,19 @@ impl Coordinator {
     }
 
     pub(crate) fn write_timed_out(&mut self, id: RequestId, node: &mut LocalNode) {
+        if let Some(pending) = self.writes.get_mut(&id) {
+            let (io, lacking) = (&mut node.io, node.delivery.lacking(pending.seq));
+            let silent_at = |peer| {
+                io.peers
+                    .flow(peer)
+                    .silent_at(pending.began, io.config.patience)
+            };
+            let silent_at = lacking.iter().map(silent_at).max().unwrap_or(io.now);
+            pending.deadline = silent_at.min(pending.answer_by);
+            if pending.deadline > io.now {
+                return io.set_timer(pending.deadline, Timer::Write(id));
+            }
+        }
         let late = self.writes.get(&id).is_some_and(|pending| !pending.alone);
         node.io.counts.timeouts += u64::from(late);
         self.end_write(
@@ -408,6 +431,7 @@ impl Coordinator {
     ) {
         if let Some(pending) = self.writes.remove(&id) {
             self.waiting_for.remove(&pending.seq);
+            node.delivery.end_hurry(pending.seq);
             node.io.cancel_timer(pending.deadline, Timer::Write(id));
             // A write that has timed out is still reported as durable on this node, so its answer
             // waits for the disk.
@@ -446,6 +470,20 @@ impl Coordinator {
         node.io.answer_without_disk(given_up, failure);
         self.fail_pending_writes(failure, node);
     }
+}
+
+/// Whether a put saves its fetch from distant replicas, because a mirror has the present value.
+/// Like a replica, the mirror lacks only writes that are on their way. A backlog may delay these.
+fn is_mirrored(KeyChange { key, work, .. }: &KeyChange, node: &LocalNode, cache: &Cache) -> bool {
+    let (io, position) = (&node.io, key.position());
+    let reports = |peer: &NodeId| {
+        io.peers.is_distant(*peer) && io.peers.flow(peer).receiving_at + io.config.patience < io.now
+    };
+    work.is_put()
+        && node.holdings.replicas(&position).iter().all(reports)
+        && !cache
+            .lists_alone(key.namespace(), &[position.partition()].into(), node)
+            .is_empty()
 }
 
 /// Refuses values under an erased path.

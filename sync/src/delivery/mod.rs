@@ -4,7 +4,8 @@
 //!    the change itself.
 //! 2. As soon as the batch is durable, the change is [pushed](pushes) to each connected replica. A
 //!    put with reserved dots is pushed at once. For a replica that no quorum needs, it may be
-//!    [deferred](deferral) briefly. At most a window of pushes is in transit to a peer.
+//!    [deferred](deferral) briefly. At most a window of pushes is [in transit](transit) to a peer.
+//!    A distant replica may [forward](forwarding) the push to the others.
 //! 3. The peer merges the items, and acknowledges them once they are durable on its disk. An item
 //!    that it refuses is offered again later.
 //! 4. If a replica is offline, up to two other nodes store the change in a [hinted
@@ -20,11 +21,13 @@
 //! hold a hint never count towards a quorum.
 
 mod deferral;
+pub(crate) mod forwarding;
 pub(crate) mod hinted_handoff;
 pub(crate) mod hints;
 pub(crate) mod outbox;
 pub(crate) mod pushes;
 pub(crate) mod status;
+pub(crate) mod transit;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +37,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::deferral::Deferrals;
 use crate::delivery::outbox::{Lag, Outbox};
-use crate::delivery::pushes::InTransit;
+use crate::delivery::transit::InTransit;
 use crate::identity::Identity;
 use crate::io::Io;
 use crate::message::Item;
@@ -88,6 +91,20 @@ impl Delivery {
     /// Lets a queued change with reserved dots leave before it is durable.
     pub(crate) fn send_early(&mut self, seq: u64) {
         self.outbox.send_early(seq);
+    }
+
+    /// Lets a short change overtake the backlog, until [`Delivery::end_hurry`].
+    pub(crate) fn hurry(&mut self, seq: u64) {
+        self.outbox.hurry(seq);
+    }
+
+    pub(crate) fn end_hurry(&mut self, seq: u64) {
+        self.outbox.urgent.remove(&seq);
+    }
+
+    /// The replicas that still have to acknowledge a change.
+    pub(crate) fn lacking(&self, seq: u64) -> &[NodeId] {
+        self.outbox.waiting(seq).map_or(&[], |(_, peers)| peers)
     }
 
     /// Defers the latest queued change for the replicas that neither its consistency level nor a
@@ -206,9 +223,10 @@ mod tests {
             io,
             storage,
             delivery,
+            holdings,
             ..
         } = &mut here.node;
-        delivery.deliver_outbox(|_| false, io, storage);
+        delivery.deliver_outbox(|_| false, io, storage, holdings);
         here.sent_to(2).into_iter().find_map(|message| {
             let Message::Push { id, .. } = message else {
                 return None;

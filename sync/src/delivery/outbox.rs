@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::delivery::hints::Hints;
 use crate::io::journal::Journal;
 use crate::key::Key;
-use crate::message::Item;
+use crate::message::{Item, SHORT_BYTES_MAX};
 use crate::records;
 use crate::records::OutboxRecord;
 use crate::store::{ReadStore, Space, Store, all_slots};
@@ -33,6 +33,8 @@ pub(super) struct Outbox {
     queues: BTreeMap<NodeId, Queue>,
     /// The sequence numbers of the entries, ordered by the positions of their keys.
     by_position: BTreeSet<(Position, u64)>,
+    /// Short entries for which a request waits.
+    pub(super) urgent: BTreeSet<u64>,
     next_seq: u64,
     first_unstored: u64,
     cached_bytes: usize,
@@ -81,6 +83,7 @@ pub(super) struct PushLimits<'a> {
     pub(super) early: Option<&'a Partitions>,
     /// The first entry that has to wait for a later push.
     pub(super) deferred: Option<u64>,
+    pub(super) only_urgent: bool,
 }
 
 /// The next deltas for a peer.
@@ -132,6 +135,7 @@ impl Outbox {
             entries: BTreeMap::new(),
             queues: BTreeMap::new(),
             by_position: BTreeSet::new(),
+            urgent: BTreeSet::new(),
             next_seq: 1,
             first_unstored: 1,
             cached_bytes: 0,
@@ -194,7 +198,7 @@ impl Outbox {
         waiting.dedup();
         let item = Item { key, object };
         let position = item.key.position();
-        let bytes = item_bytes(&item);
+        let bytes = item.bytes();
         for peer in &waiting {
             self.queues.entry(*peer).or_default().add(seq, bytes);
         }
@@ -245,7 +249,11 @@ impl Outbox {
         let mut bytes = 0;
         while let Some(queue) = self.queues.get_mut(&peer) {
             let is_due = |seq: &u64| limits.deferred.is_none_or(|deferred| *seq < deferred);
-            let Some(seq) = queue.ready.first().copied().filter(is_due) else {
+            let next = match limits.only_urgent {
+                true => self.urgent.intersection(&queue.ready).next(),
+                false => queue.ready.first(),
+            };
+            let Some(seq) = next.copied().filter(is_due) else {
                 break;
             };
             let entry = self
@@ -283,6 +291,24 @@ impl Outbox {
             }
         }
         Ok(taken)
+    }
+
+    /// Takes an entry that a forwarder brings to the replica `peer`, if it is durable and ready.
+    pub(super) fn take_forwarded(&mut self, peer: NodeId, seq: u64, journal: &Journal) -> bool {
+        let (entry, queue) = (self.entries.get(&seq), self.queues.get_mut(&peer));
+        entry.is_some_and(|it| journal.is_durable(it.batch) && !it.lent.contains(&peer))
+            && queue.is_some_and(|queue| queue.ready.remove(&seq))
+    }
+
+    /// Lets an entry overtake the others if it is short.
+    pub(super) fn hurry(&mut self, seq: u64) {
+        if self
+            .entries
+            .get(&seq)
+            .is_some_and(|it| it.bytes <= SHORT_BYTES_MAX)
+        {
+            self.urgent.insert(seq);
+        }
     }
 
     /// Folds the oldest deltas for `peer`, a limited number at a time, while there are more than
@@ -503,7 +529,8 @@ impl Outbox {
                 }
             }
             // It is not known which replica took over from the peer that never received the delta,
-            // so all of them receive it.
+            // so all of them receive it, and vote again.
+            entry.votes = 0;
             for peer in now {
                 if !entry.waiting.contains(&peer) {
                     entry.waiting.push(peer);
@@ -524,6 +551,7 @@ impl Outbox {
         if entry.item.is_some() {
             self.cached_bytes -= entry.bytes;
         }
+        self.urgent.remove(&seq);
         self.by_position.remove(&(entry.position, seq));
     }
 
@@ -608,10 +636,6 @@ impl Queue {
         self.entries -= 1;
         self.bytes -= bytes as u64;
     }
-}
-
-fn item_bytes(item: &Item) -> usize {
-    item.object.len() + item.key.name().len() + item.key.namespace().len()
 }
 
 /// The dots of a delta, or `None` if it is damaged.

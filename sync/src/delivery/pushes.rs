@@ -12,36 +12,20 @@ use meshwork_membership::{NodeId, Time};
 use crate::delivery::Delivery;
 use crate::delivery::hinted_handoff::has_vote;
 use crate::delivery::outbox::{AWAY_PART, PushLimits};
+use crate::delivery::transit::{Lane, Push, push_bytes};
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
-use crate::message::{Exchange, Item, Message, Refusal, RejectMessage, TAKEN};
+use crate::message::{
+    ForwardTargets, Item, Message, Refusal, RejectMessage, SHORT_BYTES_MAX, TAKEN,
+};
 use crate::output::Refuser;
 use crate::placement::holdings::Holdings;
 use crate::storage::Storage;
 use crate::storage::objects::CachedObject;
 use crate::store::ReadStore;
-
-/// A push that the peer has not acknowledged yet.
-#[derive(Debug)]
-struct Push {
-    purpose: PushPurpose,
-    /// The keys of the items, unless they come from the outbox.
-    keys: Vec<Key>,
-    bytes: usize,
-    timer: Time,
-}
-
-/// The pushes to one peer that it has not acknowledged yet.
-#[derive(Debug, Default)]
-pub(super) struct InTransit {
-    pushes: BTreeMap<u64, Push>,
-    /// The number of pushes from the outbox.
-    delivering: usize,
-    /// The size of the items in these pushes.
-    delivering_bytes: usize,
-}
+use crate::terms::Terms;
 
 /// The acknowledgement of a push.
 pub(crate) struct PushAck<'a> {
@@ -54,7 +38,7 @@ pub(crate) struct PushAck<'a> {
 type OwedKey = (Position, u64);
 
 /// The reason for a push.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum PushPurpose {
     /// To deliver entries of the outbox, in the order of the items.
     Deliver(Vec<u64>),
@@ -68,11 +52,15 @@ pub(crate) enum PushPurpose {
     /// To update a replica that a read found outdated. If the push is lost, a later read repeats
     /// the repair.
     ReadRepair,
+    /// To pass on the push with this origin and number.
+    Forward(NodeId, u64),
+    /// To find out whether earlier pushes are lost. The push is empty.
+    Probe,
 }
 
 impl PushPurpose {
     /// Whether the push comes from the outbox, and therefore counts towards the window of the peer.
-    const fn is_delivery(&self) -> bool {
+    pub(super) const fn is_delivery(&self) -> bool {
         matches!(self, Self::Deliver(_) | Self::Owed(_))
     }
 }
@@ -96,8 +84,8 @@ const fn parked_for(refusal: Refusal) -> Duration {
 /// free space before.
 const FULL_FOR: Duration = Duration::from_secs(60);
 
-/// Time after which a push that found no room on the connection is sent again.
-const SEND_AGAIN: Duration = Duration::from_secs(1);
+/// Size up to which a short push goes to each replica directly, because a forwarder saves little.
+const DIRECT_BYTES_MAX: usize = 1 << 10;
 
 /// The part of an object that contains these dots, or the writes that have replaced them. `None` if
 /// there is none.
@@ -111,10 +99,6 @@ fn lacking(entry: &CachedObject, dots: &CausalContext) -> Option<Item> {
     })
 }
 
-/// The lowest speed that is expected of a link, in bytes per second. If a node repeated a long push
-/// before the first one can have arrived, the repetitions would fill the link.
-const SLOWEST: usize = 32 << 10;
-
 impl Delivery {
     /// Sends waiting changes to every connected peer, as far as its window allows. If too many
     /// deltas wait, they are replaced by hints.
@@ -123,11 +107,15 @@ impl Delivery {
         awaited: impl Fn(u64) -> bool,
         io: &mut Io,
         storage: &mut Storage,
+        holdings: &Holdings,
     ) {
-        for peer in self.outbox.peers() {
+        // The first peer that takes an entry becomes its forwarder.
+        let mut peers = Vec::from_iter(self.outbox.peers());
+        peers.sort_by_key(|peer| io.peers.flow(peer).round_trip);
+        for peer in peers {
             let done = self
                 .fold_outbox(peer, &awaited, io)
-                .and_then(|()| self.deliver_to(peer, io, storage));
+                .and_then(|()| self.deliver_to(peer, io, storage, holdings));
             if let Err(error) = done {
                 io.store_broke(error);
                 return;
@@ -155,36 +143,95 @@ impl Delivery {
         self.outbox.fold(peer, entries_max, awaited, journal, store)
     }
 
+    /// Sends the waiting changes for one peer. A long backlog for a distant peer travels as bulk,
+    /// and urgent entries overtake it.
     fn deliver_to(
         &mut self,
         peer: NodeId,
         io: &mut Io,
         storage: &mut Storage,
+        holdings: &Holdings,
     ) -> Result<(), ReadStore> {
-        while self.has_window(peer, io) {
-            // Hints are older than the remaining deltas.
-            let owed = self.take_owed(peer, io, storage)?;
-            if !owed.is_empty() {
-                let (hints, items) = owed.into_iter().unzip();
-                self.push(peer, PushPurpose::Owed(hints), items, io);
-                continue;
+        let (bytes, is_distant) = (self.outbox.lag(&peer).bytes, io.peers.is_distant(peer));
+        let is_long = bytes > SHORT_BYTES_MAX as u64 || self.outbox.hints.len_of(&peer).0 > 0;
+        let explores = (is_long || (is_distant && bytes > DIRECT_BYTES_MAX as u64))
+            && io.peers.speaks(peer, Terms::V5)
+            && !io.peers.is_local(peer);
+        let is_explored = !explores || self.explore(peer, io);
+        let all_in = match is_long && (is_distant || !is_explored) {
+            true => Lane::Bulk,
+            false => Lane::Short,
+        };
+        let bulk = (all_in == Lane::Bulk && is_explored).then_some(Lane::Bulk);
+        for lane in [Lane::Short].into_iter().chain(bulk) {
+            let others = self.reached_through(peer, lane, io, holdings);
+            while self.has_window(peer, lane, io) {
+                // Hints are older than the remaining deltas.
+                if lane == all_in {
+                    let owed = self.take_owed(peer, io, storage)?;
+                    if !owed.is_empty() {
+                        let (hints, items) = owed.into_iter().unzip();
+                        self.push(peer, PushPurpose::Owed(hints), items, io);
+                        continue;
+                    }
+                }
+                let early = storage.reservations().early_partitions(peer, io);
+                let limits = PushLimits {
+                    bytes_max: match lane == all_in {
+                        true => push_bytes(peer, io),
+                        false => SHORT_BYTES_MAX,
+                    },
+                    item_bytes_max: io.peers.item_bytes_max(peer),
+                    // Only durable entries are forwarded.
+                    early: early.filter(|_| lane == Lane::Short || others.is_empty()),
+                    deferred: self.deferrals.first(peer),
+                    only_urgent: lane != all_in,
+                };
+                let (store, journal) = io.disk();
+                let taken = self.outbox.take(peer, limits, journal, store)?;
+                set_aside(peer, &taken.too_long, io);
+                if taken.items.is_empty() {
+                    break;
+                }
+                self.push_deltas(peer, lane, taken.items, &others, io);
             }
-            let limits = PushLimits {
-                bytes_max: io.config.push_bytes_max,
-                item_bytes_max: io.peers.item_bytes_max(peer),
-                early: storage.reservations().early_partitions(peer, io),
-                deferred: self.deferrals.first(peer),
-            };
-            let (store, journal) = io.disk();
-            let taken = self.outbox.take(peer, limits, journal, store)?;
-            set_aside(peer, &taken.too_long, io);
-            if taken.items.is_empty() {
-                break;
-            }
-            let (seqs, items) = taken.items.into_iter().unzip();
-            self.push(peer, PushPurpose::Deliver(seqs), items, io);
         }
         Ok(())
+    }
+
+    /// Pushes entries of the outbox to `peer`, which forwards them to the `others` that lack them.
+    fn push_deltas(
+        &mut self,
+        peer: NodeId,
+        lane: Lane,
+        deltas: Vec<(u64, Item)>,
+        others: &[NodeId],
+        io: &mut Io,
+    ) {
+        let (seqs, items): (Vec<u64>, Vec<Item>) = deltas.into_iter().unzip();
+        let (id, bytes) = (io.next_id(), items.iter().map(Item::bytes).sum());
+        let lane = lane.max(lane_by_size(peer, bytes, io));
+        let mut push = Push::new(PushPurpose::Deliver(seqs.clone()), lane, peer, io.now);
+        push.bytes = bytes;
+        self.track(peer, id, push, io);
+        self.deferrals.pace(peer).asked(id, io.now);
+        let mut to = ForwardTargets::new();
+        let is_forwarded = lane == Lane::Bulk || bytes > DIRECT_BYTES_MAX;
+        for other in others.iter().filter(|_| is_forwarded) {
+            let all = seqs.iter().copied().enumerate();
+            let taken =
+                all.filter(|(_, seq)| self.outbox.take_forwarded(*other, *seq, &io.journal));
+            let (indexes, seqs): (BTreeSet<usize>, Vec<u64>) = taken.unzip();
+            if !seqs.is_empty() {
+                let push = Push::new(PushPurpose::Deliver(seqs), lane, peer, io.now);
+                self.track(*other, id, push, io);
+                to.insert(*other, indexes);
+            }
+        }
+        if !to.is_empty() {
+            io.send(peer, Message::Forward { id, to });
+        }
+        io.send(peer, Message::Push { id, items });
     }
 
     /// The changes that the next push brings to `peer` for keys with hints.
@@ -199,7 +246,7 @@ impl Delivery {
             return Ok(taken);
         }
         let bytes_max = io.config.push_bytes_max;
-        while bytes < bytes_max
+        while bytes < push_bytes(peer, io)
             && let Some(hint) = self.outbox.hints.take(peer)
         {
             let position = hint.position;
@@ -241,17 +288,6 @@ impl Delivery {
         io.set_timer(io.now, Timer::SyncAgain);
     }
 
-    /// Whether another push from the outbox may be sent before the earlier ones are acknowledged.
-    fn has_window(&self, peer: NodeId, io: &Io) -> bool {
-        let pushes_max = io.config.pushes_in_flight_max;
-        let bytes_max = pushes_max * io.config.push_bytes_max;
-        let in_transit = self.in_transit.get(&peer);
-        let is_full = in_transit.is_some_and(|in_transit| {
-            in_transit.delivering >= pushes_max || in_transit.delivering_bytes >= bytes_max
-        });
-        io.is_connected(&peer) && !is_full
-    }
-
     /// Whether a long push for a sync is still in transit to a peer. Its contents must not be sent
     /// again during this time.
     pub(crate) fn ships_long(&self, peer: NodeId, io: &Io) -> bool {
@@ -270,51 +306,29 @@ impl Delivery {
         items: Vec<Item>,
         io: &mut Io,
     ) {
-        let id = io.next_id();
-        let bytes = items.iter().map(|item| item.object.len()).sum();
-        if !io.is_connected(&peer) {
+        let (id, bytes) = (io.next_id(), items.iter().map(Item::bytes).sum());
+        let is_queued = |item: &Item| {
+            let mut deltas = self.outbox.waiting_at(item.key.position());
+            deltas.any(|it| it.bytes > DIRECT_BYTES_MAX as u64 && it.waiting.contains(&peer))
+        };
+        let is_distant = io.peers.is_distant(peer);
+        let is_repair = matches!(purpose, PushPurpose::ReadRepair);
+        if !io.is_connected(&peer) || (is_distant && is_repair && items.iter().all(is_queued)) {
             return;
         }
-        let in_transit = self.in_transit.entry(peer).or_default();
-        let delivers = purpose.is_delivery();
-        in_transit.delivering += usize::from(delivers);
-        in_transit.delivering_bytes += if delivers { bytes } else { 0 };
-        let long = bytes.saturating_sub(2 * io.config.push_bytes_max) / SLOWEST;
-        let long = Duration::from_secs(u64::try_from(long).unwrap_or(u64::MAX));
-        let timer = io.now + io.config.push_timeout + long;
-        io.set_timer(timer, Timer::Push(peer, id));
-        let may_leave = matches!(purpose, PushPurpose::Deliver(_));
-        if may_leave {
-            self.deferrals.pace(peer).asked(id, io.now);
-        }
-        let synced = items.iter().filter(|_| !delivers);
-        let push = Push {
-            purpose,
-            keys: synced.map(|item| item.key.clone()).collect(),
-            bytes,
-            timer,
+        let lane = match is_distant && !is_repair {
+            true => Lane::Bulk,
+            false => lane_by_size(peer, bytes, io),
         };
-        in_transit.pushes.insert(id, push);
-        let message = Message::Push { id, items };
-        if may_leave {
-            io.send(peer, message);
-        } else {
-            // These items come from memory, which is ahead of the disk. A dot that a crash undoes
-            // is drawn again, so no other node may see it before it is durable.
-            io.send_durable(peer, message);
+        let mut push = Push::new(purpose, lane, peer, io.now);
+        push.bytes = bytes;
+        if !push.purpose.is_delivery() {
+            push.keys = items.iter().map(|item| item.key.clone()).collect();
         }
-    }
-
-    pub(crate) fn handle_unsent(&mut self, now: Time, peer: NodeId, message: &[u8], io: &mut Io) {
-        io.now = now;
-        if let Some(Exchange::Push(id)) = Message::exchange(message)
-            && let Some(in_transit) = self.in_transit.get_mut(&peer)
-            && let Some(push) = in_transit.pushes.get_mut(&id)
-        {
-            let before = core::mem::replace(&mut push.timer, now + SEND_AGAIN);
-            io.cancel_timer(before, Timer::Push(peer, id));
-            io.set_timer(now + SEND_AGAIN, Timer::Push(peer, id));
-        }
+        self.track(peer, id, push, io);
+        // These items come from memory, which is ahead of the disk. A dot that a crash undoes is
+        // drawn again, so no other node may see it before it is durable.
+        io.send_durable(peer, Message::Push { id, items });
     }
 
     pub(crate) fn receive_push_ack(
@@ -326,13 +340,17 @@ impl Delivery {
         holdings: &Holdings,
     ) -> Result<(), RejectMessage> {
         let Some(push) = self.take_push(from, id, io) else {
-            // The acknowledgement came after its push was given up, or there was no such push.
+            // The acknowledgement came long after its push was given up, or there was no such push.
             return match io.was_drawn(id) {
                 true => Ok(()),
                 false => Err(RejectMessage::Unasked),
             };
         };
-        if let PushPurpose::Deliver(seqs) = &push.purpose {
+        // Pushes of every purpose take room in the window.
+        self.is_due = true;
+        if let PushPurpose::Deliver(seqs) = &push.purpose
+            && push.via == from
+        {
             self.compare_clocks(from, seqs, refused, io, storage);
         }
         let deleted = refused.iter().filter(|(_, why)| *why == Refusal::Deleted);
@@ -362,7 +380,6 @@ impl Delivery {
                         io.add_task(acknowledged);
                     }
                 }
-                self.is_due = true;
             }
             PushPurpose::Owed(hints) => {
                 for (at, (position, marked)) in (0u32..).zip(hints) {
@@ -378,7 +395,6 @@ impl Delivery {
                         hints.delivered(from, &position, marked, journal);
                     }
                 }
-                self.is_due = true;
             }
             PushPurpose::Repair(session) => {
                 let pushed = Task::RepairPushed(from, session, refused.len() + deleted);
@@ -388,15 +404,14 @@ impl Delivery {
                 let pushed = Task::ServedPushed(from, session, refused.len() + deleted);
                 io.add_task(pushed);
             }
+            PushPurpose::Forward(origin, id) => match refused.is_empty() {
+                true => io.send(origin, Message::Forwarded { id, to: from }),
+                false => io.send(origin, Message::NotForwarded { id, to: from }),
+            },
+            PushPurpose::Probe => self.probe_answered(from, id, push.lane, io),
             PushPurpose::ReadRepair => {}
         }
         Ok(())
-    }
-
-    pub(crate) fn push_timed_out(&mut self, peer: NodeId, id: u64, io: &mut Io) {
-        if let Some(push) = self.take_push(peer, id, io) {
-            self.push_lost(peer, push);
-        }
     }
 
     /// Queues everything again that was in transit to a peer, because its connection is gone.
@@ -414,36 +429,48 @@ impl Delivery {
                     self.outbox.acknowledge(peer, *seq, &mut io.journal);
                 }
             }
-            self.push_lost(peer, push);
+            self.push_lost(peer, &push, io);
         }
+        self.end_forwarding(peer, io);
     }
 
-    fn push_lost(&mut self, peer: NodeId, push: Push) {
-        match push.purpose {
-            PushPurpose::Deliver(seqs) => {
-                self.outbox.again(peer, seqs);
-                self.is_due = true;
-            }
+    pub(super) fn push_lost(&mut self, peer: NodeId, push: &Push, io: &mut Io) {
+        self.is_due = true;
+        match &push.purpose {
+            PushPurpose::Deliver(seqs) => self.outbox.again(peer, seqs.iter().copied()),
             PushPurpose::Owed(hints) => {
                 for (position, _) in hints {
-                    self.outbox.hints.again(peer, position);
+                    self.outbox.hints.again(peer, *position);
                 }
-                self.is_due = true;
+            }
+            &PushPurpose::Forward(origin, id) => {
+                io.send(origin, Message::NotForwarded { id, to: peer });
             }
             // The timer of the session ends it, and a later read repeats the repair.
-            PushPurpose::Repair(_) | PushPurpose::Serve(_) | PushPurpose::ReadRepair => {}
+            PushPurpose::Repair(_)
+            | PushPurpose::Serve(_)
+            | PushPurpose::ReadRepair
+            | PushPurpose::Probe => {}
         }
     }
 
     fn take_push(&mut self, peer: NodeId, id: u64, io: &mut Io) -> Option<Push> {
-        let in_transit = self.in_transit.get_mut(&peer)?;
-        let push = in_transit.pushes.remove(&id)?;
-        if push.purpose.is_delivery() {
-            in_transit.delivering -= 1;
-            in_transit.delivering_bytes -= push.bytes;
-        }
+        let all = self.in_transit.get_mut(&peer)?;
+        let push = all
+            .pushes
+            .remove(&id)
+            .or_else(|| all.given_up.remove(&id))?;
         io.cancel_timer(push.timer, Timer::Push(peer, id));
         Some(push)
+    }
+}
+
+/// The lane for a message of this size.
+pub(crate) fn lane_by_size(peer: NodeId, bytes: usize, io: &Io) -> Lane {
+    let factor = if io.peers.is_distant(peer) { 1 } else { 4 };
+    match bytes > factor * SHORT_BYTES_MAX {
+        true => Lane::Bulk,
+        false => Lane::Short,
     }
 }
 

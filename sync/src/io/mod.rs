@@ -156,6 +156,10 @@ impl Io {
         self.outputs.push_back(output);
     }
 
+    pub(crate) fn put_back(&mut self, output: Output) {
+        self.outputs.push_front(output);
+    }
+
     /// The next output that may leave this node.
     pub(crate) fn next_output(&mut self) -> Option<Output> {
         loop {

@@ -94,6 +94,17 @@ impl Peers {
             .unwrap_or_default()
     }
 
+    /// Whether the link to a peer leaves the local network, and reports its backlog.
+    pub(crate) fn is_distant(&self, peer: NodeId) -> bool {
+        self.flow(&peer).round_trip >= LinkFlow::LOCAL && self.speaks(peer, Terms::V5)
+    }
+
+    /// Whether the round trip to a peer was measured, and is that of a local network.
+    pub(crate) fn is_local(&self, peer: NodeId) -> bool {
+        let round_trip = self.flow(&peer).round_trip;
+        !round_trip.is_zero() && round_trip < LinkFlow::LOCAL
+    }
+
     pub(crate) fn handle_steady(&mut self, steady: BTreeSet<NodeId>) {
         self.steady = steady;
     }

@@ -22,6 +22,10 @@ pub(crate) enum Timer {
     Push(NodeId, u64),
     /// The writes that were deferred for a peer are pushed.
     Deferred(NodeId),
+    /// The wait for the neighbors of a peer ends.
+    Deliver,
+    /// Syncs that wait for their turn are checked.
+    Turn,
     Unpark(NodeId, u64),
     Offer(NodeId, Position),
     Session(NodeId, u64),

@@ -16,7 +16,11 @@ pub(crate) mod policy;
 pub(crate) mod published;
 pub(crate) mod survey;
 
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
 use meshwork_dht::Partition;
+use meshwork_membership::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, Prefix};
@@ -68,6 +72,21 @@ pub struct Item {
     #[serde(with = "serde_bytes")]
     pub object: Vec<u8>,
 }
+
+impl Item {
+    pub(crate) fn bytes(&self) -> usize {
+        self.object.len() + self.key.name().len() + self.key.namespace().len()
+    }
+}
+
+/// The replicas to which a push is forwarded, each with the indexes of its items.
+pub(crate) type ForwardTargets = BTreeMap<NodeId, BTreeSet<usize>>;
+
+/// Maximum number of members in [`Message::Neighbors`] and [`Message::Forward`].
+pub(crate) const NEIGHBORS_MAX: usize = 64;
+
+/// Size above which a message to a distant peer counts as bulk.
+pub(crate) const SHORT_BYTES_MAX: usize = 16 << 10;
 
 /// The reason why a receiver did not merge an item.
 #[derive(
@@ -278,6 +297,21 @@ pub enum Message {
     /// Answers [`Message::AskExport`].
     #[doc(hidden)]
     Exported { id: u64, page: Box<ExportPage> },
+    /// Asks for the replicas to which the receiver can forward pushes.
+    #[doc(hidden)]
+    AskNeighbors,
+    /// Answers [`Message::AskNeighbors`], with the round trip to each replica.
+    #[doc(hidden)]
+    Neighbors(BTreeMap<NodeId, Duration>),
+    /// Precedes a [`Message::Push`] that the receiver is to pass on.
+    #[doc(hidden)]
+    Forward { id: u64, to: ForwardTargets },
+    /// Reports that all items that were forwarded to a replica are durable there.
+    #[doc(hidden)]
+    Forwarded { id: u64, to: NodeId },
+    /// Reports that a replica may lack items that were to be forwarded to it.
+    #[doc(hidden)]
+    NotForwarded { id: u64, to: NodeId },
 }
 
 /// A step of a sync between an initiator and a responder.
@@ -374,6 +408,8 @@ impl Message {
             Self::Expired { .. } | Self::Outdated { .. } => Terms::V3,
             Self::Subscribed { .. } | Self::SubscriptionLost => Terms::V4,
             Self::AskExport { .. } | Self::Exported { .. } => Terms::V5,
+            Self::AskNeighbors | Self::Neighbors(_) | Self::Forward { .. } => Terms::V5,
+            Self::Forwarded { .. } | Self::NotForwarded { .. } => Terms::V5,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }
@@ -382,6 +418,19 @@ impl Message {
             | Self::Subscribe { .. }
             | Self::Changed { .. } => Terms::FIRST.version,
         }
+    }
+
+    /// Whether the next message of the engine belongs to this one, and must not overtake it.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_continued(&self) -> bool {
+        matches!(
+            self,
+            Self::Forward { .. }
+                | Self::Forgotten { .. }
+                | Self::Outdated { .. }
+                | Self::Got { last: false, .. }
+        )
     }
 
     /// Encodes the message as the bytes of one frame.
@@ -469,6 +518,12 @@ impl Message {
             Self::Survey(question) => {
                 limit(Key::new(&question.namespace, b"*").is_ok(), "namespace")
             }
+            Self::Neighbors(found) => limit(found.len() <= NEIGHBORS_MAX, "neighbors"),
+            Self::Forward { to, .. } => {
+                let indexes: usize = to.values().map(BTreeSet::len).sum();
+                limit(to.len() <= NEIGHBORS_MAX && indexes <= 1 << 17, "forward")
+            }
+            Self::AskNeighbors | Self::Forwarded { .. } | Self::NotForwarded { .. } => Ok(()),
             Self::Published(published) => limit(published.is_sound(), "topic"),
             Self::AllKnowDeleted(known) => limit(known.is_sound(), "deleted"),
             Self::AskHistory(question) => limit(question.of.is_sound(), "history"),

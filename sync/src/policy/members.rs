@@ -107,6 +107,8 @@ impl Policies {
             // The items in these messages are checked one by one, or the messages can do no harm.
             Message::Push { .. }
             | Message::PushAck { .. }
+            | Message::AskNeighbors
+            | Message::Forward { .. }
             | Message::Reconcile { .. }
             | Message::Changed { .. }
             | Message::Expired { .. }
@@ -129,6 +131,9 @@ impl Policies {
             Message::Got { .. }
             | Message::Names(_)
             | Message::Surveyed(_)
+            | Message::Neighbors(_)
+            | Message::Forwarded { .. }
+            | Message::NotForwarded { .. }
             | Message::Held { .. }
             | Message::Forgotten { .. }
             | Message::Outdated { .. }

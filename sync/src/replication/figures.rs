@@ -8,8 +8,11 @@ use meshwork_membership::{NodeId, Spared, Time};
 
 use crate::counts::Counts;
 use crate::delivery::outbox::Lag;
+use crate::delivery::pushes::lane_by_size;
 use crate::delivery::status::Undelivered;
+use crate::delivery::transit::Lane;
 use crate::key::{Key, Prefix};
+use crate::message::{Message, SHORT_BYTES_MAX};
 use crate::replication::Replication;
 
 impl Replication {
@@ -156,6 +159,23 @@ impl Replication {
         self.node
             .delivery
             .handle_unsent(now, peer, message, &mut self.node.io)
+    }
+
+    /// Whether a message travels as bulk. `bytes` includes the messages that it continues.
+    #[doc(hidden)]
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few messages carry data")]
+    pub fn is_bulk(&self, to: NodeId, message: &Message, bytes: usize) -> bool {
+        let by_size = lane_by_size(to, bytes, &self.node.io);
+        match message {
+            Message::Push { id, .. } | Message::Forward { id, .. } => {
+                self.node.delivery.lane_of(to, *id).unwrap_or(by_size) == Lane::Bulk
+            }
+            Message::Got { .. } | Message::Names(_) | Message::History(_) => by_size == Lane::Bulk,
+            Message::Surveyed(_) | Message::Exported { .. } => true,
+            // The order of the other messages matters.
+            _ => bytes > 4 * SHORT_BYTES_MAX,
+        }
     }
 
     /// Handles a new measurement of the link to a peer.

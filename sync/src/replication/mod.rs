@@ -32,6 +32,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::incoming::receive_push;
 use crate::coordinator::reads::pending::Part;
 use crate::coordinator::reads::receive_get;
+use crate::delivery::forwarding::tell_neighbors;
 use crate::delivery::pushes::{PushAck, offer_again};
 use crate::export::Exports;
 use crate::gc::tombstones::Tombstones;
@@ -252,6 +253,16 @@ impl Replication {
                     .delivery
                     .receive_push_ack(from, ack, io, storage, &node.holdings);
             }
+            Message::AskNeighbors => tell_neighbors(from, &mut node.io, &node.holdings),
+            Message::Neighbors(found) => node.delivery.receive_neighbors(from, found),
+            Message::Forward { id, to } => node.delivery.receive_forward(from, id, to),
+            Message::Forwarded { id, to } | Message::NotForwarded { id, to }
+                if !node.delivery.is_left_to(from, to, id) => {}
+            Message::Forwarded { id, to } => {
+                let refused = Vec::new();
+                return self.route(to, Message::PushAck { id, refused });
+            }
+            Message::NotForwarded { id, to } => node.delivery.give_up(to, id, &mut node.io),
             Message::Get { id, key, have } => {
                 return receive_get(from, id, &key, &have, node, cache);
             }
@@ -395,6 +406,8 @@ impl Replication {
             Timer::Surveyed(id) => cache.survey_timed_out(id, node),
             Timer::Push(peer, id) => node.delivery.push_timed_out(peer, id, &mut node.io),
             Timer::Deferred(peer) => node.delivery.release_deferred(peer, node.io.now),
+            Timer::Deliver => node.delivery.wake(),
+            Timer::Turn => self.anti_entropy.next_turn(node, &mut self.gc),
             Timer::Unpark(peer, seq) => node.delivery.offer(peer, seq),
             Timer::Session(peer, session) => self
                 .anti_entropy
@@ -448,12 +461,23 @@ impl Replication {
                 node.superseded.tell_displaced(io, holdings, &node.policies);
                 let is_awaited = |seq| self.coordinator.awaits(seq);
                 node.delivery
-                    .deliver_outbox(is_awaited, io, &mut node.storage);
+                    .deliver_outbox(is_awaited, io, &mut node.storage, holdings);
                 continue;
             }
             node.storage.record_dots(&mut node.io);
             return self.node.io.journal.next_batch();
         }
+    }
+
+    /// Takes the next output if it is a message to `peer`.
+    #[doc(hidden)]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other outputs stay")]
+    pub fn poll_continuation(&mut self, peer: NodeId) -> Option<Message> {
+        match self.node.io.next_output()? {
+            Output::Send { to, message } if to == peer => return Some(message),
+            other => self.node.io.put_back(other),
+        }
+        None
     }
 
     /// Hands over every copy that is not placed on this node, even if it is in use.

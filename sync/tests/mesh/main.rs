@@ -68,4 +68,6 @@ mod sessions;
 mod sim;
 #[cfg(test)]
 mod stand_ins;
+#[cfg(test)]
+mod thin_line;
 mod tokens;

@@ -58,6 +58,26 @@ fn found(sim: &mut Sim, n: usize, name: &str) -> i128 {
 }
 
 #[test]
+fn a_push_of_a_limited_member_is_forwarded_only_within_its_rights() {
+    let mut sim = limited_while_away();
+    let old = read(&mut sim, 0, &key("bank/old"), Level::All).unwrap();
+    for (key, forwarded) in [(key("bank/x"), 0), (key("notes/x"), 2)] {
+        let via = (0..5).find(|n| sim.holds(*n, &key)).unwrap();
+        let to = (0..6).map(|n| (id(n), [0].into())).collect();
+        let (object, before) = (old.object.encode(), sim.sent.pushed_items);
+        let items = vec![meshwork_sync::Item { key, object }];
+        for message in [
+            Message::Forward { id: 1, to },
+            Message::Push { id: 1, items },
+        ] {
+            sim.deliver(via, id(GUEST), &message).unwrap();
+        }
+        sim.run_for(secs(1) / 5);
+        assert_eq!(sim.sent.pushed_items - before, forwarded);
+    }
+}
+
+#[test]
 fn what_a_member_may_not_write_reaches_nobody_until_it_may() {
     let mut sim = limited_while_away();
     assert_eq!(found(&mut sim, 1, "notes/new"), 1);

@@ -33,6 +33,7 @@ pub(crate) struct Sim {
     pub(crate) latency_us: (u64, u64),
     /// The additional latency of messages to and from a node.
     pub(crate) far: BTreeMap<usize, Duration>,
+    pub(crate) line: ThinLine,
     /// The maximum time that a batch takes.
     pub(crate) disk_us_max: u64,
     /// The additional time that each batch takes on a node.
@@ -55,6 +56,14 @@ pub(crate) struct Sim {
     next_event: u64,
     /// The value that belongs to each dot of a register.
     dots: BTreeMap<meshwork_crdt::Dot, Vec<u8>>,
+}
+
+/// A line of 40 kB/s that all links of a node share. Only bulk waits for it.
+#[derive(Default)]
+pub(crate) struct ThinLine {
+    pub(crate) node: Option<usize>,
+    pub(crate) bytes: usize,
+    free_at: Time,
 }
 
 /// Counters of the network traffic.
@@ -159,6 +168,7 @@ impl Sim {
             loss: 0,
             latency_us: (1_000, 20_000),
             far: BTreeMap::new(),
+            line: ThinLine::default(),
             disk_us_max: 30_000,
             slow: BTreeMap::new(),
             side: vec![0; count],
@@ -481,7 +491,10 @@ impl Sim {
         // Messages on one connection arrive in order.
         let last = self.last_arrival.entry((from, to)).or_default();
         *last = (*last).max(self.now + wait);
-        let wait = last.since(self.now);
+        let mut wait = last.since(self.now);
+        if self.line.node.is_some_and(|n| n == from || n == to) {
+            wait += self.cross_line(from, to, message, bytes.len());
+        }
         self.event(
             wait,
             Event::Arrive {
@@ -491,6 +504,21 @@ impl Sim {
                 bytes,
             },
         );
+    }
+
+    /// Returns the wait for the thin line. Only the receiver learns of the backlog, so that the
+    /// sender depends on its probes.
+    fn cross_line(&mut self, from: usize, to: usize, message: &Message, bytes: usize) -> Duration {
+        let (mut flow, mut at) = (self.core(to).flow(id(from)), self.now);
+        flow.round_trip = Duration::from_millis(200);
+        self.line.bytes += bytes;
+        if self.core(from).is_bulk(id(to), message, bytes) {
+            at = at.max(self.line.free_at) + Duration::from_micros(25 * bytes as u64);
+            (self.line.free_at, flow.receiving_at) = (at, at);
+        }
+        let core = self.nodes[to].core.as_mut().unwrap();
+        core.handle_flow(id(from), flow);
+        at.since(self.now)
     }
 
     fn count(&mut self, message: &Message, bytes: usize) {

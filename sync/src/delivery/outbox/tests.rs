@@ -64,6 +64,7 @@ const fn limits(item_bytes_max: usize) -> PushLimits<'static> {
         item_bytes_max,
         early: None,
         deferred: None,
+        only_urgent: false,
     }
 }
 
@@ -136,7 +137,10 @@ fn an_entry_follows_its_replicas_and_waits_when_there_are_none() {
     flush(&mut journal);
     outbox.retarget(|_| BTreeSet::new(), &mut journal);
     assert_eq!(outbox.peers().len(), 2);
+    outbox.acknowledge(node(3), seq, &mut journal);
+    outbox.vote(seq);
     outbox.retarget(|_| nodes([3, 4]), &mut journal);
+    assert_eq!(outbox.entries[&seq].votes, 0, "node 3 would vote twice");
     assert_eq!(outbox.lag(&node(2)), Lag::default());
     assert_eq!(seqs(&mut outbox, 4, &mut journal), [seq]);
     assert!(outbox.acknowledge(node(4), seq, &mut journal));

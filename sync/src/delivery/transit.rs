@@ -1,0 +1,265 @@
+//! The pushes in transit: their windows, and the detection of their loss.
+//!
+//! A link is reliable, so a late push is usually only slow. Its timer stands still while the line
+//! has a backlog. If the line is silent although much is in transit, an empty push follows as a
+//! probe. The earlier pushes count as lost only if the probe is acknowledged and they are not.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use meshwork_membership::{NodeId, Time};
+
+use crate::delivery::Delivery;
+use crate::delivery::forwarding::Routes;
+use crate::delivery::pushes::PushPurpose;
+use crate::io::Io;
+use crate::io::timers::Timer;
+use crate::key::Key;
+use crate::message::{Exchange, Message, SHORT_BYTES_MAX};
+use crate::terms::Terms;
+
+/// The stream of a link on which a push travels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    Short,
+    Bulk,
+}
+
+/// A push that the peer has not acknowledged yet.
+#[derive(Debug)]
+pub(super) struct Push {
+    pub(super) purpose: PushPurpose,
+    /// The keys of the items, unless they come from the outbox.
+    pub(super) keys: Vec<Key>,
+    /// The size of the items, or 0 if a forwarder sends them.
+    pub(super) bytes: usize,
+    pub(super) lane: Lane,
+    /// The receiver of the message: the peer itself, or a forwarder.
+    pub(super) via: NodeId,
+    sent: Time,
+    pub(super) timer: Time,
+    fate: Fate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Unknown,
+    Probed,
+    /// A later probe was acknowledged.
+    Overtaken,
+    /// The connection had no room for the push.
+    Unsent,
+}
+
+/// The pushes to one peer that it has not acknowledged yet.
+#[derive(Debug, Default)]
+pub(super) struct InTransit {
+    pub(super) pushes: BTreeMap<u64, Push>,
+    /// The latest pushes that count as lost. Their acknowledgements are still accepted.
+    pub(super) given_up: BTreeMap<u64, Push>,
+    pub(super) routes: Routes,
+}
+
+/// Limits of the window to a distant peer. They stay below those of the queue of its link.
+pub(super) const PUSHES_MAX: usize = 256;
+pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
+
+/// The rate in bytes per second below which a peer before [`Terms::V5`] drops a long message.
+/// Probes overtake such a message, and the link does not report its progress.
+const SLOWEST: usize = 32 << 10;
+
+impl Push {
+    pub(super) const fn new(purpose: PushPurpose, lane: Lane, via: NodeId, now: Time) -> Self {
+        Self {
+            purpose,
+            keys: Vec::new(),
+            bytes: 0,
+            lane,
+            via,
+            sent: now,
+            timer: now,
+            fate: Fate::Unknown,
+        }
+    }
+
+    fn check_at(&mut self, at: Time, fate: Fate, timer: Timer, io: &mut Io) {
+        io.cancel_timer(self.timer, timer);
+        io.set_timer(at, timer);
+        (self.timer, self.fate) = (at, fate);
+    }
+}
+
+impl InTransit {
+    pub(super) fn bytes(&self) -> usize {
+        self.pushes.values().map(|push| push.bytes).sum()
+    }
+}
+
+/// The size of a push. On a thin line it takes a quarter of a second, so a cut loses little.
+pub(crate) fn push_bytes(peer: NodeId, io: &Io) -> usize {
+    let bytes = usize::try_from(io.peers.flow(&peer).send_rate / 4).ok();
+    let bytes = bytes.filter(|_| io.peers.is_distant(peer));
+    let bytes = bytes.map_or(usize::MAX, |bytes| bytes.max(SHORT_BYTES_MAX));
+    bytes.min(io.config.push_bytes_max)
+}
+
+impl Delivery {
+    fn pushes_to(&self, peer: NodeId) -> impl Iterator<Item = &Push> {
+        let in_transit = self.in_transit.get(&peer).into_iter();
+        in_transit.flat_map(|it| it.pushes.values())
+    }
+
+    /// Whether another push may be sent before the earlier ones are acknowledged.
+    pub(crate) fn has_window(&self, peer: NodeId, lane: Lane, io: &Io) -> bool {
+        let is_distant = io.peers.is_distant(peer);
+        let usual = io.config.pushes_in_flight_max * io.config.push_bytes_max;
+        let measured = io.peers.flow(&peer).send_window().min(WINDOW_BYTES_MAX);
+        let (pushes_max, bytes_max) = match (is_distant, lane) {
+            (false, _) => (io.config.pushes_in_flight_max, usual),
+            (true, Lane::Short) => (PUSHES_MAX, 2 * SHORT_BYTES_MAX),
+            (true, Lane::Bulk) => (PUSHES_MAX, usual.max(measured)),
+        };
+        let counted = self.pushes_to(peer).filter(|push| match is_distant {
+            true => push.via == peer && push.lane == lane,
+            false => push.via == peer && push.purpose.is_delivery(),
+        });
+        let (pushes, bytes) = counted.fold((0, 0), |(n, sum), push| (n + 1, sum + push.bytes));
+        io.is_connected(&peer) && pushes < pushes_max && bytes < bytes_max
+    }
+
+    /// Whether bulk for a peer has been in transit for longer than on a free line. A connection
+    /// that has just begun had no time to show this, so any bulk counts there.
+    pub(crate) fn is_held_up(&self, peer: NodeId, io: &Io) -> bool {
+        let link = io.peers.links.get(&peer);
+        let is_new = link.is_some_and(|link| io.now < link.since + io.config.push_timeout);
+        let usual = io.config.patience / 2 + io.peers.flow(&peer).round_trip * 2;
+        self.pushes_to(peer)
+            .any(|push| push.lane == Lane::Bulk && (is_new || push.sent + usual < io.now))
+    }
+
+    pub(crate) fn lane_of(&self, peer: NodeId, id: u64) -> Option<Lane> {
+        Some(self.in_transit.get(&peer)?.pushes.get(&id)?.lane)
+    }
+
+    /// The time from which a push counts as unanswered. A silent forwarder is replaced early,
+    /// because it holds up a quorum.
+    fn silent_at(&self, peer: NodeId, id: u64, push: &Push, io: &Io) -> Time {
+        let mut patience = io.config.push_timeout;
+        if push.via != peer && self.lane_of(push.via, id).is_some() {
+            patience = patience.min(io.config.patience);
+        } else if !io.peers.speaks(peer, Terms::V5) {
+            let long = push.bytes.saturating_sub(2 * io.config.push_bytes_max);
+            patience += Duration::from_secs((long / SLOWEST) as u64);
+        }
+        io.peers.flow(&push.via).silent_at(push.sent, patience)
+    }
+
+    pub(super) fn track(&mut self, peer: NodeId, id: u64, mut push: Push, io: &mut Io) {
+        push.timer = self.silent_at(peer, id, &push, io);
+        io.set_timer(push.timer, Timer::Push(peer, id));
+        let in_transit = self.in_transit.entry(peer).or_default();
+        in_transit.pushes.insert(id, push);
+    }
+
+    fn push_mut(&mut self, peer: NodeId, id: u64) -> Option<&mut Push> {
+        self.in_transit.get_mut(&peer)?.pushes.get_mut(&id)
+    }
+
+    pub(crate) fn handle_unsent(&mut self, now: Time, peer: NodeId, message: &[u8], io: &mut Io) {
+        io.now = now;
+        if let Some(Exchange::Push(id)) = Message::exchange(message)
+            && let Some(push) = self.push_mut(peer, id)
+        {
+            push.check_at(now + SEND_AGAIN, Fate::Unsent, Timer::Push(peer, id), io);
+        }
+    }
+
+    pub(crate) fn push_timed_out(&mut self, peer: NodeId, id: u64, io: &mut Io) {
+        let in_transit = self.in_transit.get(&peer);
+        let Some((all, push)) = in_transit.and_then(|all| Some((all, all.pushes.get(&id)?))) else {
+            return;
+        };
+        let (silent_at, lane) = (self.silent_at(peer, id, push, io), push.lane);
+        let is_probe = |push: &Push| matches!(push.purpose, PushPurpose::Probe);
+        let is_costly = !is_probe(push) && (push.via != peer || all.bytes() > SHORT_BYTES_MAX);
+        let (at, fate) = match push.fate {
+            Fate::Unsent => return self.give_up(peer, id, io),
+            Fate::Unknown | Fate::Probed | Fate::Overtaken if silent_at > io.now => {
+                (silent_at, Fate::Unknown)
+            }
+            Fate::Unknown | Fate::Probed if is_costly && io.is_connected(&peer) => {
+                (io.now + SEND_AGAIN, Fate::Probed)
+            }
+            Fate::Unknown | Fate::Probed | Fate::Overtaken => return self.give_up(peer, id, io),
+        };
+        if fate == Fate::Probed
+            && !self
+                .pushes_to(peer)
+                .any(|it| is_probe(it) && it.lane == lane)
+        {
+            let (id, items) = (io.next_id(), Vec::new());
+            self.track(
+                peer,
+                id,
+                Push::new(PushPurpose::Probe, lane, peer, io.now),
+                io,
+            );
+            io.send(peer, Message::Push { id, items });
+        }
+        if let Some(push) = self.push_mut(peer, id) {
+            push.check_at(at, fate, Timer::Push(peer, id), io);
+        }
+    }
+
+    /// Handles the acknowledgement of a probe. Earlier pushes may still wait for the peer's disk.
+    pub(super) fn probe_answered(&mut self, peer: NodeId, probe: u64, lane: Lane, io: &mut Io) {
+        let in_transit = self.in_transit.entry(peer).or_default();
+        for (id, push) in in_transit.pushes.range_mut(..probe) {
+            if push.fate == Fate::Probed && push.lane == lane {
+                let timer = Timer::Push(peer, *id);
+                push.check_at(io.now + SEND_AGAIN, Fate::Overtaken, timer, io);
+            }
+        }
+    }
+
+    /// Counts a push as lost, and no longer uses its forwarder for this peer.
+    pub(crate) fn give_up(&mut self, peer: NodeId, id: u64, io: &mut Io) {
+        let in_transit = self.in_transit.get_mut(&peer);
+        let Some(push) = in_transit.and_then(|it| it.pushes.remove(&id)) else {
+            return;
+        };
+        io.cancel_timer(push.timer, Timer::Push(peer, id));
+        self.push_lost(peer, &push, io);
+        let forwarder = self.in_transit.get_mut(&push.via);
+        if let Some(neighbors) = forwarder.and_then(|it| it.routes.neighbors.as_mut()) {
+            neighbors.remove(&peer);
+        }
+        let given_up = &mut self.in_transit.entry(peer).or_default().given_up;
+        given_up.insert(id, push);
+        if given_up.len() > PUSHES_MAX {
+            given_up.pop_first();
+        }
+    }
+
+    /// Ends the forwarding through a peer and for it, because its connection is gone. Its next run
+    /// would apply a late report to another push with the same number.
+    pub(super) fn end_forwarding(&mut self, peer: NodeId, io: &mut Io) {
+        let mut lost = Vec::new();
+        for (to, all) in &mut self.in_transit {
+            for (id, push) in all.pushes.iter_mut().chain(&mut all.given_up) {
+                if matches!(push.purpose, PushPurpose::Forward(origin, _) if origin == peer) {
+                    push.purpose = PushPurpose::ReadRepair;
+                }
+                lost.extend((push.via == peer).then_some((*to, *id)));
+            }
+        }
+        for (to, id) in lost {
+            self.give_up(to, id, io);
+        }
+        self.in_transit
+            .retain(|to, all| io.is_connected(to) || !all.pushes.is_empty());
+    }
+}
+
+/// Time after which a push is sent again that was overtaken, or found no room on the connection.
+const SEND_AGAIN: Duration = Duration::from_secs(1);
