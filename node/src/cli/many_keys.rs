@@ -1,6 +1,7 @@
 //! `meshwork put --from` and `meshwork del --all`: changes of many keys, a few hundred in each
 //! request.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::ProgressBar;
@@ -28,6 +29,8 @@ pub(super) struct ChangeSender<'a> {
     progress: ProgressBar,
     batch: Vec<Json>,
     batch_bytes: usize,
+    /// The keys in the batch.
+    keys: BTreeSet<String>,
     done: u64,
     failed: u64,
     /// Whether a change has reached no replica.
@@ -36,6 +39,8 @@ pub(super) struct ChangeSender<'a> {
 
 /// The size of the values after which a batch is sent.
 const BATCH_BYTES: usize = 1 << 20;
+/// The number of concurrent requests for a batch. They share the round trips to distant replicas.
+const REQUESTS_MAX: usize = 3;
 /// The node begins the changes of a request for up to a minute.
 const BATCH_TIME: Duration = Duration::from_secs(60);
 /// The number of failed keys that are printed.
@@ -57,6 +62,7 @@ impl<'a> ChangeSender<'a> {
             progress: ProgressBar::hidden(),
             batch: Vec::new(),
             batch_bytes: 0,
+            keys: BTreeSet::new(),
             done: 0,
             failed: 0,
             is_alone: false,
@@ -122,9 +128,17 @@ impl<'a> ChangeSender<'a> {
     }
 
     fn push(&mut self, change: Json, bytes: usize) -> Result<(), Failure> {
-        if self.batch.len() == CHANGES_MAX || self.batch_bytes + bytes > BATCH_BYTES {
+        // Concurrent requests have no order, so they must not share a key.
+        let key = change.get("key").map(Json::to_string).unwrap_or_default();
+        let requests = if self.keys.contains(&key) {
+            1
+        } else {
+            REQUESTS_MAX
+        };
+        if self.batch.len() >= requests * CHANGES_MAX || self.batch_bytes + bytes > BATCH_BYTES {
             self.send()?;
         }
+        self.keys.insert(key);
         self.batch.push(change);
         self.batch_bytes += bytes;
         Ok(())
@@ -132,14 +146,23 @@ impl<'a> ChangeSender<'a> {
 
     fn send(&mut self) -> Result<(), Failure> {
         let changes = std::mem::take(&mut self.batch);
-        let sent = changes.len() as u64;
-        if sent == 0 {
-            return Ok(());
-        }
         self.batch_bytes = 0;
-        let body = json!({ "changes": changes });
-        let answers = self.door.post(self.path.clone(), &body);
-        let ChangeOutcomes::<Json> { answers } = answers.map_err(|failure| self.ended(failure))?;
+        self.keys.clear();
+        let (door, path) = (self.door, &self.path);
+        let answers = std::thread::scope(|scope| {
+            let requests = Vec::from_iter(changes.chunks(CHANGES_MAX).map(|changes| {
+                scope.spawn(move || door.post(path.clone(), &json!({ "changes": changes })))
+            }));
+            let ended = requests.into_iter().map(|request| request.join());
+            Vec::from_iter(ended.map(|it| it.expect("a request does not panic")))
+        });
+        // The answers after a failure count, too.
+        let counted = Vec::from_iter(answers.into_iter().map(|it| self.count(it?)));
+        let counted: Result<(), Failure> = counted.into_iter().collect();
+        counted.map_err(|failure| self.ended(failure))
+    }
+
+    fn count(&mut self, ChangeOutcomes { answers }: ChangeOutcomes<Json>) -> Result<(), Failure> {
         let done_before = self.done;
         for answer in &answers {
             if self.answer.json {
@@ -157,15 +180,13 @@ impl<'a> ChangeSender<'a> {
                     .suspend(|| output::note(format_args!("{key}: {why}")));
             }
         }
-        self.progress.inc(sent);
+        self.progress.inc(answers.len() as u64);
         // A cause such as a full disk would refuse all further keys, too.
         let error = answers.into_iter().filter_map(|it| it.error).next_back();
         let is_general = |code: &str| ["store_full", "unavailable", "stopped"].contains(&code);
         match error.filter(|error| self.done == done_before && is_general(&error.code)) {
-            Some(error) if error.code == "store_full" => {
-                Err(self.ended(told(error, Exit::Refused)))
-            }
-            Some(error) => Err(self.ended(told(error, Exit::Unavailable))),
+            Some(error) if error.code == "store_full" => Err(told(error, Exit::Refused)),
+            Some(error) => Err(told(error, Exit::Unavailable)),
             None => Ok(()),
         }
     }

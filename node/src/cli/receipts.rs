@@ -11,7 +11,7 @@ use meshwork_sync::Key;
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
-use super::{key, ls, namespace, output, span};
+use super::{key, ls, namespace, output, progress, span};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -55,21 +55,26 @@ pub(crate) struct WhereArgs {
     json: bool,
 }
 
-/// The maximum wait that the API accepts.
-const WAIT_MAX: Duration = Duration::from_secs(50);
+/// The time between two updates of the progress line.
+const SHOWN_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let until = Instant::now() + args.wait;
+    let mut line = None;
     let answer = loop {
         let wait = until.saturating_duration_since(Instant::now());
         let path = ApiPath::from("sync").with_some("prefix", args.prefix.as_ref());
-        let answer: WithJson<DeliveryStatus> = door.get(path.within(wait.min(WAIT_MAX)))?;
-        if answer.synced || wait <= WAIT_MAX {
+        let answer: WithJson<DeliveryStatus> = door.get(path.within(wait.min(SHOWN_EVERY)))?;
+        if answer.synced || wait <= SHOWN_EVERY {
             break answer;
         }
-        output::person(format_args!("# {}", waiting(&answer)));
+        let line = line.get_or_insert_with(|| progress::of_bytes(answer.bytes));
+        progress::set_left(line, answer.bytes);
+        line.set_message(waiting(&answer));
     };
+    let is_sending = line.is_some_and(|line| line.position() > 0)
+        && answer.waits_for.iter().all(|member| member.connected);
     if args.json {
         output::json(&answer)?;
     }
@@ -88,6 +93,8 @@ pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
             )),
             None => output::line("All changes written here have arrived."),
         },
+        false if is_sending => Err(Failure::new(Exit::Unavailable, waiting(&answer))
+            .hint("the node is still sending: allow more time, as with `--wait 10m`")),
         false => Err(Failure::new(Exit::Unavailable, waiting(&answer))
             .hint("no data is lost: the changes stay on this node, and are sent when those members are online")),
     }
