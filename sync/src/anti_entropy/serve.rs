@@ -93,21 +93,7 @@ impl AntiEntropy {
                 Request::Probe { .. } | Request::More { .. } => None,
             },
         };
-        let strays = &partitions - node.holdings.placed();
-        let counts = |partition: &Partition| node.holdings.counts_for(from, *partition);
-        let counting = partitions.iter().filter(counts).collect();
-        let elsewhere = match node.io.peers.is_grown(from) {
-            true => &partitions - node.holdings.placement().held_by(from),
-            false => Partitions::new(),
-        };
-        let step = reply.map_or(Step::Stop, |reply: Reply| Step::Reply {
-            reply: reply.to_bytes(),
-            strays: PartitionSet::parts([&strays, &counting, &elsewhere]),
-        });
-        // A node in handoff deletes the copies that this node claims to hold. The message therefore
-        // waits until everything is durable.
-        let message = Message::Reconcile { session, step };
-        node.io.send_durable(from, message);
+        send_reply(from, session, &partitions, reply, node);
         Ok(())
     }
 
@@ -179,4 +165,29 @@ impl AntiEntropy {
         }
         self.served.entry(peer).or_default().serving = Some(serving);
     }
+}
+
+/// Answers a question, or stops the session if there is no reply.
+fn send_reply(
+    from: NodeId,
+    session: u64,
+    partitions: &Partitions,
+    reply: Option<Reply>,
+    node: &mut LocalNode,
+) {
+    let strays = partitions - node.holdings.placed();
+    let counts = |partition: &Partition| node.holdings.counts_for(from, *partition);
+    let counting = partitions.iter().filter(counts).collect();
+    let elsewhere = match node.io.peers.is_grown(from) {
+        true => partitions - node.holdings.placement().held_by(from),
+        false => Partitions::new(),
+    };
+    let step = reply.map_or(Step::Stop, |reply: Reply| Step::Reply {
+        reply: reply.to_bytes(),
+        strays: PartitionSet::parts([&strays, &counting, &elsewhere]),
+    });
+    // A node in handoff deletes the copies that this node claims to hold. The message therefore
+    // waits until everything is durable.
+    let message = Message::Reconcile { session, step };
+    node.io.send_durable(from, message);
 }

@@ -55,9 +55,10 @@ impl Shipment {
     /// Sends the next push, and to a distant peer as many as its window allows. The shipment has
     /// ended if none is in transit afterwards.
     pub(super) fn send(&mut self, peer: NodeId, purpose: &PushPurpose, node: &mut LocalNode) {
+        let counts = |it: &PushPurpose| !it.is_delivery();
         while self.in_transit == 0
             || (node.io.peers.is_distant(peer)
-                && node.delivery.has_window(peer, Lane::Bulk, &node.io))
+                && node.delivery.has_window(peer, Lane::Bulk, counts, &node.io))
         {
             let items = next_push(peer, self, node);
             if items.is_empty() {

@@ -60,7 +60,7 @@ pub(crate) enum PushPurpose {
 
 impl PushPurpose {
     /// Whether the push comes from the outbox, and therefore counts towards the window of the peer.
-    pub(super) const fn is_delivery(&self) -> bool {
+    pub(crate) const fn is_delivery(&self) -> bool {
         matches!(self, Self::Deliver(_) | Self::Owed(_))
     }
 }
@@ -165,7 +165,7 @@ impl Delivery {
         let bulk = (all_in == Lane::Bulk && is_explored).then_some(Lane::Bulk);
         for lane in [Lane::Short].into_iter().chain(bulk) {
             let others = self.reached_through(peer, lane, io, holdings);
-            while self.has_window(peer, lane, io) {
+            while self.has_window(peer, lane, PushPurpose::is_delivery, io) {
                 // Hints are older than the remaining deltas.
                 if lane == all_in {
                     let owed = self.take_owed(peer, io, storage)?;

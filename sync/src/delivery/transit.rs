@@ -62,7 +62,7 @@ pub(super) struct InTransit {
 
 /// Limits of the window to a distant peer. They stay below those of the queue of its link.
 pub(super) const PUSHES_MAX: usize = 256;
-pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
+pub(super) const WINDOW_BYTES_MAX: usize = 3 << 20;
 
 /// The rate in bytes per second below which a peer before [`Terms::V5`] drops a long message.
 /// Probes overtake such a message, and the link does not report its progress.
@@ -109,8 +109,15 @@ impl Delivery {
         in_transit.flat_map(|it| it.pushes.values())
     }
 
-    /// Whether another push may be sent before the earlier ones are acknowledged.
-    pub(crate) fn has_window(&self, peer: NodeId, lane: Lane, io: &Io) -> bool {
+    /// Whether another push may be sent before the earlier ones are acknowledged. The outbox and
+    /// the syncs each count their own pushes, so that neither starves the other.
+    pub(crate) fn has_window(
+        &self,
+        peer: NodeId,
+        lane: Lane,
+        counts: fn(&PushPurpose) -> bool,
+        io: &Io,
+    ) -> bool {
         let is_distant = io.peers.is_distant(peer);
         let usual = io.config.pushes_in_flight_max * io.config.push_bytes_max;
         let measured = io.peers.flow(&peer).send_window().min(WINDOW_BYTES_MAX);
@@ -119,10 +126,9 @@ impl Delivery {
             (true, Lane::Short) => (PUSHES_MAX, 2 * SHORT_BYTES_MAX),
             (true, Lane::Bulk) => (PUSHES_MAX, usual.max(measured)),
         };
-        let counted = self.pushes_to(peer).filter(|push| match is_distant {
-            true => push.via == peer && push.lane == lane,
-            false => push.via == peer && push.purpose.is_delivery(),
-        });
+        let counted = self
+            .pushes_to(peer)
+            .filter(|it| it.via == peer && counts(&it.purpose) && (it.lane == lane || !is_distant));
         let (pushes, bytes) = counted.fold((0, 0), |(n, sum), push| (n + 1, sum + push.bytes));
         io.is_connected(&peer) && pushes < pushes_max && bytes < bytes_max
     }
