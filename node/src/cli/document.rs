@@ -87,9 +87,9 @@ pub(crate) struct CatArgs {
 /// One edit of a text. Positions count code points.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Splice {
-    at: usize,
-    delete: usize,
-    insert: String,
+    pub(super) at: usize,
+    pub(super) delete: usize,
+    pub(super) insert: String,
 }
 
 pub(crate) fn run(folder: &Path, command: &DocCommand) -> Result<(), Failure> {

@@ -167,3 +167,58 @@ fn a_document_that_goes_back_keeps_an_offline_edit() {
     site.ok(&["restore", &backup(&laptop, "offline.json"), "--merge"]);
     assert_eq!(site.ok(&["doc", "cat", "notes/d"]), "one two three");
 }
+
+#[test]
+fn a_document_with_other_fields_goes_back_and_keeps_offline_edits() {
+    use meshwork_crdt::automerge::transaction::Transactable;
+    use meshwork_crdt::automerge::{AutoCommit, ObjType, ROOT, ScalarValue};
+
+    let site = Site::founded("one");
+    let send = |doc: &mut AutoCommit| {
+        let token = std::fs::read_to_string(site.folder().join("door.token")).unwrap();
+        let api = site.json(&["status", "--json"])["http"]
+            .as_str()
+            .unwrap()
+            .replace("http://", "");
+        let request = ureq::post(format!("http://{api}/v1/docs/notes/d/chunks"));
+        let request = request.header("Authorization", format!("Bearer {}", token.trim()));
+        request
+            .config()
+            .proxy(None)
+            .build()
+            .send(doc.save_incremental())
+            .unwrap();
+    };
+    let mut doc = AutoCommit::new();
+    let list = doc.put_object(ROOT, "list", ObjType::List).unwrap();
+    let tea = doc.insert_object(&list, 0, ObjType::Map).unwrap();
+    let milk = doc.insert_object(&list, 1, ObjType::Text).unwrap();
+    doc.splice_text(&milk, 0, 0, "milk").unwrap();
+    doc.insert(&list, 2, "rice").unwrap();
+    let note = doc.put_object(ROOT, "note", ObjType::Text).unwrap();
+    doc.splice_text(&note, 0, 0, "one two three").unwrap();
+    for counter in ["kept", "removed"] {
+        doc.put(ROOT, counter, ScalarValue::counter(1)).unwrap();
+        doc.increment(ROOT, counter, 2).unwrap();
+    }
+    send(&mut doc);
+    let good = backup(&site, "good.json");
+    doc.put(&list, 2, "BAD").unwrap();
+    doc.delete(&list, 1).unwrap();
+    doc.insert_object(&list, 0, ObjType::Map).unwrap();
+    doc.update_text(&note, "BAD one two BAD three").unwrap();
+    doc.delete(ROOT, "removed").unwrap();
+    doc.put(ROOT, "added", true).unwrap();
+    doc.increment(ROOT, "kept", 100).unwrap();
+    send(&mut doc);
+    site.shows(&["restore", &good], "Restored 1 key");
+    doc.put(&tea, "done", true).unwrap();
+    doc.increment(ROOT, "kept", 1).unwrap();
+    send(&mut doc);
+    let shown: serde_json::Value = site.ok(&["doc", "cat", "notes/d"]).parse().unwrap();
+    let list = serde_json::json!([{"done": true}, "milk", "rice"]);
+    assert_eq!(
+        shown,
+        serde_json::json!({"list": list, "note": "one two three", "kept": 4, "removed": 3})
+    );
+}

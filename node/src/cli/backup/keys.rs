@@ -242,7 +242,7 @@ impl SavedKey {
             Rewrite::Claim => claims::claim_again(door, key, line)?,
             Rewrite::IfDifferent | Rewrite::AfterMerge if !differs => {}
             Rewrite::IfDifferent | Rewrite::AfterMerge | Rewrite::Always => {
-                rewrite::write(door, key, line, &now)?;
+                rewrite::write(door, key, line)?;
             }
         }
         Ok(differs || matches!(kind, Rewrite::AfterMerge | Rewrite::Always))

@@ -10,6 +10,7 @@ mod keys;
 mod new_file;
 mod ops;
 pub(crate) mod restore;
+mod revert;
 mod rewrite;
 mod save;
 pub(crate) mod saved;

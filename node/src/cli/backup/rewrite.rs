@@ -1,18 +1,19 @@
 //! Writes the saved values of a key anew, over later writes.
 
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use data_encoding::BASE64;
-use meshwork_crdt::Op;
+use meshwork_crdt::{Document, Kind, Limits, Object, Op};
 use meshwork_sync::Key;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use ureq::http::Method;
 
 use super::REACH;
 use super::ops::{changes, ops, ops_beside_document, values};
+use super::revert::reverting_chunk;
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::{document, fields};
 
 /// Whether a key has the same values in the backup and in the mesh.
 pub(super) fn is_same(then: &Json, now: &Json) -> bool {
@@ -29,8 +30,8 @@ pub(super) fn is_same(then: &Json, now: &Json) -> bool {
     is_alike && then.get("expires_at_ms").is_some() == now.get("expires_at_ms").is_some()
 }
 
-/// Writes the saved `line` over the values that the key has `now`.
-pub(super) fn write(door: &NodeClient, key: &Key, line: &Json, now: &Json) -> Result<(), Failure> {
+/// Writes the saved `line` over the present values of the key.
+pub(super) fn write(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Failure> {
     let expires_ms = match line.get("expires_at_ms").and_then(Json::as_u64) {
         None => "never".to_owned(),
         Some(at) => {
@@ -49,17 +50,12 @@ pub(super) fn write(door: &NodeClient, key: &Key, line: &Json, now: &Json) -> Re
             let chunks: Option<Vec<Vec<u8>>> = chunks.iter().map(decode).collect();
             let chunks =
                 &chunks.ok_or_else(|| Failure::new(Exit::Refused, "its changes are damaged"))?;
-            // Concurrent edits depend on the later changes, so a deletion would hide them for good.
-            let edited = only_document(line).zip(only_document(now));
-            if let Some((saved, now)) = edited
-                && edits(now, saved).is_some()
-            {
-                add_chunks(door, key, &expires_ms, chunks)?;
-                if edit_back(door, key, &expires_ms, saved)? {
-                    return Ok(());
-                }
-            }
-            write_document(door, key, &expires_ms, chunks)?;
+            let present = door.post_bytes(REACH.path_below(key, "missing"), b"");
+            let present = match present {
+                Err(failure) if failure.exit == Exit::NotFound => Object::default(),
+                bytes => Object::decode(&bytes?, &Limits::LOCAL)?,
+            };
+            write_document(door, key, &expires_ms, &present, chunks)?;
             ops_beside_document(line).unwrap_or_default()
         }
         None => {
@@ -82,69 +78,42 @@ pub(super) fn unwritable() -> Failure {
     Failure::new(Exit::Refused, message)
 }
 
-/// Returns the text or the fields of a key that has a document and no other value.
-fn only_document(shown: &Json) -> Option<&Json> {
-    match shown.get("values")?.as_array()?.as_slice() {
-        [only] if only.get("kind")? == "document" => only.get("value"),
-        _ => None,
-    }
-}
-
-/// Returns the request that edits one document into another, unless their structures differ.
-fn edits(from: &Json, to: &Json) -> Option<Json> {
-    Some(match (from, to) {
-        (Json::String(from), Json::String(to)) => json!({"splices": document::splices(from, to)}),
-        (Json::Object(_), Json::Object(_)) => json!({"fields": fields::edits(from, to).ok()?}),
-        _ => return None,
-    })
-}
-
-/// Edits a document until it has the saved content. Returns whether this is possible.
-fn edit_back(
-    door: &NodeClient,
-    key: &Key,
-    expires_ms: &str,
-    saved: &Json,
-) -> Result<bool, Failure> {
-    let Some(present) = document::read_present(door, key, &REACH)? else {
-        return Ok(false);
-    };
-    let now = present.contents.unwrap_or(present.text.into());
-    let Some(Json::Object(mut body)) = edits(&now, saved) else {
-        return Ok(false);
-    };
-    if now != *saved {
-        body.insert("heads".into(), present.heads.into());
-        door.post::<Json>(
-            REACH.path("docs", key).with("expires_ms", expires_ms),
-            &body.into(),
-        )?;
-    }
-    Ok(true)
-}
-
-/// Replaces a document by the saved one, with its history.
+/// Gives a key the saved document, and no other value. The present history of the document stays.
 fn write_document(
     door: &NodeClient,
     key: &Key,
     expires_ms: &str,
-    chunks: &[Vec<u8>],
+    present: &Object,
+    saved: &[Vec<u8>],
 ) -> Result<(), Failure> {
-    match door.send::<Json>(Method::DELETE, REACH.path("keys", key), b"") {
-        Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
-        Ok(_) | Err(_) => {}
+    let reverting = reverting_chunk(present, saved)?;
+    let stored = present.as_document().into_iter().flat_map(Document::chunks);
+    let stored: BTreeSet<&[u8]> = stored.map(|(_, chunk)| chunk).collect();
+    let mut chunks = Vec::new();
+    if present
+        .values()
+        .any(|value| !matches!(value.kind(), Kind::Document | Kind::Expiry))
+    {
+        // Only the deletion of the key removes the values of other kinds.
+        match door.send::<Json>(Method::DELETE, REACH.path("keys", key), b"") {
+            Err(failure) if failure.exit != Exit::NotFound => return Err(failure),
+            Ok(_) | Err(_) => chunks.extend(&stored),
+        }
     }
-    add_chunks(door, key, expires_ms, chunks)
-}
-
-fn add_chunks(
-    door: &NodeClient,
-    key: &Key,
-    expires_ms: &str,
-    chunks: &[Vec<u8>],
-) -> Result<(), Failure> {
-    let path = REACH.path_below(key, "chunks");
-    let path = path.with("expires_ms", expires_ms);
+    chunks.extend(
+        saved
+            .iter()
+            .chain(&reverting)
+            .map(Vec::as_slice)
+            .filter(|it| !stored.contains(it)),
+    );
+    if chunks.is_empty() {
+        // A repeated chunk changes only the deadline.
+        chunks.extend(saved.last().map(Vec::as_slice));
+    }
+    let path = REACH
+        .path_below(key, "chunks")
+        .with("expires_ms", expires_ms);
     for chunk in chunks {
         door.send::<Json>(Method::POST, path.clone(), chunk)?;
     }
