@@ -1,7 +1,10 @@
 //! Input from unknown peers before their admission: credentials, tickets, and the first frames.
 
 use crate::admission::{Credential, InviteRecord, Invites, MeshId, Ticket};
-use crate::net::wire::{Header, Hello, JoinMessage, Reply, decode_join_answer, encode_join_answer};
+use crate::net::packing::unpack_batch;
+use crate::net::wire::{
+    FlowReport, Header, Hello, JoinMessage, Reply, decode_join_answer, encode_join_answer,
+};
 
 /// Bytes are refused, or decode to a credential that encodes to an equal one. A credential that was
 /// not signed proves nothing.
@@ -50,13 +53,19 @@ pub fn ticket_parse(bytes: &[u8]) {
     }
 }
 
-/// Bytes are refused, or decode to one of the first frames of a connection.
+/// Bytes are refused, or decode to a frame of a connection.
 pub fn door_frames(bytes: &[u8]) {
     if let Some(header) = bytes.first_chunk()
         && let Ok(decoded) = Header::decode(*header, 4_096)
     {
         assert_eq!(decoded.encode(), *header);
         assert!(decoded.bytes <= 4_096);
+    }
+    if let Ok(batch) = unpack_batch(bytes, 4_096) {
+        assert!(batch.capacity() <= 4_096);
+    }
+    if let Ok(report) = FlowReport::decode(bytes) {
+        assert_eq!(FlowReport::decode(&report.encode()), Ok(report));
     }
     if let Ok(hello) = Hello::decode(bytes) {
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Ok(&hello));

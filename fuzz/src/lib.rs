@@ -11,8 +11,8 @@
 pub mod claims;
 pub mod doors;
 pub mod fields;
-pub mod leaves;
 pub mod identifiers;
+pub mod leaves;
 pub mod members;
 pub mod merges;
 pub mod objects;

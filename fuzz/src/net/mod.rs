@@ -1,6 +1,9 @@
 //! Messages that nodes exchange before either trusts the other. These are the node's own files,
 //! without its network.
 
+#[path = "../../../node/net/src/packing.rs"]
+#[expect(dead_code, reason = "only the decoder is called here")]
+pub mod packing;
 #[path = "../../../node/net/src/refusal.rs"]
 pub mod refusal;
 #[path = "../../../node/net/src/wire.rs"]

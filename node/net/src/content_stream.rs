@@ -2,9 +2,7 @@
 //!
 //! A node opens one while it fetches a content, or waits for the rows of a query. They have
 //! protocols of their own, which members of earlier releases refuse without closing the link.
-//! Content is less urgent than all other traffic: its sender waits while frames of any class are
-//! queued for the peer, though never for long. Its bytes count as activity of the link, so that a
-//! link does not rest during a copy.
+//! Their bytes count as activity of the link, so that a link does not rest during a copy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,12 +17,12 @@ use meshwork_base::locked::Locked;
 use meshwork_membership::NodeId;
 use meshwork_sync::Terms;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
 
 use super::address::peer_id;
 use super::behaviour::{Protocol, RequestKind};
 use super::driver::{NetDriver, Stage};
-use super::frames::{FrameReader, FrameWriter, WriteFrame};
+use super::flow::StreamUse;
+use super::frames::{FrameReader, FrameWriter, ReadFrame, WriteFrame};
 use super::fused::Fused;
 use super::handshake::Framed;
 use super::lanes::Pulse;
@@ -58,7 +56,6 @@ pub struct ContentReceiver {
 /// The link to which a stream belongs.
 #[derive(Debug)]
 struct ContentLink {
-    peer: NodeId,
     pulse: Arc<Pulse>,
     shared: Arc<NetShared>,
     /// Counts the streams that the peer has opened.
@@ -176,12 +173,17 @@ impl NetDriver {
         place: Option<Arc<()>>,
     ) -> Option<ContentStream> {
         let peer = self.conns.get(&id)?.peer;
-        let link: &LinkHandle = self.peers.get(&peer)?.link.as_ref()?;
+        let link: &LinkHandle = self
+            .peers
+            .get(&peer)?
+            .link
+            .as_ref()
+            .filter(|it| it.conn == id)?;
         let Framed { mut reader, writer } =
-            Framed::new(stream, self.shared.limits.progress_timeout);
+            Framed::new(stream, self.shared.limits.progress_timeout)
+                .paced(&link.pulse.flow, StreamUse::Content);
         reader.count_in(link.pulse.hearing());
         let link = Arc::new(ContentLink {
-            peer,
             pulse: Arc::clone(&link.pulse),
             shared: Arc::clone(&self.shared),
             _place: place,
@@ -212,33 +214,27 @@ impl ContentSender {
         self.link.pulse.note_use();
         Ok(())
     }
-
-    /// Waits while other frames are queued for the peer. The wait is limited, so that content is
-    /// slow on a busy link, but never stops.
-    pub async fn give_way(&self) {
-        let link = &self.link;
-        let is_busy = || {
-            let route = link.shared.route(link.peer);
-            route.is_some_and(|route| route.has_queued_frames())
-        };
-        let all_sent = async {
-            while is_busy() {
-                sleep(LOOK_EVERY).await;
-            }
-        };
-        if timeout(GIVE_WAY_MAX, all_sent).await.is_err() {
-            tracing::trace!(peer = %link.peer, "content is sent although other frames wait");
-        }
-    }
 }
 
 impl ContentReceiver {
     /// Returns the next frame, or `None` at the end of the stream. Dropping the future loses
     /// nothing.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let frame = self.reader.next(self.link.shared.limits.frame_bytes_max);
-        let Some((kind, frame)) = frame.await.map_err(io::Error::other)? else {
-            return Ok(None);
+        self.receive(None).await
+    }
+
+    /// Like [`Self::next`], but fails with `TimedOut` if no byte arrives for the time of `silence`.
+    pub async fn next_within(&mut self, silence: Duration) -> io::Result<Option<Bytes>> {
+        self.receive(Some(silence)).await
+    }
+
+    async fn receive(&mut self, silence: Option<Duration>) -> io::Result<Option<Bytes>> {
+        let bytes_max = self.link.shared.limits.frame_bytes_max;
+        let (kind, frame) = match self.reader.next_within(bytes_max, silence).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return Ok(None),
+            Err(ReadFrame::Io(error)) => return Err(error),
+            Err(ReadFrame::Decode(error)) => return Err(io::Error::other(error)),
         };
         if kind != Kind::Payload {
             return Err(io::ErrorKind::InvalidData.into());
@@ -267,7 +263,3 @@ impl RequestKind {
 
 /// Maximum number of streams of one kind that wait to be served. Further ones are refused.
 const REQUESTS_MAX: usize = 64;
-/// The interval at which a sender checks for more urgent frames.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// The longest wait for them before each piece of up to 256 KiB.
-const GIVE_WAY_MAX: Duration = Duration::from_millis(100);

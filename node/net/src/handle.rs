@@ -10,7 +10,8 @@ use meshwork_base::address::Address;
 use meshwork_base::admission::{ChainLinks, Credential, InviteRecord, RejectCredential};
 use meshwork_base::locked::Locked;
 use meshwork_membership::{NodeId, Spared};
-use meshwork_sync::Terms;
+use meshwork_protocol::node_clock::NodeClock;
+use meshwork_sync::{LinkFlow, Terms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -158,6 +159,18 @@ impl Net {
     #[must_use]
     pub fn path(&self, peer: NodeId) -> Option<LinkPath> {
         self.shared.route(peer).map(|route| route.peer.path)
+    }
+
+    /// Returns the measurements of the link to a connected peer, with times of `clock`.
+    #[must_use]
+    pub fn flow(&self, peer: NodeId, clock: &NodeClock) -> Option<LinkFlow> {
+        Some(self.shared.route(peer)?.flow.estimate(clock))
+    }
+
+    /// Returns the round trip to a connected peer, once it is measured.
+    #[must_use]
+    pub fn round_trip(&self, peer: NodeId) -> Option<std::time::Duration> {
+        self.shared.route(peer)?.flow.round_trip()
     }
 
     /// Whether a connected peer can admit others to the mesh.

@@ -2,12 +2,14 @@
 //! the time.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::io::{AsyncReadExt, ReadHalf, WriteHalf};
 use libp2p::Stream;
 use tokio::time::timeout;
 
+use super::flow::{FlowControl, StreamUse};
 use super::frames::{FrameReader, FrameWriter, ReadFrame, WriteFrame};
 use super::fused::Fused;
 use super::refusal::RefuseReason;
@@ -44,6 +46,16 @@ impl Framed {
             reader: FrameReader::new(reader),
             writer: FrameWriter::new(writer, progress_timeout),
         }
+    }
+
+    /// Adds a new stream to the flow control of its link.
+    pub(super) fn paced(mut self, flow: &Arc<FlowControl>, usage: StreamUse) -> Self {
+        let (inflow, outflow) = flow.open(usage);
+        self.reader.measure(inflow);
+        if let Some(outflow) = outflow {
+            self.writer.pace(outflow);
+        }
+        self
     }
 
     /// Sends one frame immediately.

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::admit::{TaskReport, tell};
 use super::event::{Class, DownReason, NetEvent};
+use super::flow::FlowControl;
 use super::frames::{FrameReader, FrameWriter, ReadFrame, WriteFrame};
 use super::fused::Fused;
 use super::large::{Arriving, LeavingPayloads, PIECE_BYTES};
@@ -23,11 +24,12 @@ use super::refusal::RefuseReason;
 use super::shared::{LaneEnd, NetShared};
 use super::silence::Usage;
 use super::stats::add;
-use super::wire::{DecodeFrame, Kind, Whereabouts, decode_invites};
+use super::wire::{DecodeFrame, FlowReport, Kind, Whereabouts, decode_invites};
 
 /// The activity of a link, and the control frames that each stream has to send.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pulse {
+    pub(super) flow: Arc<FlowControl>,
     /// Counts the reads that returned data.
     heard: Arc<AtomicU64>,
     /// Counts payload frames in both directions.
@@ -53,9 +55,22 @@ struct LaneControl {
 }
 
 impl Pulse {
-    /// Whether the peer answers a ping within `patience`. If frames wait for this node's own
-    /// application, the link counts as alive, because the answer may be behind them.
+    pub(super) fn new(flow: FlowControl) -> Self {
+        Self {
+            flow: Arc::new(flow),
+            heard: Arc::default(),
+            used: AtomicU64::new(0),
+            waiting: AtomicU64::new(0),
+            usage: Usage::default(),
+            lanes: Default::default(),
+            told: Locked::default(),
+        }
+    }
+
+    /// Whether the peer answers a ping within `patience` and two round trips. If frames wait for
+    /// this node's own application, the link counts as alive, because the answer may be behind them.
     pub(super) async fn is_alive(&self, patience: Duration) -> bool {
+        let patience = patience + self.flow.round_trip().unwrap_or_default() * 2;
         let before = self.heard.load(Ordering::Relaxed);
         self.request_ping(Class::Gossip);
         let heard = async {
@@ -150,7 +165,10 @@ impl LaneTask {
                     self.pulse.request(self.class, |lane| &lane.room);
                     continue;
                 }
-                () = Arriving::late(deadline) => return DownReason::Violation,
+                () = Arriving::late(deadline) => match arriving.progress(reader.position()) {
+                    Ok(()) => continue,
+                    Err(_stalled) => return DownReason::Violation,
+                },
             };
             let (kind, bytes) = match read {
                 Ok(Some(frame)) => frame,
@@ -170,7 +188,13 @@ impl LaneTask {
                 }
                 Kind::Whereabouts if self.hears_drivers() => self.hear_of_ways(&bytes).await,
                 Kind::Invites if self.hears_drivers() => self.hear_of_invites(&bytes).await,
-                Kind::Hello
+                Kind::Report if self.carries_reports() => FlowReport::decode(&bytes)
+                    .map(|report| self.pulse.flow.handle_report(&report))
+                    .map_err(|_malformed| DownReason::Violation),
+                Kind::Stream
+                | Kind::Packed
+                | Kind::Report
+                | Kind::Hello
                 | Kind::Reply
                 | Kind::Join
                 | Kind::JoinAnswer
@@ -222,6 +246,10 @@ impl LaneTask {
         self.version >= Terms::GROWN && self.class == Class::Gossip
     }
 
+    fn carries_reports(&self) -> bool {
+        self.pulse.flow.has_reports && self.class == Class::Gossip
+    }
+
     async fn hear_of_invites(&self, bytes: &[u8]) -> Result<(), DownReason> {
         let records = decode_invites(bytes).map_err(|_malformed| DownReason::Violation)?;
         let peer = self.peer;
@@ -265,6 +293,7 @@ impl LaneTask {
                 count = end.frames.recv_many(&mut frames, BATCH_FRAMES_MAX), if open => {
                     open = count > 0;
                 }
+                () = self.pulse.flow.report_due(), if self.carries_reports() => {}
             }
             let done = !open && leaving.is_empty() && frames.is_empty();
             let written = match done {
@@ -331,6 +360,11 @@ impl LaneTask {
             if due.swap(false, Ordering::AcqRel) {
                 writer.put(kind, &[]).await?;
             }
+        }
+        if self.carries_reports()
+            && let Some(report) = self.pulse.flow.take_report()
+        {
+            writer.put(Kind::Report, &report.encode()).await?;
         }
         if self.class == Class::Gossip {
             let told = std::mem::take(&mut *self.pulse.told.lock());

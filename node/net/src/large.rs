@@ -3,8 +3,7 @@
 //!
 //! An announcement takes no memory until there is room for the whole payload. This memory is
 //! limited for all peers together. Meanwhile, other frames of the peer continue to arrive. Each
-//! stream transfers one such payload at a time, and the peer must send it at a rate of at least
-//! [`SLOWEST`].
+//! stream transfers one such payload at a time, and a peer that stops sending it loses the link.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -31,7 +30,9 @@ pub(super) enum Arriving {
         arrived: BytesMut,
         bytes: usize,
         room: OwnedSemaphorePermit,
+        /// The time of the next check, and the position of the stream at the last one.
         deadline: Instant,
+        position: u64,
     },
 }
 
@@ -71,19 +72,32 @@ impl Arriving {
         let bytes = *bytes;
         match room.await {
             Ok(room) => {
-                let slowest = u64::try_from(bytes).unwrap_or(u64::MAX) / SLOWEST;
                 *self = Self::Gathered {
                     arrived: BytesMut::new(),
                     bytes,
                     room,
-                    deadline: Instant::now() + PATIENCE + Duration::from_secs(slowest),
+                    deadline: Instant::now() + PATIENCE,
+                    position: 0,
                 };
             }
             Err(_closed) => pending().await,
         }
     }
 
-    /// Waits until the deadline for all pieces.
+    /// Checks that the stream has advanced since the last check.
+    pub(super) fn progress(&mut self, reached: u64) -> Result<(), Misused> {
+        match self {
+            Self::Gathered {
+                deadline, position, ..
+            } if reached >= *position + PROGRESS_BYTES_MIN => {
+                (*deadline, *position) = (Instant::now() + PATIENCE, reached);
+                Ok(())
+            }
+            Self::Nothing | Self::Announced { .. } | Self::Gathered { .. } => Err(Misused),
+        }
+    }
+
+    /// Waits until the next check of the progress.
     pub(super) async fn late(deadline: Option<Instant>) {
         match deadline {
             Some(deadline) => sleep_until(deadline).await,
@@ -91,7 +105,7 @@ impl Arriving {
         }
     }
 
-    /// Returns the deadline for all pieces.
+    /// Returns the time of this check.
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self {
             Self::Gathered { deadline, .. } => Some(*deadline),
@@ -164,8 +178,8 @@ fn units(bytes: u32) -> u32 {
 
 /// Number of bytes for each permit.
 const UNIT_BYTES: u32 = 1 << 10;
-/// Minimum rate at which a peer must send a payload after there is room for it, in bytes a second.
-const SLOWEST: u64 = 32 << 10;
+/// A stream that advances less within [`PATIENCE`] counts as silent, because it occupies room.
+const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Maximum size of a piece, in bytes. Frames behind a piece have to wait for it.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
@@ -210,6 +224,8 @@ mod tests {
         assert_eq!(arriving.add(b"x").err(), Some(Misused), "no room yet");
         assert_eq!(arriving.announce(10, &room), Err(Misused));
         arriving.find_room().await;
+        assert_eq!(arriving.progress(5_000), Ok(()));
+        assert_eq!(arriving.progress(5_001), Err(Misused));
         assert_eq!(arriving.add(&[0; 11]).err(), Some(Misused));
         assert_eq!(arriving.add(&[]).err(), Some(Misused));
         assert!(arriving.add(&[0; 10]).unwrap().is_some());

@@ -19,8 +19,10 @@
 //! reach ([`LinkPath`]). A direct connection replaces this link as soon as one is possible, if
 //! necessary by hole punching.
 //!
-//! **Content of files** has streams of its own, which are opened on request and give way to all
-//! other traffic.
+//! **Content of files** has streams of its own, which are opened on request.
+//!
+//! **Slow lines.** All streams except the one for gossip share a window that keeps the queue of the
+//! line short, and their frames are compressed. [`Net::flow`] returns the measurements of a link.
 //!
 //! **Limits.** [`NetLimits`] bounds frames, queues, undelivered events, links, pending handshakes,
 //! and the connections and streams of each peer. If a receiver is too slow, the flow control of
@@ -40,6 +42,7 @@ mod content_stream;
 mod dialing;
 mod driver;
 mod event;
+mod flow;
 mod frames;
 mod fused;
 mod handle;
@@ -55,6 +58,7 @@ mod moving;
 mod muxer;
 mod names;
 mod nearby;
+mod packing;
 mod path;
 mod port_mapping;
 mod refusal;
@@ -77,6 +81,7 @@ pub use handle::{CONTACTS_MAX, Net, SendFrame, StartNet};
 pub use join::{JoinMesh, Joined, join_mesh};
 pub use meshwork_base::address::{Address, ParseAddress};
 pub use names::{NamedPlace, Resolver};
+pub use packing::unpack_batch;
 pub use path::LinkPath;
 pub use refusal::RefuseReason;
 pub use stats::NetStats;
@@ -84,8 +89,8 @@ pub use trial::Transport;
 pub(crate) use web::WebProxies;
 pub use web::{LeafSocket, ReadCertificate, WEB_PORT, WebCertificate, WebDoor, WebStream, WebWire};
 pub use wire::{
-    DecodeFrame, Header, Hello, JoinGrant, JoinMessage, Kind, Reply, Welcome, Whereabouts,
-    decode_join_answer, encode_join_answer,
+    DecodeFrame, FlowReport, Header, Hello, JoinGrant, JoinMessage, Kind, Reply, Welcome,
+    Whereabouts, decode_join_answer, encode_join_answer,
 };
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admit::TaskReport;
 use super::event::{Class, DownReason, NetEvent};
+use super::flow::{FlowControl, StreamUse};
 use super::handshake::{Framed, LAST_WORDS_TIMEOUT};
 use super::lanes::{LaneTask, Pulse};
 use super::path::LinkPath;
@@ -68,8 +69,8 @@ impl LinkHandle {
         let (end, ends) = watch::channel(None);
         let handle = Self {
             conn,
+            pulse: Arc::new(Pulse::new(FlowControl::new(peer.version, &shared.limits))),
             peer: Arc::new(peer),
-            pulse: Arc::default(),
             end,
             leaves: Arc::default(),
         };
@@ -192,7 +193,7 @@ impl MemberLink {
             ..Terms::GROWN => limits.frame_bytes_max,
             Terms::GROWN.. => limits.payload_bytes_max.max(limits.frame_bytes_max),
         };
-        let ends = shared.open_route(Arc::clone(peer), bytes_max);
+        let ends = shared.open_route(Arc::clone(peer), bytes_max, Arc::clone(&self.pulse.flow));
         let reason = match shared.events.send(up).await {
             true => self.carry(lanes, ends).await,
             false => DownReason::Shutdown,
@@ -225,7 +226,10 @@ impl MemberLink {
     async fn carry(&self, lanes: Lanes, ends: [LaneEnd; 3]) -> DownReason {
         let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
         for (framed, end) in lanes.into_iter().zip(ends) {
-            let Framed { reader, writer } = framed;
+            let Framed { reader, writer } = match end.class {
+                Class::Gossip => framed,
+                Class::Data | Class::Bulk => framed.paced(&self.pulse.flow, StreamUse::Frames),
+            };
             let lane = LaneTask {
                 peer: self.peer.id,
                 class: end.class,
@@ -246,6 +250,7 @@ impl MemberLink {
                 reason.ok().and_then(|reason| *reason).unwrap_or(DownReason::Shutdown)
             }
         };
+        self.pulse.flow.end();
         match reason {
             DownReason::Closed => self.drain(LastWords::Reading, readers, writers).await,
             DownReason::Shutdown | DownReason::Idle | DownReason::Expired => {

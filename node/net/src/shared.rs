@@ -20,6 +20,7 @@ use super::config::NetLimits;
 use super::contacts::LookOutcome;
 use super::content_stream::{RequestQueue, WantedStream};
 use super::event::{Class, DialFailure, DownReason, EventSender};
+use super::flow::FlowControl;
 use super::handle::SendFrame;
 use super::large;
 use super::link::LinkPeer;
@@ -142,6 +143,7 @@ pub(super) struct Route {
     pub(super) peer: Arc<LinkPeer>,
     /// Maximum size of a payload for the peer, in bytes.
     pub(super) bytes_max: u32,
+    pub(super) flow: Arc<FlowControl>,
 }
 
 #[derive(Debug)]
@@ -212,7 +214,12 @@ impl NetShared {
     }
 
     /// Opens the route to a peer. Its earlier link must have ended.
-    pub(super) fn open_route(&self, peer: Arc<LinkPeer>, bytes_max: u32) -> [LaneEnd; 3] {
+    pub(super) fn open_route(
+        &self,
+        peer: Arc<LinkPeer>,
+        bytes_max: u32,
+        flow: Arc<FlowControl>,
+    ) -> [LaneEnd; 3] {
         let mut ends = Vec::new();
         let lanes = Class::ALL.map(|class| {
             let (sender, frames) = mpsc::channel(self.limits.queue_frames_max.max(1));
@@ -233,6 +240,7 @@ impl NetShared {
             lanes,
             peer,
             bytes_max,
+            flow,
         };
         routes.insert(id, Arc::new(route));
         ends.try_into().expect("one end for each class")
@@ -245,12 +253,6 @@ impl NetShared {
 }
 
 impl Route {
-    /// Whether frames of any class wait for the peer.
-    pub(super) fn has_queued_frames(&self) -> bool {
-        let mut lanes = self.lanes.iter();
-        lanes.any(|lane| lane.queued_bytes.load(Ordering::Relaxed) > 0)
-    }
-
     /// Queues a frame.
     pub(super) fn send(
         &self,

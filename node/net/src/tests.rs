@@ -307,7 +307,9 @@ async fn simultaneous_dials_end_in_one_link() {
 #[tokio::test]
 async fn slow_application_pushes_back_on_the_sender() {
     let (a, mut b) = pair().await;
-    let frame = Bytes::from(vec![0; 1 << 20]);
+    let mut noise = vec![0; 1 << 20];
+    blake3::Hasher::new().finalize_xof().fill(&mut noise);
+    let frame = Bytes::from(noise);
     let mut sent = 0;
     let refused = async {
         loop {

@@ -1,6 +1,7 @@
 //! The format of frame headers and of the first frames. This module performs no I/O, and verifies
 //! every length.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use meshwork_base::admission::{
@@ -43,6 +44,24 @@ pub enum Kind {
     Whereabouts = 11,
     /// Some open invites of members.
     Invites = 12,
+    /// The first frame of a paced stream, with its number as a little-endian `u64`. This and the
+    /// following kinds exist since protocol version 5.
+    Stream = 13,
+    /// A compressed batch of whole frames.
+    Packed = 14,
+    /// A [`FlowReport`].
+    Report = 15,
+}
+
+/// The measurements that the two ends of a link exchange.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowReport {
+    /// The clock of the sender, which the receiver returns at once.
+    pub probe: Option<u64>,
+    /// The latest probe of the receiver.
+    pub echo: Option<u64>,
+    /// The number of bytes that have arrived on streams of the receiver, by their numbers.
+    pub arrived: BTreeMap<u64, u64>,
 }
 
 /// The five bytes before every frame: its kind, and its length as a little-endian `u32`.
@@ -191,7 +210,7 @@ impl Header {
 }
 
 impl Kind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 16] = [
         Self::Payload,
         Self::Ping,
         Self::Pong,
@@ -205,6 +224,9 @@ impl Kind {
         Self::Piece,
         Self::Whereabouts,
         Self::Invites,
+        Self::Stream,
+        Self::Packed,
+        Self::Report,
     ];
 
     const fn code(self) -> u8 {
@@ -283,6 +305,25 @@ impl Reply {
                 _ => Err(DecodeFrame::Malformed),
             },
             _ => Err(DecodeFrame::Malformed),
+        }
+    }
+}
+
+impl FlowReport {
+    /// Maximum number of streams in a report, which is more than a link has.
+    pub const STREAMS_MAX: usize = 256;
+
+    /// Encodes the contents of the frame.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        append(self, Vec::new())
+    }
+
+    /// Decodes a report. Each pair of numbers takes at most 20 bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeFrame> {
+        match bytes.len() <= 20 * (Self::STREAMS_MAX + 2) {
+            true => whole(bytes),
+            false => Err(DecodeFrame::Malformed),
         }
     }
 }

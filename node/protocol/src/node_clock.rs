@@ -25,6 +25,11 @@ impl NodeClock {
         Time(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
     }
 
+    /// Converts a time of a clock that was started at another moment.
+    pub fn convert(&self, at: Time, other: &Self) -> Time {
+        at + other.started - self.started
+    }
+
     /// Reads this clock and the wall clock.
     pub fn read(&self) -> Clock {
         Clock {

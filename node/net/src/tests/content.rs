@@ -9,7 +9,6 @@ fn echo(node: &Node) -> JoinHandle<()> {
         while let Some(mut stream) = requests.recv().await {
             tokio::spawn(async move {
                 while let Ok(Some(frame)) = stream.receiver.next().await {
-                    stream.sender.give_way().await;
                     stream.sender.send(&frame).await.unwrap();
                 }
             });

@@ -37,6 +37,8 @@ async fn member_that_misuses_long_payloads_is_dropped() {
     let cases = [
         (1, announce(5), DownReason::Violation),
         (2, announce(u32::MAX), too_large),
+        (4, framed(Kind::Report, &[0; 3]), DownReason::Violation),
+        (5, framed(Kind::Report, &[9; 3]), DownReason::Violation),
         (2, framed(Kind::Announce, b"?"), DownReason::Violation),
         (2, framed(Kind::Piece, b"piece"), DownReason::Violation),
         (

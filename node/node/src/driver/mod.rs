@@ -13,6 +13,7 @@ mod folder_marker;
 pub(crate) mod followers;
 pub(crate) mod leaving;
 pub(crate) mod limits;
+mod links;
 pub(crate) mod listeners;
 mod read_ahead;
 pub(crate) mod removing;

@@ -2,7 +2,7 @@
 //!
 //! It drains the outputs of the core, waits for the next event, passes it to the core, and repeats.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -13,13 +13,10 @@ use bytes::Bytes;
 use meshwork_base::admission::Invites;
 use meshwork_membership::{Event, NodeId, Time};
 use meshwork_net::{
-    Address, DialFailure, DownReason, FailContact, Net, NetEvent, NetEvents, RefuseReason,
-    SendFrame,
+    Address, DownReason, FailContact, Net, NetEvent, NetEvents, RefuseReason, SendFrame,
 };
 use meshwork_protocol::node_clock::NodeClock;
-use meshwork_protocol::{
-    Class, HAND_OVER_TIMEOUT, LinkStatus, Node, Output, Standing, Status, StoreStatus,
-};
+use meshwork_protocol::{Class, HAND_OVER_TIMEOUT, Node, Output, Standing, Status, StoreStatus};
 use meshwork_store as store;
 use meshwork_store::{Committer, DataDir, Outcome, SubmitBatch};
 use meshwork_sync::{Batch, Change, Output as Replicated, Refusal, Refuser, Space, StoreFailure};
@@ -30,6 +27,7 @@ use super::dispatcher::Dispatcher;
 use super::doubt::{Doubt, sponsors};
 use super::folder_marker::FolderMarker;
 use super::leaving::Leaving;
+use super::links::{LinkMeasurements, add_links};
 use super::read_ahead::{DriverInput, ReadAhead, TimedStore};
 use super::request_spans::RequestSpans;
 use super::{Command, DriverCommand, Ended, SharedRunning, reply};
@@ -45,6 +43,7 @@ pub(crate) struct Driver {
     admit: Admit,
     running: SharedRunning,
     net: Net,
+    links: LinkMeasurements,
     committer: Committer,
     read_ahead: ReadAhead,
     /// The inputs of the present burst that wait for their objects to be read.
@@ -115,6 +114,7 @@ impl Driver {
             admit: Admit::new(invites, running.id, net.clone()),
             running,
             net,
+            links: LinkMeasurements::default(),
             committer,
             read_ahead: ReadAhead::new(store),
             held: Vec::new(),
@@ -277,6 +277,7 @@ impl Driver {
     }
 
     fn handle_timeout(&mut self) {
+        self.links.report(&self.net, &self.clock, &mut self.node);
         let clock = self.clock.read();
         let (folder, id) = (&self.folder, self.running.id);
         let out = match self.dismissed {
@@ -300,6 +301,7 @@ impl Driver {
     /// to write: a leader waits for the disks of a majority, and those of the other voters are
     /// further away.
     async fn act(&mut self) {
+        self.links.report(&self.net, &self.clock, &mut self.node);
         if let Some(anchors) = self.node.take_anchors() {
             self.net.set_anchors(anchors);
         }
@@ -416,41 +418,12 @@ impl Driver {
         if let Some(contents) = &self.running.contents {
             status.files = contents.figures().status();
         }
-        self.add_links(&mut status);
+        add_links(&self.net, &mut status);
         if let (Some(failure), Some(bytes)) = (&mut status.store_failure, bytes_needed) {
             let megabytes = bytes.div_ceil(1_000_000);
             failure.push_str(&format!(" ({megabytes} MB must be free)"));
         }
         status
-    }
-
-    /// Adds the connection to each member, or the reason for which the member is unreachable.
-    fn add_links(&self, status: &mut Status) {
-        let names = status.members.iter();
-        let names = names.map(|member| (member.id.clone(), member.name.clone()));
-        let names: BTreeMap<String, String> = names.collect();
-        let name = |id: NodeId| names.get(&id.to_string()).cloned();
-        for member in &mut status.members {
-            let Some(id) = member.id.parse().ok().filter(|_| !member.me) else {
-                continue;
-            };
-            member.link = self.net.path(id).map(|path| LinkStatus {
-                transport: match (path.web, path.tcp) {
-                    (true, _) => "web",
-                    (false, true) => "tcp",
-                    (false, false) => "quic",
-                },
-                address: path.address.to_string(),
-                through: path
-                    .through
-                    .map(|relay| name(relay).unwrap_or_else(|| relay.to_string())),
-            });
-            if member.link.is_none() {
-                let trouble = self.net.trouble(id);
-                member.says_removed = trouble == Some(DialFailure::Refused(RefuseReason::Removed));
-                member.unreached = trouble.map(|why| why.to_string());
-            }
-        }
     }
 
     fn handle_outcome(&mut self, outcome: Outcome) {

@@ -157,7 +157,6 @@ impl ContentServer {
                 Err(ReadContent::Io(error)) => return Err(error),
             };
             self.served.traffic.sent.wait_for(bytes.len() as u64).await;
-            sender.give_way().await;
             self.served.figures.note_sent(bytes.len() as u64);
             let answer = ContentAnswer::Groups(bytes.into()).encode();
             sender.send(&answer).await?;
