@@ -152,7 +152,11 @@ pub(crate) fn run(folder: &Path, args: &MembersArgs) -> Result<(), Failure> {
         return output::json(&list.members);
     }
     let report: NodeReport = door.get("status")?;
-    output::line(status::table(&report.status.members, &report.availability))
+    output::line(status::table(
+        &report.status.members,
+        &report.availability,
+        &report.link_rates,
+    ))
 }
 
 fn role(folder: &Path, args: &RoleArgs) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use meshwork::MemberRole;
 use meshwork::internals::doors::answers::members::MemberList;
-use meshwork::internals::doors::answers::node::NodeReport;
+use meshwork::internals::doors::answers::node::{LinkRates, NodeReport};
 use meshwork::internals::protocol::{Availability, FilesStatus, MemberStatus, Status};
 
 use super::client::{NodeClient, WithJson};
@@ -26,7 +26,8 @@ One row for each member:
               several members, three by default
   waiting     changes on this node that the member has not yet confirmed
   link        direct (QUIC over UDP), by TCP, by web (HTTPS, port 443), or through another member,
-              with the round-trip time; idle: with more than 32 members, unused links are closed
+              with the round-trip time and the rates of the latest transfers; idle: with more than
+              32 members, unused links are closed
 
 Examples:
   meshwork status
@@ -52,7 +53,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
         output::counted(present.len(), "member")
     ))?;
     output::line("")?;
-    output::line(table(present, &answer.availability))?;
+    output::line(table(present, &answer.availability, &answer.link_rates))?;
     output::line("")?;
     if !gone.is_empty() {
         output::line(format_args!(
@@ -91,6 +92,7 @@ pub(super) fn members(door: &NodeClient) -> Vec<MemberStatus> {
 pub(crate) fn table<'a>(
     members: impl IntoIterator<Item = &'a MemberStatus>,
     found: &Availability,
+    rates: &BTreeMap<String, LinkRates>,
 ) -> String {
     let mut members: Vec<&MemberStatus> = members.into_iter().collect();
     members.sort_by_key(|member| (is_gone(member), &member.name, &member.id));
@@ -106,7 +108,18 @@ pub(crate) fn table<'a>(
     ]);
     for member in members {
         let share = found.members.get(&member.id);
-        table.add_row(row(member, share.map(|it| it.role).unwrap_or_default()));
+        let mut cells = row(member, share.map(|it| it.role).unwrap_or_default());
+        let [.., link] = &mut cells;
+        let rates = rates.get(&member.id).filter(|_| !link.is_empty());
+        for (rate, direction) in rates
+            .into_iter()
+            .flat_map(|it| [(it.up, "up"), (it.down, "down")])
+        {
+            if rate > 0 {
+                link.push_str(&format!(", {}/s {direction}", HumanBytes(rate)));
+            }
+        }
+        table.add_row(cells);
     }
     output::align_right(&mut table, [4, 5]);
     output::spaced(table)
@@ -373,6 +386,7 @@ mod tests {
         let shown = table(
             &[member("\u{1b}[2J", "down", 2), member("a", "alive", 0)],
             &Availability::default(),
+            &BTreeMap::new(),
         );
         let lines: Vec<&str> = shown.lines().collect();
         assert_eq!(

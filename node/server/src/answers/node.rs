@@ -65,6 +65,19 @@ pub struct NodeReport {
     /// The continuous backups that have reported to this node since its start. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub archives: Vec<ArchiveStatus>,
+    /// The rates of the links that have carried a transfer, by the ids of the members.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub link_rates: BTreeMap<String, LinkRates>,
+}
+
+/// The bytes per second of the latest transfers on a link, after compression.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LinkRates {
+    /// The rate to the member, or 0 before the first transfer.
+    pub up: u64,
+    /// The rate from the member, or 0 before the first transfer.
+    pub down: u64,
 }
 
 /// The state of a continuous backup.

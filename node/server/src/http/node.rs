@@ -15,7 +15,7 @@ use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed, metrics};
 use crate::answers::Done;
 use crate::answers::node::{
-    InviteAnswer, Liveness, NetTraffic, NodeLeft, NodeReport, NodeStays, Readiness,
+    InviteAnswer, LinkRates, Liveness, NetTraffic, NodeLeft, NodeReport, NodeStays, Readiness,
 };
 
 pub(super) async fn health() -> Json<Liveness> {
@@ -62,6 +62,11 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         availability: mesh.availability().await.unwrap_or_default(),
         failing_services: door.calls.caller().services().failing(),
         archives: door.archives.statuses(),
+        link_rates: door
+            .mesh
+            .link_rates()
+            .map(|(id, up, down)| (id.to_string(), LinkRates { up, down }))
+            .collect(),
     }))
 }
 
