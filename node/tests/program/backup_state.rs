@@ -215,7 +215,7 @@ fn a_document_with_other_fields_goes_back_and_keeps_offline_edits() {
     doc.put(&tea, "done", true).unwrap();
     doc.increment(ROOT, "kept", 1).unwrap();
     send(&mut doc);
-    let shown: serde_json::Value = site.ok(&["doc", "cat", "notes/d"]).parse().unwrap();
+    let shown = site.json(&["doc", "cat", "notes/d", "--json"])["contents"].take();
     let list = serde_json::json!([{"done": true}, "milk", "rice"]);
     assert_eq!(
         shown,

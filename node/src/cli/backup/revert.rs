@@ -13,7 +13,7 @@ use meshwork_crdt::automerge::{
 use meshwork_crdt::{ActorSeed, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp, Text};
 
 use crate::cli::document::splices;
-use crate::cli::exit::Failure;
+use crate::cli::exit::{Exit, Failure};
 
 /// Returns the chunk that gives a document the content of the `saved` chunks, once it has them.
 pub(super) fn reverting_chunk(
@@ -35,7 +35,12 @@ pub(super) fn reverting_chunk(
         }
         .run()?;
     }
-    Ok(present.commit())
+    let chunk = present.commit();
+    if open_with(Object::default(), chunk.as_slice())?.refused_len() > 0 {
+        let message = "the document differs too much for one edit: let all editors sync, delete it, and restore it again";
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(chunk)
 }
 
 /// Opens the document of an object with further chunks, for a new actor.
