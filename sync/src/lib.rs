@@ -56,6 +56,7 @@ mod watch;
 
 pub use cache::assigned::GatheredNamespace;
 pub use cache::mirrors::{KeepNamespace, KeptNamespace, MirrorState, keep_from_start};
+pub use cache::progress::MirrorProgress;
 pub use config::Config;
 pub use counts::Counts;
 pub use decided::decided_value;
@@ -102,6 +103,7 @@ pub use policy::{Administration, Policies};
 pub use replication::Replication;
 pub use request::lifetime::{Expires, InvalidLifetime, Lifetime};
 pub use request::lists::{Copy, List, Listed, Located};
+pub use request::silence::Silence;
 pub use request::work::{Work, WorkFunction};
 pub use request::{
     Found, KeyChange, Level, ParseLevel, Read, ReadError, RequestId, StoreFailure, Write,

@@ -133,9 +133,12 @@ impl LocalNode {
         let mut asked: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         while !left.is_empty() {
             let held = |peer: &NodeId| placement.held_by(*peer) & &left;
-            // Among peers that hold equally many, prefer one that is not on battery.
+            // Among peers that hold equally many, prefer the nearest that is not on battery.
             let best = peers.iter().copied();
-            let best = best.max_by_key(|peer| (held(peer).len(), self.io.peers.is_near(peer)));
+            let best = best.max_by_key(|peer| {
+                let distance = core::cmp::Reverse(self.io.peers.flow(peer).round_trip);
+                (held(peer).len(), self.io.peers.is_near(peer), distance)
+            });
             let Some((best, takes)) = best.map(|best| (best, held(&best))) else {
                 break;
             };
@@ -152,6 +155,24 @@ impl LocalNode {
             asked.insert(best, takes);
         }
         asked
+    }
+
+    /// Whether a connected member with partitions is outside the local network.
+    pub(crate) fn has_distant_replica(&self) -> bool {
+        let mut distant = self
+            .io
+            .peers
+            .links
+            .keys()
+            .filter(|it| self.io.peers.is_distant(**it));
+        distant.any(|peer| !self.holdings.placement().held_by(*peer).is_empty())
+    }
+
+    /// The number of concurrent reads that fills a long line, if replicas withhold long values.
+    /// Their short answers fit into the queue of a link.
+    pub(crate) fn distant_reads_max(&self) -> Option<usize> {
+        let withholds = self.io.peers.common.speaks(crate::terms::Terms::V5);
+        (withholds && self.has_distant_replica()).then_some(2_000)
     }
 
     /// The number of reachable replicas of a position, including this node if it is one.

@@ -23,6 +23,6 @@ pub use meshwork_protocol::{
 pub use meshwork_strong::{GroupMember, StrongStatus};
 #[doc(inline)]
 pub use meshwork_sync::{
-    Copy, Counts, DeletedKey, HistoryPage, KeptNamespace, Located, PastVersion, Policy,
-    TokenRecord, Undelivered,
+    Copy, Counts, DeletedKey, HistoryPage, KeptNamespace, Located, MirrorProgress, PastVersion,
+    Policy, TokenRecord, Undelivered,
 };

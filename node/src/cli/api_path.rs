@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_sync::Key;
+use meshwork_sync::{Key, Silence};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// The path of a request below `/v1/`, with its query and its timeout.
@@ -57,10 +57,13 @@ impl ApiPath {
         }
     }
 
-    /// Sets how long the node may wait for others, and tells it so.
+    /// Sets how long the node may wait for others, and tells it so unless this is its default.
     pub(crate) fn within(self, timeout: Duration) -> Self {
         let timeout_ms = timeout.as_millis().to_string();
-        let path = self.with("timeout_ms", timeout_ms);
+        let path = self.with_some(
+            "timeout_ms",
+            (timeout != Silence::DEFAULT).then_some(timeout_ms),
+        );
         Self { timeout, ..path }
     }
 

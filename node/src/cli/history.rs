@@ -46,7 +46,7 @@ pub(crate) struct HistoryArgs {
     #[arg(long, default_value_t = 100, value_name = "COUNT")]
     limit: usize,
     /// How long to wait for replicas: up to 60s
-    #[arg(long, default_value = "5s", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, default_value = "auto", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
     timeout: Duration,
     /// Print one JSON object per line
     #[arg(long)]

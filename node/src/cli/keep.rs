@@ -15,7 +15,7 @@ use ureq::http::Method;
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
-use super::{output, span};
+use super::{output, progress, span};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -44,7 +44,7 @@ pub(crate) struct KeepArgs {
     /// Stop mirroring it: its keys and files may stay as a cache while there is room
     #[arg(long, requires = "namespace", conflicts_with_all = ["wait", "files"])]
     off: bool,
-    /// Wait up to this long until all of it is here, such as 1m
+    /// Wait up to this long until all earlier writes are here, such as 1m
     #[arg(long, requires = "namespace", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     wait: Option<Duration>,
     /// Print the mirrored namespaces as JSON
@@ -114,7 +114,7 @@ pub(crate) fn run(folder: &Path, args: &KeepArgs) -> Result<(), Failure> {
 fn not_mirrored(door: &NodeClient, namespace: &str) -> Result<Failure, Failure> {
     let message = format!("{namespace} is not mirrored by `meshwork keep` on this node");
     let failure = Failure::new(Exit::NotFound, message);
-    Ok(match kept(door, namespace)? {
+    Ok(match kept(door.get("kept")?, namespace) {
         Some(_) => failure.hint(format!(
             "the settings of the namespace make this node a mirror: `meshwork namespace show {namespace}`"
         )),
@@ -123,26 +123,32 @@ fn not_mirrored(door: &NodeClient, namespace: &str) -> Result<Failure, Failure> 
 }
 
 /// Returns the node's report about a namespace, if the node mirrors it.
-fn kept(door: &NodeClient, namespace: &str) -> Result<Option<MirroredNamespace>, Failure> {
-    let MirrorsAnswer { kept, prefixes, .. } = door.get("kept")?;
+fn kept(answer: MirrorsAnswer, namespace: &str) -> Option<MirroredNamespace> {
+    let MirrorsAnswer { kept, prefixes, .. } = answer;
     if let Some(is_complete) = prefixes.get(namespace) {
         let missing = if *is_complete { 0 } else { 4_096 };
-        return Ok(Some(MirroredNamespace {
+        return Some(MirroredNamespace {
             namespace: namespace.into(),
             missing,
             by_setting: false,
             files: None,
-        }));
+        });
     }
-    Ok(kept.into_iter().find(|kept| kept.namespace == namespace))
+    kept.into_iter().find(|kept| kept.namespace == namespace)
 }
 
 fn wait_for(door: &NodeClient, namespace: &str, wait: Duration) -> Result<(), Failure> {
     let until = Instant::now() + wait;
+    let prefix = super::ls::prefix(namespace).unwrap_or_default();
+    let line = progress::of_bytes(0);
     loop {
-        let kept = kept(door, namespace)?;
+        let answer: MirrorsAnswer = door.get("kept")?;
+        let behind = answer.behind.get(&prefix).copied().unwrap_or_default();
+        line.set_length(behind.bytes + behind.bytes_left);
+        line.set_position(behind.bytes);
+        let kept = kept(answer, namespace);
         let lacks_files = kept.as_ref().is_some_and(|kept| kept.files == Some(false));
-        let missing = kept.map_or(0, |kept| kept.missing);
+        let missing = kept.map_or(0, |kept| kept.missing.max(behind.partitions));
         if missing == 0 && !lacks_files {
             return Ok(());
         }

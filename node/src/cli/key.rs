@@ -19,8 +19,8 @@ pub(crate) struct Reach {
     /// Consistency level: how many replicas must take part. By default one replica, or this node alone if none can be reached
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) level: Option<Level>,
-    /// How long to wait: up to 60s
-    #[arg(long, default_value = "5s", value_parser = timeout, value_name = "TIME", allow_hyphen_values = true)]
+    /// How long to wait: up to 60s, or auto for 5s of silence
+    #[arg(long, default_value = "auto", value_parser = timeout, value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) timeout: Duration,
 }
 
@@ -132,6 +132,9 @@ pub(crate) fn of_bytes(Bytes(bytes): &Bytes<'_>) -> Option<Key> {
 }
 
 pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
+    if text == "auto" {
+        return Ok(meshwork_sync::Silence::DEFAULT);
+    }
     let time = span::parse(text)?;
     match time {
         _ if time.is_zero() => Err("the time must be longer than 0s".into()),

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use clap::Args;
 use meshwork::internals::doors::answers::bytes::Bytes;
-use meshwork::internals::doors::answers::keys::NamesPage;
-use meshwork_sync::{InvalidKey, Prefix};
+use meshwork::internals::doors::answers::keys::{FoundKeys, KeyValue, ListedKey, NamesPage};
+use meshwork_sync::{InvalidKey, Prefix, Silence};
 use serde_json::json;
 
 use super::api_path::ApiPath;
-use super::client::NodeClient;
+use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::key::{self, Reach};
 use super::missing::check_namespace;
@@ -52,7 +52,9 @@ pub(crate) struct LsArgs {
 }
 
 /// The maximum number of names in a request.
-const PAGE: u64 = 1_000;
+const PAGE: u64 = 16_384;
+/// The maximum number of values in a request.
+const VALUES_PAGE: usize = 200;
 
 pub(crate) fn run(folder: &Path, args: &LsArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
@@ -66,11 +68,9 @@ pub(crate) fn run(folder: &Path, args: &LsArgs) -> Result<(), Failure> {
         let page = page(&door, args, after.as_deref(), left.min(PAGE))?;
         missing = missing.max(page.missing);
         stale |= page.stale;
-        for name in &page.names {
-            listed += 1;
-            if !args.count {
-                print(&door, name, args)?;
-            }
+        listed += page.names.len() as u64;
+        for names in page.names.chunks(VALUES_PAGE).filter(|_| !args.count) {
+            print_all(&door, names, args)?;
         }
         after = page.next.map(|Bytes(next)| next.into_owned());
         if after.is_none() {
@@ -113,12 +113,27 @@ fn page(
     door.get(args.reach.on(path.with_some("after", after)))
 }
 
+/// Reads values together if the options allow it. Long, stale and failed ones are read again alone.
+fn print_all(door: &NodeClient, names: &[Bytes<'_>], args: &LsArgs) -> Result<(), Failure> {
+    if !args.long || args.reach.level.is_some() || args.reach.timeout != Silence::DEFAULT {
+        return names.iter().try_for_each(|name| print(door, name, args));
+    }
+    let keys: FoundKeys<WithJson<ListedKey<'static>>> =
+        door.post("keys", &json!({"keys": names}))?;
+    keys.found.iter().try_for_each(
+        |found| match found.values.as_ref().filter(|_| !found.stale) {
+            Some(_) if args.json => output::json(found),
+            Some(values) => print_values(&found.key, values),
+            None => print(door, &found.key, args),
+        },
+    )
+}
+
 fn print(door: &NodeClient, name: &Bytes<'_>, args: &LsArgs) -> Result<(), Failure> {
-    let shown = show::text(name);
     if !args.long {
         return match args.json {
             true => output::json(&json!({"key": name})),
-            false => output::line(shown),
+            false => output::line(show::text(name)),
         };
     }
     let Some(key) = key::of_bytes(name) else {
@@ -132,7 +147,12 @@ fn print(door: &NodeClient, name: &Bytes<'_>, args: &LsArgs) -> Result<(), Failu
     if args.json {
         return output::json(&answer);
     }
-    let values: Vec<String> = answer.values.iter().map(show::line).collect();
+    print_values(name, &answer.values)
+}
+
+fn print_values(name: &Bytes<'_>, values: &[KeyValue<'_>]) -> Result<(), Failure> {
+    let shown = show::text(name);
+    let values: Vec<String> = values.iter().map(show::line).collect();
     output::line(format_args!("{shown} = {}", values.join(" | ")))
 }
 

@@ -24,6 +24,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod mirroring;
 pub(crate) mod mirrors;
 mod prefixes;
+pub(crate) mod progress;
 pub(crate) mod surveys;
 pub(crate) mod validation;
 

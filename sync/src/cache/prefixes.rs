@@ -25,19 +25,26 @@ impl Cache {
                 namespace: prefix.namespace,
             });
         }
-        if self.mirrors.prefixes.contains_key(&prefix) {
-            return Ok(());
+        if !self.mirrors.prefixes.contains_key(&prefix) {
+            if self.mirrors.prefixes.len() >= NAMESPACES_MAX {
+                return Err(KeepNamespace::Full);
+            }
+            node.io.check_room(0)?;
+            self.mirrors.prefixes.insert(prefix.clone(), false);
+            self.record_prefixes(node);
         }
-        if self.mirrors.prefixes.len() >= NAMESPACES_MAX {
-            return Err(KeepNamespace::Full);
-        }
-        node.io.check_room(0)?;
-        self.mirrors.prefixes.insert(prefix, false);
-        self.record_prefixes(node);
+        self.mirrors.unconfirmed_prefixes.insert(prefix);
+        self.mirrors.prefix_requests += 1;
+        self.mirrors.revision += 1;
         Ok(())
     }
 
+    pub(crate) const fn prefix_requests(&self) -> u64 {
+        self.mirrors.prefix_requests
+    }
+
     pub(crate) fn complete_prefix(&mut self, prefix: &Prefix, node: &mut LocalNode) {
+        self.mirrors.unconfirmed_prefixes.remove(prefix);
         if let Some(is_complete @ false) = self.mirrors.prefixes.get_mut(prefix) {
             *is_complete = true;
             self.record_prefixes(node);
@@ -45,6 +52,7 @@ impl Cache {
     }
 
     pub(crate) fn let_prefix_go(&mut self, prefix: &Prefix, node: &mut LocalNode) -> bool {
+        self.mirrors.unconfirmed_prefixes.remove(prefix);
         let was_kept = self.mirrors.prefixes.remove(prefix).is_some();
         if was_kept {
             self.record_prefixes(node);

@@ -21,11 +21,14 @@ use crate::partitions::PartitionSet;
 use crate::reconcile::{Root, ShortId};
 use crate::store::ReadStore;
 
-/// Maximum number of keys that are fetched at once.
+/// Maximum number of keys that are fetched at once in a local network.
 const FETCHES_MAX: usize = 64;
 
 /// Number of keys to fetch from which on no further questions are sent.
-const WANTED_MAX: usize = 10_000;
+const WANTED_MAX: usize = 50_000;
+
+/// Number of partitions in each of the concurrent questions to a distant replica.
+const SLICE: usize = 256;
 
 /// The delay of a survey after a member has come or gone, and the time until the next one after
 /// that.
@@ -37,7 +40,7 @@ const SURVEY_RETRY: Duration = Duration::from_secs(5);
 /// Minimum time between two surveys of an idle mirror on battery. A question has up to 20 kB.
 const SURVEY_ON_BATTERY: Duration = Duration::from_secs(3_600);
 
-/// Time after which a question without an answer is given up.
+/// Silence after which a question is given up.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stands for the version of a key that a replica does not know.
@@ -129,7 +132,7 @@ impl Cache {
             // Keys that are on their way need not be listed again.
             kept.coming.retain(|_, _| !is_over);
             let coming: Partitions = kept.coming.keys().copied().collect();
-            kept.open = &(&kept.scope() - &here) - &coming;
+            kept.open = &(&kept.scope() - &here) - &(&coming - &kept.unconfirmed);
             let is_asked = |partition: &Partition| {
                 let mut surveys = self.mirrors.surveys.values();
                 surveys.any(|asked| {
@@ -146,19 +149,26 @@ impl Cache {
                 self.survey_in(SURVEY_RETRY, node);
             }
             for (peer, partitions) in asked {
-                self.ask_survey(
-                    Survey {
+                let all: Vec<Partition> = partitions.iter().collect();
+                let is_distant = node.io.peers.is_distant(peer);
+                for slice in all.chunks(if is_distant { SLICE } else { Partition::COUNT }) {
+                    let survey = Survey {
                         namespace: namespace.clone(),
                         peer,
-                        partitions,
-                    },
-                    node,
-                );
+                        asked_at: node.io.now,
+                        partitions: slice.iter().copied().collect(),
+                    };
+                    self.ask_survey(survey, node);
+                }
             }
+        }
+        if !self.mirrors.wanted.is_empty() {
+            self.fetch_kept(node);
         }
     }
 
-    fn ask_survey(&mut self, survey: Survey, node: &mut LocalNode) {
+    fn ask_survey(&mut self, mut survey: Survey, node: &mut LocalNode) {
+        survey.asked_at = node.io.now;
         let mut left = LOOKED_AT_MAX;
         let partitions = survey.partitions.iter();
         let roots = partitions.map(|at| self.root_here(&survey.namespace, at, &mut left, node));
@@ -288,6 +298,7 @@ impl Cache {
         // The namespace may have fewer mirrored partitions than when the question was sent.
         survey.partitions = &left & &kept.scope();
         kept.open = &kept.open - &told;
+        kept.unconfirmed = &kept.unconfirmed - &told;
         if says_nothing || !lacking.is_empty() {
             kept.short.insert(from);
             self.survey_in(SURVEY_RETRY, node);
@@ -316,7 +327,7 @@ impl Cache {
         let kept = self.copies.kept_in(node.io.store(), namespace, partition);
         for key in kept {
             if keys.iter().all(|(name, _)| name.as_slice() != key.name()) {
-                self.mirrors.wanted.insert(key, GONE);
+                self.want_surveyed(key, partition, GONE);
                 coming += 1;
             }
         }
@@ -330,12 +341,23 @@ impl Cache {
                 // The key may be here because it was read.
                 self.stay_kept(&key, node);
             } else if self.mirrors.keeps(&key) {
-                self.mirrors.wanted.insert(key, version);
+                self.want_surveyed(key, partition, version);
                 coming += 1;
             }
         }
         self.come_to_all(namespace, partition, coming);
         Ok(())
+    }
+
+    fn want_surveyed(&mut self, key: Key, partition: Partition, version: u64) {
+        let is_begun = self.mirrors.fetching.get(&key) == Some(&version);
+        let kept = self.mirrors.namespaces.get_mut(key.namespace());
+        if let Some(kept) = kept.filter(|kept| kept.unconfirmed.contains(partition)) {
+            kept.awaited.insert(key.clone(), is_begun);
+        }
+        if !is_begun {
+            self.mirrors.wanted.insert(key, version);
+        }
     }
 
     /// Records that a partition is complete once this number of keys has arrived.
@@ -349,7 +371,11 @@ impl Cache {
 
     /// Handles a question that was not answered in time.
     pub(crate) fn survey_timed_out(&mut self, id: u64, node: &mut LocalNode) {
-        if self.mirrors.surveys.remove(&id).is_some() {
+        if let Some(Survey { peer, asked_at, .. }) = self.mirrors.surveys.get(&id)
+            && let Some(later) = node.io.silent_later([peer], *asked_at, SURVEY_TIMEOUT)
+        {
+            node.io.set_timer(later, Timer::Surveyed(id));
+        } else if self.mirrors.surveys.remove(&id).is_some() {
             self.survey_in(SURVEY_RETRY, node);
         }
     }
@@ -388,7 +414,10 @@ impl Cache {
     }
 
     fn fetch_kept(&mut self, node: &mut LocalNode) {
-        while self.mirrors.fetching.len() < FETCHES_MAX && node.io.journal.failure().is_none() {
+        let fetches_max = node.distant_reads_max().unwrap_or(FETCHES_MAX);
+        // An offline node keeps its list of keys for the next connection.
+        let is_able = node.io.journal.failure().is_none() && !node.io.peers.links.is_empty();
+        while is_able && self.mirrors.fetching.len() < fetches_max {
             let fetching = &self.mirrors.fetching;
             let mut wanted = self.mirrors.wanted.keys();
             let Some(key) = wanted.find(|key| !fetching.contains_key(key)).cloned() else {
@@ -396,6 +425,10 @@ impl Cache {
             };
             if let Some(version) = self.mirrors.wanted.remove(&key) {
                 self.mirrors.fetching.insert(key.clone(), version);
+            }
+            let kept = self.mirrors.namespaces.get_mut(key.namespace());
+            if let Some(is_begun) = kept.and_then(|kept| kept.awaited.get_mut(&key)) {
+                *is_begun = true;
             }
             self.ask_kept(key, 1, node);
         }
@@ -413,10 +446,10 @@ impl Cache {
 
     fn ask_kept(&mut self, key: Key, replicas: usize, node: &mut LocalNode) {
         // Several replicas are asked for the whole state. If their states differ, each of them is
-        // then sent the changes that it lacks.
-        let have = match replicas {
-            1 => self.version_here(&key, node),
-            _ => CausalContext::new(),
+        // then sent the changes that it lacks. A copy among the objects can supply these itself.
+        let have = match replicas == 1 || !self.rests(&key.position()) {
+            true => self.version_here(&key, node),
+            false => CausalContext::new(),
         };
         node.io.add_task(Task::Fetch(Fetch {
             key,
@@ -455,6 +488,12 @@ impl Cache {
         }
         let kept = self.mirrors.namespaces.get_mut(namespace);
         if let Some(kept) = kept.filter(|_| is_here || !comes_again) {
+            if !comes_again && kept.awaited.remove(key).is_some() {
+                kept.batch = node.io.journal.latest();
+                if !is_here {
+                    kept.unconfirmed.insert(partition);
+                }
+            }
             if is_here {
                 self.mirrors.late.remove(key);
                 if let Some(coming) = kept.coming.get_mut(&partition) {

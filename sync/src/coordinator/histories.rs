@@ -9,6 +9,7 @@ use meshwork_membership::{NodeId, Time};
 use crate::coordinator::Coordinator;
 use crate::history::keeping::AT_ONCE;
 use crate::history::reading::ANSWER_MAX;
+use crate::io::Io;
 use crate::io::journal::Due;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
@@ -209,6 +210,13 @@ impl Coordinator {
         for id in over {
             self.end_history(id, node);
         }
+    }
+
+    pub(super) fn postpone_history(&mut self, id: u64, io: &Io) -> Option<Time> {
+        let pending = self.histories.own.get_mut(&id)?;
+        let (since, patience) = *self.open_ended.get(&pending.request)?;
+        pending.deadline = io.silent_later(&pending.waiting, since, patience)?;
+        Some(pending.deadline)
     }
 
     /// Ends a query, and returns the answers that have arrived.

@@ -14,6 +14,7 @@ use crate::coordinator::waiting::Postponed;
 use crate::io::timers::Timer;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
+use crate::message::flags::{BRIEF, BRIEF_BYTES_MAX, without_flags};
 use crate::message::listing::{ListPage, NamesAnswer};
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
@@ -22,7 +23,7 @@ use crate::policy::tokens::Right;
 use crate::request::lists::{List, Listed};
 use crate::request::{Level, ReadError, RequestId};
 use crate::storage::names;
-use crate::storage::names::{NAMES_MAX, NamesPage};
+use crate::storage::names::{DISTANT_NAMES_MAX, NAMES_MAX, NamesPage};
 use crate::terms::Terms;
 
 /// The number of names that each peer may send in addition to twice its share of a page. Peers have
@@ -56,7 +57,10 @@ impl Coordinator {
         node: &mut LocalNode,
         cache: &Cache,
     ) {
-        list.names_max = list.names_max.clamp(1, NAMES_MAX);
+        let most = node
+            .distant_reads_max()
+            .map_or(NAMES_MAX, |_| DISTANT_NAMES_MAX);
+        list.names_max = list.names_max.clamp(1, most);
         let answer = |result| Output::Listed { id, result };
         if let Err(error) = self.admit_list(&list, node) {
             return node.io.output(answer(Err(error)));
@@ -99,6 +103,11 @@ impl Coordinator {
             names,
             strays,
             upto,
+            digests: BTreeSet::new(),
+            withheld: BTreeMap::new(),
+            asked_at: node.io.now,
+            patience,
+            answer_by: node.io.now + list.timeout,
             deadline: node.io.now + patience,
             list,
         };
@@ -116,17 +125,31 @@ impl Coordinator {
         }
     }
 
-    /// Asks the replicas, because the mirror that was asked for the whole listing has not answered
-    /// in time.
+    /// Asks the replicas, because the mirror that was asked for the whole listing is silent, or the
+    /// replica that had to send a page in full.
     pub(crate) fn list_otherwise(&mut self, id: u64, node: &mut LocalNode, cache: &Cache) {
         let Some(pending) = self.lists.get_mut(&id) else {
             return;
         };
+        if !pending.withheld.is_empty() {
+            return self.ask_withheld_names(id, node, cache);
+        }
         if pending.tried.len() == 1
             && let Some((keeper, _)) = pending.waiting.pop_first()
         {
             pending.slow = Some(keeper);
             self.ask_for_names(id, node, cache);
+        }
+    }
+
+    /// Asks for the pages of which only the digest has arrived.
+    fn ask_withheld_names(&mut self, id: u64, node: &mut LocalNode, cache: &Cache) {
+        if let Some(pending) = self.lists.get_mut(&id) {
+            let peers = core::mem::take(&mut pending.withheld).into_keys();
+            let asked = peers
+                .filter_map(|it| pending.waiting.remove_entry(&it))
+                .collect();
+            self.send_lists(id, asked, node, cache);
         }
     }
 
@@ -163,9 +186,12 @@ impl Coordinator {
         let wanted = pending.list.names_max;
         let each = 2 * wanted / asked.len().max(1) + SPARE_NAMES;
         let names_max = u32::try_from(each.min(wanted)).unwrap_or(u32::MAX);
-        let message = |partitions: &Partitions| {
+        let message = |peer: &NodeId, partitions: &Partitions| {
+            // Replicas of the same partitions usually have the same page.
+            let is_brief = node.io.peers.is_distant(*peer)
+                && asked.range(..*peer).any(|(_, other)| other == partitions);
             Message::List(ListPage {
-                id,
+                id: if is_brief { id | BRIEF } else { id },
                 prefix: pending.list.prefix.clone(),
                 after: pending.list.after.clone().map(ByteBuf::from),
                 partitions: PartitionSet::of(partitions),
@@ -174,12 +200,15 @@ impl Coordinator {
         };
         let messages: Vec<(NodeId, Message)> = asked
             .iter()
-            .map(|(peer, partitions)| (*peer, message(partitions)))
+            .map(|(peer, partitions)| (*peer, message(peer, partitions)))
             .collect();
         pending.tried.extend(asked.keys());
         pending.waiting.extend(asked);
         let is_over = pending.waiting.is_empty();
         for (peer, message) in messages {
+            if node.io.peers.is_distant(peer) {
+                pending.asked_at = node.io.now;
+            }
             node.io.send(peer, message);
         }
         if is_over {
@@ -220,6 +249,48 @@ impl Coordinator {
     pub(crate) fn receive_names(
         &mut self,
         from: NodeId,
+        mut answer: NamesAnswer,
+        node: &mut LocalNode,
+        cache: &Cache,
+    ) -> Result<(), RejectMessage> {
+        let id = without_flags(answer.id);
+        let Some(pending) = self.lists.get_mut(&id) else {
+            return Ok(());
+        };
+        let mut complete = Vec::new();
+        if core::mem::replace(&mut answer.id, id) != id && pending.waiting.contains_key(&from) {
+            pending.withheld.insert(from, answer);
+            node.io.set_timer(node.io.now, Timer::Relist(id));
+        } else {
+            if node.has_distant_replica() && pending.waiting.contains_key(&from) {
+                pending.digests.extend(digest_if_long(&answer.names));
+            }
+            complete.push((from, answer));
+        }
+        let is_known = |digest: &ByteBuf| pending.digests.contains(digest.as_slice());
+        for (peer, mut answer) in pending
+            .withheld
+            .extract_if(.., |_, it| it.names.iter().all(is_known))
+        {
+            answer.names.clear();
+            complete.push((peer, answer));
+        }
+        for (peer, answer) in complete {
+            self.take_names(peer, answer, node, cache)?;
+        }
+        if self
+            .lists
+            .get(&id)
+            .is_some_and(|it| it.withheld.len() >= it.waiting.len())
+        {
+            self.ask_withheld_names(id, node, cache);
+        }
+        Ok(())
+    }
+
+    fn take_names(
+        &mut self,
+        from: NodeId,
         answer: NamesAnswer,
         node: &mut LocalNode,
         cache: &Cache,
@@ -244,7 +315,8 @@ impl Coordinator {
             return is_late.then_some(()).ok_or(RejectMessage::Unasked);
         };
         let names = page.names.iter().chain(&page.upto);
-        if page.names.len() > NAMES_MAX || !names.into_iter().all(|name| pending.fits(name)) {
+        if page.names.len() > DISTANT_NAMES_MAX || !names.into_iter().all(|name| pending.fits(name))
+        {
             return Err(RejectMessage::OverLimit { what: "names" });
         }
         for partition in &whole.first_half() & &asked {
@@ -277,7 +349,10 @@ impl Coordinator {
         self.lists_asked.retain(|(_, from, _)| *from != peer);
         let waiting = self.lists.iter_mut();
         let lost: Vec<u64> = waiting
-            .filter_map(|(id, pending)| pending.waiting.remove(&peer).map(|_| *id))
+            .filter_map(|(id, pending)| {
+                pending.withheld.remove(&peer);
+                pending.waiting.remove(&peer).map(|_| *id)
+            })
             .collect();
         for id in lost {
             self.ask_for_names(id, node, cache);
@@ -406,7 +481,7 @@ fn answer_list(from: NodeId, question: ListPage, node: &mut LocalNode, cache: &C
     };
     let wanted = |key: &Key| named.contains(key.position().partition());
     let names_max = usize::try_from(question.names_max).unwrap_or(usize::MAX);
-    let names_max = names_max.clamp(1, NAMES_MAX);
+    let names_max = names_max.clamp(1, DISTANT_NAMES_MAX);
     let page = names::page(
         node.io.store(),
         node.io.day_ms(),
@@ -426,13 +501,23 @@ fn answer_list(from: NodeId, question: ListPage, node: &mut LocalNode, cache: &C
         true => counts.iter().filter(is_outdated).collect(),
         false => Partitions::new(),
     };
-    let answer = NamesAnswer {
-        id: question.id,
+    let mut answer = NamesAnswer {
+        id: without_flags(question.id),
         names: names.into_iter().map(ByteBuf::from).collect(),
         upto: upto.map(ByteBuf::from),
         whole: PartitionSet::parts([&counts, &alone, &outdated]),
     };
+    if question.id & BRIEF != 0
+        && let Some(digest) = digest_if_long(&answer.names)
+    {
+        (answer.id, answer.names) = (question.id, vec![digest.into()]);
+    }
     node.io.send(from, Message::Names(answer));
+}
+
+fn digest_if_long(names: &[ByteBuf]) -> Option<Vec<u8>> {
+    let bytes = postcard::to_allocvec(names).ok()?;
+    (bytes.len() > BRIEF_BYTES_MAX).then(|| blake3::hash(&bytes).as_bytes().to_vec())
 }
 
 /// Removes the names of keys that are deleted on this node, if the peer has not acknowledged

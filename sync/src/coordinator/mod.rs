@@ -14,6 +14,7 @@
 //! Source: DeCandia et al., "Dynamo" (SOSP 2007). Where we differ: any node coordinates, even if it
 //! is offline or holds no copy, and states merge instead of being left to the client.
 
+mod deadlines;
 pub(crate) mod histories;
 pub(crate) mod incoming;
 pub(crate) mod lists;
@@ -24,6 +25,7 @@ pub(crate) mod reads;
 pub(crate) mod waiting;
 pub(crate) mod writes;
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use meshwork_crdt::Merges;
@@ -31,6 +33,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::coordinator::histories::Histories;
 use crate::coordinator::pending::{PendingList, PendingWrite};
+use crate::coordinator::reads::asking::ValueWindows;
 use crate::coordinator::reads::pending::PendingRead;
 use crate::coordinator::waiting::Waiting;
 use crate::message::listing::ListPage;
@@ -47,6 +50,9 @@ pub(crate) struct Coordinator {
     lists_asked: VecDeque<(u64, NodeId, ListPage)>,
     waiting: Waiting,
     histories: Histories,
+    /// The requests with a timeout of silence, each with its start and this timeout.
+    open_ended: BTreeMap<RequestId, (Time, Duration)>,
+    windows: ValueWindows,
 }
 
 impl Coordinator {
@@ -60,6 +66,8 @@ impl Coordinator {
             lists_asked: VecDeque::new(),
             waiting: Waiting::new(now),
             histories: Histories::default(),
+            open_ended: BTreeMap::new(),
+            windows: ValueWindows::default(),
         }
     }
 

@@ -1,12 +1,14 @@
 //! Writes and listings that wait for other nodes.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::Dot;
-use meshwork_dht::Partitions;
+use meshwork_dht::{Partitions, Position};
 use meshwork_membership::{NodeId, Time};
 
 use crate::key::Key;
+use crate::message::listing::NamesAnswer;
 use crate::request::RequestId;
 use crate::request::lists::List;
 
@@ -15,6 +17,7 @@ use crate::request::lists::List;
 pub(super) struct PendingWrite {
     pub(super) seq: u64,
     pub(super) dot: Dot,
+    pub(super) position: Position,
     /// 1 if this node is one of the replicas, and 0 otherwise.
     pub(super) here: usize,
     /// The other replicas that have acknowledged the write. They are listed, not just counted,
@@ -59,6 +62,13 @@ pub(super) struct PendingList {
     pub(super) strays: BTreeSet<Vec<u8>>,
     /// The last name up to which all answers are complete; `None` if all of them reach the end.
     pub(super) upto: Option<Vec<u8>>,
+    /// The digests of the long pages that have arrived.
+    pub(super) digests: BTreeSet<Vec<u8>>,
+    /// The answers with the digest of a page that has not arrived.
+    pub(super) withheld: BTreeMap<NodeId, NamesAnswer>,
+    pub(super) asked_at: Time,
+    pub(super) patience: Duration,
+    pub(super) answer_by: Time,
     pub(super) deadline: Time,
 }
 

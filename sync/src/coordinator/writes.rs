@@ -341,6 +341,7 @@ impl Coordinator {
                     PendingWrite {
                         seq,
                         dot,
+                        position,
                         here,
                         others: Vec::new(),
                         needed,

@@ -11,7 +11,7 @@ mod pages;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use meshwork_membership::NodeId;
+use meshwork_membership::{NodeId, Time};
 
 use crate::io::Io;
 use crate::io::timers::Timer;
@@ -25,8 +25,8 @@ use crate::terms::Terms;
 /// The requests for pages that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Exports {
-    /// The node that was asked for each request.
-    asked: BTreeMap<RequestId, NodeId>,
+    /// The node that was asked for each request, the time of this, and the allowed silence.
+    asked: BTreeMap<RequestId, (NodeId, Time, Duration)>,
     /// The pages that wait for the disk.
     held: Vec<HeldPage>,
 }
@@ -55,7 +55,7 @@ impl Exports {
         timeout: Duration,
         node: &mut LocalNode,
     ) {
-        self.asked.insert(id, source);
+        self.asked.insert(id, (source, node.io.now, timeout));
         node.io.set_timer_in(timeout, Timer::Export(id));
         if source == node.io.me {
             if self.answer(source, id, &question, node).is_err() {
@@ -64,7 +64,7 @@ impl Exports {
         } else if node.io.peers.speaks(source, Terms::V5) {
             node.io.send(source, Message::AskExport { id, question });
         } else {
-            self.give_up(id, &mut node.io);
+            self.end(id, Err(UNAVAILABLE), &mut node.io);
         }
     }
 
@@ -105,20 +105,25 @@ impl Exports {
     }
 
     pub(crate) fn receive(&mut self, from: NodeId, id: u64, page: Box<ExportPage>, io: &mut Io) {
-        if self.asked.get(&id) == Some(&from) {
+        if self.asked.get(&id).is_some_and(|asked| asked.0 == from) {
             self.end(id, Ok(page), io);
         }
     }
 
     pub(crate) fn forget_peer(&mut self, peer: NodeId, io: &mut Io) {
         self.held.retain(|held| held.reader != peer);
-        for (id, _) in self.asked.extract_if(.., |_, source| *source == peer) {
+        for (id, _) in self.asked.extract_if(.., |_, asked| asked.0 == peer) {
             let result = Err(UNAVAILABLE);
             io.output(Output::Exported { id, result });
         }
     }
 
-    pub(crate) fn give_up(&mut self, id: RequestId, io: &mut Io) {
+    pub(crate) fn timed_out(&mut self, id: RequestId, io: &mut Io) {
+        if let Some((source, since, patience)) = self.asked.get(&id)
+            && let Some(later) = io.silent_later([source], *since, *patience)
+        {
+            return io.set_timer(later, Timer::Export(id));
+        }
         self.end(id, Err(UNAVAILABLE), io);
     }
 

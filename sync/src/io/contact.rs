@@ -3,14 +3,16 @@
 use core::time::Duration;
 
 use meshwork_dht::{Partition, Partitions};
-use meshwork_membership::NodeId;
+use meshwork_membership::{NodeId, Time};
 
 use crate::io::Io;
 use crate::io::refused_keys::RefusedKey;
 use crate::io::tasks::Task;
 use crate::key::Key;
 use crate::message::Refusal;
+use crate::message::flags::{BACKGROUND, without_flags};
 use crate::output::Refuser;
+use crate::request::silence::Silence;
 
 impl Io {
     pub(crate) fn is_connected(&self, peer: &NodeId) -> bool {
@@ -26,13 +28,30 @@ impl Io {
 
     pub(crate) fn note_answered(&mut self, peer: NodeId, id: u64) {
         if let Some(link) = self.peers.links.get_mut(&peer) {
-            link.pace.answered(id, self.now);
+            match id & BACKGROUND {
+                0 => link.pace.answered(without_flags(id), self.now),
+                _ => link.fetched = (without_flags(id), self.now),
+            }
         }
     }
 
     pub(crate) fn steps_away(&self, peer: &NodeId) -> u32 {
         let link = self.peers.links.get(peer);
-        link.map_or(0, |link| link.pace.steps_away(self.now))
+        link.map_or(0, |link| {
+            link.pace.steps_away(self.now, link.flow.round_trip)
+        })
+    }
+
+    /// The time at which all these peers count as silent, unless they already do.
+    pub(crate) fn silent_later<'a>(
+        &self,
+        peers: impl IntoIterator<Item = &'a NodeId>,
+        since: Time,
+        patience: Duration,
+    ) -> Option<Time> {
+        let links = peers.into_iter().filter_map(|it| self.peers.links.get(it));
+        let at = links.map(|it| it.flow.silent_at(since, patience)).max()?;
+        Some(at.min(since + Silence::TOTAL_MAX)).filter(|at| *at > self.now)
     }
 
     /// The time after which other peers are asked as well.

@@ -71,8 +71,8 @@ impl Pace {
     }
 
     /// The distance of a peer, in steps that each double the expected response time.
-    pub(super) fn steps_away(&self, now: Time) -> u32 {
-        let nears = self.expected(now).as_micros() / NEAR.as_micros();
+    pub(super) fn steps_away(&self, now: Time, round_trip: Duration) -> u32 {
+        let nears = self.expected(now).max(round_trip).as_micros() / NEAR.as_micros();
         u128::BITS - nears.leading_zeros()
     }
 }
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn what_is_usual_follows_the_answers() {
         let mut pace = Pace::default();
-        assert_eq!((pace.most(), pace.steps_away(Time::ZERO)), (None, 0));
+        assert_eq!((pace.most(), pace.steps_away(Time::ZERO, ms(0))), (None, 0));
         let mut now = Time::ZERO;
         for id in 0..40 {
             pace.asked(id, now);
@@ -100,14 +100,14 @@ mod tests {
         }
         let most = pace.most().unwrap();
         assert!(most >= ms(200) && most < ms(210), "{most:?}");
-        assert_eq!(pace.steps_away(now), 5);
+        assert_eq!(pace.steps_away(now, ms(0)), 5);
         for id in 0..40 {
             pace.asked(id, now);
             now = now + ms(2);
             pace.answered(id, now);
         }
-        assert_eq!(pace.steps_away(now), 0);
+        assert_eq!(pace.steps_away(now, ms(0)), 0);
         pace.asked(7, now);
-        assert_eq!(pace.steps_away(now + ms(10_000)), 10);
+        assert_eq!(pace.steps_away(now + ms(10_000), ms(0)), 10);
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Link {
     /// connected.
     pub(super) compared: Partitions,
     pub(super) pace: Pace,
+    /// The number and the time of the latest answer to a background read.
+    pub(crate) fetched: (u64, Time),
     pub(crate) flow: LinkFlow,
     pub(crate) refused: RefusedKeys,
 }
@@ -53,6 +55,7 @@ impl Link {
             unseen: Partitions::new(),
             compared: Partitions::new(),
             pace: Pace::default(),
+            fetched: (0, since),
             flow: LinkFlow::default(),
             refused: RefusedKeys::default(),
         }

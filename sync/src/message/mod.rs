@@ -10,6 +10,7 @@ pub(crate) mod admitted;
 pub(crate) mod deletions;
 pub(crate) mod displacement;
 pub(crate) mod export;
+pub(crate) mod flags;
 pub(crate) mod history;
 pub(crate) mod listing;
 pub(crate) mod policy;

@@ -171,6 +171,7 @@ impl Replication {
             Message::Push { id, .. } | Message::Forward { id, .. } => {
                 self.node.delivery.lane_of(to, *id).unwrap_or(by_size) == Lane::Bulk
             }
+            _ if message.is_background_read() => true,
             Message::Got { .. } | Message::Names(_) | Message::History(_) => by_size == Lane::Bulk,
             Message::Surveyed(_) | Message::Exported { .. } => true,
             // The order of the other messages matters.

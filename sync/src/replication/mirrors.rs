@@ -7,6 +7,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::cache::assigned::GatheredNamespace;
 use crate::cache::mirrors::{KeepNamespace, KeptNamespace, MirrorState};
+use crate::cache::progress::MirrorProgress;
 use crate::key::{Key, Prefix};
 use crate::replication::Replication;
 
@@ -31,6 +32,26 @@ impl Replication {
     /// [`KeepNamespace`] if the namespace cannot be mirrored.
     pub fn keep_namespace(&mut self, now: Time, namespace: &str) -> Result<(), KeepNamespace> {
         self.cache.keep_namespace(now, namespace, &mut self.node)
+    }
+
+    /// Compares a mirrored namespace with the replicas anew.
+    #[doc(hidden)]
+    pub fn refresh_mirror(&mut self, namespace: &str) {
+        self.cache.refresh_mirror(namespace, &mut self.node);
+    }
+
+    /// The mirrors that may lack writes from before their latest refresh or request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mirrors_behind(&self) -> BTreeMap<Prefix, MirrorProgress> {
+        self.cache.mirrors_behind(&self.node)
+    }
+
+    /// The number of calls of [`keep_prefix`](Self::keep_prefix).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn prefix_requests(&self) -> u64 {
+        self.cache.prefix_requests()
     }
 
     /// Keeps the copies of keys under a prefix once they were read, and follows their changes while

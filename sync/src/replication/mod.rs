@@ -396,6 +396,9 @@ impl Replication {
 
     fn fire(&mut self, timer: Timer) {
         let (node, cache) = (&mut self.node, &mut self.cache);
+        if let Some(later) = self.coordinator.postpone(timer, node) {
+            return node.io.set_timer(later, timer);
+        }
         match timer {
             Timer::Write(id) => self.coordinator.write_timed_out(id, node),
             Timer::Read(id) => self.coordinator.read_timed_out(id, node, cache),
@@ -434,7 +437,7 @@ impl Replication {
             Timer::Adopt => cache.adopt_copies(node),
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
-            Timer::Export(id) => self.exports.give_up(id, &mut node.io),
+            Timer::Export(id) => self.exports.timed_out(id, &mut node.io),
             Timer::Erase => self.continue_erasure(),
             Timer::Index => node.index_more(),
         }
@@ -453,6 +456,7 @@ impl Replication {
         loop {
             self.carry_out();
             if let Some(output) = self.node.io.next_output() {
+                self.coordinator.end_request(&output);
                 return Some(output);
             }
             let node = &mut self.node;

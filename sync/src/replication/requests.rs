@@ -41,9 +41,19 @@ impl Replication {
         self.node.reaches_any(&key.position())
     }
 
+    /// The number of keys that bulk work reads concurrently, if replicas are distant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn distant_reads_max(&self) -> Option<usize> {
+        self.node.distant_reads_max()
+    }
+
     /// Lists names. The answer is [`Output::Listed`] with the same `id`.
-    pub fn list(&mut self, now: Time, id: RequestId, list: List) {
+    pub fn list(&mut self, now: Time, id: RequestId, mut list: List) {
         self.node.io.now = now;
+        list.timeout = self
+            .coordinator
+            .begin_request(id, list.timeout, &self.node.io);
         self.coordinator.list(id, list, &mut self.node, &self.cache)
     }
 
@@ -52,6 +62,7 @@ impl Replication {
     /// The answer is an [`Output::Located`] with the same `id`.
     pub fn locate(&mut self, now: Time, id: RequestId, key: Key, timeout: Duration) {
         self.node.io.now = now;
+        let timeout = self.coordinator.begin_request(id, timeout, &self.node.io);
         self.coordinator
             .locate(id, key, timeout, &mut self.node, &mut self.cache)
     }
@@ -72,8 +83,12 @@ impl Replication {
         seen: CausalContext,
     ) {
         self.node.io.look_at_clock(now, wall_ms);
+        let mut write = write.into();
+        write.timeout = self
+            .coordinator
+            .begin_request(id, write.timeout, &self.node.io);
         self.coordinator
-            .write_after(id, write.into(), seen, &mut self.node, &mut self.cache)
+            .write_after(id, write, seen, &mut self.node, &mut self.cache)
     }
 
     /// Reads a key.
@@ -93,8 +108,11 @@ impl Replication {
     ///
     /// The answer contains all of these writes, whatever the level. Otherwise it is
     /// [`ReadError::Behind`].
-    pub fn read_after(&mut self, now: Time, id: RequestId, read: Read, seen: CausalContext) {
+    pub fn read_after(&mut self, now: Time, id: RequestId, mut read: Read, seen: CausalContext) {
         self.node.io.now = now;
+        read.timeout = self
+            .coordinator
+            .begin_request(id, read.timeout, &self.node.io);
         self.coordinator
             .read_after(id, read, seen, &mut self.node, &mut self.cache)
     }
@@ -116,8 +134,12 @@ impl Replication {
     /// key in the meantime, but writes on other nodes may be concurrent.
     pub fn write(&mut self, now: Time, wall_ms: u64, id: RequestId, write: impl Into<KeyChange>) {
         self.node.io.look_at_clock(now, wall_ms);
+        let mut write = write.into();
+        write.timeout = self
+            .coordinator
+            .begin_request(id, write.timeout, &self.node.io);
         self.coordinator
-            .change(id, write.into(), &mut self.node, &mut self.cache)
+            .change(id, write, &mut self.node, &mut self.cache)
     }
 
     /// Refuses further writes with [`WriteError::Leaving`], while this node hands off its data.
@@ -135,6 +157,7 @@ impl Replication {
     /// The answer is an [`Output::History`] with the same `id`.
     pub fn history(&mut self, now: Time, id: RequestId, of: HistoryOf, timeout: Duration) {
         self.node.io.now = now;
+        let timeout = self.coordinator.begin_request(id, timeout, &self.node.io);
         self.coordinator.history(id, of, timeout, &mut self.node)
     }
 }

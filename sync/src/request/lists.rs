@@ -14,7 +14,7 @@ pub struct List {
     pub prefix: Option<Prefix>,
     /// The page contains only names after this one.
     pub after: Option<Vec<u8>>,
-    /// The maximum number of names, up to 1,000.
+    /// The maximum number of names, up to 1,000, or 16,384 if replicas are distant.
     pub names_max: usize,
     /// The number of copies of each partition that must take part. [`Level::Any`] reads as many as
     /// [`Level::Quorum`] if they are reachable.

@@ -2,6 +2,7 @@
 
 pub(crate) mod lifetime;
 pub(crate) mod lists;
+pub(crate) mod silence;
 pub(crate) mod work;
 
 use core::fmt;

@@ -41,6 +41,9 @@ pub(crate) struct NamesPage {
 /// Maximum number of names in a page, and in an answer.
 pub(crate) const NAMES_MAX: usize = 1_000;
 
+/// The same if replicas are distant, so that each page costs a long round trip.
+pub(crate) const DISTANT_NAMES_MAX: usize = 16_384;
+
 /// Size in bytes at which a page of names ends.
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
@@ -147,7 +150,7 @@ pub(crate) fn page(
                 return Ok(page);
             }
         }
-        if looked_at >= LOOKED_AT_MAX {
+        if looked_at >= LOOKED_AT_MAX.max(names_max.min(DISTANT_NAMES_MAX)) {
             page.upto = parse(last).map(|(_, name)| name.to_vec());
             return Ok(page);
         }

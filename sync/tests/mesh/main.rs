@@ -19,6 +19,7 @@ mod clocks;
 mod deferral;
 #[cfg(test)]
 mod disk;
+mod distant_reads;
 #[cfg(test)]
 mod drafts;
 #[cfg(test)]

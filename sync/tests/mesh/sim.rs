@@ -77,6 +77,8 @@ pub(crate) struct Sent {
     pub(crate) pushed_items: u64,
     /// The number of requests for names.
     pub(crate) lists: u64,
+    /// The size of the answers to reads and listings.
+    pub(crate) answer_bytes: usize,
 }
 
 pub(crate) struct Node {
@@ -523,6 +525,9 @@ impl Sim {
 
     fn count(&mut self, message: &Message, bytes: usize) {
         self.sent.messages += 1;
+        if matches!(message, Message::Got { .. } | Message::Names(_)) {
+            self.sent.answer_bytes += bytes;
+        }
         match message {
             Message::Push { items, .. } => {
                 self.sent.pushed_items += items.len() as u64;

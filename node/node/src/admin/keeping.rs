@@ -1,6 +1,8 @@
 //! Namespaces that a node mirrors.
 
-use meshwork_sync::{KeepNamespace, KeptNamespace};
+use std::collections::BTreeMap;
+
+use meshwork_sync::{KeepNamespace, KeptNamespace, MirrorProgress, Prefix};
 
 use crate::mesh::{Mesh, RequestError};
 
@@ -23,7 +25,7 @@ impl Mesh {
     /// Mirrors a namespace on this node, wherever its keys are placed, so that they can be read
     /// without a network.
     ///
-    /// The call returns at once, and [`kept`](Self::kept) reports the progress. The mirror
+    /// The call returns at once, and [`Self::mirrors_behind`] reports the progress. The mirror
     /// continues after a restart. It does not count towards consistency levels, and other nodes
     /// need not know about it. A node can mirror up to 64 namespaces.
     ///
@@ -33,7 +35,8 @@ impl Mesh {
         let namespace = namespace.to_owned();
         let keep = self.call(move |node, clock| {
             let replication = node.replication_mut();
-            replication.keep_namespace(clock.now, &namespace)
+            let kept = replication.keep_namespace(clock.now, &namespace);
+            kept.map(|()| replication.refresh_mirror(&namespace))
         });
         Ok(keep.await.ok_or(RequestError::Stopped)??)
     }
@@ -69,6 +72,15 @@ impl Mesh {
         }
         let namespace = namespace.to_owned();
         self.call(move |node, clock| node.replication_mut().let_go(clock.now, &namespace))
+            .await
+    }
+
+    /// Returns the mirrors that may lack writes from before their latest [`keep`](Self::keep) or
+    /// [`keep_prefix`](Self::keep_prefix), or `None` if the node has stopped.
+    ///
+    /// Before going offline, call `keep` again and wait until the mirror has left this list.
+    pub async fn mirrors_behind(&self) -> Option<BTreeMap<Prefix, MirrorProgress>> {
+        self.call(|node, _| node.replication().mirrors_behind())
             .await
     }
 

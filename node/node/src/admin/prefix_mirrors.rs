@@ -44,9 +44,12 @@ impl Mesh {
     pub(crate) async fn mirror_prefixes(&self) -> Option<()> {
         let mut settings = self.setting_changes().await?;
         loop {
+            let requests = self.prefix_requests().await?;
             let kept = self.kept_prefixes().await?;
             let changed = async {
-                while self.kept_prefixes().await?.keys().eq(kept.keys()) {
+                while self.kept_prefixes().await?.keys().eq(kept.keys())
+                    && self.prefix_requests().await? == requests
+                {
                     settings.changed().await.ok()?;
                 }
                 Some(())
@@ -56,6 +59,11 @@ impl Mesh {
                 _ = join_all(kept.keys().map(|it| self.mirror(it))), if !kept.is_empty() => {}
             }
         }
+    }
+
+    async fn prefix_requests(&self) -> Option<u64> {
+        self.call(|node, _| node.replication().prefix_requests())
+            .await
     }
 
     async fn mirror(&self, prefix: &Prefix) {
@@ -75,10 +83,12 @@ impl Mesh {
     }
 
     async fn mirror_until_lapse(&self, prefix: &Prefix) -> Option<()> {
+        let requests = self.prefix_requests().await?;
         let mut cursor = self.changed_since(prefix, Since::Now).await?.ok()?.upto;
         let (mut keys, mut missing) = (BTreeSet::new(), 0);
-        // A key that only this node lists may have been deleted.
-        for level in [Level::Local, Level::Any] {
+        // A key that only this node lists may have been deleted. A stale listing may come from
+        // this mirror alone, which the last level rules out.
+        for level in [Level::Local, Level::Any, Level::One] {
             let mut names = Names::new(
                 self.clone(),
                 &prefix.namespace,
@@ -89,11 +99,18 @@ impl Mesh {
                 keys.insert(key);
             }
             missing = names.missing();
+            if level == Level::Any && !names.stale() {
+                break;
+            }
         }
         self.read_all(keys).await.filter(|()| missing == 0)?;
         let complete = prefix.clone();
-        self.call(move |node, _| node.replication_mut().complete_prefix(&complete))
-            .await?;
+        self.call(move |node, _| {
+            if node.replication().prefix_requests() == requests {
+                node.replication_mut().complete_prefix(&complete);
+            }
+        })
+        .await?;
         loop {
             let changed = self
                 .changed_since(prefix, Since::Next(cursor))
@@ -112,7 +129,8 @@ impl Mesh {
                 .ok()
                 .map(drop)
         };
-        let reads = stream::iter(keys).map(read).buffer_unordered(32);
+        let at_once = self.reads_at_once(32).await;
+        let reads = stream::iter(keys).map(read).buffer_unordered(at_once);
         reads
             .fold(Some(()), |all, one| async move { all.and(one) })
             .await

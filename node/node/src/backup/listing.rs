@@ -89,7 +89,7 @@ impl KeyListing {
         let fitting = (PAGE_BYTES_MAX as usize).saturating_mul(self.window) / bytes.max(1);
         self.window = fitting
             .min(self.window.saturating_mul(8))
-            .clamp(1, WINDOW_MAX);
+            .clamp(1, mesh.reads_at_once(WINDOW_MAX).await);
         self.after = listed.next;
         if self.after.is_none() {
             self.prefixes.pop_front();

@@ -20,7 +20,7 @@ pub(super) type ExportResult<T> = Result<T, RequestError<ReadError>>;
 /// The options of each request. The loss of a connection ends a request earlier.
 pub(super) const PATIENT: Options = Options {
     level: Level::Any,
-    timeout: Duration::from_secs(60),
+    timeout: meshwork_sync::Silence::of_secs(60),
 };
 
 /// The size of the next page in bytes.

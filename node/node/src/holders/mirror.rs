@@ -32,7 +32,7 @@ pub(super) async fn mirror_all(tools: HolderTools) {
     let mut mirrors: BTreeMap<String, DropGuard> = BTreeMap::new();
     loop {
         let wanted: BTreeSet<String> = names.borrow_and_update().clone();
-        mirrors.retain(|name, _| wanted.contains(name));
+        mirrors.retain(|name, _| tools.contents.kept().is_complete(name) == Some(true));
         for namespace in wanted {
             mirrors.entry(namespace.clone()).or_insert_with(|| {
                 let ends = stop.child_token();

@@ -120,7 +120,8 @@ pub struct Options {
     /// The number of replicas that must take part. The default is [`Level::Any`]: one replica if
     /// one is reachable, and otherwise this node alone.
     pub level: Level,
-    /// The time after which the request fails, 5 s by default.
+    /// The time after which the request fails. The default is a special value that allows 5 s of
+    /// silence: the request continues while a slow link to its replicas delivers.
     pub timeout: Duration,
 }
 
@@ -128,7 +129,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             level: Level::Any,
-            timeout: Duration::from_secs(5),
+            timeout: meshwork_sync::Silence::DEFAULT,
         }
     }
 }

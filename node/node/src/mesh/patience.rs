@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
 use meshwork_strong::StrongError;
-use meshwork_sync::{KeyChange, ReadError, WriteError, Written};
+use meshwork_sync::{KeyChange, ReadError, Silence, WriteError, Written};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -53,6 +53,13 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
 impl Mesh {
+    /// Returns the number of keys to read concurrently: `local`, or more if replicas are distant.
+    #[doc(hidden)]
+    pub async fn reads_at_once(&self, local: usize) -> usize {
+        let distant = self.call(|node, _| node.replication().distant_reads_max());
+        distant.await.flatten().unwrap_or(local)
+    }
+
     /// Changes a key for a client that has already `seen` a version of it.
     pub(crate) async fn change_in_time(
         &self,
@@ -92,7 +99,10 @@ impl Mesh {
             }
             sleep(pause.min(left)).await;
             pause = (2 * pause).min(LONGEST_PAUSE);
-            left = deadline.saturating_duration_since(Instant::now());
+            left = match Silence::is_limited_by(timeout) {
+                true => timeout,
+                false => deadline.saturating_duration_since(Instant::now()),
+            };
         }
     }
 }

@@ -5,6 +5,7 @@
 //! frame.
 
 use std::io;
+use std::time::Duration;
 
 use meshwork_net::{ContentReceiver, ContentSender};
 use serde::de::DeserializeOwned;
@@ -62,6 +63,8 @@ pub(super) struct MessageReader {
     receiver: ContentReceiver,
     /// The parts of a message that have arrived.
     parts: Vec<u8>,
+    /// The time without a byte after which reading fails.
+    pub(super) silence_max: Option<Duration>,
 }
 
 /// The length of a part. Its frame begins with a byte that is 1 for the last part of a message.
@@ -134,7 +137,11 @@ pub(super) async fn send_bytes(sender: &mut ContentSender, message: &[u8]) -> io
 impl MessageReader {
     pub(super) const fn new(receiver: ContentReceiver) -> Self {
         let parts = Vec::new();
-        Self { receiver, parts }
+        Self {
+            receiver,
+            parts,
+            silence_max: None,
+        }
     }
 
     /// Returns the next message, or `None` at the end of the stream. Dropping the future loses
@@ -147,7 +154,10 @@ impl MessageReader {
     }
 
     pub(super) async fn next_bytes(&mut self) -> io::Result<Option<Vec<u8>>> {
-        while let Some(frame) = self.receiver.next().await? {
+        while let Some(frame) = match self.silence_max {
+            Some(silence) => self.receiver.next_within(silence).await?,
+            None => self.receiver.next().await?,
+        } {
             let (is_last, part) = frame.split_first().ok_or(io::ErrorKind::InvalidData)?;
             if self.parts.len() + part.len() > MESSAGE_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshwork_dht::Partitions;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, Net};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::RowSet;
 use super::error::QueryError;
@@ -29,7 +29,7 @@ pub(super) struct RemoteView {
     covered: Partitions,
 }
 
-/// The time for an answer to arrive, in addition to the time that the query may take.
+/// The time for an answer to begin, in addition to the time that the query may take.
 const TRAVELS_WITHIN: Duration = Duration::from_secs(3);
 /// The time for the link to a member to be established.
 const LINKS_WITHIN: Duration = Duration::from_secs(5);
@@ -86,25 +86,27 @@ impl RemoteView {
 
     async fn ask_one(net: &Net, peer: NodeId, asked: &AskedQuery) -> Result<Self, QueryError> {
         // The member waits so long for its view, and then the query may run so long.
-        let until = Instant::now() + asked.query.timeout * 2 + TRAVELS_WITHIN;
-        let answer = async {
+        let silence = asked.query.timeout * 2 + TRAVELS_WITHIN;
+        let opened = async {
             let stream = net.open_query_stream(peer).await;
             let mut stream = stream.map_err(|_closed| QueryError::Disconnected)?;
             let sent = send_bytes(&mut stream.sender, &asked.encode()).await;
             sent.map_err(|_broken| QueryError::Disconnected)?;
-            let mut remote = Self {
+            Ok(Self {
                 peer,
                 answers: MessageReader::new(stream.receiver),
                 _sender: stream.sender,
                 last: Arc::default(),
                 is_new: false,
                 covered: Partitions::new(),
-            };
-            remote.receive().await?;
-            Ok(remote)
+            })
         };
-        let answer = timeout_at(until, answer).await;
-        answer.unwrap_or(Err(QueryError::Disconnected))
+        let opened = timeout(silence, opened).await;
+        let mut remote = opened.unwrap_or(Err(QueryError::Disconnected))?;
+        remote.answers.silence_max = Some(silence);
+        remote.receive().await?;
+        remote.answers.silence_max = None;
+        Ok(remote)
     }
 
     /// Returns the first answer, and then waits for the next one to a live query. Dropping the

@@ -77,6 +77,23 @@ pub struct MirrorsAnswer {
     /// The mirrored prefixes, and whether all keys of each have arrived. Absent if there are none.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub prefixes: std::collections::BTreeMap<String, bool>,
+    /// The mirrors that may lack writes from before their latest `PUT`, by their prefixes, such as
+    /// `notes/`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub behind: std::collections::BTreeMap<String, MirrorBehind>,
+}
+
+/// The progress of a mirror since its latest `PUT`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct MirrorBehind {
+    /// The number of partitions, of 4,096, that may lack writes.
+    pub partitions: usize,
+    /// The size of the values that have arrived. It is 0 for a part of a namespace.
+    pub bytes: u64,
+    /// The estimated size of the values that are known to be missing.
+    pub bytes_left: u64,
 }
 
 /// A namespace that this node mirrors.

@@ -7,7 +7,7 @@ use super::request::is_one;
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Path};
 use crate::answers::Done;
-use crate::answers::namespaces::{MirrorEnded, MirroredNamespace, MirrorsAnswer};
+use crate::answers::namespaces::{MirrorBehind, MirrorEnded, MirroredNamespace, MirrorsAnswer};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -20,6 +20,8 @@ pub(super) struct MirrorQuery {
 
 pub(super) async fn list(door: Door) -> JsonResult<MirrorsAnswer> {
     let kept = door.mesh.kept().await.ok_or_else(DoorFailure::stopped)?;
+    let behind = door.mesh.mirrors_behind().await;
+    let behind = behind.ok_or_else(DoorFailure::stopped)?;
     let contents = door.mesh.running.contents.as_ref();
     let files = |name: &str| contents?.kept().is_complete(name);
     let kept = kept.into_iter().map(|kept| MirroredNamespace {
@@ -38,7 +40,26 @@ pub(super) async fn list(door: Door) -> JsonResult<MirrorsAnswer> {
             )
         })
         .collect();
-    Ok(Json(MirrorsAnswer { kept, prefixes }))
+    let behind = behind.into_iter().map(|(prefix, it)| {
+        let name = format!(
+            "{}/{}",
+            prefix.namespace,
+            String::from_utf8_lossy(&prefix.name)
+        );
+        (
+            name,
+            MirrorBehind {
+                partitions: it.partitions,
+                bytes: it.bytes,
+                bytes_left: it.bytes_left,
+            },
+        )
+    });
+    Ok(Json(MirrorsAnswer {
+        kept,
+        prefixes,
+        behind: behind.collect(),
+    }))
 }
 
 pub(super) async fn keep(

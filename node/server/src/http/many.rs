@@ -16,7 +16,7 @@ use crate::answers::keys::FoundKeys;
 
 /// The largest number of keys in one request.
 pub(super) const KEYS_MAX: usize = 200;
-/// The number of keys that are read concurrently.
+/// The number of keys that are read concurrently in a local network.
 const AT_ONCE: usize = 16;
 
 /// The keys to read.
@@ -50,8 +50,9 @@ pub(super) async fn read(
 
 /// Returns the value of each key, in the same form as the events of a watch.
 pub(super) async fn values(mesh: &Mesh, keys: Vec<Key>) -> Result<Vec<Box<RawValue>>, DoorFailure> {
+    let at_once = mesh.reads_at_once(AT_ONCE).await;
     let read = stream::iter(keys).map(|key| async move { follow::value(mesh, &key, None).await });
-    let read: Vec<Option<_>> = read.buffered(AT_ONCE).collect().await;
+    let read: Vec<Option<_>> = read.buffered(at_once).collect().await;
     let read: Option<Vec<_>> = read.into_iter().collect();
     read.ok_or_else(DoorFailure::stopped)
 }

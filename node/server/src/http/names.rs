@@ -57,7 +57,7 @@ pub(super) async fn list(
     let list = List {
         prefix,
         after: after.transpose()?,
-        names_max: asked.limit.unwrap_or(usize::MAX).min(names_max),
+        names_max: asked.limit.unwrap_or(1_000).min(names_max),
         level: options.level,
         timeout: options.timeout,
     };

@@ -50,7 +50,7 @@ struct SharedParameters {
     /// for up to `timeout_ms`.
     #[schemars(extend("enum" = ["any", "local", "one", "quorum", "all"], "default" = "any"))]
     level: String,
-    /// The time limit of the request.
+    /// The time limit of the request. The default counts only the silence of replicas.
     #[schemars(range(max = 60_000), extend("default" = 5_000))]
     timeout_ms: u64,
     /// The lifetime of the key, from 1000 ms to 100 years, or `never`. By default that of the

@@ -13,7 +13,7 @@ use meshwork_node::internals::driver::{FREE_BYTES, Taken};
 use meshwork_node::internals::files::HeldReferences;
 use meshwork_node::internals::values::Question;
 use meshwork_node::{Answered, Appended, ChangeError, EventLog, Mesh, Options, RequestError};
-use meshwork_sync::{Expires, Found, Key, Level, ReadError, Written};
+use meshwork_sync::{Expires, Found, Key, Level, ReadError, Silence, Written};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -362,6 +362,9 @@ impl KeyRequest {
     }
 
     pub(super) fn left(&self) -> Duration {
+        if Silence::is_limited_by(self.options.timeout) {
+            return self.options.timeout;
+        }
         let begun = self.begun.get_or_init(Instant::now);
         let worked = Duration::from_millis(self.worked_ms.load(Ordering::Relaxed));
         (self.options.timeout + worked).saturating_sub(begun.elapsed())
@@ -378,8 +381,21 @@ impl KeyRequest {
     /// Waits for work with a time limit. The node itself keeps to the deadline, and then reports
     /// its progress, so this limit only applies if the node cannot.
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, DoorFailure> {
-        let done = tokio::time::timeout(self.left() + GRACE, work).await;
-        done.map_err(|_late| too_late())
+        let overdue = async {
+            tokio::time::sleep(self.left()).await;
+            if !Silence::is_limited_by(self.options.timeout) {
+                return tokio::time::sleep(GRACE).await;
+            }
+            let probe = || Box::pin(tokio::time::timeout(GRACE, self.mesh.call(|_, _| ())));
+            while probe().await == Ok(Some(())) {
+                tokio::time::sleep(self.left()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            () = overdue => Err(too_late()),
+        }
     }
 }
 

@@ -63,10 +63,13 @@ impl KeptNamespaces {
     /// Adds a namespace durably. This blocks for one small file.
     pub fn add(&self, namespace: &str) -> io::Result<()> {
         let mut names = self.names();
+        self.note_missing(namespace);
         match names.insert(namespace.to_owned()) {
-            true => self.write(names),
-            false => Ok(()),
+            true => self.write(names)?,
+            // The files are listed anew.
+            false => self.names.send_modify(|_| ()),
         }
+        Ok(())
     }
 
     /// Removes a namespace. Returns whether it was there.

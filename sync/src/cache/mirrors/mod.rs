@@ -32,6 +32,9 @@ pub(super) struct Mirrors {
     pub(super) namespaces: BTreeMap<String, Kept>,
     /// The mirrored prefixes, and whether all keys of each have been here.
     pub(super) prefixes: BTreeMap<Prefix, bool>,
+    /// The prefixes that were not read since their latest request, and the number of requests.
+    pub(super) unconfirmed_prefixes: BTreeSet<Prefix>,
+    pub(super) prefix_requests: u64,
     /// Surveys in progress: the subject of each, and the peer that was asked.
     pub(super) surveys: BTreeMap<u64, Survey>,
     /// The keys to fetch, each with the short id of the expected version.
@@ -66,6 +69,14 @@ pub(super) struct Kept {
     pub(super) short: BTreeSet<NodeId>,
     /// The partitions about which no replica has answered since the last survey began.
     pub(super) open: Partitions,
+    /// The partitions that were not surveyed since the latest request for the mirror.
+    pub(super) unconfirmed: Partitions,
+    /// The keys that these surveys found missing, and whether the fetch of each has begun.
+    pub(super) awaited: BTreeMap<Key, bool>,
+    /// The batch that makes the awaited keys durable that have arrived.
+    pub(super) batch: u64,
+    /// The number and the size of the values that have arrived since the request.
+    pub(super) fetched: (u64, u64),
     pub(super) is_recorded: bool,
 }
 
@@ -73,6 +84,7 @@ pub(super) struct Kept {
 pub(super) struct Survey {
     pub(super) namespace: String,
     pub(super) peer: NodeId,
+    pub(super) asked_at: Time,
     pub(super) partitions: Partitions,
 }
 

@@ -17,6 +17,7 @@ pub(super) fn end_mirroring(
 ) {
     let (key, asks_all) = (&pending.key, pending.needed > 1);
     if pending.answered > 0 {
+        cache.count_fetched(key, pending.bytes);
         if asks_all {
             repair_after_read(&key.position(), pending, node);
         }

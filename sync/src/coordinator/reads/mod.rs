@@ -3,6 +3,7 @@
 //! It asks as many replicas as the consistency level requires, merges their answers, and repairs
 //! outdated replicas.
 
+pub(super) mod asking;
 pub(crate) mod catch_up;
 mod fetches;
 pub(crate) mod pending;
@@ -21,7 +22,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
 use crate::coordinator::reads::fetches::{compare_copy, end_mirroring};
-use crate::coordinator::reads::pending::{Part, PendingRead, ReadPurpose};
+use crate::coordinator::reads::pending::{Announced, Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
 use crate::coordinator::waiting::Postponed;
 use crate::delivery::hinted_handoff::hint_holders;
@@ -31,6 +32,7 @@ use crate::io::tasks::{Fetch, FetchPurpose};
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
+use crate::message::flags::{BRIEF, BRIEF_BYTES_MAX, without_flags};
 use crate::message::{Message, Refusal, RejectMessage};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
@@ -120,8 +122,7 @@ impl Coordinator {
         allowed.map_err(|may| ReadError::NotAllowed { may })
     }
 
-    /// Starts to ask replicas. If one answer suffices, it asks one replica first, and the others
-    /// after a while.
+    /// Asks as many replicas as are needed, and the others after silence.
     pub(super) fn ask(
         &mut self,
         mut pending: PendingRead,
@@ -131,9 +132,13 @@ impl Coordinator {
         let id = node.io.next_id();
         pending.deadline = node.io.now + timeout;
         node.io.set_timer(pending.deadline, Timer::Read(id));
-        let is_one_enough = pending.needed <= 1 && pending.seen.is_empty();
+        (pending.since, pending.patience) = (node.io.now, timeout);
+        let count = match pending.seen.is_empty() {
+            true => pending.needed.saturating_sub(pending.answered).max(1),
+            false => usize::MAX,
+        };
         self.reads.insert(id, pending);
-        self.ask_more(id, if is_one_enough { 1 } else { usize::MAX }, node);
+        self.ask_more(id, count, node);
         self.hedge_later(id, node);
     }
 
@@ -156,6 +161,7 @@ impl Coordinator {
             Some(_) | None => node.io.config.hedge_after,
         };
         let at = node.io.now + wait;
+        node.io.cancel_timer(pending.hedge_at, Timer::Hedge(id));
         node.io.set_timer(at, Timer::Hedge(id));
         if let Some(pending) = self.reads.get_mut(&id) {
             pending.hedge_at = at;
@@ -189,20 +195,22 @@ impl Coordinator {
         let Some(pending) = self.reads.get_mut(&id) else {
             return;
         };
-        let have = match pending.seen.is_empty() {
-            true => pending.have.encode(),
-            false => pending.merged_version().encode(),
-        };
         for peer in next.into_iter().take(count) {
-            pending.asked.insert(peer);
-            node.io.note_asked(peer, id);
-            let (key, have) = (pending.key.clone(), have.clone());
-            node.io.send(peer, Message::Get { id, key, have });
+            if pending.source.is_none() && self.windows.admit(pending, node) {
+                pending.source = Some(peer);
+            }
+            pending.send_get(id, peer, &mut node.io);
         }
     }
 
     pub(crate) fn hedge(&mut self, id: u64, node: &mut LocalNode, cache: &mut Cache) {
         self.look_again(id, node, cache);
+        if let Some(pending) = self.reads.get_mut(&id)
+            && pending.withholding().next().is_some()
+        {
+            pending.source = None;
+            return self.ask_withheld(id, node);
+        }
         self.ask_more(id, usize::MAX, node);
     }
 
@@ -217,6 +225,11 @@ impl Coordinator {
             .map(|(id, _)| *id)
             .collect();
         for id in waiting {
+            if let Some(pending) = self.reads.get_mut(&id) {
+                pending.announced.remove(&peer);
+                pending.source.take_if(|source| *source == peer);
+            }
+            self.ask_withheld(id, node);
             self.ask_more(id, usize::MAX, node);
             self.end_if_nobody_is_left(id, node, cache);
         }
@@ -244,7 +257,7 @@ impl Coordinator {
     ) -> Result<(), RejectMessage> {
         let seen = node.io.decode_context(seen)?;
         // The answer may belong to a read that has ended, which is not an error.
-        let pending = self.reads.get_mut(&id);
+        let pending = self.reads.get_mut(&without_flags(id));
         if let Some(pending) = pending.filter(|pending| pending.asked.contains(&from)) {
             pending.forgotten.insert(from, seen);
         }
@@ -255,7 +268,7 @@ impl Coordinator {
     /// before its answer.
     pub(crate) fn receive_outdated(&mut self, from: NodeId, id: u64) {
         // The answer may belong to a read that has ended, which is not an error.
-        let pending = self.reads.get_mut(&id);
+        let pending = self.reads.get_mut(&without_flags(id));
         if let Some(pending) = pending.filter(|pending| pending.asked.contains(&from)) {
             pending.outdated.insert(from);
         }
@@ -289,6 +302,7 @@ impl Coordinator {
         if part.last {
             node.io.note_answered(from, id);
         }
+        let (is_withheld, id) = (id & BRIEF != 0 && object.is_none(), without_flags(id));
         let asked = self.reads.get(&id);
         let partition = asked.map(|pending| pending.key.position().partition());
         let is_displaced =
@@ -308,16 +322,33 @@ impl Coordinator {
             pending.merged.join(&object);
         }
         if let Some(version) = version {
-            // An answer does not count if one of its parts was lost.
-            let whole = pending.merged_version().is_superset(&version);
-            let copy = match part.complete && whole && !is_displaced {
+            let copy = match part.complete && !is_displaced {
                 true if pending.outdated.contains(&from) => CopyQuality::Isolated,
                 true => CopyQuality::Current,
                 false => CopyQuality::Incomplete,
             };
-            pending.count(copy);
-            pending.versions.insert(from, version);
+            pending.announced.insert(
+                from,
+                Announced {
+                    version,
+                    copy,
+                    is_withheld,
+                },
+            );
         }
+        if pending.count_arrived() {
+            self.continue_read(id, node, cache);
+        }
+        self.ask_withheld(id, node);
+        Ok(())
+    }
+
+    /// Ends a read after a further answer, or asks more replicas.
+    fn continue_read(&mut self, id: u64, node: &mut LocalNode, cache: &mut Cache) {
+        let Some(pending) = self.reads.get_mut(&id) else {
+            return;
+        };
+        let awaited = pending.asked.len() - pending.versions.len();
         // Planted bug: the first answer ends the read, whatever the level.
         let enough = pending.is_answered() || planted(Bug::FirstAnswerWins);
         // If all replicas are still backfilling, their copies together contain everything that
@@ -334,15 +365,14 @@ impl Coordinator {
                 pending.best = CopyQuality::Current;
             }
             self.end_read(id, node, cache);
-        } else if pending.versions.contains_key(&from) && pending.may_end_short() {
+        } else if pending.may_end_short() {
             // The replicas that have answered may lack a part of the key, which the others may
             // have.
             self.ask_more(id, usize::MAX, node);
             self.end_if_nobody_is_left(id, node, cache);
-        } else if !pending.seen.is_empty() && pending.versions.contains_key(&from) {
+        } else if !pending.seen.is_empty() || pending.answered + awaited < pending.needed {
             self.ask_more(id, usize::MAX, node);
         }
-        Ok(())
     }
 
     pub(crate) fn read_timed_out(&mut self, id: u64, node: &mut LocalNode, cache: &mut Cache) {
@@ -394,6 +424,7 @@ impl Coordinator {
         cache: &mut Cache,
     ) -> Option<PendingRead> {
         let pending = self.reads.remove(&id)?;
+        self.leave_window(id, &pending, node);
         node.io.cancel_timer(pending.deadline, Timer::Read(id));
         node.io.cancel_timer(pending.hedge_at, Timer::Hedge(id));
         if matches!(pending.purpose, ReadPurpose::Fetch(FetchPurpose::Validate)) {
@@ -599,8 +630,9 @@ pub(crate) fn receive_get(
     let parts = missing.map_or_else(Vec::new, |part| part.split(node.io.config.push_bytes_max));
     let version = object.version().encode();
     let mut parts: Vec<Vec<u8>> = parts.iter().map(Object::encode).collect();
-    if parts.is_empty() {
-        parts.push(Vec::new());
+    let is_long = parts.iter().map(Vec::len).sum::<usize>() > BRIEF_BYTES_MAX;
+    if parts.is_empty() || (is_long && id & BRIEF != 0) {
+        parts = vec![Vec::new()];
     }
     let longest = parts.iter().map(Vec::len).max().unwrap_or_default();
     if !node.io.peers.takes(from, longest + version.len()) {

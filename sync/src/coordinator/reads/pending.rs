@@ -1,5 +1,6 @@
 //! The state of a read in progress.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{CausalContext, Object};
@@ -37,6 +38,15 @@ pub(crate) struct PendingRead {
     /// The size of all answers so far.
     pub(super) bytes: usize,
     pub(super) asked: BTreeSet<NodeId>,
+    /// The replica that is sending its answer in full. The others withhold long values.
+    pub(super) source: Option<NodeId>,
+    /// Whether the read occupies a place in the window of long values.
+    pub(super) is_in_window: bool,
+    /// The answers that count as soon as their writes have arrived, from any replica.
+    pub(super) announced: BTreeMap<NodeId, Announced>,
+    /// The start of the wait, and the silence that ends it.
+    pub(super) since: Time,
+    pub(super) patience: Duration,
     pub(super) versions: BTreeMap<NodeId, CausalContext>,
     /// The seen writes of replicas with complete copies, for partitions in which tombstones were
     /// collected.
@@ -47,6 +57,15 @@ pub(crate) struct PendingRead {
     pub(super) hedge_at: Time,
     /// The time by which the application receives an answer.
     pub(super) answer_by: Time,
+}
+
+/// The end of a replica's answer.
+#[derive(Debug)]
+pub(super) struct Announced {
+    pub(super) version: CausalContext,
+    pub(super) copy: CopyQuality,
+    /// Whether the replica has withheld the value. Otherwise, parts may be in transit or lost.
+    pub(super) is_withheld: bool,
 }
 
 /// The purpose of a read.
@@ -108,6 +127,11 @@ impl PendingRead {
             batch: 0,
             bytes: 0,
             asked: BTreeSet::new(),
+            source: None,
+            is_in_window: false,
+            announced: BTreeMap::new(),
+            since: Time::ZERO,
+            patience: Duration::ZERO,
             versions: BTreeMap::new(),
             forgotten: BTreeMap::new(),
             outdated: BTreeSet::new(),
@@ -117,11 +141,34 @@ impl PendingRead {
         }
     }
 
-    /// Counts a copy whose state was merged.
-    pub(super) fn count(&mut self, copy: CopyQuality) {
-        self.answered += usize::from(copy.counts());
-        self.has_complete_answer |= copy.counts();
-        self.best = self.best.max(copy);
+    /// Counts the copies whose states were merged. Returns whether there were any.
+    pub(super) fn count_arrived(&mut self) -> bool {
+        let (merged, before) = (self.merged_version(), self.versions.len());
+        let needs_value = self.needs_value();
+        let is_here =
+            |_: &NodeId, it: &mut Announced| !needs_value || merged.is_superset(&it.version);
+        for (peer, Announced { version, copy, .. }) in self.announced.extract_if(.., is_here) {
+            self.answered += usize::from(copy.counts());
+            self.has_complete_answer |= copy.counts();
+            self.best = self.best.max(copy);
+            self.versions.insert(peer, version);
+            self.source.take_if(|source| *source == peer);
+        }
+        self.versions.len() > before
+    }
+
+    pub(super) const fn needs_value(&self) -> bool {
+        !matches!(self.purpose, ReadPurpose::Locate(_))
+    }
+
+    pub(super) const fn is_background(&self) -> bool {
+        matches!(self.purpose, ReadPurpose::Fetch(_))
+    }
+
+    /// The replicas that have withheld writes which this node still lacks.
+    pub(super) fn withholding(&self) -> impl Iterator<Item = NodeId> {
+        let withheld = self.announced.iter().filter(|(_, it)| it.is_withheld);
+        withheld.map(|(peer, _)| *peer)
     }
 
     pub(crate) const fn key(&self) -> &Key {

@@ -9,6 +9,7 @@ use crate::delivery::pushes::PushPurpose;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::local_node::LocalNode;
 use crate::message::Item;
+use crate::message::flags::BRIEF_BYTES_MAX;
 use crate::policy::tokens::Right;
 
 /// Sends each replica that has answered, including this node, the part that it lacks. Returns
@@ -56,6 +57,10 @@ pub(super) fn repair_after_read(
             .collect(),
     };
     for (peer, object) in pushes {
+        // A long write is probably on its way to the replica. Otherwise, anti-entropy brings it.
+        if node.io.peers.is_distant(peer) && object.encode().len() > BRIEF_BYTES_MAX {
+            continue;
+        }
         node.io.counts.read_repairs += 1;
         for part in object.split(node.io.config.push_bytes_max) {
             let item = Item {

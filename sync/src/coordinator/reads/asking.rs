@@ -1,0 +1,165 @@
+//! Lets a long value travel once, and bounds the bytes that concurrent reads request.
+//!
+//! One replica, the *source*, answers a read in full. The others withhold a long value and send
+//! its version. Such a replica becomes the source if its writes do not arrive otherwise.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use meshwork_membership::{NodeId, Time};
+
+use crate::coordinator::Coordinator;
+use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
+use crate::io::Io;
+use crate::local_node::LocalNode;
+use crate::message::Message;
+use crate::message::flags::{BACKGROUND, BRIEF, BRIEF_BYTES_MAX};
+use crate::terms::Terms;
+
+/// The reads with a source. Clients have their own window, so that no mirror delays them.
+#[derive(Debug, Default)]
+pub(in crate::coordinator) struct ValueWindows {
+    clients: ValueWindow,
+    background: ValueWindow,
+}
+
+#[derive(Debug, Default)]
+struct ValueWindow {
+    reads: usize,
+    /// The expected size of a long answer. It rises at once, and falls gradually.
+    answer_bytes: Option<usize>,
+    /// The reads of withheld values that wait for a place.
+    queued: BTreeSet<u64>,
+}
+
+/// The size of a window: half of the queue of a link.
+const WINDOW_BYTES: usize = 4 << 20;
+
+impl ValueWindows {
+    const fn of(&mut self, read: &PendingRead) -> &mut ValueWindow {
+        match read.is_background() {
+            true => &mut self.background,
+            false => &mut self.clients,
+        }
+    }
+
+    /// Gives a read a place in its window. Returns whether it has one.
+    pub(super) fn admit(&mut self, read: &mut PendingRead, node: &LocalNode) -> bool {
+        let window = self.of(read);
+        if !read.is_in_window && read.needs_value() && window.has_room(node) {
+            read.is_in_window = true;
+            window.reads += 1;
+        }
+        read.is_in_window
+    }
+}
+
+impl ValueWindow {
+    fn has_room(&self, node: &LocalNode) -> bool {
+        let fitting = self.answer_bytes.map_or(16, |bytes| WINDOW_BYTES / bytes);
+        self.reads < fitting.clamp(2, 256) || !node.has_distant_replica()
+    }
+}
+
+impl PendingRead {
+    /// Asks a replica for the writes that this node has not got yet.
+    pub(super) fn send_get(&mut self, mut id: u64, peer: NodeId, io: &mut Io) {
+        match self.is_background() && io.peers.is_distant(peer) {
+            true => id |= BACKGROUND,
+            false => io.note_asked(peer, id),
+        }
+        if io.peers.speaks(peer, Terms::V5) && self.source != Some(peer) {
+            id |= BRIEF;
+        }
+        self.asked.insert(peer);
+        let (key, have) = (self.key.clone(), self.merged_version().encode());
+        io.send(peer, Message::Get { id, key, have });
+    }
+
+    fn silent_later(&self, id: u64, patience: Duration, io: &Io) -> Option<Time> {
+        let awaited = self
+            .asked
+            .iter()
+            .filter(|it| !self.versions.contains_key(it));
+        let times = awaited.filter_map(|peer| {
+            // A replica that answers earlier fetches is not silent.
+            let (answered, at) = io.peers.links.get(peer)?.fetched;
+            let is_in_line = self.is_background() && answered < id && at > self.since;
+            io.silent_later([peer], if is_in_line { at } else { self.since }, patience)
+        });
+        times.max()
+    }
+}
+
+impl Coordinator {
+    /// Asks for a withheld value, unless the source may still bring it.
+    pub(super) fn ask_withheld(&mut self, id: u64, node: &mut LocalNode) {
+        let Some(read) = self.reads.get_mut(&id) else {
+            return;
+        };
+        let Some(peer) = read.withholding().min_by_key(|it| node.io.steps_away(it)) else {
+            return;
+        };
+        if !self.windows.admit(read, node) {
+            self.windows.of(read).queued.insert(id);
+            return;
+        }
+        if read.source.is_none() {
+            read.announced.remove(&peer);
+            (read.source, read.since) = (Some(peer), node.io.now);
+            read.send_get(id, peer, &mut node.io);
+        }
+        self.hedge_later(id, node);
+    }
+
+    /// Passes the place of a read that has ended to the next reads.
+    pub(super) fn leave_window(&mut self, id: u64, read: &PendingRead, node: &mut LocalNode) {
+        let window = self.windows.of(read);
+        window.queued.remove(&id);
+        window.reads -= usize::from(read.is_in_window);
+        if read.bytes > BRIEF_BYTES_MAX {
+            let before = window.answer_bytes.unwrap_or_default();
+            window.answer_bytes = Some(read.bytes.max(before - before / 8));
+        }
+        while self.windows.of(read).has_room(node)
+            && let Some(next) = self.windows.of(read).queued.pop_first()
+        {
+            self.ask_withheld(next, node);
+        }
+    }
+
+    pub(in crate::coordinator) fn postpone_read(&mut self, id: u64, io: &Io) -> Option<Time> {
+        let read = self.reads.get_mut(&id)?;
+        let mut at = match self.windows.of(read).queued.contains(&id) {
+            true => io.now + read.patience,
+            false => read.silent_later(id, read.patience, io)?,
+        };
+        let request = match &mut read.purpose {
+            ReadPurpose::Answer(id) => Some((id, &mut read.answer_by)),
+            ReadPurpose::Locate(id) => Some((id, &mut read.deadline)),
+            ReadPurpose::BeforeWrite { id, deadline, .. } => Some((id, deadline)),
+            ReadPurpose::Fetch(_) => None,
+        };
+        if let Some((request, end)) = request {
+            match self.open_ended.contains_key(request) {
+                true => *end = *end + at.since(io.now),
+                false => at = at.min(*end),
+            }
+        }
+        read.deadline = at;
+        (at > io.now).then_some(at)
+    }
+
+    pub(in crate::coordinator) fn postpone_hedge(&mut self, id: u64, io: &Io) -> Option<Time> {
+        let read = self.reads.get_mut(&id)?;
+        // A needless repetition of a long value, or of a window of fetches, costs much.
+        let is_bulk = read.is_background() && read.asked.iter().any(|it| io.peers.is_distant(*it));
+        let patience = match read.announced.is_empty() {
+            _ if is_bulk => read.patience / 2,
+            false => read.patience.min(2 * io.config.patience) / 4,
+            true => io.config.hedge_after,
+        };
+        read.hedge_at = read.silent_later(id, patience, io)?;
+        Some(read.hedge_at)
+    }
+}
