@@ -41,6 +41,8 @@ pub struct Channel {
     hash: Vec<u8>,
     /// The pieces of the next message so far.
     received: Vec<u8>,
+    /// Whether the peer is a leaf that reads [packed](crate::packing) messages.
+    pub peer_unpacks: bool,
 }
 
 /// The signed part of a certificate, as `meshwork-base` encodes it.
@@ -57,6 +59,8 @@ struct Certified {
 
 /// The version of the format, and the certificates with their signatures, the member's own first.
 type Chain = (u8, Vec<(Certified, [[u8; 32]; 2])>);
+/// The key and signature of a leaf. A leaf that unpacks messages appends `true`.
+type LeafProof = ([u8; 32], Vec<u8>, Hello);
 
 const MAY_ADMIT: u32 = 1;
 const BY_MEMBER: &[u8] = b"meshwork member serves a leaf\0";
@@ -138,6 +142,7 @@ impl Handshake {
             noise: self.0.into_transport_mode().ok()?,
             hash,
             received: Vec::new(),
+            peer_unpacks: false,
         })
     }
 }
@@ -217,11 +222,12 @@ impl Channel {
     }
 
     pub fn prove_leaf(&self, secret: &[u8; 32], hello: &Hello) -> Vec<u8> {
-        encode(&(public_key(secret), self.sign(secret, BY_LEAF), hello))
+        encode(&(public_key(secret), self.sign(secret, BY_LEAF), hello, true))
     }
 
-    pub fn check_leaf(&self, proof: &[u8]) -> Option<(LeafId, Hello)> {
-        let (key, signature, hello): ([u8; 32], Vec<u8>, Hello) = decode(proof)?;
+    pub fn check_leaf(&mut self, proof: &[u8]) -> Option<(LeafId, Hello)> {
+        let (key, signature, hello): LeafProof = decode(proof)?;
+        self.peer_unpacks = matches!(decode::<(LeafProof, bool)>(proof), Some((_, true)));
         verify(&key, [BY_LEAF, &self.hash], &signature)?;
         Some((LeafId::of(&key), hello))
     }

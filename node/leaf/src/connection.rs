@@ -13,6 +13,7 @@ use crate::channel::{
     ANCHORED_FROM, Channel, HEARTBEAT_S, Handshake, PROTOCOL, random, socket_config,
 };
 use crate::dial::{HANDSHAKE_TIMEOUT, Proxy, dial, has_tls, url_of};
+use crate::packing::unpack;
 use crate::state::Shared;
 use crate::store::Store;
 
@@ -46,9 +47,11 @@ struct Socket<'a> {
     poll: &'a mut Poll,
     /// The time at which a silent member counts as failed.
     deadline: Instant,
+    round_trip: Duration,
 }
 
 const SILENCE_MAX: Duration = Duration::from_secs(HEARTBEAT_S + 5);
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(8);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_IF_DENIED_MAX: Duration = Duration::from_secs(3_600);
@@ -58,11 +61,21 @@ const PAUSE_IF_AWAITED: Duration = Duration::from_secs(1);
 impl Connector {
     pub(crate) fn run(self, mut poll: Poll) {
         let (mut pause, mut last) = (PAUSE_MIN, None);
+        let (mut round_trip, mut is_patient) = (Duration::ZERO, false);
         while self.shared.lock().store.is_some() {
             let mut denial = None;
+            // Every second round allows for the longest line, and the others pass dead members quickly.
+            let assumed = if is_patient {
+                ROUND_TRIP_MAX
+            } else {
+                round_trip
+            };
+            is_patient = !is_patient;
             for address in self.candidates(last.as_ref()) {
                 let begun = Instant::now();
-                let Err(error) = self.serve(&address, &mut poll) else {
+                let socket = Socket::open(&address, self.proxy.as_ref(), assumed, &mut poll);
+                round_trip = socket.as_ref().map_or(round_trip, |it| it.round_trip);
+                let Err(error) = socket.and_then(|it| self.serve(&address, it)) else {
                     return;
                 };
                 let mut state = self.shared.lock();
@@ -81,7 +94,7 @@ impl Connector {
                 state.contact.problem =
                     Some(denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string()));
                 if state.contact.member.take().is_some() {
-                    (last, denial) = (Some(address), None);
+                    (last, denial, is_patient) = (Some(address), None, false);
                     pause = if begun.elapsed() > PAUSE_MAX / 6 {
                         PAUSE_MIN
                     } else {
@@ -133,8 +146,7 @@ impl Connector {
     }
 
     /// Syncs with one member until the connection breaks, or the leaf is closed.
-    fn serve(&self, address: &str, poll: &mut Poll) -> Result<(), Broken> {
-        let mut socket = Socket::open(address, self.proxy.as_ref(), poll)?;
+    fn serve(&self, address: &str, mut socket: Socket<'_>) -> Result<(), Broken> {
         let mut channel = self.authenticate(&mut socket)?;
         loop {
             let frame = socket.try_receive()?;
@@ -144,10 +156,11 @@ impl Connector {
             }
             let now_ms = state.now_ms();
             if let Some(frame) = &frame {
-                socket.deadline = Instant::now() + SILENCE_MAX;
+                socket.allow_silence(SILENCE_MAX);
                 let Some(message) = channel.open(frame)? else {
                     continue;
                 };
+                let message = unpack(message).ok_or(LinkEnd::Malformed)?;
                 let handled = state
                     .core
                     .handle_message(now_ms, decode(&message).ok_or(LinkEnd::Malformed)?);
@@ -176,6 +189,7 @@ impl Connector {
     fn authenticate(&self, socket: &mut Socket<'_>) -> Result<Channel, Broken> {
         let (handshake, first) = Handshake::begin().ok_or(Broken::Stranger)?;
         socket.send([first])?;
+        socket.allow_silence(HANDSHAKE_TIMEOUT);
         let mut channel = handshake
             .finish(&socket.receive()?)
             .ok_or(Broken::Stranger)?;
@@ -201,15 +215,22 @@ impl Connector {
             &header.ticket.hello(&self.name, replica),
         );
         socket.send(channel.seal(&proof))?;
-        socket.deadline = Instant::now() + 2 * HANDSHAKE_TIMEOUT;
+        socket.allow_silence(2 * HANDSHAKE_TIMEOUT);
         Ok(channel)
     }
 }
 
 impl<'a> Socket<'a> {
-    fn open(address: &str, proxy: Option<&Proxy>, poll: &'a mut Poll) -> Result<Self, Broken> {
+    fn open(
+        address: &str,
+        proxy: Option<&Proxy>,
+        round_trip: Duration,
+        poll: &'a mut Poll,
+    ) -> Result<Self, Broken> {
         let url = url_of(address)?;
-        let stream = dial(&url, proxy)?;
+        let begun = Instant::now();
+        let stream = dial(&url, proxy, round_trip)?;
+        let round_trip = begun.elapsed().min(ROUND_TRIP_MAX);
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         let mut stream = mio::net::TcpStream::from_std(stream);
@@ -228,7 +249,7 @@ impl<'a> Socket<'a> {
             #[cfg(not(feature = "tls"))]
             true => return Err(io::Error::other("this address needs the feature `tls`").into()),
         };
-        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT + 3 * round_trip;
         let request = ClientRequestBuilder::new(url).with_sub_protocol(PROTOCOL);
         let mut upgraded = client_with_config(request, stream, Some(socket_config()));
         loop {
@@ -238,6 +259,7 @@ impl<'a> Socket<'a> {
                         socket,
                         poll,
                         deadline,
+                        round_trip,
                     });
                 }
                 Err(HandshakeError::Failure(error)) => return Err(Broken::NoMember(error.into())),
@@ -247,6 +269,10 @@ impl<'a> Socket<'a> {
                 }
             }
         }
+    }
+
+    fn allow_silence(&mut self, patience: Duration) {
+        self.deadline = Instant::now() + patience + 2 * self.round_trip;
     }
 
     /// Queues frames. [`try_receive`](Self::try_receive) sends the part that has to wait.

@@ -15,7 +15,7 @@ pub(crate) struct Proxy {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time for each handshake. A satellite link or a busy member needs many seconds.
+/// The time for each handshake, beside its round trips. A busy member needs many seconds.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the URL of a member. Port 443 has TLS, like the connections between members.
@@ -41,22 +41,27 @@ fn port_of(url: &Uri) -> u16 {
         .unwrap_or(if has_tls(url) { 443 } else { 80 })
 }
 
-pub(crate) fn dial(url: &Uri, chosen: Option<&Proxy>) -> io::Result<TcpStream> {
+pub(crate) fn dial(
+    url: &Uri,
+    chosen: Option<&Proxy>,
+    round_trip: Duration,
+) -> io::Result<TcpStream> {
     match (chosen, Proxy::of_environment(host_of(url))) {
-        (Some(proxy), _) => proxy.tunnel(url),
+        (Some(proxy), _) => proxy.tunnel(url, round_trip),
         // Many proxies allow only port 443, and members use them only for it.
         (None, Some(proxy)) => proxy
-            .tunnel(url)
-            .or_else(|error| connect(url).or(Err(error))),
-        (None, None) => connect(url),
+            .tunnel(url, round_trip)
+            .or_else(|error| connect(url, round_trip).or(Err(error))),
+        (None, None) => connect(url, round_trip),
     }
 }
 
-fn connect(url: &Uri) -> io::Result<TcpStream> {
+fn connect(url: &Uri, round_trip: Duration) -> io::Result<TcpStream> {
     let addresses = (host_of(url), port_of(url)).to_socket_addrs()?;
     let mut stream = Err(io::ErrorKind::HostUnreachable.into());
     for address in addresses {
-        stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+        stream =
+            stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT + round_trip));
     }
     stream
 }
@@ -99,9 +104,9 @@ impl Proxy {
         Self::parse(&variable("HTTPS_PROXY").filter(|_| !is_exempt && !is_here)?)
     }
 
-    fn tunnel(&self, url: &Uri) -> io::Result<TcpStream> {
+    fn tunnel(&self, url: &Uri, round_trip: Duration) -> io::Result<TcpStream> {
         let to = format!("{}:{}", url.host().unwrap_or_default(), port_of(url));
-        let stream = connect(&self.uri);
+        let stream = connect(&self.uri, round_trip);
         let mut stream =
             stream.map_err(|it| io::Error::other(format!("the proxy {}: {it}", self.uri)))?;
         stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;

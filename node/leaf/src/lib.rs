@@ -26,6 +26,8 @@ mod dial;
 mod error;
 mod leaf;
 mod options;
+#[doc(hidden)]
+pub mod packing;
 mod platform;
 mod state;
 mod store;

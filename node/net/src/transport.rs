@@ -177,7 +177,9 @@ impl Later {
             .upgrade(Version::V1Lazy)
             .authenticate(noise)
             .multiplex(streams)
-            .timeout(limits.handshake_timeout.min(DIAL_TIMEOUT));
+            .outbound_timeout(limits.handshake_timeout.min(DIAL_TIMEOUT))
+            // The TLS handshake of a leaf may have a round trip of several seconds.
+            .inbound_timeout(limits.handshake_timeout);
         let is_member = Arc::clone(is_member);
         let boxed = secured.map(move |(peer, muxer), _| {
             let bounded = BoundedMuxer::new(muxer, peer, Arc::clone(&is_member));

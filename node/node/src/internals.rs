@@ -49,6 +49,7 @@ pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
     pub use crate::fleet::quotas::ReplicaQuota;
     pub use crate::fleet::session::LeafSession;
+    pub use meshwork_leaf::packing::pack;
 }
 
 pub mod holders {

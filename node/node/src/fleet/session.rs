@@ -47,6 +47,8 @@ pub struct LeafSession {
     /// The sessions of a leaf upload in turn, so that each sees the usage of the others.
     uploading: Arc<Mutex<()>>,
     updates: VecDeque<Arc<Update>>,
+    /// The large objects that a comparison has yet to read and send. They wait here as announcements.
+    unread: VecDeque<Arc<Update>>,
     /// The messages that follow the updates.
     answers: VecDeque<ToLeaf>,
 }
@@ -54,6 +56,8 @@ pub struct LeafSession {
 /// A small object replaces the copy of a leaf, which may have corrected the timestamp of a retry.
 const WHOLE_BYTES_MAX: usize = 4 << 10;
 const PAGE_BYTES: usize = 32 << 10;
+/// The size of a page that costs the leaf a round trip.
+const WANTED_PAGE_BYTES: usize = 128 << 10;
 
 /// A token has no limits in the HTTP API either.
 const UNLIMITED: Allowance = Allowance {
@@ -87,6 +91,7 @@ impl LeafSession {
             inbox: Arc::default(),
             uploading: Arc::default(),
             updates: VecDeque::new(),
+            unread: VecDeque::new(),
             answers: VecDeque::new(),
         };
         hub.counts.connected.fetch_add(1, Relaxed);
@@ -266,6 +271,7 @@ impl LeafSession {
             biased;
             _ = self.settings.changed() => self.must_review = true,
             () = self.inbox.arrived.notified() => {}
+            () = async {}, if !self.unread.is_empty() => {}
         }
     }
 
@@ -273,7 +279,11 @@ impl LeafSession {
         if std::mem::take(&mut self.must_review) {
             return Box::pin(self.review()).await.map(drop);
         }
-        let cursors = self.compared.map(|_| self.hub.cursors(&self.prefixes));
+        if !self.unread.is_empty() {
+            Box::pin(self.stream_page()).await;
+        }
+        let compared = self.compared.filter(|_| self.unread.is_empty());
+        let cursors = compared.map(|_| self.hub.cursors(&self.prefixes));
         let (mut updates, has_lapsed) = std::mem::take(&mut *self.inbox.news.lock());
         let reported = updates.len();
         updates.retain(|key, _| self.may_read(key));
@@ -301,6 +311,10 @@ impl LeafSession {
     }
 
     pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
+        // A leaf has one request open at most. The answers to further ones would pile up.
+        if !self.unread.is_empty() {
+            return Err(Denial::Malformed);
+        }
         let hub = Arc::clone(&self.hub);
         let _uploading = Arc::clone(&self.uploading).lock_owned().await;
         let _turn = hub.turns.acquire().await;
@@ -343,7 +357,7 @@ impl LeafSession {
                 .await
                 .unwrap_or(ToLeaf::MoreSymbols(FIRST_SYMBOLS)),
             ToMember::Want(keys) if keys.len() <= WANTS_MAX => {
-                ToLeaf::Fetched(self.fetch_page(keys).await)
+                ToLeaf::Fetched(self.fetch_page(keys, WANTED_PAGE_BYTES).await)
             }
             ToMember::Want(_) => return Err(Denial::Malformed),
         };
@@ -360,6 +374,8 @@ impl LeafSession {
             page.push(Arc::unwrap_or_clone(update));
         }
         if page.is_empty() {
+            self.unread.is_empty().then_some(())?;
+            self.unread.shrink_to_fit();
             self.updates.shrink_to(4);
             return self.answers.pop_front();
         }
@@ -422,6 +438,11 @@ impl LeafSession {
         self.updates
             .make_contiguous()
             .sort_by(|one, other| one.key.cmp(&other.key));
+        // A leaf without outdated versions has no use for deltas, so it need not ask for objects.
+        if unknown.iter().all(|id| versions.contains_key(id)) {
+            let updates = std::mem::take(&mut self.updates).into_iter();
+            (self.updates, self.unread) = updates.partition(|it| it.object.is_some());
+        }
         self.report_position(position.filter(|_| is_complete));
         unknown.retain(|id| {
             is_complete && !versions.contains_key(id) && !planted(NodeBug::LeafKeepsDeleted)
@@ -432,12 +453,26 @@ impl LeafSession {
         }
     }
 
-    async fn fetch_page(&self, keys: Vec<(Key, CausalContext)>) -> Vec<Fetched> {
+    /// Reads the next page of large objects. After a failed read, the leaf gets the announcement.
+    async fn stream_page(&mut self) {
+        let _turn = self.hub.turns.acquire().await;
+        let keys = self.unread.iter().take(WANTS_MAX);
+        let keys = Vec::from_iter(keys.map(|it| (it.key.clone(), CausalContext::new())));
+        let page = self.fetch_page(keys, PAGE_BYTES).await;
+        for (mut update, found) in self.unread.drain(..page.len()).zip(page) {
+            if let Fetched::Whole(object) | Fetched::Delta(object) = found {
+                Arc::make_mut(&mut update).object = Some(object.encode().into());
+            }
+            self.updates.push_back(update);
+        }
+    }
+
+    async fn fetch_page(&self, keys: Vec<(Key, CausalContext)>, page_bytes: usize) -> Vec<Fetched> {
         let mut found = stream::iter(keys)
             .map(|(key, version)| self.fetch(key, version))
             .buffered(4);
         let (mut page, mut bytes) = (Vec::new(), 0);
-        while bytes < PAGE_BYTES
+        while bytes < page_bytes
             && let Some(found) = found.next().await
         {
             let found = found.unwrap_or(Fetched::Unavailable);

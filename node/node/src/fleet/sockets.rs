@@ -8,6 +8,7 @@ use std::time::Duration;
 use meshwork_base::admission::Keypair;
 use meshwork_base::platform::{descriptor_limit, memory_bytes};
 use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
+use meshwork_leaf::packing::pack;
 use meshwork_leaf_core::{Denial, Hello, LeafId, ToLeaf, ToMember, decode, encode};
 use meshwork_net::{LeafSocket, Net};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -29,10 +30,10 @@ struct LeafServer {
 }
 
 const HEARTBEAT: Duration = Duration::from_secs(HEARTBEAT_S);
-/// The time for the handshake, and again for opening the session.
+/// The time for each round trip of the handshake, and again for opening the session.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
-/// The time for one message, which suffices for the largest change at 5 kbit/s.
-const MESSAGE_WITHIN: Duration = Duration::from_secs(600);
+/// The time for one piece of a message. A proxy before a slow line may hold many pieces.
+const PIECE_WITHIN: Duration = Duration::from_secs(600);
 /// The average time between the requests of a leaf, and the credit that an idle leaf saves.
 const PACE: Duration = Duration::from_millis(10);
 const BURST: Duration = Duration::from_secs(2);
@@ -100,7 +101,7 @@ impl LeafServer {
     // Rare steps are boxed, because the memory of an idle leaf is the size of this future.
     async fn serve(self: Arc<Self>, mut socket: LeafSocket) -> Option<()> {
         let (mut channel, id, hello) =
-            Box::pin(timeout(OPENS_WITHIN, self.authenticate(&mut socket)))
+            Box::pin(timeout(2 * OPENS_WITHIN, self.authenticate(&mut socket)))
                 .await
                 .ok()??;
         let arriving = self.arriving.try_acquire().ok()?;
@@ -126,7 +127,8 @@ impl LeafServer {
     }
 
     async fn authenticate(&self, socket: &mut LeafSocket) -> Option<(Channel, LeafId, Hello)> {
-        let (mut channel, answer) = Handshake::answer(&socket.receive().await?)?;
+        let first = timeout(OPENS_WITHIN, socket.receive()).await.ok()??;
+        let (mut channel, answer) = Handshake::answer(&first)?;
         socket.send(answer).await?;
         let proof = channel.prove_member(&self.keypair.secret(), &self.net.credential().encode());
         self.send(socket, &mut channel, proof).await?;
@@ -153,15 +155,13 @@ impl LeafServer {
             let handled = tokio::select! {
                 () = session.news() => session.handle_news().await,
                 () = &mut heartbeat => {
-                    (received.is_empty() || received_at.elapsed() < MESSAGE_WITHIN).then_some(())?;
+                    (received.is_empty() || received_at.elapsed() < PIECE_WITHIN).then_some(())?;
                     heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
                     Box::pin(session.handle_heartbeat()).await
                 }
                 frame = socket.receive() => {
                     let frame = frame?;
-                    if received.is_empty() {
-                        received_at = Instant::now();
-                    }
+                    received_at = Instant::now();
                     let Some(message) = channel.open(&frame).ok()? else {
                         received.push(self.reserve(frame.len())?);
                         continue;
@@ -199,12 +199,15 @@ impl LeafServer {
         &self,
         socket: &mut LeafSocket,
         channel: &mut Channel,
-        message: Vec<u8>,
+        mut message: Vec<u8>,
     ) -> Option<()> {
+        if channel.peer_unpacks {
+            message = pack(message);
+        }
         // A short message gets through while long ones have taken all room.
         let _reserved = self.reserve(message.len().saturating_sub(8 << 10))?;
         for frame in channel.seal(&message) {
-            timeout(MESSAGE_WITHIN, socket.send(frame)).await.ok()??;
+            timeout(PIECE_WITHIN, socket.send(frame)).await.ok()??;
         }
         Some(())
     }

@@ -10,6 +10,7 @@ use meshwork_base::locked::Locked;
 use meshwork_crdt::{Merges, Op};
 use meshwork_leaf::LeafTicket;
 use meshwork_leaf::channel::{Channel, Handshake, identify, random};
+use meshwork_leaf::packing::unpack;
 use meshwork_leaf_core::{LeafCore, LeafId, Record, Replica, ReplicaSetup, decode, encode};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -119,7 +120,7 @@ impl BenchLeaf {
             tokio::select! {
                 biased;
                 frame = socket.receive() => {
-                    let message = decode(&channel.open(&frame?).ok()??)?;
+                    let message = decode(&unpack(channel.open(&frame?).ok()??)?)?;
                     self.core.handle_message(self.now_ms(), message).ok()?;
                 }
                 _ = additions.changed() => {}
