@@ -19,7 +19,7 @@ use ureq::{Agent, AsSendBody, Body, BodyReader, SendBody};
 use zeroize::Zeroizing;
 
 use super::api_path::ApiPath;
-use super::connection::Dialler;
+use super::connection::{Dialler, MARGIN};
 use super::exit::{Exit, Failure};
 use meshwork::internals::platform;
 
@@ -61,9 +61,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for WithJson<T> {
     }
 }
 
-/// The time that the node may take beyond the timeout of a request.
-const MARGIN: Duration = Duration::from_secs(10);
-/// The timeout of large transfers, such as backups.
+/// The longest silence in large transfers, such as backups.
 const LONG: Duration = Duration::from_hours(1);
 /// The maximum size of an answer that is read into memory.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
@@ -216,8 +214,16 @@ impl NodeClient {
         request: Result<Request<impl AsSendBody>, ureq::http::Error>,
         timeout: Duration,
     ) -> Result<Body, Failure> {
-        let request = self.agent.configure_request(request?);
-        let request = request.timeout_global(Some(timeout + MARGIN)).build();
+        let request = request?;
+        let query = request.uri().query().unwrap_or_default();
+        let has_deadline = query.contains("timeout_ms=");
+        let request = self.agent.configure_request(request);
+        let request = match has_deadline {
+            true => request.timeout_global(Some(timeout + MARGIN)),
+            // After this silence, the connection checks whether the node is frozen.
+            false => request.timeout_per_read(Some(timeout)),
+        };
+        let request = request.timeout_per_write(Some(timeout + MARGIN)).build();
         accepted(self.agent.run(request))
     }
 }
@@ -327,12 +333,11 @@ fn unreachable(error: &ureq::Error) -> Failure {
             "the command may have taken effect. Start the node with `meshwork up`, and check before you repeat it",
         );
     }
-    let exit = if matches!(error, ureq::Error::Timeout(_)) {
-        Exit::Unavailable
-    } else {
-        Exit::Failed
-    };
-    Failure::from_error(exit, error)
+    if matches!(error, ureq::Error::Timeout(_)) {
+        return Failure::new(Exit::Unavailable, "timeout: the node does not answer")
+            .hint("it is frozen or overloaded, and the command may still take effect");
+    }
+    Failure::from_error(Exit::Failed, error)
 }
 
 fn read_body(body: &mut Body) -> Result<Vec<u8>, Failure> {

@@ -12,7 +12,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
 };
-use ureq::{Agent, Error};
+use ureq::{Agent, Error, Timeout};
 
 /// Opens connections that can receive an answer before the request is complete. It remembers the
 /// last one.
@@ -95,6 +95,10 @@ impl Transport for Line {
         let read = loop {
             match self.stream.read(room) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error)
+                    if is_late(&error)
+                        && timeout.reason == Timeout::PerRead
+                        && !is_frozen(&self.stream, MARGIN) => {}
                 read => break read.map_err(|error| named(error, &timeout))?,
             }
         };
@@ -118,13 +122,25 @@ fn patience(timeout: &NextTimeout) -> Option<Duration> {
     timeout.not_zero().map(|time| *time)
 }
 
-/// Converts an I/O error. The system reports an expired timeout as "would block".
+/// Whether the node leaves a request unanswered that needs its main task, but no other member.
+/// A node that refuses the connection is stopping, and ends its open requests by itself.
+fn is_frozen(waiting: &TcpStream, patience: Duration) -> bool {
+    let probe = || {
+        let mut stream = TcpStream::connect_timeout(&waiting.peer_addr()?, patience)?;
+        stream.set_read_timeout(Some(patience))?;
+        stream.write_all(b"GET /ready HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+        stream.read_exact(&mut [0])
+    };
+    probe().is_err_and(|error| is_late(&error))
+}
+
+/// The system reports an expired timeout as "would block".
+fn is_late(error: &io::Error) -> bool {
+    [io::ErrorKind::WouldBlock, io::ErrorKind::TimedOut].contains(&error.kind())
+}
+
 fn named(error: io::Error, timeout: &NextTimeout) -> Error {
-    let is_late = matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-    );
-    if is_late {
+    if is_late(&error) {
         return Error::Timeout(timeout.reason);
     }
     Error::Io(error)
@@ -137,5 +153,27 @@ fn hung_up(error: &io::Error) -> bool {
     )
 }
 
+/// The time that the node may take beyond the timeout of a request.
+pub(super) const MARGIN: Duration = Duration::from_secs(10);
 /// Short, because the node runs on this machine.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_waits_while_the_node_answers_probes() {
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, short) = (node.local_addr().unwrap(), Duration::from_millis(20));
+        let config = Agent::config_builder().proxy(None);
+        let agent = Dialler::default().agent(config.timeout_per_read(Some(short)).build());
+        let client = std::thread::spawn(move || agent.get(format!("http://{address}")).call());
+        let request_and_probe = [(); 2].map(|()| node.accept().unwrap().0);
+        for mut stream in &request_and_probe {
+            stream.write_all(b"HTTP/1.1 204 OK\r\n\r\n").unwrap();
+        }
+        assert_eq!(client.join().unwrap().unwrap().status(), 204);
+        assert!(is_frozen(&TcpStream::connect(address).unwrap(), short));
+    }
+}
