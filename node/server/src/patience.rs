@@ -10,7 +10,7 @@ use std::time::Duration;
 use meshwork_base::locked::Locked;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 
 /// A stream that fails if the peer sends no request, or reads none of the written bytes for a
 /// while.
@@ -25,6 +25,8 @@ pub(super) struct Patient<S = TcpStream> {
     /// The timeout for the first bytes, and the number of bytes that are missing. `None` after they
     /// have arrived.
     silent: Option<(Pin<Box<Sleep>>, usize)>,
+    /// The timeout for any sign of life, if the peer has to answer pings.
+    idle: Option<Pin<Box<Sleep>>>,
     /// The timeout for a write, which runs while the write is blocked.
     stalled: Option<Pin<Box<Sleep>>>,
 }
@@ -47,7 +49,19 @@ impl<S> Patient<S> {
             stream: Some(stream),
             after: After(Arc::default()),
             silent: Some((Box::pin(tokio::time::sleep(SILENT_MAX)), first_bytes)),
+            idle: None,
             stalled: None,
+        }
+    }
+
+    /// Makes reads fail once the peer has neither sent a byte nor unblocked a write for a while.
+    pub(super) fn end_after_silence(&mut self) {
+        self.idle = Some(Box::pin(tokio::time::sleep(SILENT_MAX)));
+    }
+
+    fn note_progress(&mut self) {
+        if let Some(idle) = &mut self.idle {
+            idle.as_mut().reset(Instant::now() + SILENT_MAX);
         }
     }
 
@@ -74,7 +88,9 @@ impl<S> Patient<S> {
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.stalled = None;
+            if self.stalled.take().is_some() {
+                self.note_progress();
+            }
             return written;
         }
         let stalled = self
@@ -96,6 +112,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Patient<S> {
         let before = buffer.filled().len();
         let read = self.stream().poll_read(context, buffer);
         let came = buffer.filled().len() - before;
+        if read.is_ready() {
+            self.note_progress();
+        } else if let Some(idle) = &mut self.idle
+            && idle.as_mut().poll(context).is_ready()
+        {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
         let Some((silent, missing)) = &mut self.silent else {
             return read;
         };
@@ -150,7 +173,7 @@ impl<S> Drop for Patient<S> {
     }
 }
 
-/// How long a peer may take to send the first bytes.
+/// How long a peer may take to send the first bytes, or to show a sign of life.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
 /// How long a peer may go without reading.
@@ -188,6 +211,20 @@ mod tests {
     async fn write_to_a_peer_that_reads_after(pause: Duration) -> io::Result<usize> {
         let mut stream = Patient::new(Reader(Box::pin(tokio::time::sleep(pause))), 24);
         poll_fn(|context| Pin::new(&mut stream).poll_write(context, b"bytes")).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_byte_of_a_pinged_peer_is_a_sign_of_life() {
+        let (mut peer, here) = tokio::io::duplex(64);
+        let (mut stream, mut read) = (Patient::new(here, 0), Vec::new());
+        stream.end_after_silence();
+        let (ended, ()) = tokio::join!(stream.read_to_end(&mut read), async {
+            for byte in 0..9 {
+                tokio::time::sleep(SILENT_MAX / 2).await;
+                peer.write_u8(byte).await.unwrap();
+            }
+        });
+        assert!(ended.is_err() && read.len() == 9);
     }
 
     #[tokio::test(start_paused = true)]

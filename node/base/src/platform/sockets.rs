@@ -14,6 +14,14 @@ pub fn notice_silence(stream: &TcpStream, idle: Duration) {
     }
 }
 
+/// Keeps the system's queue of unsent bytes short, on Linux. Writes then follow the pace of a slow
+/// line, and a ping does not wait behind minutes of data.
+#[doc(hidden)]
+pub fn limit_unsent(_stream: &TcpStream) {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    drop(SockRef::from(_stream).set_tcp_notsent_lowat(32 << 10));
+}
+
 fn set_patience(stream: &TcpStream, idle: Duration) -> io::Result<()> {
     // The systems count whole seconds, and refuse zero.
     let [first, later] = [idle * 2 / 3, idle / 9].map(|it| it.max(Duration::from_secs(1)));

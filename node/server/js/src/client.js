@@ -360,7 +360,8 @@ export class Meshwork extends Store {
   query(namespace, sql, parameters = [], { timeoutMs, typed, ...options } = {}) {
     // The node may wait this long for the view, and then again for the query.
     const silenceMs = SILENCE_MS + 2 * (timeoutMs ?? 10_000);
-    return this.call('POST', 'query', { namespace, sql, parameters, timeout_ms: timeoutMs, ...typed && { typed: true } }, { ...options, silenceMs });
+    const waiting = { ...options, silenceMs, probes: !timeoutMs };
+    return this.call('POST', 'query', { namespace, sql, parameters, timeout_ms: timeoutMs, ...typed && { typed: true } }, waiting);
   }
 
   /**
@@ -428,7 +429,7 @@ export class Meshwork extends Store {
   async claim(key, value, { timeoutMs, ...options } = {}) {
     const path = withQuery(`claims/${keyPath(key)}`, { timeout_ms: timeoutMs });
     const body = /** @type {Uint8Array<ArrayBuffer>} */ (bytesOf(dataOf(value)));
-    return this.#transport.json('PUT', path, { ...options, body, silenceMs: SILENCE_MS + 2 * (timeoutMs ?? 5000) });
+    return this.#transport.json('PUT', path, { ...options, body, silenceMs: SILENCE_MS + 2 * (timeoutMs ?? 5000), probes: !timeoutMs });
   }
 
   /**
@@ -514,7 +515,7 @@ export class Meshwork extends Store {
    */
   #read(path, { level, timeoutMs, ...options } = {}) {
     const silenceMs = SILENCE_MS + (timeoutMs ?? 5000);
-    return this.#transport.json('GET', withQuery(path, { level, timeout_ms: timeoutMs }), { ...options, silenceMs });
+    return this.#transport.json('GET', withQuery(path, { level, timeout_ms: timeoutMs }), { ...options, silenceMs, probes: !timeoutMs });
   }
 
   /**

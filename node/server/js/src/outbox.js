@@ -22,8 +22,6 @@ const REFUSED_AFTER = 5, BROKEN_AFTER = 20;
 const LARGE_BODY = 65_536;
 /** The characters that a stored change reserves, so that a full storage can still record its fate. */
 const RESERVED = 192;
-/** The slowest upload that a time limit allows for. */
-const BYTES_PER_MS = 16;
 
 /** The `order` of the newest change of all clients in this page. */
 let latestOrder = 0;
@@ -575,7 +573,9 @@ export class Outbox {
       ...bytes && { body: bytes },
       headers: { ...this.#identity(record), ...type && { 'Content-Type': type } },
       signal,
-      silenceMs: SILENCE_MS + timeoutMs + (bytes?.length ?? 0) / BYTES_PER_MS,
+      silenceMs: SILENCE_MS + timeoutMs,
+      // The `timeoutMs` of the node begins after the upload.
+      probes: true,
       sending: token => {
         if (!attempt.isSent && this.#next() !== change) throw OUT_OF_TURN;
         const now = { at: Date.now(), by: senderOf(token) };

@@ -6,10 +6,38 @@ import { deferred } from './store.js';
 import { STABLE_MS } from './streams.js';
 /** @import { Connection, Transport } from './transport.js' */
 
-/** The longest silence of a node, which sends a heartbeat every 15 s. It doubles for a slow network. */
+/** The longest silence of a node, which sends a heartbeat every 15 s. It doubles for a node that sends long messages whole. */
 const SOCKET_SILENCE_MS = 35_000;
 /** The time for the first answer. After it, the next address is tried. */
 const SOCKET_OPENS_MS = 8_000;
+/** The first bytes of the messages that only a client with `unpacks` gets. */
+const LAST_PIECE = 125, EARLIER_PIECE = 126, PACKED = 127;
+const MESSAGE_BYTES_MAX = 2 << 20;
+/** On the machine of the node, compression would only cost time. */
+const LOOPBACK = /^\w+:\/\/(localhost|127\.0\.0\.1|\[::1\])(:|\/|$)/;
+
+/** Returns a function that takes each WebSocket message in turn, and returns the message that it completes. */
+export function unpacker() {
+  let [pieces, bytes] = [/** @type {Uint8Array<ArrayBuffer>[]} */ ([]), 0];
+  return async (/** @type {Uint8Array<ArrayBuffer>} */ message) => {
+    if (message[0] === EARLIER_PIECE || message[0] === LAST_PIECE) {
+      if ((bytes += message.length) > MESSAGE_BYTES_MAX) throw unreachable();
+      pieces.push(message.subarray(1));
+      if (message[0] === EARLIER_PIECE) return undefined;
+      [message, pieces, bytes] = [new Uint8Array(await new Blob(pieces).arrayBuffer()), [], 0];
+    }
+    if (message[0] !== PACKED) return message;
+    const length = new DataView(message.buffer).getUint32(1, true);
+    if (length > MESSAGE_BYTES_MAX) throw unreachable();
+    const reader = new Response(message.subarray(5)).body?.pipeThrough(new DecompressionStream('deflate')).getReader();
+    const plain = new Uint8Array(length);
+    let at = 0;
+    // `set` throws beyond the announced length.
+    for (let part; (part = (await reader?.read())?.value); at += part.length) plain.set(part, at);
+    if (at < length) throw unreachable();
+    return plain;
+  };
+}
 
 /** @param {{ byteLength: number }} message */
 export const isHeartbeat = message => message.byteLength === 2;
@@ -64,7 +92,9 @@ export class ReplicaSocket {
       let token;
       const error = await (async () => {
         token = await transport.currentToken(rejected);
-        return this.#connect(await socketClass(), url, token, await this.engine.hello(token));
+        // Every second round allows for a long line, and the others pass dead nodes quickly.
+        const opensMs = SOCKET_OPENS_MS * (urls.length > 1 && failures % (2 * urls.length) < urls.length ? 1 : 4);
+        return this.#connect(await socketClass(), url, token, await this.engine.hello(token), opensMs);
       })().catch(failure => this.#fail(asFailure(failure)));
       rejected = error?.code === 'token' ? token : undefined;
       const wasStable = performance.now() - this.#answeredAt > STABLE_MS;
@@ -89,9 +119,10 @@ export class ReplicaSocket {
    * @param {string} url
    * @param {string} token
    * @param {object} hello
+   * @param {number} opensMs
    * @returns {Promise<MeshworkError | undefined>}
    */
-  #connect(Socket, url, token, hello) {
+  #connect(Socket, url, token, hello, opensMs) {
     if (this.transport.closing.signal.aborted) throw closed();
     const socket = new Socket(withQuery(`${url.replace(/^http/, 'ws')}/replica`, { token }));
     const { promise, resolve } = deferred();
@@ -101,8 +132,10 @@ export class ReplicaSocket {
       this.#slowness = Math.min(2 * this.#slowness, 8);
       lost();
     };
-    let timer = setTimeout(lost, SOCKET_OPENS_MS * (this.urls.length > 1 ? 1 : 4));
-    this.end = error => {
+    let timer = setTimeout(lost, opensMs);
+    let received = Promise.resolve();
+    const unpack = unpacker();
+    const end = this.end = error => {
       clearTimeout(timer);
       this.end = socket.onopen = socket.onmessage = socket.onclose = socket.onerror = () => {};
       this.send = undefined;
@@ -110,7 +143,7 @@ export class ReplicaSocket {
       resolve(this.#fail(error));
     };
     socket.binaryType = 'arraybuffer';
-    socket.onopen = () => socket.send(toJson(hello));
+    socket.onopen = () => socket.send(toJson({ ...hello, unpacks: !LOOPBACK.test(url) }));
     socket.onclose = socket.onerror = lost;
     socket.onmessage = ({ data }) => {
       if (typeof data === 'string') {
@@ -123,7 +156,9 @@ export class ReplicaSocket {
       // A heartbeat arrives only if no long message is in transit.
       if (isHeartbeat(data)) this.#slowness = 1;
       timer = setTimeout(silent, SOCKET_SILENCE_MS * this.#slowness);
-      this.engine.receive(new Uint8Array(data));
+      received = received.then(() => unpack(new Uint8Array(data))).then(
+        message => { if (message && this.end === end) this.engine.receive(message); },
+        () => { if (this.end === end) lost(); });
       if (this.send) return;
       this.send = message => socket.send(message);
       [this.transport.url, this.#answeredAt] = [url, performance.now()];

@@ -8,6 +8,8 @@ import { MeshworkError, closed, refusalOf, unreachable } from './errors.js';
 
 /** The longest silence in an answer, in addition to the time that the node may wait for replicas. */
 export const SILENCE_MS = 15_000;
+/** Probes prolong a request up to this time, and 2 ms for each byte, because they cannot show that it was lost on its way. */
+const PROLONGED_MS = 600_000;
 
 /** @typedef {'connecting' | 'online' | 'offline' | 'unauthorized'} Connection The result of the latest request. */
 
@@ -20,7 +22,8 @@ export const SILENCE_MS = 15_000;
 
 /**
  * @internal
- * @typedef {RequestOptions & { sending?: (token: string) => void, leftUnread?: boolean }} SendOptions
+ * @typedef {RequestOptions & { sending?: (token: string) => void, leftUnread?: boolean, probes?: boolean }} SendOptions
+ * With `probes`, a request waits for its answer while the node answers other requests.
  */
 
 /** @param {string | URL} url */
@@ -42,6 +45,8 @@ export class Transport {
   /** @type {WeakMap<AbortController, number>} The user or token of each open stream. */
   #listeners = new WeakMap();
   #keepsPaths = false;
+  /** @type {Promise<boolean> | undefined} */
+  #probe;
   /** @type {((token: string) => void) | undefined} */
   onToken;
   /** The start of this client, or the end of its last interruption. */
@@ -111,6 +116,16 @@ export class Transport {
     });
     const message = 'A proxy would turn this key into another one. In nginx, write proxy_pass without a path.';
     if (answer) throw new MeshworkError('bad_key', message, { status: 400 });
+  }
+
+  /**
+   * Whether the node answers. `fetch` shows neither the progress of an upload nor the work of the node.
+   * @param {string} token
+   */
+  #isAlive(token) {
+    return this.#probe ??= this.#exchange('GET', 'token', token, { probes: false }, (_response, texts) => joined(texts))
+      .then(text => Boolean(jsonOr(text, undefined)), error => error.status === 401)
+      .finally(() => { this.#probe = undefined; });
   }
 
   reconnect() {
@@ -192,8 +207,10 @@ export class Transport {
    * @param {string} token
    * @param {SendOptions} options
    * @param {(response: Response, texts: AsyncIterable<string>) => T | Promise<T>} read
+   * @returns {Promise<T>}
    */
-  async #exchange(method, path, token, { body, headers, signal, silenceMs = SILENCE_MS, sending, leftUnread }, read) {
+  async #exchange(method, path, token, options, read) {
+    const { body, headers, signal, silenceMs = SILENCE_MS, probes = options.silenceMs === undefined, sending, leftUnread } = options;
     signal?.throwIfAborted();
     if (this.closing.signal.aborted) throw closed();
     const { session } = this;
@@ -201,9 +218,15 @@ export class Transport {
     sending?.(token);
     const control = new AbortController();
     const abort = () => control.abort();
-    /** @type {<R>(step: Promise<R>) => Promise<R>} */
-    const inTime = async step => {
-      const timer = silenceMs < 2 ** 31 ? setTimeout(abort, silenceMs) : undefined;
+    const probesUntil = performance.now() + PROLONGED_MS + 2 * (Object(body).length ?? 0);
+    /** @type {<R>(step: Promise<R>, mayProbe?: boolean) => Promise<R>} */
+    const inTime = async (step, mayProbe) => {
+      let timer = silenceMs < 2 ** 31 ? setTimeout(abort, silenceMs) : undefined;
+      const probing = timer && mayProbe ? setInterval(async () => {
+        if (performance.now() > probesUntil || !await this.#isAlive(token) || !timer) return;
+        clearTimeout(timer);
+        timer = setTimeout(abort, silenceMs);
+      }, silenceMs / 4) : undefined;
       try {
         return await step;
       } catch (error) {
@@ -212,7 +235,8 @@ export class Transport {
         this.note('offline');
         throw unreachable(error);
       } finally {
-        clearTimeout(timer);
+        timer = void clearTimeout(timer);
+        clearInterval(probing);
       }
     };
     signal?.addEventListener('abort', abort);
@@ -222,7 +246,7 @@ export class Transport {
       const ended = leftUnread && AbortSignal.any?.([control.signal, this.closing.signal, ...signal ? [signal] : []]) || control.signal;
       /** @type {RequestInit} */
       const request = { method, body: body ?? null, headers: sent, signal: ended, cache: 'no-store', ...isStream(body) && { duplex: 'half' } };
-      const response = await inTime((this.fetch ?? fetch)(`${this.url}/v1/${path}`, request));
+      const response = await inTime((this.fetch ?? fetch)(`${this.url}/v1/${path}`, request), probes);
       if (leftUnread && response.body) this.#unread.set(response.body, ended);
       // Of two concurrent answers the client can keep one session, and that of a change matters more.
       const next = response.headers.get('Meshwork-Session');

@@ -308,6 +308,29 @@ test('a node that stays silent counts as unreachable', LIMIT, async t => {
   assert.equal(mesh.current.connection, 'offline');
 });
 
+test('a request waits while its node answers probes', LIMIT, async t => {
+  t.mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
+  let [now, failedAt] = [0, 0];
+  const mesh = node.client(t, { fetch: (url, { signal }) => new Promise((resolve, reject) => {
+    signal.onabort = () => reject(signal.reason);
+    if (url.endsWith('/token') && now < 100) resolve(new Response('{}'));
+  }) });
+  mesh.get('a/b').catch(() => { failedAt = now; });
+  for (; now < 130; now += 1) t.mock.timers.tick(await new Promise(resolve => setImmediate(resolve, 1000)));
+  assert.ok(failedAt > 100, `${failedAt}`);
+});
+
+test('the node serves its files compressed, and only once', LIMIT, async () => {
+  for (const path of ['/', '/meshwork.js', '/meshwork-wasm.js']) {
+    const load = headers => fetch(node.url + path, { headers });
+    const [packed, plain] = [await load({ 'Accept-Encoding': 'br, gzip;q=0.5' }), await load({ 'Accept-Encoding': 'gzip; q=0' })];
+    assert.equal(await packed.text(), await plain.text());
+    assert.deepEqual([packed, plain].map(({ headers }) => headers.get('Content-Encoding')), ['gzip', null]);
+    const known = await load({ 'If-None-Match': `"old", ${packed.headers.get('ETag')}` });
+    assert.deepEqual([known.status, known.headers.get('Vary')], [304, 'accept-encoding, origin']);
+  }
+});
+
 test('a watch of a strong namespace reports its keys', LIMIT, async t => {
   const mesh = node.client(t);
   await until(async () => (await mesh.call('GET', 'strong/status')).leader);

@@ -1,13 +1,15 @@
 // Replicas in memory, with real nodes. `browser.test.js` has those with IndexedDB.
 
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, sign } from 'node:crypto';
+import { generateKeyPairSync, randomBytes, sign } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { deflateSync } from 'node:zlib';
 import { Meshwork } from '../meshwork.js';
+import { unpacker } from '../src/socket.js';
 import { LIMIT, TestNode, cable, until } from './node.js';
 
 let node;
@@ -208,4 +210,26 @@ test('a revoked token ends the sync, and garbage only its own socket', LIMIT, as
   await until(() => mesh.current.connection === 'unauthorized');
   await items.add({});
   assert.deepEqual(mesh.current.changes.map(({ state }) => state), ['stored']);
+});
+
+test('the first sync with a distant node takes one request, and arrives compressed in short pieces', LIMIT, async t => {
+  const [link, Socket, long] = [await cable(t, node), WebSocket, randomBytes(50_000).toString('hex')];
+  const texts = [long, ...Array(150).fill('tea '.repeat(1500))];
+  await node.client(t).batch(texts.map((text, at) => ({ key: `far/${at}`, put: JSON.stringify({ text }) })));
+  let [sent, longest] = [0, 0];
+  t.after(() => { globalThis.WebSocket = Socket; });
+  globalThis.WebSocket = class extends Socket {
+    constructor(url) {
+      super(url.replace('far.invalid', new URL(link.url).host));
+      this.addEventListener('message', ({ data }) => { longest = Math.max(longest, data.byteLength); });
+    }
+    send(message) { sent += 1; super.send(message); }
+  };
+  const [, items] = await open(t, 'far/', { url: 'http://far.invalid' });
+  assert.deepEqual([(await items.get('0')).text, (await items.get('99')).text], [long, texts[99]]);
+  // The hello and the check of `synced` count, too.
+  assert.ok(sent <= 3 && longest < 17_000 && link.bytes < 100_000, `${[sent, longest, link.bytes]}`);
+  for (const length of [[8, 0, 0, 0], [10, 0, 0, 0], [0, 0, 0, 1]]) {
+    await assert.rejects(unpacker()(new Uint8Array([127, ...length, ...deflateSync('123456789')])));
+  }
 });

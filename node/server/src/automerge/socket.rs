@@ -11,7 +11,7 @@ use meshwork_sync::{Key, Right};
 use serde_bytes::ByteBuf;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
@@ -26,10 +26,8 @@ use super::open::{ClientNews, NewsOfClient, OpenClient, begin};
 const VERSION: &str = "1";
 /// How long a client may take to send its `join` message.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the server pings a client.
+/// How often the server pings a client. The stream ends if the client stays silent.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// A client that has been silent for this long is disconnected.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The number of messages that can wait for a client that reads slowly.
 const QUEUE: usize = 1_024;
 /// The number of documents that one client can have open.
@@ -136,7 +134,6 @@ impl SocketClient {
         let (stop, hang_up) = (self.documents.stop.clone(), self.hang_up.clone());
         let mut pings = interval(PING_EVERY);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut heard_at = Instant::now();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return (None, CloseCode::Away),
@@ -158,7 +155,6 @@ impl SocketClient {
                     }
                 }
                 message = heard.next() => {
-                    heard_at = Instant::now();
                     match message {
                         Some(Ok(Message::Binary(bytes))) => match Frame::decode(&bytes) {
                             Some(frame) => self.hear(frame).await,
@@ -175,9 +171,6 @@ impl SocketClient {
                     }
                 }
                 _ = pings.tick() => {
-                    if heard_at.elapsed() > SILENCE_MAX {
-                        return (None, CloseCode::Away);
-                    }
                     if out.send(Message::Ping(Vec::new().into())).await.is_err() {
                         return (None, CloseCode::Normal);
                     }

@@ -1,24 +1,50 @@
-//! Request bodies, read as a whole, with limits for their size and duration.
+//! Request bodies, read as a whole, with limits for their size and pace.
 
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, header};
-use http_body_util::BodyExt;
+use bytes::Bytes;
 use meshwork_node::internals::driver::{FREE_BYTES, Taken};
 use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout};
 
 use super::answer::taken_by;
+use super::files::next_data;
 use super::{request, text};
 use crate::failure::{DoorFailure, FailureClass};
 
 /// The longest body in bytes: the largest value, as base64 within JSON.
 pub(super) const BODY_BYTES_MAX: usize = 24 << 20;
-/// How long a client may take to send a body, and how much more time it has for each
-/// [`FREE_BYTES`].
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-const MORE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client may pause in a body.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The time that each byte earns. A client below 4 kbit/s must not hold memory for ever.
+const BYTE_TIME: Duration = Duration::from_millis(2);
+
+/// A body that may take any time, as long as it keeps arriving.
+pub(super) struct PacedBody {
+    body: Body,
+    credit: Duration,
+}
+
+impl PacedBody {
+    pub(super) const fn new(body: Body) -> Self {
+        let credit = PAUSE_MAX;
+        Self { body, credit }
+    }
+
+    /// Returns the next bytes, or `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, DoorFailure> {
+        let begun = Instant::now();
+        let data = timeout(self.credit, next_data(&mut self.body)).await;
+        let data = data.map_err(|_late| too_slow(PAUSE_MAX))??;
+        let bytes = u32::try_from(data.as_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX);
+        let left = self.credit.saturating_sub(begun.elapsed());
+        self.credit = PAUSE_MAX.min(left + BYTE_TIME * bytes);
+        Ok(data)
+    }
+}
 
 /// The bytes of a body.
 pub(super) struct Whole(pub(super) Vec<u8>);
@@ -41,11 +67,7 @@ impl<S: Sync> FromRequest<S> for Whole {
         let taken = taken_by(&parts.extensions);
         let for_room = request::patience(&parts.uri);
         taken.take(bytes.unwrap_or_default(), for_room).await?;
-        let for_body = patience(bytes.unwrap_or(BODY_BYTES_MAX));
-        match tokio::time::timeout(for_body, collect(body, bytes, &taken, for_room)).await {
-            Ok(body) => body.map(Self),
-            Err(_) => Err(too_slow(for_body)),
-        }
+        collect(body, bytes, &taken, for_room).await.map(Self)
     }
 }
 
@@ -68,28 +90,17 @@ pub(super) fn announced(headers: &HeaderMap) -> Option<u64> {
         .ok()
 }
 
-fn patience(bytes: usize) -> Duration {
-    let more = u32::try_from(bytes / FREE_BYTES).unwrap_or(u32::MAX);
-    BODY_TIMEOUT + MORE_TIMEOUT * more
-}
-
 /// Reads a body. The memory for its `announced` length has already been taken.
 async fn collect(
-    mut body: Body,
+    body: Body,
     announced: Option<usize>,
     taken: &Taken,
     for_room: Duration,
 ) -> Result<Vec<u8>, DoorFailure> {
     let mut room = announced.unwrap_or(FREE_BYTES);
     let mut whole = Vec::with_capacity(announced.unwrap_or_default());
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            let message = format!("the request body ended early: {error}");
-            DoorFailure::bad("bad_body", message)
-        })?;
-        let Ok(data) = frame.into_data() else {
-            continue;
-        };
+    let mut body = PacedBody::new(body);
+    while let Some(data) = body.next().await? {
         let bytes = whole.len() + data.len();
         if bytes > BODY_BYTES_MAX {
             return Err(too_large("is longer"));
@@ -114,7 +125,26 @@ fn too_large(this_one: &str) -> DoorFailure {
 pub(super) fn too_slow(patience: Duration) -> DoorFailure {
     let seconds = patience.as_secs();
     let message = format!(
-        "the body did not arrive within {seconds} s: send it in smaller parts, or use a faster connection"
+        "the body made almost no progress for {seconds} s: check the connection, and send it again"
     );
     DoorFailure::new(FailureClass::Slow, "slow_body", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt, stream};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_body_arrives_unless_it_pauses_or_trickles() {
+        for (bytes, pause_s, arrives) in [(8_000, 2, true), (80_000, 31, false), (9, 1, false)] {
+            let pieces = stream::iter(0..99).then(move |_| async move {
+                tokio::time::sleep(Duration::from_secs(pause_s)).await;
+                std::io::Result::Ok(vec![0_u8; bytes])
+            });
+            let request = Request::new(Body::from_stream(pieces));
+            assert_eq!(Whole::from_request(request, &()).await.is_ok(), arrives);
+        }
+    }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use meshwork_dht::Partition;
 
+use super::asset::Asset;
 use super::guard::shown_token;
 use super::tally::RouteClass;
 use super::{Door, DoorFailure, Json, JsonResult};
@@ -58,52 +59,34 @@ const MODULES: &str = modules!(
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-pub(super) async fn page() -> Response {
-    let headers: [(HeaderName, HeaderValue); 4] = [
-        (
-            header::CONTENT_TYPE,
-            HeaderValue::from_static("text/html; charset=utf-8"),
-        ),
-        (
-            header::CONTENT_SECURITY_POLICY,
-            HeaderValue::from_static(POLICY),
-        ),
-        (
-            header::REFERRER_POLICY,
-            HeaderValue::from_static("no-referrer"),
-        ),
-        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+pub(super) async fn page(request: HeaderMap) -> Response {
+    static ASSET: LazyLock<Asset> = LazyLock::new(|| Asset::new("text/html; charset=utf-8", PAGE));
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::REFERRER_POLICY, "no-referrer"),
     ];
-    (headers, PAGE).into_response()
+    (headers, ASSET.answer(&request)).into_response()
 }
 
 /// Serves the JavaScript client as one module, which applications can copy as one file.
-pub(super) async fn client() -> Response {
-    static JOINED: LazyLock<String> = LazyLock::new(|| {
+pub(super) async fn client(request: HeaderMap) -> Response {
+    static JOINED: LazyLock<Asset> = LazyLock::new(|| {
         let own = MODULES.lines().filter(|it| !it.starts_with("import "));
         let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
         let exports = include_str!("../../js/meshwork.js")
             .lines()
             .filter_map(|it| it.split(" from './").next());
-        Vec::from_iter(exports.chain(own)).join("\n")
+        Asset::new(SCRIPT, Vec::from_iter(exports.chain(own)).join("\n"))
     });
-    script(JOINED.as_str())
+    JOINED.answer(&request)
 }
 
-pub(super) async fn wasm() -> Response {
-    script(include_str!("../../js/src/meshwork-wasm.js"))
-}
-
-fn script(text: impl IntoResponse) -> Response {
-    let headers: [(HeaderName, HeaderValue); 2] = [
-        (
-            header::CONTENT_TYPE,
-            HeaderValue::from_static("text/javascript; charset=utf-8"),
-        ),
-        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
-    ];
-    (headers, text).into_response()
+pub(super) async fn wasm(request: HeaderMap) -> Response {
+    static ASSET: LazyLock<Asset> =
+        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-wasm.js")));
+    ASSET.answer(&request)
 }
 
 pub(super) async fn link(door: Door, headers: HeaderMap) -> JsonResult<DashboardLink> {

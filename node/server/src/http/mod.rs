@@ -16,6 +16,7 @@
 mod about;
 mod answer;
 mod archives;
+mod asset;
 mod backup;
 mod batch;
 mod body;

@@ -10,7 +10,7 @@ use axum::response::Response;
 use futures::{SinkExt, StreamExt};
 use meshwork_leaf_core::{Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, decode, encode};
 use meshwork_node::internals::access::{Access, AccessDenied, Authority};
-use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota};
+use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota, pack};
 use meshwork_sync::{Grant, Prefix, Right};
 use serde::Deserialize;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -24,6 +24,9 @@ use super::{Door, DoorFailure};
 struct ReplicaHello {
     secret: [u8; 32],
     keep: Vec<String>,
+    /// Whether the client reads compressed messages, and messages in pieces.
+    #[serde(default)]
+    unpacks: bool,
 }
 
 const PREFIXES_MAX: usize = 64;
@@ -31,7 +34,11 @@ const REPLICAS_OF_USER_PER_DAY: u64 = 100;
 /// All browsers of an application may share a token.
 const REPLICAS_OF_TOKEN_PER_DAY: u64 = 10_000;
 const HEARTBEAT: Duration = Duration::from_secs(15);
-const SENT_WITHIN: Duration = Duration::from_secs(300);
+/// A browser reports only whole WebSocket messages, so a long one would look like silence.
+const PIECE_BYTES: usize = 16 << 10;
+/// The first byte of a piece.
+const LAST_PIECE: u8 = 125;
+const EARLIER_PIECE: u8 = 126;
 
 pub(super) async fn open(door: Door, request: Request) -> Result<Response, DoorFailure> {
     let bounds = WebSocketConfig::default()
@@ -95,7 +102,10 @@ async fn sync(
                 let reason = "too many new replicas use this token or user: the changes stay stored, and are sent later";
                 send(socket, refusal(&DoorFailure::busy(reason))).await?;
             }
-            send(socket, Message::binary(encode(&message))).await?;
+            match hello.unpacks {
+                true => send_in_pieces(socket, pack(encode(&message))).await?,
+                false => send(socket, Message::binary(encode(&message))).await?,
+            }
         }
         let handled = tokio::select! {
             () = session.news() => session.handle_news().await,
@@ -183,8 +193,19 @@ async fn receive(socket: &mut ClientSocket) -> Result<Bytes, DoorFailure> {
 }
 
 async fn send(socket: &mut ClientSocket, message: Message) -> Result<(), DoorFailure> {
-    let sent = timeout(SENT_WITHIN, socket.send(message)).await;
-    sent.ok().and_then(Result::ok).ok_or_else(broken)
+    socket.send(message).await.map_err(|_ended| broken())
+}
+
+async fn send_in_pieces(socket: &mut ClientSocket, message: Vec<u8>) -> Result<(), DoorFailure> {
+    if message.len() <= PIECE_BYTES {
+        return send(socket, Message::binary(message)).await;
+    }
+    let mut pieces = message.chunks(PIECE_BYTES).peekable();
+    while let Some(piece) = pieces.next() {
+        let mark = pieces.peek().map_or(LAST_PIECE, |_| EARLIER_PIECE);
+        send(socket, Message::binary([&[mark], piece].concat())).await?;
+    }
+    Ok(())
 }
 
 fn refusal(failure: &DoorFailure) -> Message {

@@ -372,6 +372,9 @@ impl Server {
                     let beside = OfConnection::default();
                     self.tasks.spawn(async move {
                         let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
+                        if !address.is_loopback() {
+                            meshwork_base::platform::limit_unsent(&stream);
+                        }
                         if let Some(stream) = secured(stream, tls).await {
                             serve(door, Caller { beside, address }, stream).await;
                         }

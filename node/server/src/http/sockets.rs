@@ -13,6 +13,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::{Door, DoorFailure};
 use crate::automerge::{self, NAMESPACE};
+use crate::patience::Patient;
 
 /// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents of another namespace.
 pub(super) async fn automerge(door: Door, request: Request) -> Result<Response, DoorFailure> {
@@ -22,11 +23,14 @@ pub(super) async fn automerge(door: Door, request: Request) -> Result<Response, 
         .unwrap_or(NAMESPACE)
         .to_owned();
     let documents = Arc::clone(&door.documents);
-    let serve = move |socket, access| automerge::serve(documents, socket, access, namespace);
+    let serve = move |mut socket: ClientSocket, access| {
+        socket.get_mut().end_after_silence();
+        automerge::serve(documents, socket, access, namespace)
+    };
     upgrade(&door, request, automerge::bounds(), serve).await
 }
 
-pub(super) type ClientSocket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
+pub(super) type ClientSocket = WebSocketStream<Patient<TokioIo<hyper::upgrade::Upgraded>>>;
 
 /// Accepts a WebSocket, and serves it in a task of its own.
 pub(super) async fn upgrade<F: Future<Output = ()> + Send>(
@@ -45,7 +49,7 @@ pub(super) async fn upgrade<F: Future<Output = ()> + Send>(
     let begun = door.tasks.begin(async move {
         match upgraded.await {
             Ok(stream) => {
-                let stream = TokioIo::new(stream);
+                let stream = Patient::new(TokioIo::new(stream), 0);
                 let socket =
                     WebSocketStream::from_raw_socket(stream, Role::Server, Some(bounds)).await;
                 Box::pin(serve(socket, access)).await;

@@ -5,14 +5,14 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use meshwork_base::locked::Locked;
+
+use crate::http::body::PacedBody;
 
 /// The hash of a body that a handler reads or has read.
 #[derive(Debug)]
@@ -61,18 +61,13 @@ impl BodyHash {
         };
         let (mut hasher, mut body) = match progress {
             BodyProgress::Ended(hash) => return Some(hash),
-            BodyProgress::Left(hasher, body) => (hasher, body),
+            BodyProgress::Left(hasher, body) => (hasher, PacedBody::new(body)),
             BodyProgress::Open => return None,
         };
-        let all = async {
-            while let Some(frame) = tokio::time::timeout(IDLE_MAX, body.frame()).await.ok()? {
-                if let Some(data) = frame.ok()?.data_ref() {
-                    hasher.update(data);
-                }
-            }
-            Some(*hasher.finalize().as_bytes())
-        };
-        tokio::time::timeout(READ_TIMEOUT, all).await.ok()?
+        while let Some(data) = body.next().await.ok()? {
+            hasher.update(&data);
+        }
+        Some(*hasher.finalize().as_bytes())
     }
 }
 
@@ -132,13 +127,10 @@ impl Drop for HashedBody {
     }
 }
 
-/// How long a client may pause while it sends the body of a repeated request.
-const IDLE_MAX: Duration = Duration::from_secs(30);
-/// The time limit for the whole of such a body.
-const READ_TIMEOUT: Duration = Duration::from_mins(10);
-
 #[cfg(test)]
 mod tests {
+    use http_body_util::BodyExt;
+
     use super::*;
 
     fn request(body: Body) -> (Request, BodyHash) {

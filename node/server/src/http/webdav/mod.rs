@@ -35,8 +35,6 @@ mod seen_table;
 mod tree;
 mod xml;
 
-use std::time::Duration;
-
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
@@ -47,8 +45,7 @@ use meshwork_base::locked::Locked;
 use meshwork_node::internals::access::Access;
 use place::DavPlace;
 
-use super::body::too_slow;
-use super::files::next_data;
+use super::body::PacedBody;
 use super::headers::{CROSS_ORIGIN_RESOURCE_POLICY, DAV, MS_AUTHOR_VIA};
 use super::tally::RouteClass;
 use super::{Door, DoorFailure};
@@ -74,8 +71,6 @@ const METHODS: HeaderValue = HeaderValue::from_static(
 );
 const CHALLENGE: HeaderValue =
     HeaderValue::from_static("Basic realm=\"Meshwork\", charset=\"UTF-8\"");
-/// How long a client may take to send a short body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<E: Into<DoorFailure>> From<E> for DavRefusal {
     fn from(failure: E) -> Self {
@@ -183,20 +178,16 @@ async fn carry_out(client: &DavClient, parts: &Parts, body: Body) -> DavResult {
 }
 
 /// Reads a body of limited length.
-async fn short_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, DoorFailure> {
-    let all = async {
-        let mut whole = Vec::new();
-        while let Some(data) = next_data(&mut body).await? {
-            whole.extend_from_slice(&data);
-            if whole.len() > bytes_max {
-                let message = format!("this body can have at most {bytes_max} bytes");
-                return Err(DoorFailure::too_large(message));
-            }
+async fn short_body(body: Body, bytes_max: usize) -> Result<Vec<u8>, DoorFailure> {
+    let (mut body, mut whole) = (PacedBody::new(body), Vec::new());
+    while let Some(data) = body.next().await? {
+        whole.extend_from_slice(&data);
+        if whole.len() > bytes_max {
+            let message = format!("this body can have at most {bytes_max} bytes");
+            return Err(DoorFailure::too_large(message));
         }
-        Ok(whole)
-    };
-    let read = tokio::time::timeout(BODY_TIMEOUT, all).await;
-    read.unwrap_or_else(|_late| Err(too_slow(BODY_TIMEOUT)))
+    }
+    Ok(whole)
 }
 
 /// Returns a body in XML as text.
