@@ -25,6 +25,8 @@ use crate::placement::holdings::Holdings;
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     asked: Option<Time>,
+    /// The end of the wait for a round trip that was unknown at the time of the answer.
+    measured_by: Time,
     /// The round trips from the peer to its neighbors. `None` until it has answered.
     pub(super) neighbors: Option<BTreeMap<NodeId, Duration>>,
     /// The pushes that the peer has announced for forwarding, and that have not arrived yet.
@@ -57,12 +59,22 @@ impl Delivery {
                 io.set_timer_in(patience, Timer::Deliver);
             }
         }
-        routes.neighbors.is_some()
+        routes.neighbors.is_some() && routes.measured_by <= now
     }
 
-    pub(crate) fn receive_neighbors(&mut self, from: NodeId, found: BTreeMap<NodeId, Duration>) {
+    pub(crate) fn receive_neighbors(
+        &mut self,
+        from: NodeId,
+        found: BTreeMap<NodeId, Duration>,
+        io: &mut Io,
+    ) {
         if let Some(in_transit) = self.in_transit.get_mut(&from) {
-            in_transit.routes.neighbors = Some(found);
+            let is_first = in_transit.routes.neighbors.replace(found).is_none();
+            if is_first && io.peers.flow(&from).round_trip.is_zero() {
+                // The driver reports its measurements a little later.
+                in_transit.routes.measured_by =
+                    io.set_timer_in(io.config.hedge_after, Timer::Deliver);
+            }
             self.wake();
         }
     }

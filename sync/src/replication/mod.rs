@@ -254,7 +254,7 @@ impl Replication {
                     .receive_push_ack(from, ack, io, storage, &node.holdings);
             }
             Message::AskNeighbors => tell_neighbors(from, &mut node.io, &node.holdings),
-            Message::Neighbors(found) => node.delivery.receive_neighbors(from, found),
+            Message::Neighbors(found) => node.delivery.receive_neighbors(from, found, &mut node.io),
             Message::Forward { id, to } => node.delivery.receive_forward(from, id, to),
             Message::Forwarded { id, to } | Message::NotForwarded { id, to }
                 if !node.delivery.is_left_to(from, to, id) => {}
