@@ -2,11 +2,11 @@
 //! request.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use meshwork::internals::doors::answers::bytes::Bytes;
-use meshwork::internals::doors::answers::keys::{CHANGES_MAX, ChangeOutcomes, NamesPage};
+use meshwork::internals::doors::answers::keys::{ChangeOutcomes, NamesPage};
 use meshwork_sync::Prefix;
 use serde_json::{Value as Json, json};
 
@@ -31,6 +31,10 @@ pub(super) struct ChangeSender<'a> {
     batch_bytes: usize,
     /// The keys in the batch.
     keys: BTreeSet<String>,
+    /// The number of concurrent requests in a batch.
+    requests: usize,
+    /// The time of the fastest batch.
+    fastest: Duration,
     done: u64,
     failed: u64,
     /// Whether a change has reached no replica.
@@ -39,8 +43,12 @@ pub(super) struct ChangeSender<'a> {
 
 /// The size of the values after which a batch is sent.
 const BATCH_BYTES: usize = 1 << 20;
-/// The number of concurrent requests for a batch. They share the round trips to distant replicas.
-const REQUESTS_MAX: usize = 3;
+/// The number of changes in a request. The node makes so many at once.
+const REQUEST_CHANGES: usize = 256;
+/// Maximum number of concurrent requests. Their fetches fit into the queue of a link.
+const REQUESTS_MAX: usize = 12;
+/// Batches that take less time count as equally fast.
+const FAST: Duration = Duration::from_millis(60);
 /// The node begins the changes of a request for up to a minute.
 const BATCH_TIME: Duration = Duration::from_secs(60);
 /// The number of failed keys that are printed.
@@ -63,6 +71,8 @@ impl<'a> ChangeSender<'a> {
             batch: Vec::new(),
             batch_bytes: 0,
             keys: BTreeSet::new(),
+            requests: 1,
+            fastest: Duration::MAX,
             done: 0,
             failed: 0,
             is_alone: false,
@@ -133,9 +143,10 @@ impl<'a> ChangeSender<'a> {
         let requests = if self.keys.contains(&key) {
             1
         } else {
-            REQUESTS_MAX
+            self.requests
         };
-        if self.batch.len() >= requests * CHANGES_MAX || self.batch_bytes + bytes > BATCH_BYTES {
+        if self.batch.len() >= requests * REQUEST_CHANGES || self.batch_bytes + bytes > BATCH_BYTES
+        {
             self.send()?;
         }
         self.keys.insert(key);
@@ -148,14 +159,22 @@ impl<'a> ChangeSender<'a> {
         let changes = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         self.keys.clear();
-        let (door, path) = (self.door, &self.path);
+        let (door, path, began) = (self.door, &self.path, Instant::now());
         let answers = std::thread::scope(|scope| {
-            let requests = Vec::from_iter(changes.chunks(CHANGES_MAX).map(|changes| {
+            let requests = Vec::from_iter(changes.chunks(REQUEST_CHANGES).map(|changes| {
                 scope.spawn(move || door.post(path.clone(), &json!({ "changes": changes })))
             }));
             let ended = requests.into_iter().map(|request| request.join());
             Vec::from_iter(ended.map(|it| it.expect("a request does not panic")))
         });
+        // Batches grow while round trips determine their time, and not the line or a processor.
+        let took = began.elapsed().max(FAST);
+        self.fastest = self.fastest.min(took);
+        if took < self.fastest * 3 / 2 {
+            self.requests = (answers.len() * 2).clamp(self.requests, REQUESTS_MAX);
+        } else if took > self.fastest * 5 / 2 {
+            self.requests = self.requests.div_ceil(2);
+        }
         // The answers after a failure count, too.
         let counted = Vec::from_iter(answers.into_iter().map(|it| self.count(it?)));
         let counted: Result<(), Failure> = counted.into_iter().collect();

@@ -45,6 +45,8 @@ struct WantedChange {
     ops: Option<Asked>,
 }
 
+/// The number of changes that are in progress at the same time. They share the flushes of the disk.
+const AT_ONCE: usize = 256;
 /// The time after which no further change of a request is begun.
 const BEGUN_WITHIN: Duration = Duration::from_secs(60);
 
@@ -72,7 +74,7 @@ pub(super) async fn change(
             });
             ChangeOutcome { key, ..answer }
         });
-        answers.extend(round.buffered(CHANGES_MAX).collect::<Vec<_>>().await);
+        answers.extend(round.buffered(AT_ONCE).collect::<Vec<_>>().await);
     }
     Ok(Json(ChangeOutcomes { answers }))
 }
