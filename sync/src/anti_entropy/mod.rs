@@ -31,7 +31,7 @@ use meshwork_membership::{NodeId, Time};
 use crate::anti_entropy::rounds::Rounds;
 use crate::anti_entropy::sessions::SyncSessions;
 use crate::anti_entropy::shipment::Served;
-use crate::anti_entropy::turns::{Role, Turns};
+use crate::anti_entropy::turns::{Role, SyncTurns};
 use crate::local_node::LocalNode;
 
 /// The sync sessions with all peers, and their schedule.
@@ -41,7 +41,7 @@ pub(crate) struct AntiEntropy {
     /// The peers that have started a sync session since they were connected.
     served: BTreeMap<NodeId, Served>,
     rounds: Rounds,
-    turns: Turns,
+    turns: SyncTurns,
     /// When copies that are not current are synced next.
     contact_due: Option<Time>,
     /// The number of such syncs since the members, the connections or the contact last changed.

@@ -93,6 +93,17 @@ impl AntiEntropy {
         self.rounds.woken
     }
 
+    /// Continues the syncs that have got their turn.
+    pub(crate) fn next_turn(&mut self, node: &mut LocalNode, gc: &mut Tombstones) {
+        for (peer, session, ask) in self.turns.take_admitted(node) {
+            match ask {
+                // The question was checked before it waited.
+                Some(ask) => drop(self.receive_step(peer, session, ask, node, gc)),
+                None => self.repeat_set(peer, session, node, gc),
+            }
+        }
+    }
+
     pub(crate) fn sync_with_arrived(&mut self, node: &mut LocalNode, gc: &Tombstones) {
         let arrived = core::mem::take(&mut self.rounds.arrived);
         // After a start it takes a while until the index of this store is built.

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 
 use meshwork_membership::{NodeId, Time};
 
-use crate::anti_entropy::AntiEntropy;
-use crate::gc::tombstones::Tombstones;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::Step;
@@ -25,7 +23,7 @@ pub(super) enum Role {
 
 /// The sync that has the turn, and those that wait for it.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct SyncTurns {
     /// The sync that was admitted last, and the time of its latest step.
     holder: Option<((NodeId, Role), Time)>,
     /// The latest admitted sessions. They never wait again.
@@ -40,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// Time after which a sync begins even on a line that never rests.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 
-impl Turns {
+impl SyncTurns {
     /// Whether a session may exchange objects now. If so, it takes the turn.
     pub(super) fn admit(&mut self, sync: (NodeId, Role), session: u64, node: &LocalNode) -> bool {
         let (io, (peer, _)) = (&node.io, sync);
@@ -100,24 +98,22 @@ impl Turns {
         self.admitted.remove(&sync);
         self.waiting.remove(&sync);
     }
-}
 
-impl AntiEntropy {
-    /// Continues the waiting syncs that may begin now, the oldest first.
-    pub(crate) fn next_turn(&mut self, node: &mut LocalNode, gc: &mut Tombstones) {
-        let mut waiting = Vec::from_iter(self.turns.waiting.clone());
+    /// Returns the waiting sessions that may begin now, the oldest first.
+    pub(super) fn take_admitted(
+        &mut self,
+        node: &mut LocalNode,
+    ) -> Vec<(NodeId, u64, Option<Step>)> {
+        let mut waiting = Vec::from_iter(self.waiting.clone());
         waiting.sort_by_key(|(_, (_, since, _))| *since);
-        for (sync @ (peer, _), (session, _, ask)) in waiting {
-            if self.turns.admit(sync, session, node) {
-                match ask {
-                    // The question was checked before it waited.
-                    Some(ask) => drop(self.receive_step(peer, session, ask, node, gc)),
-                    None => self.repeat_set(peer, session, node, gc),
-                }
-            }
-        }
-        if !self.turns.waiting.is_empty() {
+        waiting.retain(|(sync, (session, ..))| self.admit(*sync, *session, node));
+        if !self.waiting.is_empty() {
             node.io.set_timer_in(PAUSE / 3, Timer::Turn);
         }
+        Vec::from_iter(
+            waiting
+                .into_iter()
+                .map(|((peer, _), (id, _, ask))| (peer, id, ask)),
+        )
     }
 }
