@@ -33,7 +33,7 @@ pub(super) struct ChangeSender<'a> {
     keys: BTreeSet<String>,
     /// The number of concurrent requests in a batch.
     requests: usize,
-    /// The time of the fastest batch.
+    /// The time of the fastest batch, and at most a second, so that none grows towards its timeout.
     fastest: Duration,
     done: u64,
     failed: u64,
@@ -72,7 +72,7 @@ impl<'a> ChangeSender<'a> {
             batch_bytes: 0,
             keys: BTreeSet::new(),
             requests: 1,
-            fastest: Duration::MAX,
+            fastest: Duration::from_secs(1),
             done: 0,
             failed: 0,
             is_alone: false,
