@@ -263,7 +263,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         let patience = self.progress_timeout;
         while !bytes.is_empty() {
             let admitted = match &self.flow {
-                Some(flow) => flow.admit(bytes.len(), patience).await,
+                Some(flow) => flow.admit(bytes.len(), patience / 5).await,
                 None => bytes.len(),
             };
             let (first, rest) = bytes.split_at(admitted);

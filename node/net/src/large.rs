@@ -105,7 +105,7 @@ impl Arriving {
         }
     }
 
-    /// Returns the time of this check.
+    /// Returns the time of the next check of the progress.
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self {
             Self::Gathered { deadline, .. } => Some(*deadline),

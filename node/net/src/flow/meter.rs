@@ -33,6 +33,7 @@ pub(super) struct FlowMeter {
 
 #[derive(Debug, Default)]
 struct RateSample {
+    is_open: bool,
     began: Time,
     latest: Time,
     bytes: u64,
@@ -45,7 +46,7 @@ impl FlowMeter {
     pub(super) fn count(&mut self, now: Time, bytes: u64, demand: Demand, round_trip: Duration) {
         let sample = &mut self.sample;
         let pause = now.since(std::mem::replace(&mut sample.latest, now));
-        if pause <= PAUSE_MAX + round_trip * 2 {
+        if sample.is_open && pause <= PAUSE_MAX + round_trip * 2 {
             sample.bytes += bytes;
             if demand == Demand::Waiting {
                 sample.waiting += pause;
@@ -63,10 +64,18 @@ impl FlowMeter {
             }
         }
         self.sample = RateSample {
+            is_open: true,
             began: now,
             latest: now,
             ..RateSample::default()
         };
+    }
+
+    /// Discards the present sample if the line has been idle.
+    pub(super) fn skip_pause(&mut self, now: Time) {
+        if now.since(self.sample.latest) > HELD_UP {
+            self.sample.is_open = false;
+        }
     }
 
     /// Records the progress of a stream with a backlog that counts from `since`.

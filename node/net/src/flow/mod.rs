@@ -22,7 +22,7 @@ use meshwork_membership::Time;
 use meshwork_protocol::node_clock::NodeClock;
 use meshwork_sync::{LinkFlow, Terms};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use self::meter::{Demand, HELD_UP};
 pub(crate) use self::state::StreamUse;
@@ -157,35 +157,34 @@ impl FlowControl {
 }
 
 impl Outflow {
-    /// Waits for room in the window, and returns how many of the `wanted` bytes fit. If the peer
-    /// reads nothing for `patience`, the bytes are left to the flow control of the transport.
+    /// Waits up to `patience` for room in the window, and returns how many of the `wanted` bytes
+    /// to send.
     pub(crate) async fn admit(&self, wanted: usize, patience: Duration) -> usize {
-        let (link, mut deadline) = (&self.link, None);
-        loop {
-            let room = link.room.notified();
-            if link.has_ended.load(Ordering::Acquire) {
-                return wanted;
+        let link = &self.link;
+        let admitted = async {
+            loop {
+                let room = link.room.notified();
+                if link.has_ended.load(Ordering::Acquire) {
+                    return wanted as u64;
+                }
+                match link.change(|state, now| state.admit(now, self.id, wanted as u64)) {
+                    0 => room.await,
+                    bytes => return bytes,
+                }
             }
-            let bytes = link.change(|state, now| state.admit(now, self.id, wanted as u64));
-            if bytes > 0 {
-                return usize::try_from(bytes).unwrap_or(wanted);
-            }
-            let position = link.state.lock().arrived(self.id);
-            deadline.take_if(|(_, before)| *before != position);
-            let (at, _) = deadline.get_or_insert_with(|| (Instant::now() + patience, position));
-            if timeout_at(*at, room).await.is_err() {
-                link.state.lock().stall(self.id);
-            }
-        }
+        };
+        let admitted = timeout(patience, admitted).await;
+        let bytes = admitted.unwrap_or_else(|_| link.state.lock().force(self.id, wanted as u64));
+        usize::try_from(bytes).unwrap_or(wanted)
     }
 
     /// The strongest compression that keeps up with the line, and the limit for a packed frame.
     pub(crate) fn compression(&self) -> Option<(Compression, u32)> {
         let state = self.link.state.lock();
         let level = match state.sent.rate {
-            0 if state.window.is_local() => return None,
+            _ if state.window.is_local() => return None,
             ..2_000_000 => 6,
-            2_000_000..20_000_000 if !state.window.is_local() => 2,
+            2_000_000..20_000_000 => 2,
             _ => return None,
         };
         Some((Compression::new(level), self.link.frame_bytes_max))

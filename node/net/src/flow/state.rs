@@ -7,13 +7,11 @@ use meshwork_membership::Time;
 use meshwork_sync::LinkFlow;
 
 use super::meter::{Demand, FlowMeter, HELD_UP};
-use super::window::{PACKET_BYTES, SendWindow};
+use super::window::{LOCAL_BYTES_MIN, PACKET_BYTES, SendWindow};
 use crate::wire::FlowReport;
 
 /// A receiver reports a stream after this many bytes, so that short frames cause no further packet.
 pub(super) const REPORT_BYTES_MIN: u64 = 1 << 10;
-/// A receiver reports this many bytes without a pause.
-const REPORT_BYTES_MAX: u64 = 1 << 20;
 /// The number of probes with which a link begins, one after another.
 const FIRST_PROBES: u8 = 3;
 /// The age of the latest probe after which other gossip carries a new one.
@@ -54,18 +52,14 @@ struct SentStream {
     /// A position that is timed, and the time at which it was sent.
     timed: Option<(u64, Time)>,
     demand: Demand,
-    /// Whether the peer does not read the stream. The transport then limits it.
-    is_stalled: bool,
+    /// The bytes that were sent beyond the window since the latest report.
+    forced: u64,
 }
 
 impl SentStream {
     fn unreported(&self) -> u64 {
         let bytes = self.sent - self.arrived;
-        if bytes < REPORT_BYTES_MIN || self.is_stalled {
-            0
-        } else {
-            bytes
-        }
+        if bytes < REPORT_BYTES_MIN { 0 } else { bytes }
     }
 }
 
@@ -108,7 +102,7 @@ impl FlowState {
             arrived: 0,
             timed: None,
             demand: Demand::Met,
-            is_stalled: false,
+            forced: 0,
         };
         self.streams.insert(self.next_stream, stream);
         self.next_stream
@@ -118,15 +112,16 @@ impl FlowState {
         self.streams.remove(&stream);
     }
 
-    pub(super) fn arrived(&self, stream: u64) -> Option<u64> {
-        self.streams.get(&stream).map(|it| it.arrived)
-    }
-
-    /// Exempts a stream from the window until the peer reads it again.
-    pub(super) fn stall(&mut self, stream: u64) {
-        if let Some(stream) = self.streams.get_mut(&stream) {
-            stream.is_stalled = true;
-        }
+    /// Returns how many bytes a stream sends after a long wait for room, so that the transport
+    /// notices a peer that has closed the stream or never reads it. The number doubles each time.
+    pub(super) fn force(&mut self, stream: u64, wanted: u64) -> u64 {
+        let Some(stream) = self.streams.get_mut(&stream) else {
+            return wanted;
+        };
+        let bytes = wanted.min(stream.forced + PACKET_BYTES / 4);
+        stream.forced += bytes;
+        stream.sent += bytes;
+        bytes
     }
 
     /// Returns how many of the `wanted` bytes a stream sends now. Each stream has an equal share
@@ -143,6 +138,9 @@ impl FlowState {
         let Some(stream) = self.streams.get_mut(&id) else {
             return wanted;
         };
+        if of_others + stream.unreported() == 0 {
+            self.sent.skip_pause(now);
+        }
         let share = window.saturating_sub(of_others).max(window / count).max(1);
         let room = share.saturating_sub(stream.unreported());
         let bytes = wanted.min(room.next_multiple_of(PACKET_BYTES));
@@ -178,7 +176,9 @@ impl FlowState {
     /// The time of the next report.
     pub(super) fn report_at(&self) -> Option<Time> {
         let (report, confirmed) = &self.report;
-        if self.is_probe_due || report.echo.is_some() || *confirmed >= REPORT_BYTES_MAX {
+        // On a fast line, a pause would leave the sender without room.
+        let is_much = *confirmed >= (self.received.rate / 500).max(LOCAL_BYTES_MIN / 2);
+        if self.is_probe_due || report.echo.is_some() || is_much {
             return Some(Time::ZERO);
         }
         (*confirmed > 0).then(|| self.reported_at + self.report_pause())
@@ -233,7 +233,7 @@ impl FlowState {
             .min(stream.sent)
             .checked_sub(stream.arrived)
             .filter(|it| *it > 0)?;
-        (stream.arrived, stream.is_stalled) = (stream.arrived + bytes, false);
+        (stream.arrived, stream.forced) = (stream.arrived + bytes, 0);
         let mut demand = std::mem::replace(&mut stream.demand, Demand::Met);
         if let Some((timed, since)) = stream.timed {
             if now.since(since) > usual {

@@ -160,7 +160,13 @@ fn links_that_start_on_a_full_line_share_it_and_add_no_delay() {
 #[test]
 fn the_window_follows_a_line_that_changes() {
     let mut line = TestLine::new(10_000, 30);
-    for (kbit, round_trip) in [(10_000, 30), (500, 30), (10_000, 200), (50_000, 20)] {
+    for (kbit, round_trip) in [
+        (50_000, 0),
+        (10_000, 30),
+        (500, 30),
+        (10_000, 200),
+        (50_000, 20),
+    ] {
         (line.rate, line.delay_us) = (kbit * 125, round_trip * 500);
         line.run(40);
         let (used, queue) = line.run(16);

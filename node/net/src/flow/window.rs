@@ -19,7 +19,7 @@ use meshwork_sync::LinkFlow;
 /// The bytes of a stream that fit into one packet on most paths.
 pub(super) const PACKET_BYTES: u64 = 1_380;
 /// The smallest window on a local network, where delays mostly come from busy processors.
-const LOCAL_BYTES_MIN: u64 = 128 << 10;
+pub(super) const LOCAL_BYTES_MIN: u64 = 128 << 10;
 /// The smallest target for the queueing delay. The jitter of radio links stays below it.
 const TARGET_MIN: Duration = Duration::from_millis(40);
 const TARGET_MAX: Duration = Duration::from_millis(150);
@@ -43,6 +43,7 @@ pub(super) struct SendWindow {
 /// The measured round trips.
 #[derive(Debug, Clone, Copy)]
 struct Delays {
+    /// The least since the line last was a long one.
     least: Duration,
     epoch: u64,
     /// The least of the previous epoch, and of the present one.
@@ -97,7 +98,11 @@ impl SendWindow {
             true => (previous, present.min(took)),
             false => (present, took),
         };
-        delays.least = delays.least.min(took);
+        // Within a VPN, a link outlasts the move of a laptop from its local network.
+        delays.least = match previous.min(present) > TARGET_MIN / 2 {
+            true => took,
+            false => delays.least.min(took),
+        };
         delays.latest = (delays.latest.1, took);
     }
 
