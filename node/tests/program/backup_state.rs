@@ -213,6 +213,7 @@ fn a_document_with_other_fields_goes_back_and_keeps_offline_edits() {
     send(&mut doc);
     site.shows(&["restore", &good], "Restored 1 key");
     doc.put(&tea, "done", true).unwrap();
+    doc.put(&list, 2, "rice").unwrap();
     doc.increment(ROOT, "kept", 1).unwrap();
     send(&mut doc);
     let shown = site.json(&["doc", "cat", "notes/d", "--json"])["contents"].take();

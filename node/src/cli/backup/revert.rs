@@ -11,6 +11,7 @@ use meshwork_crdt::automerge::{
     AutomergeError, ObjId, ObjType, Prop, ROOT, ReadDoc, ScalarValue, Value,
 };
 use meshwork_crdt::{ActorSeed, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp, Text};
+use meshwork_node::internals::values::contents::shown_member;
 
 use crate::cli::document::splices;
 use crate::cli::exit::{Exit, Failure};
@@ -100,22 +101,40 @@ impl<P: Transactable, S: ReadDoc> Reversal<'_, P, S> {
         let saved = element_ids(self.saved, then)?;
         let kept: BTreeSet<&Vec<u8>> = saved.iter().collect();
         let present = element_ids(self.present, now)?;
-        for (index, _) in present
-            .iter()
-            .enumerate()
-            .rev()
-            .filter(|(_, id)| !kept.contains(id))
-        {
-            self.present.delete(now, index)?;
-        }
-        let present: BTreeSet<Vec<u8>> = present.into_iter().collect();
+        let existing: BTreeSet<&Vec<u8>> = present.iter().collect();
+        let mut present = present.iter().peekable();
         for (index, id) in saved.iter().enumerate() {
-            if !present.contains(id) {
+            if existing.contains(id) {
+                for _ in present.by_ref().take_while(|next| *next != id) {
+                    self.present.delete(now, index)?;
+                }
+            } else if present.peek().is_some_and(|next| !kept.contains(next))
+                && self.stands_for(now, then, index)?
+            {
+                present.next();
+            } else {
                 self.present.insert(now, index, ScalarValue::Null)?;
             }
             self.value(now, then, index.into())?;
         }
-        Ok(())
+        present.try_for_each(|_| self.present.delete(now, saved.len()))
+    }
+
+    /// Whether an element with a new id is the saved one: a scalar that was overwritten, or an
+    /// object that an earlier restore has created again.
+    fn stands_for(&self, now: &ObjId, then: &ObjId, index: usize) -> Result<bool, AutomergeError> {
+        Ok(
+            match self
+                .present
+                .get(now, index)?
+                .zip(self.saved.get(then, index)?)
+            {
+                Some((present, saved)) if present.0.is_object() || saved.0.is_object() => {
+                    shown_member(self.present, present, 0) == shown_member(self.saved, saved, 0)
+                }
+                found => found.is_some(),
+            },
+        )
     }
 
     fn text(&mut self, now: &ObjId, then: &ObjId) -> Result<(), AutomergeError> {
@@ -181,7 +200,7 @@ impl<P: Transactable, S: ReadDoc> Reversal<'_, P, S> {
     }
 }
 
-/// Returns the ids of the elements of a list, which are the same in all copies of a document.
+/// Returns the ids of the operations that have written the elements of a list.
 fn element_ids(document: &impl ReadDoc, list: &ObjId) -> Result<Vec<Vec<u8>>, AutomergeError> {
     (0..document.length(list))
         .map(|index| Ok(document.get_cursor(list, index, None)?.to_bytes()))

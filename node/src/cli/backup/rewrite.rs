@@ -53,6 +53,7 @@ pub(super) fn write(door: &NodeClient, key: &Key, line: &Json) -> Result<(), Fai
             let present = door.post_bytes(REACH.path_below(key, "missing"), b"");
             let present = match present {
                 Err(failure) if failure.exit == Exit::NotFound => Object::default(),
+                Ok(bytes) if bytes.is_empty() => Object::default(),
                 bytes => Object::decode(&bytes?, &Limits::LOCAL)?,
             };
             write_document(door, key, &expires_ms, &present, chunks)?;
