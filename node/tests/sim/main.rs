@@ -14,6 +14,7 @@ mod files;
 mod fire;
 mod keeping;
 mod leaves;
+mod lines;
 mod long_life;
 mod offline;
 mod oracle;

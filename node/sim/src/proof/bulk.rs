@@ -8,6 +8,7 @@ use futures::future::{Either, select, try_join_all};
 use meshwork_node::{MemberRole, Mesh, Options};
 use meshwork_sync::{Key, Level};
 use rand::Rng;
+use rand::seq::IndexedRandom;
 
 use super::keeping::digest;
 use crate::access_line::{AccessLine, time_for};
@@ -47,16 +48,37 @@ pub struct BulkJob {
 type Worked<T = ()> = Result<T, Box<dyn Error>>;
 
 impl BulkJob {
+    /// The job of every thirteenth seed.
+    pub(super) fn of_seed(seed: u64) -> Option<Self> {
+        use {AccessLine as L, BulkWork as W};
+        (seed % 13 == 12).then_some(())?;
+        let rng = &mut random_stream(seed, 170);
+        let works = [
+            W::Upload,
+            W::UploadInUse,
+            W::Get,
+            W::Mirror,
+            W::Backfill,
+            W::NewVoter,
+        ];
+        let work = *works.choose(rng)?;
+        let lines = [(L::HOME, 40), (L::TRAIN, 20), (L::MOBILE, 8), (L::SAT, 2)];
+        let (line, values) = *lines.choose(rng)?;
+        let value_bytes = *[40_000, 70_000, 150_000].choose(rng)?;
+        Some(Self {
+            work,
+            line,
+            values,
+            value_bytes,
+        })
+    }
+
     /// Runs the job, and describes its time and its bytes.
     ///
     /// # Errors
     /// If the job fails, exceeds a bound, or breaks another promise.
     pub fn run(self, seed: u64) -> Result<String, Violation> {
-        let mut setup = Setup::lan(seed, self.thin() + 1);
-        if seed.is_multiple_of(2) {
-            // A new voter then gets a snapshot instead of the log.
-            setup.config.strong.snapshot_after_bytes = 8_000;
-        }
+        let setup = Setup::lan(seed, self.thin() + 1);
         Simulation::new(setup).run(|world| async move { self.judge(&world).await })?
     }
 
@@ -222,6 +244,15 @@ impl BulkJob {
         let mut value = vec![0; self.value_bytes];
         random_stream(n as u64, 171).fill_bytes(&mut value);
         value
+    }
+
+    /// Puts a machine of a run with faults behind the line, where it writes some of the values.
+    pub(super) fn begin_beside(mut self, world: &World, machine: usize) {
+        self.values = self.values.min(300_000 / self.value_bytes);
+        world.set_line(machine, self.line);
+        let writer = world.clone();
+        // Faults may refuse a write. The checks of the run cover the acknowledged ones.
+        world.spawn(async move { drop(self.write(&writer, machine).await) });
     }
 }
 

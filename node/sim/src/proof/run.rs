@@ -11,6 +11,7 @@ use meshwork_protocol::{Battery, LinkConfig};
 use meshwork_sync::Level;
 use rand::RngExt;
 
+use super::bulk::BulkJob;
 use super::claims::ClaimBook;
 use super::expiring::ExpiringKeys;
 use super::fault::Fault;
@@ -428,6 +429,10 @@ impl Plan {
         if self.seed % 3 == 1 {
             world.reckon_tokens(&world.members()).await?;
         }
+        if let Some(job) = BulkJob::of_seed(self.seed) {
+            // The bounds hold only without faults and other load, so the job gets its own mesh.
+            world.note(job.run(self.seed)?);
+        }
         Ok(())
     }
 
@@ -443,6 +448,9 @@ impl Plan {
     async fn begin_beside(&self, world: &World) -> BesideLoad {
         if self.seed.is_multiple_of(3) {
             world.begin_to_keep(self.nodes - 1).await;
+        }
+        if let Some(job) = BulkJob::of_seed(self.seed) {
+            job.begin_beside(world, self.nodes - 1);
         }
         if self.seed % 5 == 2 {
             world.gather(0).await;
