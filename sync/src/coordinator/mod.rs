@@ -33,8 +33,8 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::coordinator::histories::Histories;
 use crate::coordinator::pending::{PendingList, PendingWrite};
-use crate::coordinator::reads::asking::ValueWindows;
 use crate::coordinator::reads::pending::PendingRead;
+use crate::coordinator::reads::windows::ValueWindows;
 use crate::coordinator::waiting::Waiting;
 use crate::message::listing::ListPage;
 use crate::request::RequestId;

@@ -1,10 +1,9 @@
-//! Lets a long value travel once, and bounds the bytes that concurrent reads request.
+//! Lets a long value travel once.
 //!
 //! One replica, the *source*, answers a read in full. The others withhold a long value and send
 //! its version. Such a replica becomes the source if its writes do not arrive otherwise.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 
 use meshwork_membership::{NodeId, Time};
 
@@ -15,51 +14,6 @@ use crate::local_node::LocalNode;
 use crate::message::Message;
 use crate::message::flags::{BACKGROUND, BRIEF, BRIEF_BYTES_MAX};
 use crate::terms::Terms;
-
-/// The reads with a source. Clients have their own window, so that no mirror delays them.
-#[derive(Debug, Default)]
-pub(in crate::coordinator) struct ValueWindows {
-    clients: ValueWindow,
-    background: ValueWindow,
-}
-
-#[derive(Debug, Default)]
-struct ValueWindow {
-    reads: usize,
-    /// The expected size of a long answer. It rises at once, and falls gradually.
-    answer_bytes: Option<usize>,
-    /// The reads of withheld values that wait for a place.
-    queued: BTreeSet<u64>,
-}
-
-/// The size of a window: half of the queue of a link.
-const WINDOW_BYTES: usize = 4 << 20;
-
-impl ValueWindows {
-    const fn of(&mut self, read: &PendingRead) -> &mut ValueWindow {
-        match read.is_background() {
-            true => &mut self.background,
-            false => &mut self.clients,
-        }
-    }
-
-    /// Gives a read a place in its window. Returns whether it has one.
-    pub(super) fn admit(&mut self, read: &mut PendingRead, node: &LocalNode) -> bool {
-        let window = self.of(read);
-        if !read.is_in_window && read.needs_value() && window.has_room(node) {
-            read.is_in_window = true;
-            window.reads += 1;
-        }
-        read.is_in_window
-    }
-}
-
-impl ValueWindow {
-    fn has_room(&self, node: &LocalNode) -> bool {
-        let fitting = self.answer_bytes.map_or(16, |bytes| WINDOW_BYTES / bytes);
-        self.reads < fitting.clamp(2, 256) || !node.has_distant_replica()
-    }
-}
 
 impl PendingRead {
     /// Asks a replica for the writes that this node has not got yet.

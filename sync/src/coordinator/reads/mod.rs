@@ -3,11 +3,12 @@
 //! It asks as many replicas as the consistency level requires, merges their answers, and repairs
 //! outdated replicas.
 
-pub(super) mod asking;
+mod asking;
 pub(crate) mod catch_up;
 mod fetches;
 pub(crate) mod pending;
 pub(crate) mod repair;
+pub(super) mod windows;
 
 use core::time::Duration;
 use std::sync::Arc;
