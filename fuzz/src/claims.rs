@@ -93,7 +93,7 @@ impl Voter {
         };
         let mut core = Claims::open(&identity, disk.clone(), number.into(), Time::ZERO);
         core.handle_view(Time::ZERO, view);
-        core.handle_connected(node(1 - number));
+        core.handle_connected(node(1 - number), meshwork_sync::Terms::NEWEST);
         Self {
             number,
             core,
@@ -122,6 +122,7 @@ impl Voter {
                     self.disk.commit(&batch);
                     self.core.handle_stored(now, Ok(()));
                 }
+                ClaimsOutput::Publish(id, _, value) => self.core.handle_published(id, value, None),
                 ClaimsOutput::Done(..) => self.answers += 1,
                 ClaimsOutput::ReadRecord | ClaimsOutput::SwapRecord { .. } => {
                     let answer = RecordAnswer::Found(self.record.clone());

@@ -38,6 +38,7 @@ mod inspect;
 mod io;
 mod key;
 mod link_flow;
+mod link_flows;
 mod local_node;
 mod message;
 mod output;
@@ -73,6 +74,8 @@ pub use io::refused_keys::RefusedKey;
 pub use key::{InvalidKey, Key, Prefix};
 #[doc(hidden)]
 pub use link_flow::LinkFlow;
+#[doc(hidden)]
+pub use link_flows::{Deadline, LinkFlows};
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
 pub use message::export::{ChangeLogPlace, ExportOf, ExportPage, ExportQuestion};

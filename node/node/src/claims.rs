@@ -21,7 +21,7 @@ use std::time::Duration;
 #[doc(inline)]
 pub use meshwork_claims::ClaimError;
 use meshwork_claims::{ClaimDone, ClaimRequest, PublishedValue};
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, Dot};
 use meshwork_sync::{
     Expires, InvalidKey, Key, KeyChange, Level, ReadError, WorkFunction, WriteError, decided_value,
 };
@@ -160,8 +160,12 @@ impl ClaimNamespace {
             Key::new(&self.name, name.as_ref()).map_err(ClaimError::from)?,
             value.into(),
         );
-        let value = self.decide(&key, &own).await?;
+        let (value, write) = self.decide(&key, &own).await?;
         let won = value == own;
+        if let Some(write) = write {
+            Box::pin(self.copy(&key, &value, write)).await;
+            return Ok(Claimed { won, value });
+        }
         // A win is confirmed only once backups and recoveries can find its key.
         match self.publish(&key, &value).await {
             Some(Ok(()) | Err(WriteError::Timeout { .. })) => {}
@@ -174,12 +178,18 @@ impl ClaimNamespace {
         Ok(Claimed { won, value })
     }
 
-    async fn decide(&self, key: &Key, value: &[u8]) -> Result<Vec<u8>, ClaimFailure> {
+    /// Returns the decided value, with the write of its key if a voter has made it.
+    async fn decide(
+        &self,
+        key: &Key,
+        value: &[u8],
+    ) -> Result<(Vec<u8>, Option<Dot>), ClaimFailure> {
         let mut published = PublishedValue::Unread;
         loop {
             let request = ClaimRequest::Claim(key.clone(), value.to_vec(), published);
             published = match self.mesh.ask_claims(request, self.timeout).await {
-                Ok(ClaimDone::Decided(value)) => return Ok(value),
+                Ok(ClaimDone::Decided(value)) => return Ok((value, None)),
+                Ok(ClaimDone::Published(value, write)) => return Ok((value, Some(write))),
                 Ok(ClaimDone::NeedsPublished | ClaimDone::Opened) => {
                     PublishedValue::Read(Box::pin(self.published(key)).await?)
                 }
@@ -188,6 +198,7 @@ impl ClaimNamespace {
                         .await
                         .ok()
                         .flatten()
+                        .map(|value| (value, None))
                         .ok_or(error);
                 }
                 Err(error) => return Err(error),
@@ -226,17 +237,50 @@ impl ClaimNamespace {
         let has_quorum = self
             .mesh
             .call(move |node, _| node.replication().reaches(&asked, Level::Quorum));
-        let change = KeyChange {
+        let level = if has_quorum.await? {
+            Level::Quorum
+        } else {
+            Level::Any
+        };
+        let change = self.decision(key, value, level);
+        Some(self.mesh.write_in_session(change).await?.map(drop))
+    }
+
+    /// Brings a key that a voter has written to this node. The claim waits for this only on a replica
+    /// or a mirror, where a read would otherwise report the key as absent.
+    async fn copy(&self, key: &Key, value: &[u8], write: Dot) {
+        let (change, seen) = (
+            self.decision(key, value, Level::Local),
+            CausalContext::new(),
+        );
+        let (mesh, asked) = (&self.mesh, key.clone());
+        let is_held = mesh.call(move |node, _| {
+            let here = node.replication();
+            here.is_whole(asked.position().partition()) || here.keeps(&asked)
+        });
+        let is_held = is_held.await == Some(true);
+        let copied = mesh.request(|answer| NodeRequest::Write {
+            change,
+            seen,
+            answer,
+        });
+        if let Some(copied) = copied.await
+            && is_held
+        {
+            drop(copied.await);
+        }
+        if let Some(session) = &self.mesh.session {
+            session.note(key, &CausalContext::from_dots([write]));
+        }
+    }
+
+    fn decision(&self, key: &Key, value: &[u8], level: Level) -> KeyChange {
+        KeyChange {
             key: key.clone(),
             work: WorkFunction::decision(value.to_vec()).into(),
             expires: Expires::Never,
-            level: if has_quorum.await? {
-                Level::Quorum
-            } else {
-                Level::Any
-            },
+            level,
             timeout: self.timeout,
-        };
-        Some(self.mesh.write_in_session(change).await?.map(drop))
+        }
     }
 }

@@ -117,6 +117,7 @@ pub mod strong {
     pub use crate::strong::plain::revision_of;
     pub use crate::strong::records;
     pub use crate::strong_merge::{MergedStrong, StrongMerge, StrongMergeMode};
+    pub use meshwork_strong::count_at;
 }
 
 pub mod transfer {

@@ -5,10 +5,10 @@ use core::time::Duration;
 use meshwork_claims::{ClaimError, ClaimRequest, Claims, ClaimsOutput, GroupView, RecordAnswer};
 use meshwork_membership::Time;
 use meshwork_strong::{
-    Condition, Finding, KeyOp, Outcome, Owner, Query, Refusal, Request, StrongDone, StrongError,
-    StrongRequest, Transaction,
+    Condition, Finding, KeyOp, Lane, Outcome, Owner, Query, Refusal, Request, StrongDone,
+    StrongError, StrongRequest, Transaction,
 };
-use meshwork_sync::{Key, RequestId, Terms, is_own};
+use meshwork_sync::{Expires, Key, KeyChange, Level, RequestId, Terms, WorkFunction, is_own};
 
 use super::batches::Whose;
 use super::class::Class;
@@ -90,7 +90,7 @@ impl Node {
                 ClaimsOutput::Send(to, frame) => {
                     return Some(Output::Send {
                         to,
-                        class: Class::of(&frame),
+                        class: class_of(Lane::of(frame.len(), self.replication.flow(to))),
                         frame,
                     });
                 }
@@ -101,6 +101,10 @@ impl Node {
                     });
                 }
                 ClaimsOutput::Done(id, result) => return Some(Output::Claim { id, result }),
+                ClaimsOutput::Publish(id, key, value) => {
+                    self.publish_claim(id, key, value);
+                    continue;
+                }
                 ClaimsOutput::ReadRecord => StrongRequest::Read(Query::Get(vec![epoch_key()])),
                 ClaimsOutput::SwapRecord { old, new } => swap(old, new),
             };
@@ -110,6 +114,35 @@ impl Node {
                 return Some(output);
             }
         }
+    }
+
+    fn publish_claim(&mut self, id: RequestId, key: Key, value: Vec<u8>) {
+        if !self.replication.reaches(&key, Level::Quorum) {
+            return self.claims.handle_published(id, value, None);
+        }
+        let change = KeyChange {
+            key,
+            work: WorkFunction::decision(value.clone()).into(),
+            expires: Expires::Never,
+            level: Level::Quorum,
+            timeout: EPOCH_TIMEOUT,
+        };
+        self.publishing.insert(id, value);
+        let clock = (self.links.now, self.replication.administer().wall_ms());
+        self.replication
+            .write_after(clock, id, change, Default::default());
+    }
+
+    /// Passes the result of such a write to the core of claims. Returns `false` for other outputs.
+    pub(super) fn ends_publishing(&mut self, output: &Output) -> bool {
+        if let Output::Replication(meshwork_sync::Output::Written { id, result }) = output
+            && let Some(value) = self.publishing.remove(id)
+        {
+            let write = result.as_ref().ok().map(|it| it.dot);
+            self.claims.handle_published(*id, value, write);
+            return true;
+        }
+        false
     }
 
     pub(super) fn handle_epoch_record(&mut self, result: Result<StrongDone, StrongError>) {
@@ -156,6 +189,13 @@ impl Node {
                 .is_strong(),
         };
         self.claims.handle_view(self.links.now, view);
+    }
+}
+
+pub(super) const fn class_of(lane: Lane) -> Class {
+    match lane {
+        Lane::Urgent => Class::Data,
+        Lane::Bulk => Class::Bulk,
     }
 }
 

@@ -14,19 +14,7 @@ pub enum Class {
     Bulk,
 }
 
-/// Maximum size of a frame in [`Class::Data`].
-const DATA_BYTES_MAX: usize = 64 << 10;
-
 impl Class {
     /// All classes, the most urgent first.
     pub const ALL: [Self; 3] = [Self::Gossip, Self::Data, Self::Bulk];
-
-    /// Returns the class for a frame of replication or of the strong group.
-    pub(super) const fn of(frame: &[u8]) -> Self {
-        if frame.len() > DATA_BYTES_MAX {
-            Self::Bulk
-        } else {
-            Self::Data
-        }
-    }
 }

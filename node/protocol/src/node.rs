@@ -17,7 +17,7 @@ use meshwork_sync::{
 };
 
 use super::batches::{SharedBatches, Whose};
-use super::claims::EPOCH_REQUEST;
+use super::claims::{EPOCH_REQUEST, class_of};
 use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
@@ -42,6 +42,8 @@ pub struct Node {
     pub(super) replication: Replication,
     pub(super) strong: Strong,
     pub(super) claims: Claims,
+    /// The decided values that this node is writing for the claims of other members.
+    pub(super) publishing: BTreeMap<RequestId, Vec<u8>>,
     /// The state of the strong group that `claims` knows.
     pub(super) roster: Option<RosterStamp>,
     pub(super) batches: SharedBatches,
@@ -277,6 +279,7 @@ impl Node {
             replication,
             strong: Strong::open(strong, Arc::clone(&store), now),
             claims: Claims::open(&identity, Arc::clone(&store), setup.random_seed, now),
+            publishing: BTreeMap::new(),
             roster: None,
             batches: SharedBatches::default(),
             links: Links::new(config.links, now),
@@ -319,6 +322,8 @@ impl Node {
             self.membership.handle_transfer(peer);
         }
         self.replication.handle_flow(peer, flow);
+        self.strong.handle_flow(peer, flow);
+        self.claims.handle_flow(peer, flow);
     }
 
     /// Prepares for the end of the process.
@@ -454,6 +459,9 @@ impl Node {
             let output = output
                 .or_else(|| self.poll_claims())
                 .or_else(|| self.poll_replication())?;
+            if self.ends_publishing(&output) {
+                continue;
+            }
             let Output::Send { to, class, frame } = output else {
                 return Some(output);
             };
@@ -624,14 +632,15 @@ impl Node {
     /// Returns the next output of the strong group that concerns the driver.
     pub(super) fn poll_strong(&mut self) -> Option<Output> {
         loop {
-            let output = match self.strong.poll_output()? {
+            let (output, lane) = self.strong.poll_with_lane()?;
+            let output = match output {
                 StrongOutput::Namespaces(namespaces) => {
                     self.replication.administer().leave_to_strong(namespaces);
                     continue;
                 }
                 StrongOutput::Send(to, frame) => Output::Send {
                     to,
-                    class: Class::of(&frame),
+                    class: class_of(lane),
                     frame,
                 },
                 StrongOutput::Store(stored, batch) => Output::Store {

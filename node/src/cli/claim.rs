@@ -31,8 +31,8 @@ pub(crate) struct ClaimArgs {
     /// The value, of at most 16 KiB; `-` reads standard input
     #[arg(allow_negative_numbers = true)]
     value: String,
-    /// How long to wait: up to 60s
-    #[arg(long, default_value = "5s", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
+    /// How long to wait: up to 60s, or auto for 5s of silence
+    #[arg(long, default_value = "auto", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
     timeout: Duration,
     /// Print the decision as JSON, also if another value has won
     #[arg(long)]

@@ -97,8 +97,8 @@ pub(crate) struct TxnArgs {
 /// The timeout of a request to the strong group.
 #[derive(Clone, Copy, Debug, Args)]
 struct Patience {
-    /// How long to wait: up to 60s
-    #[arg(long, default_value = "5s", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
+    /// How long to wait: up to 60s, or auto for 5s of silence
+    #[arg(long, default_value = "auto", value_parser = key::timeout, value_name = "TIME", allow_hyphen_values = true)]
     timeout: Duration,
 }
 

@@ -360,6 +360,44 @@ fn one_backup_restores_a_mesh_without_servers_twice() {
 }
 
 #[test]
+fn numbers_rise_with_each_restore_of_one_backup() {
+    let draw = |site: &Site| {
+        let (token, invoice) = (site.number(LOCK), site.number(INVOICE));
+        let status = site.json(&["strong", "status", "--json"]);
+        [
+            token as u64,
+            invoice as u64,
+            status["revision"].as_u64().unwrap(),
+        ]
+    };
+    for is_used in [true, false] {
+        let mut server = quick("init --mesh home --server --voter");
+        let laptop = is_used.then(|| quick(&format!("join {}", server.invite())));
+        laptop.iter().for_each(|it| it.soon_has(INVOICE, ""));
+        let safe = Safe::of(&server);
+        safe.back_up(&server);
+        let mut last = draw(&server);
+        for _ in 0..2 {
+            server = Site::empty();
+            safe.restore(&server, "--listen 127.0.0.1:0");
+            server.up_with(&["--loopback-timing"]);
+            laptop.iter().for_each(|it| it.soon_has(LOCK, ""));
+            let before = std::mem::replace(&mut last, draw(&server));
+            // The next restore continues from the clock, so no number may be ahead of it.
+            let now =
+                meshwork_node::internals::strong::count_at(meshwork_base::wall_clock::now_ms());
+            assert!(
+                before
+                    .iter()
+                    .zip(last)
+                    .all(|(old, new)| *old < new && new < now),
+                "{before:?}, then {last:?} at {now}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_restore_checks_its_key_and_folder_and_can_be_repeated() {
     let (old, mut new) = (Site::founded("one"), Site::empty());
     old.does("incr app/stock 10");

@@ -10,6 +10,7 @@
 mod asleep;
 mod battery;
 mod claims;
+mod distant_voters;
 mod files;
 mod fire;
 mod keeping;

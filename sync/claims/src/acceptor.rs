@@ -144,9 +144,12 @@ impl Acceptor {
     }
 
     fn apply(&mut self, store: &dyn Store, request: Request) -> Result<HeldReply, ReadStore> {
+        let is_offer = matches!(request, Request::Offer(..));
         let (name, ballot, vote) = match request {
             Request::Prepare(name, ballot) => (name, ballot, None),
-            Request::Accept(name, vote) => (name, vote.ballot, Some(vote)),
+            Request::Accept(name, vote) | Request::Offer(name, vote, _) => {
+                (name, vote.ballot, Some(vote))
+            }
             Request::Read { after, .. } => return Ok(HeldReply::Page(self.stage, after)),
             Request::Write {
                 slots,
@@ -162,7 +165,8 @@ impl Acceptor {
             }
         };
         let mut slot = self.slot(store, &name)?;
-        if slot.is_lost || ballot < slot.promised {
+        let is_taken = is_offer && slot.vote.is_some() && slot.vote != vote;
+        if slot.is_lost || is_taken || ballot < slot.promised {
             return Ok(HeldReply::Ready(Reply::Refused(slot)));
         }
         let reply = match vote {
@@ -265,7 +269,7 @@ impl Stage {
     const fn of(request: &Request) -> Self {
         let (epoch, is_open) = match request {
             Request::Prepare(_, ballot) => (ballot.epoch, true),
-            Request::Accept(_, vote) => (vote.ballot.epoch, true),
+            Request::Accept(_, vote) | Request::Offer(_, vote, _) => (vote.ballot.epoch, true),
             Request::Read { epoch, .. } | Request::Write { epoch, .. } => (*epoch, false),
         };
         Self { epoch, is_open }

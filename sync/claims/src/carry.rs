@@ -54,6 +54,16 @@ impl CarryOver {
         }
     }
 
+    /// Returns the recipients that have not answered the present request.
+    pub(crate) fn awaited(&self) -> Acceptors {
+        let mut awaited = self.recipients().clone();
+        awaited.retain(|id, _| match &self.phase {
+            CarryPhase::Reading(_, pages) => !pages.contains_key(id),
+            CarryPhase::Writing(_, stored) => !stored.contains(id),
+        });
+        awaited
+    }
+
     pub(crate) fn request(&self) -> Request {
         let (epoch, is_recovery) = (self.next.number, self.is_recovery);
         match &self.phase {

@@ -5,17 +5,20 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meshwork_crdt::Dot;
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::{Identity, Policies, RequestId, Store, StoreFailure};
+use meshwork_sync::{
+    Deadline, Identity, LinkFlow, Policies, RequestId, Store, StoreFailure, Terms,
+};
 
 use crate::acceptor::Acceptor;
-use crate::message::{Demand, Exchange, Message, Reply, Request, SlotName, decode_frame};
+use crate::message::{Demand, Exchange, Message, Reply, Request, SlotName, Vote, decode_frame};
 use crate::outbox::Outbox;
 use crate::proposer::{Claimant, Proposer};
 use crate::reconfigure::Reconfiguration;
 use crate::{
-    ClaimDone, ClaimError, ClaimRequest, ClaimsOutput, Epoch, GroupView, RecordAnswer,
-    RejectClaims, VALUE_BYTES_MAX,
+    ClaimDone, ClaimError, ClaimRequest, ClaimsOutput, Epoch, GroupView, PublishedValue,
+    RecordAnswer, RejectClaims, VALUE_BYTES_MAX,
 };
 
 /// A node's proposer, its acceptor, and its part in changes of the acceptors.
@@ -28,9 +31,11 @@ pub struct Claims {
     proposer: Proposer,
     reconfiguration: Reconfiguration,
     /// The requests that wait for the next epoch, with their deadlines.
-    opening: Vec<(RequestId, Time, Demand)>,
+    opening: Vec<(RequestId, Deadline, Demand)>,
     /// The earliest time to ask the voters for an epoch again.
     ask_at: Time,
+    /// The id of the latest delegated claim. Applications count their ids from 1.
+    last_delegated: RequestId,
     out: Outbox,
 }
 
@@ -38,6 +43,9 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// The same while no request waits.
 const ASK_IDLE: Duration = Duration::from_secs(5);
 const OPENING_MAX: usize = 256;
+/// Beyond this number of delegated claims, their senders propose by themselves.
+const DELEGATED_MAX: usize = 1_024;
+const DELEGATED_TIMEOUT: Duration = Duration::from_secs(4);
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 const NEVER: Time = Time(u64::MAX);
 
@@ -59,6 +67,7 @@ impl Claims {
             reconfiguration: Reconfiguration::default(),
             opening: Vec::new(),
             ask_at: now,
+            last_delegated: 1 << 62,
             out: Outbox::new(me.node, seed, now),
         }
     }
@@ -90,7 +99,7 @@ impl Claims {
     /// Begins a request. [`ClaimsOutput::Done`] answers it within `timeout`.
     pub fn request(&mut self, now: Time, id: RequestId, request: ClaimRequest, timeout: Duration) {
         self.out.now = now;
-        let deadline = now + timeout;
+        let deadline = Deadline::after(now, timeout);
         match request {
             ClaimRequest::Claim(_, value, _) if value.len() > VALUE_BYTES_MAX => {
                 self.out.finish(id, Err(ClaimError::TooLarge(value.len())))
@@ -135,8 +144,12 @@ impl Claims {
     }
 
     /// Handles a connection to a member whose release knows claims.
-    pub fn handle_connected(&mut self, peer: NodeId) {
-        self.out.peers.insert(peer);
+    pub fn handle_connected(&mut self, peer: NodeId, terms: Terms) {
+        self.out.peers.insert(peer, self.out.now);
+        self.out.flows.0.insert(peer, LinkFlow::default());
+        if !terms.speaks(Terms::V5) {
+            self.out.older.insert(peer);
+        }
         // A recovery has not closed the epoch of absent acceptors.
         if self.epoch().recovered_at > 0
             || self.epoch().acceptors.values().any(|node| *node == peer)
@@ -148,6 +161,36 @@ impl Claims {
     /// Handles the end of a connection.
     pub fn handle_disconnected(&mut self, peer: NodeId) {
         self.out.peers.remove(&peer);
+        self.out.older.remove(&peer);
+        self.out.flows.0.remove(&peer);
+    }
+
+    /// Handles a new measurement of the link to a member.
+    pub fn handle_flow(&mut self, peer: NodeId, flow: LinkFlow) {
+        self.out.flows.update(peer, flow);
+    }
+
+    /// Handles the outcome of [`ClaimsOutput::Publish`]: its write, or `None` after a failure.
+    pub fn handle_published(&mut self, id: RequestId, value: Vec<u8>, write: Option<Dot>) {
+        let done = write.map(|dot| ClaimDone::Published(value, dot));
+        self.out.finish(id, done.ok_or(ClaimError::Unknown));
+    }
+
+    fn propose_for(&mut self, from: NodeId, name: &SlotName, vote: Vote, read: PublishedValue) {
+        let Vote { ballot, value } = vote;
+        let is_able = self.is_acceptor()
+            && ballot.epoch == self.epoch().number
+            && self.out.delegated.len() < DELEGATED_MAX;
+        let Some(key) = name.key().filter(|_| is_able) else {
+            return self.out.send(from, Message::Delegated(ballot.tag, None));
+        };
+        self.last_delegated += 1;
+        let (id, claim) = (
+            self.last_delegated,
+            ClaimRequest::Claim(key.clone(), value, read),
+        );
+        self.out.delegated.insert(id, (from, ballot.tag, key));
+        self.request(self.out.now, id, claim, DELEGATED_TIMEOUT);
     }
 
     /// Handles a frame. A limited member may only propose, within its grants and in known epochs.
@@ -171,7 +214,15 @@ impl Claims {
             {
                 self.ask();
             }
-            if !is_limited || self.allows_limited(from, &message, policies) {
+            // This node would write the key, so it checks the namespace for every member.
+            if let Message::Delegate(name, vote, _) = &message
+                && !name
+                    .key()
+                    .is_some_and(|key| policies.may_claim(&from, &key))
+            {
+                self.out
+                    .send(from, Message::Delegated(vote.ballot.tag, None));
+            } else if !is_limited || self.allows_limited(from, &message, policies) {
                 self.handle_message(from, message);
             }
         }
@@ -186,11 +237,11 @@ impl Claims {
                         .key()
                         .is_some_and(|key| policies.may_claim(&from, &key))
             }),
-            Message::Reply(..) => true,
+            Message::Reply(..) | Message::Delegate(..) => true,
             Message::Ask(epoch, demand) => {
                 *demand == Demand::Latest || *epoch < self.epoch().number
             }
-            Message::Epoch(_) => false,
+            Message::Epoch(_) | Message::Delegated(..) => false,
         }
     }
 
@@ -223,7 +274,7 @@ impl Claims {
             let others = self
                 .out
                 .peers
-                .iter()
+                .keys()
                 .filter(|_| epoch.recovered_at > self.epoch().recovered_at);
             for node in BTreeSet::from_iter(concerned.chain(others).copied()) {
                 self.out.send(node, Message::Epoch(epoch.clone()));
@@ -234,9 +285,10 @@ impl Claims {
     /// Performs all actions that are due. An extra call has no effect.
     pub fn handle_timeout(&mut self, now: Time) {
         self.out.now = now;
+        let flow = self.out.majority_flow(&self.view.voters);
         for (id, ..) in self
             .opening
-            .extract_if(.., |(_, deadline, _)| *deadline <= now)
+            .extract_if(.., |(_, deadline, _)| deadline.follow(flow) <= now)
         {
             self.out.finish(
                 id,
@@ -268,7 +320,7 @@ impl Claims {
         times
             .into_iter()
             .flatten()
-            .chain(self.opening.iter().map(|(_, deadline, _)| *deadline))
+            .chain(self.opening.iter().map(|(_, deadline, _)| deadline.at))
             .min()
     }
 
@@ -329,6 +381,13 @@ impl Claims {
                 self.proposer
                     .handle_reply(exchange, reply, self.acceptor.epoch(), &mut self.out)
             }
+            Message::Delegate(name, vote, read) => self.propose_for(from, &name, vote, read),
+            Message::Delegated(tag, done) => self.proposer.handle_delegated(
+                (from, tag),
+                done,
+                self.acceptor.epoch(),
+                &mut self.out,
+            ),
             Message::Ask(epoch, _) if epoch < known => {
                 self.out.send(from, Message::Epoch(self.epoch().clone()))
             }
@@ -369,9 +428,10 @@ impl Claims {
                 is_recovery: true, ..
             } => true,
             Request::Write { .. } => is_own,
-            Request::Prepare(..) | Request::Accept(..) | Request::Read { .. } => {
-                is_own && self.own_demand() != Demand::Recovery
-            }
+            Request::Prepare(..)
+            | Request::Accept(..)
+            | Request::Offer(..)
+            | Request::Read { .. } => is_own && self.own_demand() != Demand::Recovery,
         };
         let is_fenced = request.proposal().is_some_and(|(_, ballot)| {
             ballot.epoch < self.view.first_epoch().max(self.epoch().recovered_at)
@@ -406,7 +466,8 @@ impl Claims {
         if self.out.now < self.ask_at {
             return;
         }
-        self.ask_at = self.out.now + ASK_EVERY;
+        self.ask_at =
+            self.out.now + ASK_EVERY + self.out.majority_flow(&self.view.voters).round_trip;
         let demand = self
             .opening
             .iter()

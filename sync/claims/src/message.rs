@@ -1,10 +1,11 @@
 //! The messages between proposers and acceptors. A frame is a version byte and messages in postcard.
 
+use meshwork_crdt::Dot;
 use meshwork_sync::Key;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, VALUE_BYTES_MAX};
+use crate::{Epoch, PublishedValue, VALUE_BYTES_MAX};
 
 /// The number of an attempt. The random tag tells proposers apart.
 #[derive(
@@ -64,6 +65,9 @@ pub(crate) enum Request {
         recovered_at: u64,
         slots: Vec<(SlotName, Slot)>,
     },
+    /// Both phases at once, if the slot has no other vote. The named acceptor has promised without a
+    /// vote, and forms a majority with the recipient. Since version 5.
+    Offer(SlotName, Vote, u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -104,6 +108,11 @@ pub(crate) enum Message {
     Ask(u64, Demand),
     /// An epoch that the strong group has committed.
     Epoch(Epoch),
+    /// Asks an acceptor to decide a claim and to write its key. Since version 5.
+    Delegate(SlotName, Vote, PublishedValue),
+    /// The answer for the ballot with this tag: the decided value and its write, or `None` if the
+    /// recipient has to propose by itself.
+    Delegated(u64, Option<(Vec<u8>, Dot)>),
 }
 
 /// A frame is malformed, or exceeds a limit. The peer is at fault, and nothing has changed.
@@ -162,9 +171,9 @@ impl Request {
     /// Returns the key and the ballot, if a proposer has sent the request.
     pub(crate) const fn proposal(&self) -> Option<(&SlotName, Ballot)> {
         match self {
-            Self::Prepare(name, ballot) | Self::Accept(name, Vote { ballot, .. }) => {
-                Some((name, *ballot))
-            }
+            Self::Prepare(name, ballot)
+            | Self::Accept(name, Vote { ballot, .. })
+            | Self::Offer(name, Vote { ballot, .. }, _) => Some((name, *ballot)),
             Self::Read { .. } | Self::Write { .. } => None,
         }
     }
@@ -181,7 +190,9 @@ impl Message {
         match self {
             Self::Request(_, request) => match request {
                 Request::Prepare(name, _) => name_fits(name),
-                Request::Accept(name, vote) => name_fits(name) && vote_fits(vote),
+                Request::Accept(name, vote) | Request::Offer(name, vote, _) => {
+                    name_fits(name) && vote_fits(vote)
+                }
                 Request::Read { after, .. } => after.iter().all(name_fits),
                 Request::Write { slots, .. } => slots.iter().all(slot_fits),
             },
@@ -194,6 +205,14 @@ impl Message {
                 }
                 Reply::Stored | Reply::Closed => true,
             },
+            Self::Delegate(name, vote, published) => {
+                name_fits(name)
+                    && vote_fits(vote)
+                    && published
+                        .value()
+                        .is_none_or(|it| it.len() <= VALUE_BYTES_MAX)
+            }
+            Self::Delegated(_, done) => done.iter().all(|(it, _)| it.len() <= VALUE_BYTES_MAX),
             Self::Ask(..) | Self::Epoch(_) => true,
         }
     }

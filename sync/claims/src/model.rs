@@ -4,7 +4,7 @@
 //! A sent request can arrive at any later time, and any number of times. Its acceptor then flushes,
 //! or crashes before the flush. The reply arrives at once or never: a late reply would only delay
 //! the next request of its recipient, which the network can do as well. Each proposer uses one
-//! ballot in each epoch.
+//! ballot in each epoch. The second proposer is on the second acceptor, and makes offers.
 
 use std::collections::BTreeMap;
 use std::sync::RwLock;
@@ -207,8 +207,16 @@ impl Steps {
                 ProposalStep::Promised => {
                     _ = proposal.choose(&epoch, &proposal.ballot.tag.to_le_bytes(), None)
                 }
+                ProposalStep::Wait
+                    if (proposal.ballot.tag, from) == (2, 1) && proposal.can_offer(&epoch) =>
+                {
+                    _ = proposal.choose(&epoch, &proposal.ballot.tag.to_le_bytes(), None)
+                }
                 ProposalStep::Decided(value) => (sender, winner) = (Sender::Idle, value[0]),
-                ProposalStep::Wait | ProposalStep::Outbid(_) | ProposalStep::Damaged => {}
+                ProposalStep::Wait
+                | ProposalStep::Taken
+                | ProposalStep::Outbid(_)
+                | ProposalStep::Damaged => {}
             }
         } else if let Sender::Carries(carry) = &mut sender
             && carry.handle(from, reply) == CarryStep::Done
@@ -222,13 +230,16 @@ impl Steps {
     fn successors(&mut self, state: &PaxosState, all: &mut Vec<PaxosState>) {
         for request in (0..self.requests.len()).filter(|it| state.sent >> it & 1 == 1) {
             let (at, epoch) = match &self.requests[request] {
-                Request::Prepare(_, ballot) | Request::Accept(_, Vote { ballot, .. }) => {
-                    (place(*ballot), ballot.epoch)
-                }
+                Request::Prepare(_, ballot)
+                | Request::Accept(_, Vote { ballot, .. })
+                | Request::Offer(_, Vote { ballot, .. }, _) => (place(*ballot), ballot.epoch),
                 Request::Read { .. } => (CARRIER, 1),
                 Request::Write { .. } => (CARRIER, 2),
             };
             for (to, own) in acceptors(epoch).map(|id| (id, usize::try_from(id).unwrap())) {
+                if matches!(self.requests[request], Request::Offer(.., witness) if witness == to) {
+                    continue;
+                }
                 for (disk, reply) in self.serve(state.disks[own], request) {
                     let mut next = *state;
                     next.disks[own] = disk;

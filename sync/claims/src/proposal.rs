@@ -16,6 +16,8 @@ pub(crate) struct Proposal {
     agreed: BTreeSet<u64>,
     votes: BTreeMap<u64, Vote>,
     lost: BTreeSet<u64>,
+    /// The only acceptor that has promised, until another has accepted the [`Request::Offer`].
+    witness: Option<u64>,
 }
 
 /// The effect of a reply.
@@ -24,6 +26,8 @@ pub(crate) enum ProposalStep {
     Wait,
     /// A majority has promised, so [`Proposal::choose`] can begin the second phase.
     Promised,
+    /// An acceptor has taken the offer, so all may accept its value.
+    Taken,
     Decided(Vec<u8>),
     /// An acceptor has promised this round to a competitor. The others may still be a majority.
     Outbid(u64),
@@ -39,21 +43,25 @@ impl Proposal {
             agreed: BTreeSet::new(),
             votes: BTreeMap::new(),
             lost: BTreeSet::new(),
+            witness: None,
         }
     }
 
     /// Returns the request of the present phase.
     pub(crate) fn request(&self, name: SlotName) -> Request {
-        match self.value.clone() {
-            None => Request::Prepare(name, self.ballot),
-            Some(value) => Request::Accept(
-                name,
-                Vote {
-                    ballot: self.ballot,
-                    value,
-                },
-            ),
+        let ballot = self.ballot;
+        match (self.value.clone(), self.witness) {
+            (None, _) => Request::Prepare(name, ballot),
+            (Some(value), None) => Request::Accept(name, Vote { ballot, value }),
+            (Some(value), Some(witness)) => Request::Offer(name, Vote { ballot, value }, witness),
         }
+    }
+
+    /// Whether one further promise without a vote would leave the value free, so that
+    /// [`choose`](Self::choose) can begin an offer.
+    pub(crate) fn can_offer(&self, epoch: &Epoch) -> bool {
+        let is_free = self.value.is_none() && self.votes.is_empty();
+        is_free && self.agreed.len() == 1 && majority(&epoch.acceptors) == 2
     }
 
     /// Handles a reply to either request of this ballot.
@@ -94,6 +102,9 @@ impl Proposal {
             return ProposalStep::Outbid(round);
         }
         self.agreed.insert(acceptor);
+        if self.witness.take().is_some() {
+            return ProposalStep::Taken;
+        }
         match self.agreed.len() >= needed {
             true => self
                 .value
@@ -107,6 +118,11 @@ impl Proposal {
     ///
     /// A published value was decided, so it overrides the incomplete votes from before a recovery.
     pub(crate) fn choose(&mut self, epoch: &Epoch, own: &[u8], published: Option<&[u8]>) -> &[u8] {
+        self.witness = self
+            .agreed
+            .first()
+            .copied()
+            .filter(|_| self.can_offer(epoch));
         let highest = std::mem::take(&mut self.votes).into_values().max();
         let value = match highest.filter(|_| !planted(ClaimBug::VoteIgnored)) {
             Some(vote) if vote.ballot.epoch >= epoch.recovered_at || published.is_none() => {

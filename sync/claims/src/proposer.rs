@@ -5,11 +5,12 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_membership::Time;
-use meshwork_sync::RequestId;
+use meshwork_crdt::Dot;
+use meshwork_membership::{NodeId, Time};
+use meshwork_sync::{Deadline, RequestId};
 use rand::{Rng, RngExt};
 
-use crate::message::{Ballot, Exchange, Reply, SlotName};
+use crate::message::{Ballot, Exchange, Message, Reply, SlotName, Vote};
 use crate::outbox::Outbox;
 use crate::proposal::{Proposal, ProposalStep};
 use crate::{ClaimDone, ClaimError, Epoch, PublishedValue};
@@ -29,7 +30,7 @@ pub(crate) struct Claimant {
     pub(crate) id: RequestId,
     pub(crate) value: Vec<u8>,
     pub(crate) published: PublishedValue,
-    pub(crate) deadline: Time,
+    pub(crate) deadline: Deadline,
     /// Whether acceptors were asked to accept this value.
     pub(crate) is_proposed: bool,
 }
@@ -40,6 +41,9 @@ struct Attempt {
     claimants: Vec<Claimant>,
     proposal: Proposal,
     begun: Time,
+    sent: Time,
+    /// The acceptor that was asked to propose instead of this node.
+    delegate: Option<NodeId>,
     /// The time of the next ballot after a defeat, or else of the next repetition.
     retry_at: Time,
     /// The highest round of a competitor.
@@ -52,6 +56,8 @@ const CLAIMANTS_MAX: usize = 4_096;
 /// The bounds of the pause before an unanswered request is repeated. It doubles each time.
 const REPEAT_MIN: Duration = Duration::from_millis(250);
 const REPEAT_MAX: Duration = Duration::from_secs(1);
+/// A longer value is not repeated into the backlog of a link.
+const SHORT_BYTES: usize = 256;
 
 impl Proposer {
     pub(crate) fn claim(
@@ -72,8 +78,12 @@ impl Proposer {
             .get(&name)
             .copied()
             .and_then(|tag| self.remove(tag));
+        let is_new = running.is_none();
         let mut attempt = running.unwrap_or_else(|| self.begin(name, 0, epoch, out));
         attempt.claimants.push(claimant);
+        if is_new {
+            attempt.start(epoch, out);
+        }
         self.insert(attempt);
     }
 
@@ -85,7 +95,13 @@ impl Proposer {
         out: &mut Outbox,
     ) {
         let attempt = self.attempts.get_mut(&exchange.step);
-        let step = attempt.map(|it| it.proposal.handle(epoch, exchange.acceptor, reply));
+        let step = attempt.map(|it| {
+            let step = it.proposal.handle(epoch, exchange.acceptor, reply);
+            match step == ProposalStep::Wait && it.should_offer(exchange.acceptor, epoch, out) {
+                true => ProposalStep::Promised,
+                false => step,
+            }
+        });
         let step = step.filter(|step| *step != ProposalStep::Wait);
         let Some((step, mut attempt)) =
             step.and_then(|step| Some((step, self.remove(exchange.step)?)))
@@ -95,11 +111,30 @@ impl Proposer {
         match step {
             ProposalStep::Wait => {}
             ProposalStep::Promised => attempt.propose(epoch, out),
-            ProposalStep::Outbid(round) => attempt.back_off(round, out),
+            ProposalStep::Taken => attempt.send(epoch, out),
+            ProposalStep::Outbid(round) => attempt.back_off(round, epoch, out),
             ProposalStep::Decided(value) => attempt.finish(&Ok(ClaimDone::Decided(value)), out),
             ProposalStep::Damaged => attempt.finish(&Err(ClaimError::Damaged), out),
         }
         self.insert(attempt);
+    }
+
+    /// Handles the answer of a delegate. It counts even if this node has begun to propose.
+    pub(crate) fn handle_delegated(
+        &mut self,
+        (from, tag): (NodeId, u64),
+        done: Option<(Vec<u8>, Dot)>,
+        epoch: &Epoch,
+        out: &mut Outbox,
+    ) {
+        if let Some(mut attempt) = self.remove(tag) {
+            match done {
+                _ if attempt.delegate != Some(from) => {}
+                Some((value, dot)) => attempt.finish(&Ok(ClaimDone::Published(value, dot)), out),
+                None => attempt.send(epoch, out),
+            }
+            self.insert(attempt);
+        }
     }
 
     /// Begins all attempts again in a new epoch.
@@ -121,7 +156,11 @@ impl Proposer {
             && let Some(mut attempt) = self.remove(tag)
         {
             is_stalled |= attempt.outbid.is_none();
-            for late in attempt.claimants.extract_if(.., |it| it.deadline <= now) {
+            let flow = out.majority_flow(&epoch.acceptors);
+            for late in attempt
+                .claimants
+                .extract_if(.., |it| it.deadline.follow(flow) <= now)
+            {
                 out.finish(
                     late.id,
                     Err(if late.is_proposed {
@@ -133,11 +172,12 @@ impl Proposer {
             }
             match attempt.outbid {
                 _ if attempt.retry_at > now || attempt.claimants.is_empty() => {}
-                None => attempt.send(epoch, out),
+                None => attempt.repeat(epoch, out),
                 Some(round) => {
                     let mut next = self.begin(attempt.name, round.saturating_add(1), epoch, out);
                     (next.claimants, next.defeats) = (attempt.claimants, attempt.defeats + 1);
                     attempt = next;
+                    attempt.send(epoch, out);
                 }
             }
             self.insert(attempt);
@@ -163,18 +203,18 @@ impl Proposer {
             round,
             tag,
         });
-        let mut attempt = Attempt {
+        Box::new(Attempt {
             name,
             claimants: Vec::new(),
             proposal,
             begun: now,
+            sent: now,
+            delegate: None,
             retry_at: now,
             outbid: None,
             defeats: 0,
             timer: now,
-        };
-        attempt.send(epoch, out);
-        attempt.into()
+        })
     }
 
     /// Takes out an attempt for a change, after which [`insert`](Self::insert) must follow.
@@ -187,7 +227,7 @@ impl Proposer {
 
     /// Keeps an attempt, unless no claim waits for it.
     fn insert(&mut self, mut attempt: Box<Attempt>) {
-        let Some(deadline) = attempt.claimants.iter().map(|it| it.deadline).min() else {
+        let Some(deadline) = attempt.claimants.iter().map(|it| it.deadline.at).min() else {
             self.tags.remove(&attempt.name);
             return;
         };
@@ -206,13 +246,57 @@ impl Claimant {
 }
 
 impl Attempt {
+    /// Delegates the claim if this node is far from the acceptors, and otherwise proposes it.
+    fn start(&mut self, epoch: &Epoch, out: &mut Outbox) {
+        if !epoch.acceptors.values().any(|node| *node == out.me) {
+            self.delegate = out.distant_acceptor(&epoch.acceptors);
+        }
+        let Some((to, first)) = self.delegate.zip(self.claimants.first_mut()) else {
+            return self.send(epoch, out);
+        };
+        first.is_proposed = true;
+        let (ballot, value) = (self.proposal.ballot, first.value.clone());
+        let (name, published) = (self.name.clone(), first.published.clone());
+        out.send(
+            to,
+            Message::Delegate(name, Vote { ballot, value }, published),
+        );
+        self.retry_at = out.flows.of(&to).silent_at(out.now, REPEAT_MAX);
+    }
+
+    /// An offer saves a round trip after this node's own promise, but costs a flush. It fails if the
+    /// key has a vote, so only the first ballot makes one.
+    fn should_offer(&self, promiser: u64, epoch: &Epoch, out: &Outbox) -> bool {
+        epoch.acceptors.get(&promiser) == Some(&out.me)
+            && self.defeats == 0
+            && self.proposal.can_offer(epoch)
+            && out.distant_acceptor(&epoch.acceptors).is_some()
+    }
+
+    fn repeat(&mut self, epoch: &Epoch, out: &mut Outbox) {
+        let is_long = self.claimants.iter().any(|it| it.value.len() > SHORT_BYTES);
+        match is_long
+            && epoch
+                .acceptors
+                .values()
+                .any(|it| out.holds_up(it, self.sent))
+        {
+            true => self.retry_at = out.now + REPEAT_MIN,
+            false => self.send(epoch, out),
+        }
+    }
+
     fn send(&mut self, epoch: &Epoch, out: &mut Outbox) {
         out.request(
             &epoch.acceptors,
             self.proposal.ballot.tag,
             &self.proposal.request(self.name.clone()),
         );
-        self.retry_at = out.now + out.now.since(self.begun).clamp(REPEAT_MIN, REPEAT_MAX);
+        let pause = out.now.since(self.begun).clamp(REPEAT_MIN, REPEAT_MAX);
+        self.sent = out.now;
+        self.retry_at = out
+            .majority_flow(&epoch.acceptors)
+            .silent_at(out.now, pause);
     }
 
     fn propose(&mut self, epoch: &Epoch, out: &mut Outbox) {
@@ -220,10 +304,7 @@ impl Attempt {
             .claimants
             .first()
             .expect("an attempt ends with its last claim");
-        let published = match &first.published {
-            PublishedValue::Read(value) => value.as_deref(),
-            PublishedValue::Unread => None,
-        };
+        let published = first.published.value();
         let value = self.proposal.choose(epoch, &first.value, published);
         for claimant in &mut self.claimants {
             claimant.is_proposed |= claimant.value == value;
@@ -233,13 +314,14 @@ impl Attempt {
     }
 
     /// Waits for a random multiple of the time that this ballot took, which suits any network.
-    fn back_off(&mut self, round: u64, out: &mut Outbox) {
+    fn back_off(&mut self, round: u64, epoch: &Epoch, out: &mut Outbox) {
         if self.outbid.is_none() {
+            let trip = out.majority_flow(&epoch.acceptors).round_trip;
             let took = out
                 .now
                 .since(self.begun)
-                .clamp(Duration::from_millis(1), REPEAT_MIN);
-            let longest = (took * (4 << self.defeats.min(8))).min(2 * REPEAT_MAX);
+                .clamp(Duration::from_millis(1), REPEAT_MIN + trip);
+            let longest = (took * (4 << self.defeats.min(8))).min(2 * REPEAT_MAX + 4 * trip);
             self.retry_at = out.now + out.rng.random_range(took..=longest);
         }
         self.outbid = self.outbid.max(Some(round));

@@ -38,6 +38,7 @@ struct EpochChange {
     old: Option<Vec<u8>>,
     carry: CarryOver,
     step: u64,
+    sent: Time,
     repetitions: u32,
     is_carried: bool,
 }
@@ -80,6 +81,15 @@ impl Reconfiguration {
         let step = match &mut self.change {
             None => return self.ask(ClaimsOutput::ReadRecord, out),
             Some(change) if change.is_carried => CarryStep::Done,
+            Some(change)
+                if change
+                    .carry
+                    .awaited()
+                    .values()
+                    .any(|it| out.holds_up(it, change.sent)) =>
+            {
+                CarryStep::Wait
+            }
             Some(change) => {
                 change.repetitions += 1;
                 if change.repetitions == 12 * PATIENCE {
@@ -146,6 +156,7 @@ impl Reconfiguration {
                 old,
                 carry,
                 step: 0,
+                sent: out.now,
                 repetitions: 0,
                 is_carried: false,
             });
@@ -207,11 +218,11 @@ impl Reconfiguration {
                 return self.ask(ClaimsOutput::SwapRecord { old, new }, out);
             }
         }
-        out.request(
-            change.carry.recipients(),
-            change.step,
-            &change.carry.request(),
-        );
+        let mut awaited = change.carry.awaited();
+        self.due = Some(out.majority_flow(&awaited).silent_at(out.now, REPEAT));
+        awaited.retain(|_, node| step == CarryStep::Next || !out.holds_up(node, change.sent));
+        change.sent = out.now;
+        out.request(&awaited, change.step, &change.carry.request());
     }
 
     fn ask(&mut self, request: ClaimsOutput, out: &mut Outbox) {

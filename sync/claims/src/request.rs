@@ -17,7 +17,7 @@ pub enum ClaimRequest {
 }
 
 /// The value of the ordinary key, which stands in for lost votes after a recovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PublishedValue {
     /// The caller has not read the key.
     Unread,
@@ -25,11 +25,22 @@ pub enum PublishedValue {
     Read(Option<Vec<u8>>),
 }
 
+impl PublishedValue {
+    pub(crate) fn value(&self) -> Option<&[u8]> {
+        match self {
+            Self::Read(value) => value.as_deref(),
+            Self::Unread => None,
+        }
+    }
+}
+
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimDone {
     /// The decided value.
     Decided(Vec<u8>),
+    /// The decided value, and the write with which a voter has stored it at a quorum of replicas.
+    Published(Vec<u8>, meshwork_crdt::Dot),
     /// The caller has to repeat the claim with [`PublishedValue::Read`].
     NeedsPublished,
     /// The requested epoch is open.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meshwork_membership::Time;
+use meshwork_sync::LinkFlows;
 
 use super::group::Group;
 use super::leader::Asker;
@@ -71,7 +72,10 @@ impl Backups {
     }
 
     /// Drops the backup if its parts are no longer being fetched.
-    pub(crate) fn handle_timeout(&mut self, now: Time) {
+    pub(crate) fn handle_timeout(&mut self, now: Time, flows: &LinkFlows) {
+        if let Some(held) = &mut self.held {
+            held.until = held.until.max(flows.of(&held.by.0).sending_at + HELD_FOR);
+        }
         self.held.take_if(|held| held.until <= now);
     }
 

@@ -4,15 +4,16 @@
 
 mod kept;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::RequestId;
+use meshwork_sync::{Deadline, LinkFlow, LinkFlows, RequestId};
 
 use self::kept::{KeptSession, OWN_TTL, Own, open};
 use super::command::{Command, Outcome, Refusal, Request, SessionId};
 use super::deadlines::Deadlines;
+use super::frames::SHORT_BYTES;
 use super::leader::PARKED_FOR;
 use super::message::{Ask, Reply};
 use super::request::{StrongDone, StrongError, StrongRequest};
@@ -40,11 +41,13 @@ pub(crate) struct Client {
     leader: Option<NodeId>,
     /// The nodes that may lead the group, in the order in which they are tried.
     nodes: VecDeque<NodeId>,
-    connected: BTreeSet<NodeId>,
+    pub(crate) flows: LinkFlows,
+    /// The next number of each repeated request, and the node that may still answer the old one.
+    renumbered: BTreeMap<u64, (u64, Option<NodeId>)>,
     /// The session that is shared by all requests that need none of their own.
     own: Own,
     /// The requests that wait for this session.
-    waiting: VecDeque<(RequestId, Request, Time)>,
+    waiting: VecDeque<(RequestId, Request, Deadline)>,
     waiting_until: Deadlines<RequestId>,
     sessions: BTreeMap<SessionId, KeptSession>,
     /// When each session needs attention next.
@@ -56,12 +59,32 @@ pub(crate) struct Client {
 struct Pending {
     purpose: Purpose,
     ask: Ask,
-    deadline: Time,
+    deadline: Deadline,
     sent_to: Option<NodeId>,
     /// When the request was first sent.
     sent: Option<Time>,
+    /// When the latest copy was sent.
+    repeated: Time,
     /// The number of copies of the request that a leader may have accepted.
     open: u32,
+}
+
+impl Pending {
+    /// Returns the silence after which the request is repeated.
+    fn patience(&self, retry: Duration) -> Duration {
+        match &self.ask {
+            Ask::Turn { .. } | Ask::Changes { .. } | Ask::Holder { .. } => PARKED_FOR + retry,
+            // The client cannot see the lines between the voters, so it backs off.
+            Ask::Command(command) if command.bytes() > SHORT_BYTES => {
+                retry * (1 << (self.open.clamp(1, 5) - 1))
+            }
+            Ask::Command(_)
+            | Ask::Read(_)
+            | Ask::KeepAlive(_)
+            | Ask::Confirm(_)
+            | Ask::Stale(_) => retry,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +123,8 @@ impl Client {
             again: Deadlines::default(),
             leader: None,
             nodes: VecDeque::new(),
-            connected: BTreeSet::new(),
+            flows: LinkFlows::default(),
+            renumbered: BTreeMap::new(),
             own: Own::None,
             waiting: VecDeque::new(),
             waiting_until: Deadlines::default(),
@@ -117,7 +141,7 @@ impl Client {
     }
 
     pub(crate) fn handle_connected(&mut self, now: Time, peer: NodeId) {
-        self.connected.insert(peer);
+        self.flows.0.insert(peer, LinkFlow::default());
         if self.nodes.contains(&peer) {
             self.send_idle(now);
         }
@@ -135,7 +159,7 @@ impl Client {
     }
 
     pub(crate) fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
-        self.connected.remove(&peer);
+        self.flows.0.remove(&peer);
         self.leader.take_if(|leader| *leader == peer);
         let lost = self
             .asks
@@ -153,13 +177,12 @@ impl Client {
         now: Time,
         id: RequestId,
         request: StrongRequest,
-        deadline: Time,
+        mut deadline: Deadline,
     ) {
         // This node may hear of a group in a moment.
-        let deadline = match self.nodes.is_empty() {
-            true => deadline.min(now + GROUP_PATIENCE),
-            false => deadline,
-        };
+        if self.nodes.is_empty() {
+            deadline.at = deadline.at.min(now + GROUP_PATIENCE);
+        }
         if self.asks.len() + self.waiting.len() >= ASKS_MAX {
             return self.done(id, Err(StrongError::Busy));
         }
@@ -175,7 +198,7 @@ impl Client {
             }
             StrongRequest::Do(request) => {
                 self.waiting.push_back((id, request, deadline));
-                self.waiting_until.set(id, deadline);
+                self.waiting_until.set(id, deadline.at);
                 return self.use_own(now);
             }
             StrongRequest::In(session, request) => {
@@ -191,10 +214,9 @@ impl Client {
 
     /// Handles a reply, which comes from the leader or from a node that is not the leader.
     pub(crate) fn handle_reply(&mut self, now: Time, from: NodeId, id: u64, reply: Reply) {
-        let answers = |pending: &Pending| pending.sent_to == Some(from);
-        if !self.asks.get(&id).is_some_and(answers) {
+        let Some(id) = self.answered_by(from, id, &reply) else {
             return;
-        }
+        };
         if matches!(reply, Reply::NotLeader(_) | Reply::Busy)
             && let Some(pending) = self.asks.get_mut(&id)
         {
@@ -202,7 +224,7 @@ impl Client {
         }
         match reply {
             Reply::NotLeader(leader) | Reply::Lost(leader) => {
-                self.leader = leader.filter(|leader| self.connected.contains(leader));
+                self.leader = leader.filter(|leader| self.flows.0.contains_key(leader));
                 // A node that names itself was elected a moment ago, and can answer soon.
                 if self.leader.is_some_and(|leader| leader != from) {
                     self.send(now, id);
@@ -228,19 +250,51 @@ impl Client {
         }
     }
 
+    /// Returns the present number of the request for a reply. A late result counts, but a late
+    /// refusal does not.
+    fn answered_by(&self, from: NodeId, mut id: u64, reply: &Reply) -> Option<u64> {
+        if let Some(pending) = self.asks.get(&id) {
+            return (pending.sent_to == Some(from)).then_some(id);
+        }
+        let is_result = !matches!(reply, Reply::NotLeader(_) | Reply::Lost(_) | Reply::Busy);
+        let was_asked = self.renumbered.get(&id)?.1 == Some(from);
+        while let Some((next, _)) = self.renumbered.get(&id) {
+            id = *next;
+        }
+        (is_result && was_asked && self.asks.contains_key(&id)).then_some(id)
+    }
+
     pub(crate) fn handle_timeout(&mut self, now: Time) {
+        if self.asks.is_empty() {
+            self.renumbered.clear();
+        }
         while let Some(id) = self.again.pop_due(now) {
-            let over = |pending: &Pending| pending.deadline <= now;
-            if !self.asks.get(&id).is_some_and(over) {
-                let asked = self.asks.get(&id).and_then(|pending| pending.sent_to);
+            let Some(pending) = self.asks.get_mut(&id) else {
+                continue;
+            };
+            let silent_at = pending.sent_to.map_or(now, |to| {
+                let flow = self.flows.of(&to);
+                pending.deadline.follow(flow);
+                flow.silent_at(pending.repeated, pending.patience(self.retry))
+            });
+            if now < silent_at.min(pending.deadline.at) {
+                self.again.set(id, silent_at.min(pending.deadline.at));
+            } else if now < pending.deadline.at {
                 // The node that did not answer may have failed.
-                self.leader.take_if(|_| asked.is_some());
+                self.leader.take_if(|_| pending.sent_to.is_some());
                 self.send(now, id);
             } else if let Some(pending) = self.asks.remove(&id) {
                 self.give_up(now, pending);
             }
         }
         while let Some(id) = self.waiting_until.pop_due(now) {
+            if let Some((.., deadline)) = self.waiting.iter_mut().find(|it| it.0 == id)
+                && let Some(asked) = self.asks.values().find_map(|it| it.sent_to)
+                && deadline.follow(self.flows.of(&asked)) > now
+            {
+                self.waiting_until.set(id, deadline.at);
+                continue;
+            }
             self.waiting.retain(|(waits, _, _)| *waits != id);
             self.done(id, Err(self.unreached()));
         }
@@ -264,7 +318,7 @@ impl Client {
         self.wishes.push_back(ClientOutput::Done(id, result));
     }
 
-    fn ask(&mut self, now: Time, purpose: Purpose, ask: Ask, deadline: Time) {
+    fn ask(&mut self, now: Time, purpose: Purpose, ask: Ask, deadline: Deadline) {
         self.next_ask += 1;
         let pending = Pending {
             purpose,
@@ -272,6 +326,7 @@ impl Client {
             deadline,
             sent_to: None,
             sent: None,
+            repeated: now,
             open: 0,
         };
         self.asks.insert(self.next_ask, pending);
@@ -291,19 +346,17 @@ impl Client {
             true => id,
             false => {
                 self.next_ask += 1;
+                if pending.open > 0 {
+                    self.renumbered.insert(id, (self.next_ask, pending.sent_to));
+                }
+                if self.renumbered.len() > ASKS_MAX {
+                    self.renumbered.pop_first();
+                }
                 self.next_ask
             }
         };
-        let patience = match pending.ask {
-            Ask::Turn { .. } | Ask::Changes { .. } | Ask::Holder { .. } => PARKED_FOR + self.retry,
-            Ask::Command(_)
-            | Ask::Read(_)
-            | Ask::KeepAlive(_)
-            | Ask::Confirm(_)
-            | Ask::Stale(_) => self.retry,
-        };
-        pending.sent_to = to;
-        let again = (now + patience).min(pending.deadline);
+        (pending.sent_to, pending.repeated) = (to, now);
+        let again = (now + pending.patience(self.retry)).min(pending.deadline.at);
         if let Some(to) = to {
             pending.sent.get_or_insert(now);
             pending.open += 1;
@@ -317,7 +370,7 @@ impl Client {
     /// Handles a new leader, if this node takes part in the group. Requests to other nodes are
     /// repeated, because they may never be answered.
     pub(crate) fn handle_leader(&mut self, now: Time, leader: NodeId) {
-        if !self.connected.contains(&leader) {
+        if !self.flows.0.contains_key(&leader) {
             return;
         }
         self.leader = Some(leader);
@@ -334,7 +387,7 @@ impl Client {
     fn ask_later(&mut self, id: u64, at: Time) {
         if let Some(pending) = self.asks.get_mut(&id) {
             pending.sent_to = None;
-            self.again.set(id, at.min(pending.deadline));
+            self.again.set(id, at.min(pending.deadline.at));
         }
     }
 
@@ -352,7 +405,7 @@ impl Client {
 
     /// Returns the leader, or the next node that may know it.
     fn next_node(&mut self) -> Option<NodeId> {
-        let reachable = |node: &NodeId| self.connected.contains(node);
+        let reachable = |node: &NodeId| self.flows.0.contains_key(node);
         if let Some(leader) = self.leader.filter(reachable) {
             return Some(leader);
         }
@@ -435,7 +488,7 @@ impl Client {
         if pending.open > 1 {
             return self.done(id, Err(StrongError::Unknown));
         }
-        self.waiting_until.set(id, pending.deadline);
+        self.waiting_until.set(id, pending.deadline.at);
         self.waiting.push_back((id, request, pending.deadline));
     }
 

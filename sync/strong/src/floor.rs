@@ -41,7 +41,7 @@ impl Backup {
 }
 
 /// Returns the lowest floor at a time, which is given in ms since 1970.
-pub(crate) const fn count_at(wall_ms: u64) -> u64 {
+pub const fn count_at(wall_ms: u64) -> u64 {
     wall_ms
         .saturating_sub(EPOCH_MS)
         .saturating_mul(COUNTS_PER_MS)

@@ -5,8 +5,46 @@
 use std::collections::BTreeMap;
 
 use meshwork_membership::NodeId;
+use meshwork_sync::LinkFlow;
 
 use super::message::Message;
+
+/// The stream of a frame. Frames keep their order only within a lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Heartbeats, votes, renewals and other short messages.
+    Urgent,
+    /// Long messages, and the messages that must not overtake them.
+    Bulk,
+}
+
+impl Lane {
+    /// Returns the lane for a message of this length.
+    #[must_use]
+    pub fn of(bytes: usize, flow: LinkFlow) -> Self {
+        if bytes > short_bytes_max(flow) {
+            Self::Bulk
+        } else {
+            Self::Urgent
+        }
+    }
+}
+
+pub(crate) fn encoded_bytes(message: &impl serde::Serialize) -> usize {
+    postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
+/// The length of a message that is short on every line.
+pub(crate) const SHORT_BYTES: usize = 2 << 10;
+
+/// Returns the length up to which a message hardly delays the next one.
+pub(crate) fn short_bytes_max(flow: LinkFlow) -> usize {
+    let is_local = flow.round_trip < LinkFlow::LOCAL;
+    let bytes = usize::try_from(flow.send_rate / 16)
+        .ok()
+        .filter(|_| !is_local);
+    bytes.unwrap_or(usize::MAX).clamp(SHORT_BYTES, 64 << 10)
+}
 
 /// The messages to be sent, in order.
 #[derive(Debug, Default)]

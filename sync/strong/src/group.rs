@@ -15,6 +15,7 @@
 
 mod apply;
 mod copies;
+mod lines;
 mod outputs;
 mod sleep;
 mod snapshots;
@@ -26,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::{Batch, Gate, Store};
+use meshwork_sync::{Batch, Gate, LinkFlows, Store};
 
 use raft::{RawNode, StateRole};
 use rand::SeedableRng;
@@ -36,6 +37,7 @@ use self::snapshots::{Incoming, Making, encode_snapshot, put_parts, read_snapsho
 use self::turns::{ELECTION_TICKS, tick};
 use super::change::VotersChange;
 use super::command::Command;
+use super::frames::Lane;
 use super::freshness::Freshness;
 use super::log::Log;
 use super::records::{Base, Config, Hard, Head, OpenGroup, SnapshotHead, VoterId};
@@ -75,7 +77,7 @@ impl Default for GroupConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Effect {
     /// Send a message, which may be lost.
-    Send(NodeId, Box<RaftMessage>),
+    Send(NodeId, Lane, Box<RaftMessage>),
     /// Store a batch durably, and then report its number.
     Store(u64, Arc<Batch>),
     /// Commands were applied. Contains their answers.
@@ -136,6 +138,9 @@ pub(crate) struct Group {
     rng: ChaCha8Rng,
     config: GroupConfig,
     next_tick: Time,
+    tick: Duration,
+    flows: LinkFlows,
+    sent: BTreeMap<VoterId, lines::SentTo>,
     /// Whether the ticks have stopped, because the group sleeps.
     asleep: bool,
     /// When this run of the voter began.
@@ -184,6 +189,8 @@ pub(crate) struct Group {
     answering: BTreeMap<VoterId, NodeId>,
     making: Option<Making>,
     incoming: Option<Incoming>,
+    /// A fetch without answers. It continues if the same snapshot is offered again.
+    interrupted: Option<Incoming>,
     /// Voters and learners that fetch a snapshot from this node, with the time of their last
     /// message.
     fetching: BTreeMap<VoterId, Time>,
@@ -199,8 +206,8 @@ impl core::fmt::Debug for Group {
     }
 }
 
-/// Maximum size of the entries in one message, in bytes.
-const APPEND_BYTES_MAX: u64 = 512 << 10;
+/// Maximum size of the entries in one message, in bytes. A longer entry travels alone.
+const APPEND_BYTES_MAX: u64 = 64 << 10;
 
 /// Maximum number of append messages to a follower without an answer.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
@@ -297,6 +304,9 @@ impl Group {
             store,
             rng: ChaCha8Rng::seed_from_u64(seed),
             next_tick: now + tick(&config),
+            tick: tick(&config),
+            flows: LinkFlows::default(),
+            sent: BTreeMap::new(),
             asleep: false,
             opened: now,
             ran: now,
@@ -323,6 +333,7 @@ impl Group {
             answering: BTreeMap::new(),
             making: None,
             incoming: None,
+            interrupted: None,
             fetching: BTreeMap::new(),
             halted: None,
         };
@@ -357,7 +368,9 @@ impl Group {
         } else {
             let said = (message.kind, message.from, message.term);
             let committed = message.committed();
-            self.step(message);
+            if self.screen(now, from, &message) {
+                self.step(message);
+            }
             self.note_fresh(now, said, committed);
         }
         self.pump(now);
@@ -366,7 +379,8 @@ impl Group {
 
     /// Advances the time. It is safe to call this too often.
     pub(crate) fn handle_timeout(&mut self, now: Time) {
-        let tick = tick(&self.config);
+        let tick = self.stretched_tick(now);
+        self.tick = tick;
         let mut left = ELECTION_TICKS;
         while self.next_tick <= now && left > 0 {
             self.next_tick = self.next_tick + tick;
@@ -478,8 +492,8 @@ impl Group {
 
     /// Returns the interval between two ticks. A leader that is not paused works at least this
     /// often.
-    pub(crate) fn tick(&self) -> Duration {
-        tick(&self.config)
+    pub(crate) const fn tick(&self) -> Duration {
+        self.tick
     }
 
     pub(crate) const fn applied(&self) -> u64 {
@@ -584,9 +598,8 @@ fn settings(me: VoterId, applied: u64) -> raft::Config {
         pre_vote: true,
         // Followers learn about a commit from the next append message or heartbeat.
         skip_bcast_commit: true,
-        batch_append: true,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
-        max_committed_size_per_ready: APPEND_BYTES_MAX,
+        max_committed_size_per_ready: 8 * APPEND_BYTES_MAX,
         ..raft::Config::default()
     }
 }

@@ -3,16 +3,17 @@
 
 mod replies;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::Key;
+use meshwork_sync::{Key, LinkFlow};
 
 use super::backups::Backups;
 use super::command::{Command, Outcome, Revision, SessionId, Wait};
 use super::deadlines::Deadlines;
+use super::frames::SHORT_BYTES;
 use super::gathered::{Gathered, Limit};
 use super::group::Group;
 use super::history::Change;
@@ -32,6 +33,11 @@ pub(crate) struct Leader {
     /// Commands that have arrived since the last entry.
     inbox: Gathered<(Option<Asker>, Command)>,
     proposed: VecDeque<ProposedCommands>,
+    /// The earliest time for an entry beyond [`PIPELINE`], if the followers are distant.
+    next_entry: Option<Time>,
+    /// The sessions and numbers of the long commands in progress. Their copies are not proposed.
+    long: BTreeMap<Asker, (SessionId, u64)>,
+    node: Option<NodeId>,
     reads: Gathered<(Asker, WhenSureToLead)>,
     /// The current round of heartbeats, and the requests that are answered when it ends. All of
     /// them arrived before it began.
@@ -67,10 +73,14 @@ enum WhenSureToLead {
     KeepAlive(Vec<SessionId>),
 }
 
-/// Maximum number of entries in progress: one that is being written to disk, and the next one on
+/// Entries in progress on a local network: one that is being written to disk, and the next one on
 /// its way to the followers. With a longer pipeline, each entry would contain fewer commands at the
 /// same cost.
 const PIPELINE: usize = 2;
+
+/// Number of entries that are spread over a round trip to distant followers. Twice as many may be
+/// in progress.
+const ENTRIES_PER_TRIP: u8 = 32;
 
 /// Limit of the commands that wait for the next entry.
 const INBOX: Limit = Limit {
@@ -205,6 +215,16 @@ impl Leader {
         if !command.keys().all(|key| key.check().is_ok()) {
             return;
         }
+        if bytes > SHORT_BYTES
+            && let Command::Request {
+                session, sequence, ..
+            } = command
+        {
+            if self.long.values().any(|it| *it == (session, sequence)) {
+                return;
+            }
+            self.long.insert(asker, (session, sequence));
+        }
         self.inbox.push(bytes, (Some(asker), command));
     }
 
@@ -230,6 +250,7 @@ impl Leader {
             return;
         }
         self.term = standing.term;
+        self.node = leader_of(group);
         self.ran = now;
         self.followed = group.state().revision();
         // A new leader does not know when the sessions were last active, so each gets its full time
@@ -392,7 +413,12 @@ impl Leader {
             return;
         }
         self.count_pause(now, group);
-        while self.proposed.len() < PIPELINE && !self.inbox.is_empty() {
+        while (self.proposed.len() < PIPELINE && !self.inbox.is_empty())
+            || self.paced_entry().is_some_and(|at| at <= now)
+        {
+            let trip = group.majority_flow().round_trip;
+            let pause = (trip / u32::from(ENTRIES_PER_TRIP)).max(ms(1));
+            self.next_entry = (trip >= LinkFlow::LOCAL).then_some(now + pause);
             let (askers, commands): (Vec<_>, Vec<_>) = self.inbox.take(ENTRY).into_iter().unzip();
             match group.propose(now, commands) {
                 Ok(index) => self.proposed.push_back(ProposedCommands { index, askers }),
@@ -407,6 +433,13 @@ impl Leader {
             let reads = core::mem::take(&mut self.reads);
             self.round = Some((group.read(now), reads.into_items().collect()));
         }
+    }
+
+    /// Returns when the waiting commands are proposed even without a commit.
+    fn paced_entry(&self) -> Option<Time> {
+        let has_room = self.proposed.len() < usize::from(2 * ENTRIES_PER_TRIP);
+        self.next_entry
+            .filter(|_| has_room && !self.inbox.is_empty())
     }
 
     /// Handles commands that the group did not accept. Clients repeat theirs, and the leader keeps
@@ -475,8 +508,9 @@ impl Leader {
                 keys: Vec::new(),
                 upto: after.max(self.followed),
             })),
-            // The client repeats the request and continues to wait.
-            Waiting::Turn(..) | Waiting::Holder(..) => Reply::Busy,
+            // The client repeats the request and continues to wait. `Busy` would also refuse its
+            // earlier requests that are still in the bulk lane.
+            Waiting::Turn(..) | Waiting::Holder(..) => Reply::Lost(self.node),
         };
         self.reply(asker, reply);
     }
@@ -491,6 +525,7 @@ impl Leader {
             self.leases.next(),
             self.patience.next(),
             self.parked.next_due(),
+            self.paced_entry(),
         ];
         times.into_iter().flatten().min()
     }
@@ -504,6 +539,7 @@ impl Leader {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.parked.remove_node(node);
         let waits = |asker: &Asker| asker.0 != node;
+        self.long.retain(|asker, _| waits(asker));
         self.replies.retain(|(asker, _)| waits(asker));
         self.inbox
             .retain(|(asker, _)| asker.as_ref().is_none_or(waits));
@@ -517,6 +553,7 @@ impl Leader {
     }
 
     fn reply(&mut self, asker: Asker, reply: Reply) {
+        self.long.remove(&asker);
         self.replies.push_back((asker, reply));
     }
 

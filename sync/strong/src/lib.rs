@@ -46,7 +46,9 @@ pub use command::{
     Revision, SessionId, Token, TooLarge, Transaction, Wait,
 };
 #[doc(hidden)]
-pub use floor::RESTORES;
+pub use floor::{RESTORES, count_at};
+#[doc(hidden)]
+pub use frames::Lane;
 pub use group::GroupConfig;
 pub use growth::{Able, MemberCondition};
 pub use history::Change;

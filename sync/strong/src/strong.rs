@@ -23,14 +23,14 @@ use std::time::Duration;
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::{Batch, Origin, RequestId, Store, Terms};
+use meshwork_sync::{Batch, Deadline, LinkFlow, Origin, RequestId, Store, Terms};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::backups::Backups;
 use super::client::{Client, ClientOutput};
 use super::command::{Outcome, SessionId};
-use super::frames::Frames;
+use super::frames::{Frames, Lane, encoded_bytes};
 use super::group::{Effect, Group, GroupConfig, WallAt};
 use super::growth::{Able, Growth};
 use super::guests::Guests;
@@ -140,6 +140,8 @@ pub struct Strong {
     /// The time of the last event, if its consequences have not been computed yet.
     touched: Option<Time>,
     frames: Frames,
+    bulk: Frames,
+    bulk_outputs: VecDeque<StrongOutput>,
     guests: Guests,
     surveys: Surveys,
     outputs: VecDeque<StrongOutput>,
@@ -214,16 +216,18 @@ impl Strong {
             opened: 0,
             touched: Some(now),
             frames: Frames::default(),
+            bulk: Frames::default(),
+            bulk_outputs: VecDeque::new(),
             guests: Guests::default(),
             surveys: Surveys::default(),
             outputs: VecDeque::new(),
         };
+        strong.client.handle_connected(now, strong.setup.me);
         strong.start(now);
         let votes = strong.setup.ability == Ability::Votes;
         if votes && strong.participation.may_join() && strong.roster.is_none() {
             strong.ask_to_form = Some(now);
         }
-        strong.client.handle_connected(now, strong.setup.me);
         strong
     }
 
@@ -234,7 +238,8 @@ impl Strong {
         if let StrongRequest::Ordinary(namespace) = request {
             self.survey(now, id, &namespace);
         } else {
-            self.client.request(now, id, request, now + timeout);
+            self.client
+                .request(now, id, request, Deadline::after(now, timeout));
         }
         self.touched = Some(now);
     }
@@ -253,12 +258,23 @@ impl Strong {
             false => self.founding.peers.remove(&peer),
         };
         self.client.handle_connected(now, peer);
+        if let Some(group) = self.participation.group_mut() {
+            group.flows_mut().0.insert(peer, LinkFlow::default());
+            group.fetch_again(now, peer);
+        }
         let is_near = self.near.as_ref().is_none_or(|near| near.contains(&peer));
         if is_near && let Some(roster) = self.roster.clone().filter(Roster::is_formed) {
             self.send(peer, &Message::Roster(Box::new(roster)));
         }
         self.link_changed(now, peer);
         self.touched = Some(now);
+    }
+
+    /// Handles a new measurement of the link to a member.
+    #[doc(hidden)]
+    pub fn handle_flow(&mut self, peer: NodeId, flow: LinkFlow) {
+        self.client.flows.update(peer, flow);
+        self.guarded(|group| group.flows_mut().update(peer, flow));
     }
 
     /// Sets the members to which this node keeps connections, or `None` for all.
@@ -295,6 +311,7 @@ impl Strong {
         self.founding.peers.remove(&peer);
         self.refused.forget(&peer);
         self.client.handle_disconnected(now, peer);
+        self.guarded(|group| group.flows_mut().0.remove(&peer));
         self.leader.forget(peer);
         self.link_changed(now, peer);
         self.follow_rumour(now);
@@ -343,9 +360,13 @@ impl Strong {
         });
         if let Some(group) = self.participation.group() {
             self.leader.handle_timeout(now, group);
+            // A request to the leader on this node waits for the links to its followers.
+            self.client
+                .flows
+                .update(self.setup.me, group.majority_flow());
         }
         self.end_offer(now);
-        self.backups.handle_timeout(now);
+        self.backups.handle_timeout(now, &self.client.flows);
         self.end_surveys(now);
         self.client.handle_timeout(now);
         self.follow_rumour(now);
@@ -379,10 +400,17 @@ impl Strong {
     /// This call processes everything that has happened since the last one, so that one log entry
     /// contains all commands that have arrived, and each node receives one frame.
     pub fn poll_output(&mut self) -> Option<StrongOutput> {
+        self.poll_with_lane().map(|(output, _)| output)
+    }
+
+    /// Returns the next output, with the lane for its frame.
+    #[doc(hidden)]
+    pub fn poll_with_lane(&mut self) -> Option<(StrongOutput, Lane)> {
         if let Some(now) = self.touched.take() {
             self.work(now);
         }
-        self.outputs.pop_front()
+        let urgent = self.outputs.pop_front().zip(Some(Lane::Urgent));
+        urgent.or_else(|| self.bulk_outputs.pop_front().zip(Some(Lane::Bulk)))
     }
 
     /// Sets the members that can vote, as this node sees them.
@@ -452,8 +480,15 @@ impl Strong {
     }
 
     fn send(&mut self, to: NodeId, message: &Message) {
-        if self.connected.contains(&to) {
-            self.frames.push(to, message);
+        let lane = Lane::of(encoded_bytes(message), self.client.flows.of(&to));
+        self.send_in(lane, to, message);
+    }
+
+    fn send_in(&mut self, lane: Lane, to: NodeId, message: &Message) {
+        match lane {
+            _ if !self.connected.contains(&to) => {}
+            Lane::Urgent => self.frames.push(to, message),
+            Lane::Bulk => self.bulk.push(to, message),
         }
     }
 
@@ -480,9 +515,9 @@ impl Strong {
             }
         }
         self.fall_asleep(now);
-        let frames = self.frames.take();
-        self.outputs
-            .extend(frames.map(|(to, frame)| StrongOutput::Send(to, frame)));
+        let send = |(to, frame)| StrongOutput::Send(to, frame);
+        self.outputs.extend(self.frames.take().map(send));
+        self.bulk_outputs.extend(self.bulk.take().map(send));
     }
 
     fn grant(&mut self, now: Time, wish: ClientOutput) {
@@ -547,7 +582,7 @@ impl Strong {
             self.stir(now);
         }
         match effect {
-            Effect::Send(to, message) => self.send(to, &Message::Raft(of, message)),
+            Effect::Send(to, lane, message) => self.send_in(lane, to, &Message::Raft(of, message)),
             Effect::Store(id, batch) => {
                 let opened = self.opened;
                 let stored = Stored::Group { opened, id };

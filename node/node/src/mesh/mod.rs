@@ -745,7 +745,7 @@ impl Mesh {
 
     /// Sends a request to the node, and returns the channel for its answer, or `None` if the node
     /// has stopped.
-    async fn request<T>(
+    pub(crate) async fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> NodeRequest,
     ) -> Option<oneshot::Receiver<T>> {

@@ -1,14 +1,15 @@
 //! Backup, restore and reset of the strong group.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::handle::{StrongFailure, unexpected};
 use super::restores::STEP_TIMEOUT;
 use super::{
     Finding, Outcome, PART_BYTES, Query, Request, ResetStrong, ResumeStrong, Revision, SessionId,
-    StrongError,
+    StrongDone, StrongError, StrongRequest,
 };
 use crate::mesh::{Mesh, RequestError};
 
@@ -25,6 +26,8 @@ pub struct StrongBackup {
     bytes: u64,
     fetched: u64,
     next: u32,
+    /// The answers for the parts from `next` on.
+    requested: VecDeque<oneshot::Receiver<Result<StrongDone, StrongError>>>,
 }
 
 /// A backup that is being uploaded into an empty strong group.
@@ -52,6 +55,9 @@ pub enum FetchBackup {
     Request(#[from] StrongFailure),
 }
 
+/// Number of requested parts. They fill the window of one stream.
+const PARTS_AHEAD: usize = 8;
+
 /// How long a restore stays open after its node is lost.
 const RESTORE_TTL: Duration = Duration::from_secs(30);
 
@@ -77,6 +83,7 @@ impl Mesh {
             bytes,
             fetched: 0,
             next: 0,
+            requested: VecDeque::new(),
         })
     }
 
@@ -156,15 +163,28 @@ impl StrongBackup {
         if self.fetched >= self.bytes {
             return Ok(None);
         }
-        let (backup, part) = (self.backup, self.next);
-        let fetch = Query::BackupPart { backup, part };
-        let fetched = self.mesh.find_strong(fetch, STEP_TIMEOUT).await?;
+        let (backup, stopped) = (self.backup, || StrongFailure::Stopped);
+        let parts = (self.next..).zip((self.fetched..self.bytes).step_by(PART_BYTES));
+        for (part, _) in parts.take(PARTS_AHEAD).skip(self.requested.len()) {
+            let fetch = StrongRequest::Read(Query::BackupPart { backup, part });
+            let answer = self.mesh.begin_strong(fetch, STEP_TIMEOUT).await;
+            self.requested.push_back(answer.ok_or_else(stopped)?);
+        }
+        let answer = self.requested.front_mut().ok_or_else(stopped)?.await;
+        // After a failure, the next call begins again at this part.
+        let later = std::mem::take(&mut self.requested).split_off(1);
+        let fetched = answer
+            .ok()
+            .ok_or_else(stopped)?
+            .and_then(StrongDone::finding);
+        let fetched = fetched.map_err(StrongFailure::from)?;
         let Finding::BackupPart { bytes } = fetched else {
             return Err(unexpected().into());
         };
         if bytes.is_empty() {
             return Err(FetchBackup::Gone);
         }
+        self.requested = later;
         self.next += 1;
         self.fetched += bytes.len() as u64;
         Ok(Some(bytes))

@@ -55,11 +55,12 @@ pub enum StrongKeyError {
     Request(#[from] StrongFailure),
 }
 
-/// The default timeout of a request to the strong group: 5 s.
+/// The default timeout of a request to the strong group: 5 s of silence. The request continues
+/// while a slow link to the leader delivers.
 ///
 /// The group replaces a lost leader within about two election timeouts of 1 s, so that a request
 /// survives this.
-pub const STRONG_TIMEOUT: Duration = Duration::from_secs(5);
+pub const STRONG_TIMEOUT: Duration = meshwork_sync::Silence::DEFAULT;
 
 impl Mesh {
     /// Returns a handle to the strong keys of a namespace.

@@ -41,7 +41,7 @@ pub(crate) enum RestoredPart<'a> {
 
 /// The timeout of one step of a backup or a restore. It allows for a change of the leader and for
 /// a large state.
-pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STEP_TIMEOUT: Duration = meshwork_sync::Silence::of_secs(30);
 
 impl RestoreCursor {
     pub(crate) async fn open(

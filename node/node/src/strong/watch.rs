@@ -66,7 +66,7 @@ pub enum StrongEvent {
 }
 
 /// The timeout of each request for changes.
-const WATCH: Duration = Duration::from_secs(30);
+const WATCH: Duration = meshwork_sync::Silence::of_secs(30);
 
 impl StrongWatch {
     pub(super) const fn new(mesh: Mesh, prefix: Prefix, upto: Revision) -> Self {

@@ -12,9 +12,11 @@ use meshwork::internals::doors::http::{Http, HttpConfig};
 use meshwork::internals::platform;
 use meshwork::internals::protocol::{NodeConfig, SavedMember, SavedMembers, Takeover};
 use meshwork::setup::{self, Keypair, Member, SetupOptions};
+use meshwork::strong::Request;
 use meshwork::{Ended, Mesh, NodeId};
 use meshwork_base::wall_clock::now_ms;
 use meshwork_node::internals::backup::MeshRecords;
+use meshwork_node::internals::strong::count_at;
 use serde_json::{Value as Json, json};
 
 use super::restore::{self, RestoreReport};
@@ -145,6 +147,8 @@ impl MeshRestore {
         let filled = NodeClient::open(folder).and_then(|door| restore::fill(&door, &*self.backup));
         let filled =
             filled.and_then(|report| runtime.block_on(self.mirror_views(&mesh)).map(|()| report));
+        let filled =
+            filled.and_then(|report| runtime.block_on(self.skip_numbers(&mesh)).map(|()| report));
         let ended = runtime.block_on(async {
             api.stop().await;
             mesh.stop().await;
@@ -155,6 +159,19 @@ impl MeshRestore {
         } else {
             Err(ended.into())
         }
+    }
+
+    /// Skips the numbers of lost groups, which may have issued their first ones after the backup.
+    async fn skip_numbers(&self, mesh: &Mesh) -> Result<(), Failure> {
+        if self.backup.head().strong.is_none() {
+            let floor = count_at(now_ms());
+            let skipped =
+                mesh.act_strong(None, Request::Advance { floor }, Duration::from_secs(30));
+            skipped
+                .await
+                .map_err(|it| Failure::from_error(Exit::Unavailable, &it))?;
+        }
+        Ok(())
     }
 
     /// Mirrors the namespaces with a view, because only a mirror builds it.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_membership::Time;
-use meshwork_sync::RequestId;
+use meshwork_sync::{Deadline, RequestId};
 
 use super::{Client, ClientOutput, Pending, Purpose, TTL_MAX};
 use crate::command::{Command, Refusal, Request, SessionId};
@@ -56,7 +56,7 @@ impl Client {
             Own::None if self.waiting.is_empty() => {}
             Own::None => {
                 self.own = Own::Opening;
-                let deadline = now + OWN_TTL;
+                let deadline = Deadline::fixed(now + OWN_TTL);
                 self.ask(now, Purpose::OpenOwn, open(OWN_TTL), deadline);
             }
             Own::Open(session) => {
@@ -79,7 +79,7 @@ impl Client {
         &mut self,
         now: Time,
         session: SessionId,
-        (id, request, deadline): (RequestId, Request, Time),
+        (id, request, deadline): (RequestId, Request, Deadline),
     ) {
         let Some(kept) = self.sessions.get_mut(&session) else {
             let expired = Refusal::SessionExpired { session };
@@ -174,8 +174,8 @@ impl Client {
             }
         }
         if !due.is_empty() {
-            // The next keep-alive replaces this one.
-            let deadline = now + shortest / 3;
+            // A late answer counts, because a session lives from the time of the request.
+            let deadline = Deadline::fixed(now + shortest * 2 / 3);
             let of = |session: &SessionId| self.sessions.get(session);
             let ask = match due.iter().filter_map(of).any(|kept| kept.in_doubt) {
                 true => {
@@ -198,13 +198,19 @@ impl Client {
                 answered: kept.next - 1,
                 request: Request::Close,
             };
-            self.ask(now, Purpose::CloseOwn, Ask::Command(close), now + kept.ttl);
+            self.ask(
+                now,
+                Purpose::CloseOwn,
+                Ask::Command(close),
+                Deadline::fixed(now + kept.ttl),
+            );
         }
     }
 
     /// Handles the reply to a keep-alive, which lists the sessions that have ended. The others are
     /// alive.
     pub(super) fn kept_alive(&mut self, sent: Time, asked: Ask, ended: &[SessionId]) {
+        let is_confirmed = matches!(asked, Ask::Confirm(_));
         let Ask::KeepAlive(sessions) = asked.without_progress() else {
             return;
         };
@@ -214,7 +220,7 @@ impl Client {
             } else {
                 self.change(session, |kept| {
                     kept.heard = kept.heard.max(sent);
-                    kept.in_doubt = false;
+                    kept.in_doubt &= !is_confirmed;
                 });
             }
         }

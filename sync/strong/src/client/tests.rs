@@ -8,7 +8,7 @@ fn what_was_refused_is_asked_again_under_another_number() {
     client.set_nodes(now, [leader]);
     client.handle_connected(now, leader);
     let open = StrongRequest::Open { ttl: second };
-    client.request(now, 1, open, now + 5 * second);
+    client.request(now, 1, open, Deadline::fixed(now + 5 * second));
     let asked = |client: &mut Client| match client.poll_wish() {
         Some(ClientOutput::Ask(_, id, _)) => id,
         other => panic!("it asks the leader: {other:?}"),

@@ -89,7 +89,9 @@ impl Group {
         if message.kind == Kind::Snapshot {
             self.fetching.insert(message.to, now);
         }
-        self.after(after, Effect::Send(node, Box::new(message)));
+        if let Some(lane) = self.route(node, &mut message) {
+            self.after(after, Effect::Send(node, lane, Box::new(message)));
+        }
     }
 
     fn address_of(&self, id: VoterId) -> Option<NodeId> {
@@ -131,6 +133,7 @@ impl Group {
             if !leads {
                 self.reads.clear();
                 self.proposed.clear();
+                self.sent.clear();
             }
             self.after(self.barrier, Effect::Turned);
         }

@@ -1,7 +1,7 @@
 //! Snapshots: their creation, their transfer in parts, and their installation in place of the log
 //! and the state.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use meshwork_membership::{NodeId, Time};
@@ -25,6 +25,8 @@ pub(super) struct Incoming {
     pub(super) offer: Box<RaftMessage>,
     pub(super) bytes: Vec<u8>,
     pub(super) next: u32,
+    /// The parts from `next` on that were requested, with the bytes of those that have arrived.
+    window: BTreeMap<u32, Option<Vec<u8>>>,
     pub(super) asked: Time,
     /// When the offer or the latest part arrived.
     heard: Time,
@@ -70,16 +72,27 @@ impl Group {
         let Some(head) = &incoming.offer.snapshot else {
             return;
         };
-        let expected = (incoming.from, head.index, incoming.next);
-        let room = head.bytes - incoming.bytes.len() as u64;
-        if (from, snapshot, part) != expected || bytes.len() as u64 > room {
+        let is_expected =
+            (from, snapshot) == (incoming.from, head.index) && bytes.len() <= PART_BYTES;
+        let Some(place) = incoming.window.get_mut(&part).filter(|_| is_expected) else {
             return;
+        };
+        *place = Some(bytes.to_vec());
+        while let Some(bytes) = incoming
+            .window
+            .get_mut(&incoming.next)
+            .and_then(Option::take)
+        {
+            if (incoming.bytes.len() + bytes.len()) as u64 > head.bytes {
+                return;
+            }
+            incoming.window.remove(&incoming.next);
+            incoming.bytes.extend(bytes);
+            incoming.next += 1;
         }
-        incoming.bytes.extend_from_slice(bytes);
-        incoming.next += 1;
         (incoming.asked, incoming.heard) = (now, now);
         if incoming.next < head.parts {
-            return self.ask_part();
+            return self.ask_parts();
         }
         match State::from_snapshot(&incoming.bytes) {
             Ok(state) => {
@@ -168,26 +181,49 @@ impl Group {
             let index = |message: &RaftMessage| message.snapshot.as_ref().map(|head| head.index);
             incoming.from == from && index(&incoming.offer) == index(&offer)
         };
-        let begun = self.incoming.take_if(|incoming| same(incoming));
-        let (bytes, next) = begun.map_or_else(|| (Vec::new(), 0), |old| (old.bytes, old.next));
+        let begun = self
+            .incoming
+            .take()
+            .or(self.interrupted.take())
+            .filter(same);
+        let (bytes, next, window) = begun
+            .map(|old| (old.bytes, old.next, old.window))
+            .unwrap_or_default();
         self.incoming = Some(Incoming {
             from,
             offer: Box::new(offer),
             bytes,
             next,
+            window,
             asked: now,
             heard: now,
             state: None,
         });
-        self.ask_part();
+        self.ask_parts();
     }
 
-    fn ask_part(&mut self) {
-        if let Some(incoming) = &self.incoming
+    /// Requests as many parts as keep the line full.
+    fn ask_parts(&mut self) {
+        if let Some(incoming) = &mut self.incoming
             && let Some(head) = &incoming.offer.snapshot
         {
-            let fetch = Effect::Fetch(incoming.from, head.index, incoming.next);
-            self.effects.push_back(fetch);
+            let window = self.flows.of(&incoming.from).receive_window() / PART_BYTES + 2;
+            for part in (incoming.next..head.parts).take(window.min(PARTS_AT_ONCE)) {
+                incoming.window.entry(part).or_insert_with(|| {
+                    self.effects
+                        .push_back(Effect::Fetch(incoming.from, head.index, part));
+                    None
+                });
+            }
+        }
+    }
+
+    /// Repeats the open requests for parts to a node.
+    pub(crate) fn fetch_again(&mut self, now: Time, from: NodeId) {
+        if let Some(incoming) = self.incoming.as_mut().filter(|it| it.from == from) {
+            incoming.asked = now;
+            incoming.window.retain(|_, bytes| bytes.is_some());
+            self.ask_parts();
         }
     }
 
@@ -195,21 +231,28 @@ impl Group {
     /// fetching a snapshot, lets raft offer a new one.
     pub(super) fn give_up_transfers(&mut self, now: Time) {
         let patience = self.config.election_timeout;
-        self.incoming
-            .take_if(|incoming| now.since(incoming.heard) > patience * SILENCE_MAX);
-        if let Some(incoming) = &mut self.incoming
-            && now.since(incoming.asked) > patience
-        {
-            incoming.asked = now;
-            self.ask_part();
+        if let Some(incoming) = &mut self.incoming {
+            let (from, flow) = (incoming.from, self.flows.of(&incoming.from));
+            incoming.heard = incoming.heard.max(flow.receiving_at);
+            if now > flow.silent_at(incoming.heard, patience * SILENCE_MAX) {
+                incoming.window.clear();
+                self.interrupted = self.incoming.take();
+            } else if now > flow.silent_at(incoming.asked, patience) {
+                self.fetch_again(now, from);
+            }
         }
+        let is_applied = |head: &SnapshotHead| head.index <= self.applied;
+        self.interrupted
+            .take_if(|it| it.offer.snapshot.iter().all(is_applied));
         let raft = &mut self.raft;
         self.fetching.retain(|id, heard| {
             let progress = raft.raft.prs().get(*id);
             if progress.is_none_or(|progress| progress.state != ProgressState::Snapshot) {
                 return false;
             }
-            let gone = now.since(*heard) > patience * 4;
+            let node = raft.store().config().nodes.get(id);
+            let flow = node.map(|it| self.flows.of(it)).unwrap_or_default();
+            let gone = now > flow.silent_at(*heard, patience * 4);
             if gone {
                 raft.report_snapshot(*id, SnapshotStatus::Failure);
             }
@@ -298,7 +341,7 @@ pub(super) fn read_snapshot(store: &dyn Store, head: &SnapshotHead) -> Result<St
     State::from_snapshot(&bytes).map_err(|error| OpenGroup::Damaged(error.to_string()))
 }
 
-/// Maximum number of snapshot parts in one batch.
+/// Maximum number of snapshot parts in one batch, and of requested parts.
 pub(super) const PARTS_AT_ONCE: usize = 16;
 
 /// While members fetch the snapshot, the log may grow to this multiple of its usual size before a

@@ -258,7 +258,8 @@ impl Strong {
 
     /// Starts to take part in a group. Batches of a previously opened group are ignored from then
     /// on.
-    pub(super) fn take_part(&mut self, group: Group) {
+    pub(super) fn take_part(&mut self, mut group: Group) {
+        group.flows_mut().clone_from(&self.client.flows);
         self.opened += 1;
         self.participation = Participation::Active(Box::new(group));
     }

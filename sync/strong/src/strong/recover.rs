@@ -156,7 +156,10 @@ impl Strong {
         if expected.is_some_and(|copy| copy != id) {
             return Err(RecoverStrong::Changed);
         }
-        let mut roster = self.next_era(&state);
+        // A group that only outbids a rival has lost nothing. Its numbers must not move ahead of the
+        // clock, from which the next restore of the same backup continues.
+        let floor = expected.map_or(0, |_| state.floor());
+        let mut roster = self.next_era(&state, floor);
         state.recover(roster.counts_from());
         if rewritten.iter().any(|(key, _)| key.namespace() == RESTORES) {
             roster.namespaces.insert(RESTORES.into());
@@ -231,7 +234,7 @@ impl Strong {
     }
 
     /// Creates the roster of a group that replaces the known one.
-    fn next_era(&mut self, state: &State) -> Roster {
+    fn next_era(&mut self, state: &State, floor: u64) -> Roster {
         let known = self.roster.as_ref();
         let mut namespaces = state.namespaces().clone();
         namespaces.extend(
@@ -244,7 +247,7 @@ impl Strong {
             era: known
                 .map_or(0, |known| known.era)
                 .max(self.era_heard)
-                .max(era_at(state.floor()))
+                .max(era_at(floor))
                 + 1,
             index: 0,
             nodes: [].into(),

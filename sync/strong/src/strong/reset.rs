@@ -78,8 +78,10 @@ impl Strong {
         if !self.participation.has_no_records() {
             return Err(ResetStrong::Restart);
         }
-        // The numbers of a restored group follow the clock, and not its era.
-        let was_restored = lost.is_some_and(|lost| lost.namespaces.contains(RESTORES));
+        // The numbers of a restored group follow the clock, and not its era. A takeover from a
+        // backup without strong state shows only in the era.
+        let was_restored =
+            lost.is_some_and(|lost| lost.era > 0 || lost.namespaces.contains(RESTORES));
         let wall = self.wall.filter(|_| was_restored);
         let by_clock = wall.map_or(0, |wall| era_at(count_at(wall.ms)));
         let era = lost.map_or(self.era_heard, |lost| lost.era).max(by_clock) + 1;

@@ -327,12 +327,14 @@ impl Strong {
         let (Some(group), Some(woke)) = (self.group(), self.sleep.woke) else {
             return false;
         };
-        now < woke + self.patience() && group.current(now) < Some(woke)
+        group.current(now) < Some(woke) && now < woke + self.patience()
     }
 
     /// The time for which voters wait for each other before and after the sleep.
     fn patience(&self) -> Duration {
-        self.setup.config.election_timeout / 2
+        let voters = self.group().into_iter().flat_map(Group::other_voters);
+        let trips = voters.filter_map(|(_, node)| Some(self.client.flows.of(&node?).round_trip));
+        self.setup.config.election_timeout / 2 + trips.max().unwrap_or_default()
     }
 
     /// Answers the stale reads that have waited for the leader, as soon as the state is current or

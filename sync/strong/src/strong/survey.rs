@@ -57,9 +57,11 @@ impl Strong {
         }
         self.surveys.last += 1;
         let id = self.surveys.last;
+        let flows = self.client.flows.0.values();
+        let until = flows.map(|flow| flow.silent_at(now, PATIENCE)).max();
         let survey = Survey {
             request,
-            until: now + PATIENCE,
+            until: until.unwrap_or(now),
             waits_for: &self.connected - &self.know_no_count,
             keys: 0,
         };

@@ -288,6 +288,20 @@ fn a_fetch_without_answers_ends_and_the_snapshot_is_offered_again() {
 }
 
 #[test]
+fn a_fetch_keeps_its_parts_during_a_long_cut() {
+    let mut net = fetching_in_vain(56);
+    net.muted.clear();
+    assert!(net.run_until(net.now + ms(10_000), |net| fetches(net, 1)));
+    net.disconnect(0, 1);
+    net.run_for(ms(40_000));
+    net.heal();
+    net.run_until(net.now + ms(10_000), |net| {
+        net.group(1).unwrap().fetched().is_some()
+    });
+    assert!(fetches(&net, 1));
+}
+
+#[test]
 fn who_fetches_a_snapshot_that_another_has_replaced_is_offered_that_one() {
     let mut net = fetching_in_vain(56);
     let snapshot = |net: &Net| net.group(0).unwrap().log().snapshot().index;
