@@ -252,9 +252,9 @@ impl RequestKind {
     /// stream.
     const fn streams_max(self) -> usize {
         match self {
-            // A member fetches eight contents at once. It opens the next stream before this node has
+            // A member fetches 48 contents at once. It opens the next stream before this node has
             // seen the end of the last one, and also asks which contents this node keeps.
-            Self::Content => 20,
+            Self::Content => 128,
             #[cfg(feature = "query")]
             Self::Query => 64,
         }
@@ -262,4 +262,4 @@ impl RequestKind {
 }
 
 /// Maximum number of streams of one kind that wait to be served. Further ones are refused.
-const REQUESTS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 256;

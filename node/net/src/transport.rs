@@ -243,8 +243,8 @@ const START_RELAYED: Duration = Duration::from_millis(1_000);
 /// probably has.
 pub(super) const AT_ONCE: NonZeroU8 = NonZeroU8::new(32).unwrap();
 /// Maximum number of streams of a connection that do not belong to relayed links. A link has three,
-/// and each side may open twenty for content.
-const OWN_STREAMS: usize = 44;
+/// and each side may open 128 for content.
+const OWN_STREAMS: usize = 260;
 /// Maximum number of streams that one side of a QUIC connection may open. Further ones wait. The
 /// data in flight of all streams together are limited.
 const QUIC_STREAMS_MAX: usize = OWN_STREAMS + CIRCUITS_OF_PEER_MAX;

@@ -2,10 +2,10 @@
 
 use std::fs::Metadata;
 use std::thread;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use meshwork::internals::doors::answers::files::ListedFile;
-use meshwork::internals::ms_of;
+use meshwork::internals::{ms_of, platform};
 use meshwork_base::locked::Locked;
 
 use super::exit::{Exit, Failure};
@@ -26,6 +26,12 @@ pub(super) struct FileFacts {
 /// The number of files that are copied at the same time, because the disk of a node takes a moment
 /// for each.
 const WORKERS: usize = 8;
+/// Each worker starts another one for each such part of the time of its first copy, which shows the
+/// distance of the replicas.
+const MS_PER_WORKER: u128 = 8;
+const WORKERS_MAX: usize = 256;
+/// The length of the files that these further workers copy at the same time.
+const FURTHER_BYTES_MAX: u64 = 16 << 20;
 /// The number of problems that are listed.
 const PROBLEMS_SHOWN: usize = 20;
 
@@ -45,7 +51,7 @@ impl FileFacts {
         Self {
             bytes: found.len(),
             modified_ms: ms_of(modified),
-            executable: meshwork::internals::platform::is_executable(found),
+            executable: platform::is_executable(found),
         }
     }
 }
@@ -53,26 +59,47 @@ impl FileFacts {
 /// Copies files, and returns the results of the copied ones. Problems with single files are added
 /// to `problems`. A failure that concerns all files ends the copy.
 pub(super) fn copy_all<F: Send, T: Send>(
-    files: Vec<F>,
+    mut files: Vec<F>,
+    bytes: impl Fn(&F) -> u64 + Sync,
     problems: &mut Vec<String>,
     copy: impl Fn(&F) -> CopiedFile<T> + Sync,
 ) -> Result<Vec<T>, Failure> {
-    let (left, found) = (Locked::new(files.into_iter()), Locked::new(problems));
+    platform::raise_descriptor_limit();
+    files.sort_by_key(&bytes);
+    let (left, found) = (
+        Locked::new(files.into_iter().peekable()),
+        Locked::new(problems),
+    );
     let (copied, ended) = (Locked::new(Vec::new()), Locked::new(None));
-    let next = || {
-        let goes_on = ended.lock().is_none();
-        goes_on.then(|| left.lock().next()).flatten()
-    };
-    let work = || {
-        while let Some(file) = next() {
-            match copy(&file) {
-                Ok(Ok(result)) => copied.lock().push(result),
-                Ok(Err(problem)) => found.lock().push(problem),
-                Err(failure) => drop(ended.lock().replace(failure)),
-            }
+    let copy_next = |worker: usize| {
+        ended.lock().is_none().then_some(())?;
+        let fits = |file: &F| worker < WORKERS || bytes(file) <= FURTHER_BYTES_MAX / worker as u64;
+        let file = left.lock().next_if(fits)?;
+        match copy(&file) {
+            Ok(Ok(result)) => copied.lock().push(result),
+            Ok(Err(problem)) => found.lock().push(problem),
+            Err(failure) => drop(ended.lock().replace(failure)),
         }
+        Some(())
     };
-    thread::scope(|scope| (0..WORKERS).for_each(|_| drop(scope.spawn(work))));
+    let work = &|worker| while copy_next(worker).is_some() {};
+    // A worker has a connection and a file.
+    let allowed = platform::descriptor_limit().and_then(|it| usize::try_from(it / 4).ok());
+    let workers_max = allowed.unwrap_or(WORKERS_MAX).min(WORKERS_MAX);
+    thread::scope(|scope| {
+        for first in 0..WORKERS {
+            scope.spawn(move || {
+                let began = Instant::now();
+                copy_next(first);
+                let further = (first + WORKERS..workers_max).step_by(WORKERS);
+                for (worker, _) in further.zip(0..began.elapsed().as_millis() / MS_PER_WORKER) {
+                    // If the system refuses a thread, the others do its work.
+                    drop(thread::Builder::new().spawn_scoped(scope, move || work(worker)));
+                }
+                work(first);
+            });
+        }
+    });
     let failure = ended.lock().take();
     match failure {
         Some(failure) => Err(failure),
@@ -100,12 +127,17 @@ mod tests {
     #[test]
     fn a_problem_with_one_file_does_not_stop_the_others() {
         let mut problems = Vec::new();
-        let copied = copy_all((0..100).collect(), &mut problems, |file: &u32| {
-            Ok(match file % 10 {
-                3 => Err(file.to_string()),
-                _ => Ok(*file),
-            })
-        });
+        let copied = copy_all(
+            (0..100).collect(),
+            |_| 1,
+            &mut problems,
+            |file: &u32| {
+                Ok(match file % 10 {
+                    3 => Err(file.to_string()),
+                    _ => Ok(*file),
+                })
+            },
+        );
         assert_eq!((copied.unwrap().len(), problems.len()), (90, 10));
         assert_eq!(report(&problems, "").unwrap_err().exit, Exit::Incomplete);
         report(&[], "").unwrap();
@@ -113,9 +145,12 @@ mod tests {
 
     #[test]
     fn a_failure_that_concerns_all_files_ends_the_copy() {
-        let copied = copy_all((0..1_000_000).collect(), &mut Vec::new(), |_: &u32| {
-            Err::<Result<(), String>, _>(Failure::new(Exit::NoNode, "gone"))
-        });
+        let copied = copy_all(
+            (0..1_000_000).collect(),
+            |_| 1,
+            &mut Vec::new(),
+            |_: &u32| Err::<Result<(), String>, _>(Failure::new(Exit::NoNode, "gone")),
+        );
         assert_eq!(copied.unwrap_err().exit, Exit::NoNode);
     }
 }

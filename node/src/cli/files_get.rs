@@ -85,7 +85,8 @@ pub(crate) fn run(folder: &Path, args: &FilesGetArgs) -> Result<(), Failure> {
     let skipped = total - files.len();
     let bytes = files.iter().map(|file| file.file.bytes).sum();
     let bar = progress::of_bytes(bytes);
-    let copied = copy_all(files, &mut problems, |file| {
+    let length = |file: &RemoteFile| file.file.bytes;
+    let copied = copy_all(files, length, &mut problems, |file| {
         bar.set_message(name(&file.file));
         file.copy(&door, args, &bar)
     });

@@ -80,7 +80,8 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
     let skipped = total - files.len();
     let bytes = files.iter().map(|file| file.facts.bytes).sum();
     let bar = progress::of_bytes(bytes);
-    let copied = copy_all(files, &mut problems, |file| {
+    let length = |file: &LocalFile| file.facts.bytes;
+    let copied = copy_all(files, length, &mut problems, |file| {
         bar.set_message(output::one_line(&file.key.to_string()));
         file.copy(&door, &args.reach, &bar)
     });

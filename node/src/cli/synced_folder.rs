@@ -396,7 +396,7 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
                 .hint("the sync continues in the background: see `meshwork folder status`"));
         }
         line.set_message(summary(folder));
-        progress::set_left(&line, folder.left_bytes);
+        progress::set_left(&line, folder.left_bytes + folder.undelivered_bytes);
         sleep(LOOK_EVERY);
     }
 }

@@ -238,10 +238,16 @@ impl FileEntry {
         let source = match &file.body {
             FileBody::Inline(content) => FileSource::Inline(Bytes::copy_from_slice(content)),
             FileBody::Stored(reference) => {
+                let (contents, id) = (self.contents()?, file.content_id());
                 let reader = self
                     .mesh
-                    .open_content(file.content_id(), Some(reference.replica()));
-                FileSource::Stored(reader.await?)
+                    .open_content(id, Some(reference.replica()))
+                    .await?;
+                let earlier = match reader.is_here() {
+                    true => None,
+                    false => contents.earlier(&self.mesh, &self.key, id).await,
+                };
+                FileSource::Stored(reader.after(earlier))
             }
         };
         Ok(FileReader::new(FileInfo::of(file), source))
@@ -319,6 +325,7 @@ impl FileEntry {
         let change = self.clone().carry_out(Some(file), pinned, rule);
         let written = in_background(change).await;
         if let Some(id) = stored {
+            self.contents()?.note_version(&self.key, id);
             self.contents()?.protect(id);
         }
         Ok((info, written?.ok_or(FileError::Changed)?))

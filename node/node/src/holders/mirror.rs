@@ -15,7 +15,7 @@ use crate::mesh::Options;
 use crate::{FileError, Watch, WatchEvent};
 
 /// The number of files that are fetched at the same time for each namespace.
-const FILES_AT_ONCE: usize = 4;
+const FILES_AT_ONCE: usize = 16;
 /// The number of keys in each part of a listing, and of changes that are handled together.
 const KEYS_AT_ONCE: usize = 256;
 /// The pause after which missing files are fetched again.

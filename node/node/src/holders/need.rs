@@ -133,6 +133,12 @@ pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
     u8::try_from(copies_for(mesh, namespaces_of(&uses)).await).ok()
 }
 
+/// Returns a file that refers to a content.
+pub(super) async fn file_of(mesh: &Mesh, root: &[u8; 32]) -> Option<Key> {
+    let uses = read_uses_at(mesh, root, Level::Any).await?;
+    uses.iter().find_map(|it| Some(it.file()?.key.clone()))
+}
+
 fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
     let files = uses.iter().filter_map(ContentUse::file);
     files.map(|file| file.key.namespace().into()).collect()

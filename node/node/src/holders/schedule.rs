@@ -85,7 +85,7 @@ pub(super) struct ShortTotals {
 }
 
 /// Maximum number of contents that are worked on at the same time.
-const WORKING_MAX: usize = 32;
+const WORKING_MAX: usize = 128;
 /// Maximum number of contents in a list. The next sweep finds the others again.
 const WAITING_MAX: usize = 100_000;
 /// The time between two sweeps, and the pause after each content of one.

@@ -87,7 +87,10 @@ const REPLACED_AFTER: Duration = Duration::from_hours(1);
 const STOPS_WITHIN: Duration = Duration::from_mins(5);
 /// Maximum number of contents that are fetched for other members at the same time. Readers need the
 /// other permits for fetches.
-const TAKING_MAX: usize = 4;
+const TAKING_MAX: usize = 32;
+/// The same for long contents, because a few of those fill any line.
+const TAKING_LONG_MAX: usize = 4;
+const LONG_BYTES: u64 = 4 << 20;
 
 impl HolderService {
     pub(super) fn new(me: NodeId, tools: HolderTools, space: FileSpace) -> Self {
@@ -250,9 +253,17 @@ impl HolderService {
                 self.tasks.spawn(self.tools.clone().ask(asked));
             }
         }
-        while self.taking < TAKING_MAX
-            && let Some((id, from)) = self.takes.pop_front()
+        let limit = |id: ContentId| {
+            if id.bytes < LONG_BYTES {
+                TAKING_MAX
+            } else {
+                TAKING_LONG_MAX
+            }
+        };
+        while let Some(&(id, from)) = self.takes.front()
+            && self.taking < limit(id)
         {
+            self.takes.pop_front();
             self.taking += 1;
             self.tasks.spawn(self.tools.clone().take(id, from));
         }
@@ -410,6 +421,7 @@ impl HolderService {
         if let Some(wait) = replaced.min() {
             self.survey_at = self.survey_at.min(now + wait + SURVEY_PAUSE);
         }
+        self.tools.contents.set_servers(survey.servers.clone());
         let map = self.map_of(&survey);
         let change = self.plan.set_map(map);
         self.schedule.note_others(&self.plan);
@@ -441,8 +453,13 @@ impl HolderService {
         let now = Instant::now();
         // Other members may have to hold the contents after a change that is not surveyed yet.
         let is_outdated = self.surveying > 0 || self.survey_at <= now + SURVEY_PAUSE;
+        // Questions about each content in every second would take the line from the contents.
+        let pause = match self.tools.contents.figures().is_sending() {
+            true => Duration::from_secs(self.schedule.short().contents.min(60)),
+            false => Duration::ZERO,
+        };
         self.schedule
-            .undelivered(now, usize::from(!is_server))
+            .undelivered(now + pause, usize::from(!is_server))
             .max(is_outdated.into())
     }
 

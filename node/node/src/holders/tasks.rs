@@ -10,7 +10,7 @@ use meshwork_sync::{Key, Prefix, Right};
 use tokio::sync::oneshot;
 
 use super::count::SpaceCount;
-use super::need::{copies_of, may_need, read_references, retire};
+use super::need::{copies_of, file_of, may_need, read_references, retire};
 use super::plan::{CareResult, ContentNeed, HeldPart};
 use crate::driver::reply;
 use crate::mesh::{Mesh, WeakMesh};
@@ -160,7 +160,8 @@ impl HolderTools {
     pub(super) async fn take(self, id: ContentId, from: NodeId) -> ServiceEvent {
         let fetched = match self.need(id).await {
             Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) => {
-                self.fetch(id, vec![from]).await
+                self.fetch(id, vec![from], self.earlier(id, from).await)
+                    .await
             }
             Some(ContentNeed::Unknown | ContentNeed::Unused) | None => Ok(0),
         };
@@ -171,16 +172,33 @@ impl HolderTools {
         ServiceEvent::Taken(id, stored_bytes)
     }
 
+    /// Returns an earlier version of a content. Versions are placed independently, so this node may
+    /// first have to fetch it from a member that is nearer than the writer.
+    async fn earlier(&self, id: ContentId, from: NodeId) -> Option<ContentId> {
+        let mesh = self.mesh.upgrade().filter(|_| self.contents.may_reuse())?;
+        let file = file_of(&mesh, &id.root).await?;
+        let earlier = self.contents.earlier(&mesh, &file, id).await?;
+        drop(mesh);
+        if earlier.bytes / 2 <= id.bytes
+            && !self.contents.is_nearer(id, from).await
+            && self.contents.is_nearer(earlier, from).await
+        {
+            self.fetch(earlier, Vec::new(), None).await.ok()?;
+        }
+        Some(earlier)
+    }
+
     /// Fetches the missing parts of a content, unless the network is metered. Returns the number of
     /// bytes of a complete content, or 0.
     pub(super) async fn fetch(
         &self,
         id: ContentId,
         from: Vec<NodeId>,
+        earlier: Option<ContentId>,
     ) -> Result<u64, FetchContent> {
         let fetch = async {
             let reader = self.contents.open(id).await?.expected_at(from);
-            reader.fetch_all(|_| ()).await?;
+            reader.after(earlier).fetch_all(|_| ()).await?;
             Ok(id.bytes)
         };
         let fetched = self.contents.traffic().unless_metered(fetch).await;

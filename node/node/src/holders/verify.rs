@@ -124,7 +124,7 @@ async fn repair(tools: &HolderTools, id: ContentId) {
     for pause_s in REPAIRS_AFTER_S {
         sleep(Duration::from_secs(pause_s)).await;
         let holders = tools.contents.likely_holders(id).await;
-        match tools.fetch(id, holders).await {
+        match tools.fetch(id, holders, None).await {
             Ok(_) => return,
             Err(error) => tracing::debug!(content = %id, %error, "a content is repaired later"),
         }

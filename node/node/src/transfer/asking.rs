@@ -38,7 +38,7 @@ impl Contents {
                 };
                 (kept.len() == wishes.len()).then_some(kept)
             };
-            answers.append(&mut self.ask(member, &request, read).await?);
+            answers.append(&mut self.ask(member, &request, ANSWERS_WITHIN, read).await?);
         }
         Some(answers)
     }
@@ -59,7 +59,7 @@ impl Contents {
                 };
                 (needed.len() == references.len()).then_some(needed)
             };
-            answers.append(&mut self.ask(writer, &request, read).await?);
+            answers.append(&mut self.ask(writer, &request, ANSWERS_WITHIN, read).await?);
         }
         Some(answers)
     }
@@ -77,15 +77,12 @@ impl Contents {
             let is_added = matches!(answer, ContentAnswer::Referred(true));
             is_added.then_some(())
         };
-        let asked = async {
-            for member in self.0.net.connected() {
-                if self.ask(member, &request, read).await.is_some() {
-                    return true;
-                }
+        for member in self.0.net.connected() {
+            if self.ask(member, &request, patience, read).await.is_some() {
+                return true;
             }
-            false
-        };
-        timeout(patience, asked).await.unwrap_or_default()
+        }
+        false
     }
 
     /// Asks connected members how many of all should keep a content, because this node is a limited
@@ -98,35 +95,33 @@ impl Contents {
             };
             copies.first().copied().flatten()
         };
-        let asked = async {
-            for member in self.0.net.connected() {
-                let copies = self.ask(member, &request, read).await;
-                if copies.is_some() {
-                    return copies;
-                }
+        for member in self.0.net.connected() {
+            let copies = self.ask(member, &request, ANSWERS_WITHIN, read).await;
+            if copies.is_some() {
+                return copies;
             }
-            None
-        };
-        timeout(ANSWERS_WITHIN, asked).await.ok().flatten()
+        }
+        None
     }
 
     async fn ask<T>(
         &self,
         member: NodeId,
         request: &ContentRequest,
+        patience: Duration,
         read: impl Fn(ContentAnswer<'_>) -> Option<T>,
     ) -> Option<T> {
+        self.wait_for_link(member).await?;
+        let link = self.link(member);
+        let _permit = link.questions.acquire().await.ok()?;
         let mut stream = self.stream_to(member).await?;
-        let asked = async {
-            stream.sender.send(&request.encode()).await.ok()?;
-            let answer = stream.receiver.next().await.ok()??;
-            read(ContentAnswer::decode(&answer).ok()?)
-        };
-        timeout(ANSWERS_WITHIN, asked).await.ok().flatten()
+        stream.sender.send(&request.encode()).await.ok()?;
+        let answer = stream.receiver.next_within(self.patience(member, patience));
+        read(ContentAnswer::decode(&answer.await.ok()??).ok()?)
     }
 
-    /// Opens a stream to a member, whose link may be waking.
-    async fn stream_to(&self, member: NodeId) -> Option<ContentStream> {
+    /// Waits for a link that may be waking.
+    async fn wait_for_link(&self, member: NodeId) -> Option<()> {
         let until = Instant::now() + WAKES_WITHIN;
         while !self.0.net.connected().contains(&member) {
             if Instant::now() >= until {
@@ -134,6 +129,10 @@ impl Contents {
             }
             sleep(LOOK_EVERY).await;
         }
+        Some(())
+    }
+
+    pub(super) async fn stream_to(&self, member: NodeId) -> Option<ContentStream> {
         let stream = self.0.net.open_content_stream(member);
         timeout(WAKES_WITHIN, stream).await.ok()?.ok()
     }

@@ -6,16 +6,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::NodeId;
 use meshwork_store::content::{
-    ContentPart, FetchOutput, FetchPlan, GROUP_BYTES, StoredContent, Urgency,
+    ContentId, ContentPart, FetchPlan, GROUP_BYTES, SECTION_GROUPS, StoredContent, Urgency,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Contents;
-use super::holder::{HolderEnd, HolderEvent, HolderTask};
+use super::holder::{AskedPart, HolderEnd, HolderEvent, HolderTask};
+use super::links::{FetchCredit, HolderLink};
 
 /// The handle of a fetch, which ends when its last handle is dropped.
 #[derive(Debug)]
@@ -48,6 +49,8 @@ struct FetchWant {
     urgency: Urgency,
     /// Members that probably have the content.
     hints: Vec<NodeId>,
+    /// An earlier version of the file.
+    earlier: Option<ContentId>,
     /// Dropped when the state takes the request into account.
     _taken: oneshot::Sender<()>,
 }
@@ -59,17 +62,21 @@ pub(super) struct Fetch {
     plan: FetchPlan,
     /// The permit to fetch, or `None` while the fetch rests.
     slot: Option<OwnedSemaphorePermit>,
-    /// The time 0 of the plan.
-    began: Instant,
+    /// `Now` once a reader has waited for the content.
+    urgency: Urgency,
     /// When a reader last had a new wish, or a holder was lost.
     since: Instant,
     search_at: Instant,
     hints: BTreeSet<NodeId>,
-    /// The queues of all members that were asked, or `None` while a stream is being closed.
-    asked: BTreeMap<NodeId, Option<mpsc::Sender<ContentPart>>>,
-    /// Those that have some of the content.
-    holders: BTreeSet<NodeId>,
-    /// Those that have sent wrong bytes.
+    asked: BTreeMap<NodeId, HolderStream>,
+    /// The members that had nothing to send. They are asked again when no holder is left.
+    lacking: BTreeSet<NodeId>,
+    credits: JoinSet<(NodeId, FetchCredit)>,
+    earlier: Option<ContentId>,
+    /// The sections that were looked for in the earlier version, and the search in progress.
+    searched: BTreeSet<u64>,
+    reuse: JoinSet<Option<()>>,
+    /// The members that have sent wrong bytes.
     refused: BTreeSet<NodeId>,
     tasks: JoinSet<(NodeId, HolderEnd)>,
     events: mpsc::Receiver<(NodeId, HolderEvent)>,
@@ -82,12 +89,28 @@ pub(super) struct Fetch {
     state: watch::Sender<FetchState>,
 }
 
+/// The stream to a member that was asked for the content.
+struct HolderStream {
+    link: Arc<HolderLink>,
+    /// Without its queue, the task ends.
+    parts: Option<mpsc::Sender<AskedPart>>,
+    stage: HolderStage,
+    is_stuck: bool,
+    awaits_credit: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum HolderStage {
+    Asked,
+    Busy,
+    Holds,
+    HasSent,
+}
+
 /// Maximum number of members that send a content at the same time.
 const HOLDERS_MAX: usize = 8;
 /// Maximum number of members that are asked at the same time whether they have a content.
 const ASKED_MAX: usize = 32;
-/// Maximum number of parts that are queued for a member, which is more than the plan asks for.
-const PARTS_MAX: usize = 8;
 const EVENTS_MAX: usize = 256;
 const WANTS_MAX: usize = 16;
 /// The interval between searches while a link to a holder may still be established, and later.
@@ -102,12 +125,19 @@ const FLUSH_GROUPS: u64 = 4_096;
 
 impl FetchHandle {
     /// Asks for groups. Afterwards, the state tells whether they can arrive.
-    pub(super) async fn want(&self, groups: Range<u64>, urgency: Urgency, hints: &[NodeId]) {
+    pub(super) async fn want(
+        &self,
+        groups: Range<u64>,
+        urgency: Urgency,
+        hints: &[NodeId],
+        earlier: Option<ContentId>,
+    ) {
         let (_taken, taken) = oneshot::channel();
         let want = FetchWant {
             groups,
             urgency,
             hints: hints.to_vec(),
+            earlier,
             _taken,
         };
         if self.wants.send(want).await.is_ok() {
@@ -128,18 +158,21 @@ impl Fetch {
         let (state, told) = watch::channel(FetchState::default());
         let (reports, events) = mpsc::channel(EVENTS_MAX);
         let now = Instant::now();
-        let limit = contents.traffic().fetched.bytes_per_second();
         let fetch = Self {
-            plan: FetchPlan::new(content.shape()).limited_to(limit.unwrap_or(u64::MAX)),
+            plan: FetchPlan::new(content.shape()),
             slot: None,
             contents,
             content,
-            began: now,
+            urgency: Urgency::Later,
             since: now,
             search_at: now,
             hints: BTreeSet::new(),
             asked: BTreeMap::new(),
-            holders: BTreeSet::new(),
+            lacking: BTreeSet::new(),
+            credits: JoinSet::new(),
+            earlier: None,
+            searched: BTreeSet::new(),
+            reuse: JoinSet::new(),
             refused: BTreeSet::new(),
             tasks: JoinSet::new(),
             events,
@@ -156,13 +189,9 @@ impl Fetch {
     async fn run(mut self, mut wants: mpsc::Receiver<FetchWant>) {
         let stop = self.contents.0.stop.clone();
         loop {
-            if stop.run_until_cancelled(self.carry_out()).await.is_none() {
-                break;
-            }
+            self.advance();
             self.flush_if_due();
             self.tell();
-            let due = self.plan.poll_timeout();
-            let due = due.map(|due| self.began + Duration::from_micros(due.0));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -183,11 +212,14 @@ impl Fetch {
                 }
                 () = sleep_until(self.search_at), if !self.plan.is_done() => self.search(),
                 () = sleep(RESTS_AFTER), if self.plan.is_done() && self.slot.is_some() => self.rest(),
-                () = sleep_until(due.unwrap_or(self.began)), if due.is_some() => {
-                    self.plan.handle_timeout(self.now());
+                Some(_) = self.reuse.join_next() => self.handle_reused(),
+                Some(Ok((peer, credit))) = self.credits.join_next() => {
+                    stop.run_until_cancelled(self.ask(peer, credit)).await;
                 }
             }
         }
+        // Other fetches need the window.
+        self.credits.shutdown().await;
         // Parts that are not flushed would be fetched again after a crash.
         let content = Arc::clone(&self.content);
         if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
@@ -204,29 +236,32 @@ impl Fetch {
 
     /// Leaves the permit and the streams to other fetches. A reader may stay open for hours.
     fn rest(&mut self) {
-        let now = self.now();
-        for (holder, parts) in &mut self.asked {
-            // Without its queue, the task ends.
-            *parts = None;
-            self.plan.remove_holder(now, *holder);
+        for (holder, stream) in &mut self.asked {
+            stream.parts = None;
+            self.plan.remove_holder(*holder);
         }
-        self.holders.clear();
         self.slot = None;
     }
 
-    fn now(&self) -> Time {
-        Time::ZERO + self.began.elapsed()
+    /// Returns the number of members that have some of the content.
+    fn holders(&self) -> usize {
+        let open = self.asked.values().filter(|it| it.parts.is_some());
+        open.filter(|it| it.stage >= HolderStage::Holds).count()
     }
 
     fn handle_want(&mut self, want: FetchWant) {
-        let (now, present) = (self.now(), self.content.present());
+        let present = self.content.present();
+        if want.urgency == Urgency::Now {
+            self.urgency = Urgency::Now;
+        }
+        self.earlier = want.earlier.or(self.earlier);
         self.disk_problem = None;
         self.hints.extend(want.hints);
         if !self.plan.can_go_on() {
             self.since = Instant::now();
             self.search_at = self.since;
         }
-        self.plan.want(now, want.groups, &present, want.urgency);
+        self.plan.want(want.groups, &present, want.urgency);
         // The search reports that it has begun before the reader looks at the state.
         if !self.plan.is_done() && !self.plan.can_go_on() {
             self.search();
@@ -235,20 +270,27 @@ impl Fetch {
     }
 
     fn handle_event(&mut self, peer: NodeId, event: HolderEvent) {
-        let now = self.now();
+        let Some(stream) = self.asked.get_mut(&peer) else {
+            return;
+        };
+        stream.is_stuck = event == HolderEvent::Stuck;
         match event {
+            HolderEvent::Holds(_) if stream.parts.is_none() => {}
             HolderEvent::Holds(held) => {
-                self.holders.insert(peer);
-                self.plan.add_holder(now, peer, held);
+                stream.stage = HolderStage::Holds;
+                self.plan.add_holder(peer, held);
             }
-            HolderEvent::Page(page) => self.plan.handle_page(now, peer, page),
+            HolderEvent::Page(page) => self.plan.handle_page(peer, page),
             HolderEvent::Groups(groups) => {
+                stream.stage = HolderStage::HasSent;
                 self.unflushed += groups.end - groups.start;
                 let bytes = self.content.shape().bytes_of(&groups);
                 self.contents.0.figures.note_received(bytes);
-                self.plan.handle_groups(now, peer, &groups);
+                self.plan.handle_groups(peer, &groups);
             }
-            HolderEvent::Lacks => self.plan.handle_lacks(now, peer),
+            HolderEvent::Lacks => self.plan.handle_lacks(peer),
+            HolderEvent::Busy => stream.stage = HolderStage::Busy,
+            HolderEvent::Stuck => self.plan.handle_stuck(peer),
         }
     }
 
@@ -261,19 +303,40 @@ impl Fetch {
             Ok(ended) => ended,
             Err(error) => return tracing::error!(%error, "fetching a content ended in a panic"),
         };
-        self.asked.remove(&peer);
-        if self.holders.remove(&peer) {
-            self.since = Instant::now();
-            self.search_at = self.search_at.min(self.since + SEARCH_SOON);
+        let Some(stream) = self.asked.remove(&peer) else {
+            return;
+        };
+        self.plan.remove_holder(peer);
+        // A member that is still fetching the content may have more of it by now.
+        let mut asks_again = false;
+        match (stream.parts, stream.stage) {
+            (None, HolderStage::HasSent | HolderStage::Busy) => asks_again = true,
+            (None, _) | (_, HolderStage::Asked) => self.lacking.extend([peer]),
+            (Some(_), _) => {
+                self.since = Instant::now();
+                self.search_at = self.search_at.min(self.since + SEARCH_SOON);
+                // The loss may have interrupted a search.
+                self.searched.clear();
+            }
         }
-        self.plan.remove_holder(self.now(), peer);
         match end {
             HolderEnd::Gone => {}
+            HolderEnd::Waited => asks_again = true,
             HolderEnd::Wrong => {
                 tracing::warn!(%peer, content = %self.content.id(), "a member has sent wrong bytes for the content of a file: this node asks others");
                 self.refused.insert(peer);
             }
             HolderEnd::Disk(error) => self.disk_problem = Some(error.to_string()),
+        }
+        if asks_again && !self.plan.is_done() {
+            self.search();
+        }
+    }
+
+    fn handle_reused(&mut self) {
+        self.unflushed += self.content.shape().groups().min(SECTION_GROUPS);
+        for groups in self.content.present().iter() {
+            self.plan.handle_present(groups);
         }
     }
 
@@ -285,8 +348,11 @@ impl Fetch {
             false => SEARCH_LATER,
         };
         self.search_at = now + wait;
-        if self.holders.len() >= HOLDERS_MAX || self.disk_problem.is_some() {
+        if self.holders() >= HOLDERS_MAX || self.disk_problem.is_some() {
             return;
+        }
+        if !self.plan.can_go_on() {
+            self.lacking.clear();
         }
         let connected = self.contents.0.net.connected();
         let (likely, others): (Vec<NodeId>, Vec<NodeId>) = connected
@@ -294,53 +360,96 @@ impl Fetch {
             .partition(|peer| self.hints.contains(peer));
         for peer in likely.into_iter().chain(others) {
             let is_known = self.asked.contains_key(&peer) || self.refused.contains(&peer);
-            if is_known || self.asked.len() >= ASKED_MAX {
+            if is_known || self.lacking.contains(&peer) || self.asked.len() >= ASKED_MAX {
                 continue;
             }
-            let (parts, wanted) = mpsc::channel(PARTS_MAX);
-            self.asked.insert(peer, Some(parts));
+            let (parts, wanted) = mpsc::channel(FetchPlan::REQUESTS_MAX);
+            let link = self.contents.link(peer);
+            let stream = HolderStream {
+                link: Arc::clone(&link),
+                parts: Some(parts),
+                stage: HolderStage::Asked,
+                is_stuck: false,
+                awaits_credit: false,
+            };
+            self.asked.insert(peer, stream);
             let task = HolderTask {
                 peer,
                 content: Arc::clone(&self.content),
-                parts: wanted,
+                contents: self.contents.clone(),
+                urgency: self.urgency,
                 events: self.reports.clone(),
             };
-            let net = self.contents.0.net.clone();
-            self.tasks.spawn(async move { (peer, task.run(net).await) });
+            self.tasks
+                .spawn(async move { (peer, task.run(link, wanted).await) });
         }
     }
 
-    /// Carries out the outputs of the plan.
-    async fn carry_out(&mut self) {
-        while let Some(output) = self.plan.poll_output() {
-            match output {
-                FetchOutput::Ask { holder, part } => {
-                    self.keep_pace(part).await;
-                    let parts = self.asked.get(&holder).and_then(Option::as_ref);
-                    // If the task has ended, its end is reported next.
-                    if parts.is_none_or(|parts| parts.try_send(part).is_err()) {
-                        tracing::debug!(%holder, "a member is not asked, because its stream has ended");
-                    }
+    /// Closes useless streams, and requests credit for the holders that can send more.
+    fn advance(&mut self) {
+        for peer in Vec::from_iter(self.asked.keys().copied()) {
+            let may_ask = self.may_ask(peer) && self.plan.next_part(peer, 1).is_some();
+            let Some(stream) = self.asked.get_mut(&peer) else {
+                continue;
+            };
+            let is_useless = match stream.stage {
+                HolderStage::Asked => false,
+                HolderStage::Busy => self.urgency == Urgency::Now,
+                HolderStage::Holds | HolderStage::HasSent => {
+                    !self.plan.is_done() && self.plan.first_wanted(peer).is_none()
                 }
-                FetchOutput::Close { holder } => {
-                    tracing::debug!(%holder, "a member has stopped sending a content");
-                    self.holders.remove(&holder);
-                    // Without its queue, the task ends.
-                    self.asked.insert(holder, None);
-                }
+            };
+            if is_useless {
+                stream.parts = None;
+                self.plan.remove_holder(peer);
+            } else if may_ask && !std::mem::replace(&mut stream.awaits_credit, true) {
+                let credit = Arc::clone(&stream.link).credit();
+                self.credits.spawn(async move { (peer, credit.await) });
             }
         }
     }
 
-    /// Waits until the limit of this node allows a request. The clock of the plan stands still
-    /// meanwhile, because the delay is not the fault of a holder.
-    async fn keep_pace(&mut self, part: ContentPart) {
-        if let ContentPart::Groups { first, count } = part {
-            let bytes = self.content.shape().bytes_of(&(first..first + count));
-            let before = Instant::now();
-            self.contents.traffic().fetched.wait_for(bytes).await;
-            self.began += before.elapsed();
+    /// Whether neither the earlier version nor a much better member may provide the next parts.
+    fn may_ask(&self, peer: NodeId) -> bool {
+        let is_better = |(other, it): (&NodeId, &HolderStream)| {
+            !it.is_stuck && it.stage != HolderStage::Busy && self.contents.prefers(*other, peer)
+        };
+        self.reuse.is_empty() && !self.asked.iter().any(is_better)
+    }
+
+    /// Begins to search the earlier version for the next section, unless this is done or useless.
+    fn begin_reuse(&mut self, peer: NodeId) -> Option<()> {
+        let earlier = self
+            .earlier
+            .filter(|_| self.contents.is_worth_reuse(peer))?;
+        let section = match self.plan.next_part(peer, 1)? {
+            ContentPart::Groups { first, .. } => first,
+            ContentPart::Page(_) => self.plan.first_wanted(peer)?,
+        } / SECTION_GROUPS;
+        self.searched.insert(section).then_some(())?;
+        let (contents, content) = (self.contents.clone(), Arc::clone(&self.content));
+        self.reuse
+            .spawn(contents.reuse(peer, content, (earlier, section)));
+        Some(())
+    }
+
+    /// Asks a holder for its next part, as soon as the limit of this node allows it.
+    async fn ask(&mut self, peer: NodeId, mut credit: FetchCredit) -> Option<()> {
+        self.asked.get_mut(&peer)?.awaits_credit = false;
+        if !self.may_ask(peer) || self.begin_reuse(peer).is_some() {
+            return None;
         }
+        let part = self.plan.ask(peer, credit.groups)?;
+        let groups = match part {
+            ContentPart::Page(_) => 0..0,
+            ContentPart::Groups { first, count } => first..first + count,
+        };
+        credit.resize(groups.end - groups.start);
+        let bytes = self.content.shape().bytes_of(&groups);
+        self.contents.traffic().fetched.wait_for(bytes).await;
+        // If the task has ended, its end is reported next.
+        let parts = self.asked.get(&peer)?.parts.as_ref()?;
+        parts.try_send((part, credit)).ok()
     }
 
     /// Makes the stored groups durable from time to time, and at the end.
@@ -367,7 +476,7 @@ impl Fetch {
     /// Informs the readers about changes.
     fn tell(&self) {
         let state = FetchState {
-            holders: self.holders.len(),
+            holders: self.holders(),
             problem: self.problem(),
         };
         self.state.send_if_modified(|known| {
@@ -382,7 +491,7 @@ impl Fetch {
             return Some(FetchProblem::Disk(reason.clone()));
         }
         let is_fine = self.plan.is_done() || self.plan.can_go_on();
-        let is_searching = self.asked.len() > self.holders.len();
+        let is_searching = self.asked.len() > self.holders();
         let may_wake =
             self.since.elapsed() < WAKES_WITHIN && !self.contents.0.net.connected().is_empty();
         (!is_fine && !is_searching && !may_wake).then_some(FetchProblem::NoHolder)

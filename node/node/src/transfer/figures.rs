@@ -1,5 +1,6 @@
 //! Figures about the contents of a node.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meshwork_base::locked::Locked;
@@ -11,6 +12,8 @@ pub(crate) struct ContentFigures {
     totals: Locked<ContentTotals>,
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
+    /// Each open stream that has sent groups holds a clone.
+    pub(super) sending: Arc<()>,
     freed: AtomicU64,
     collected: AtomicU64,
 }
@@ -51,6 +54,10 @@ impl ContentFigures {
             DeletedContent::Spare => &self.freed,
         };
         count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_sending(&self) -> bool {
+        Arc::strong_count(&self.sending) > 1
     }
 
     pub(super) fn note_sent(&self, bytes: u64) {

@@ -9,24 +9,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meshwork_membership::NodeId;
-use meshwork_net::{ContentSender, ContentStream, Net};
-use meshwork_store::content::{AddContent, ContentPart, GroupRanges, PageId, StoredContent};
+use meshwork_net::{ContentReceiver, ContentSender, ContentStream};
+use meshwork_store::content::{
+    AddContent, ContentPart, GroupRanges, PageId, StoredContent, Urgency,
+};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::ask_held;
-use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
+use super::links::{FetchCredit, HolderLink};
+use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS, PREFERRED_MAX};
+use super::{Contents, LOST_AFTER};
 
 /// The stream to a member that may have a content.
 #[derive(Debug)]
 pub(super) struct HolderTask {
     pub(super) peer: NodeId,
+    pub(super) contents: Contents,
     pub(super) content: Arc<StoredContent>,
-    /// The parts to ask for. The task ends when this queue is closed.
-    pub(super) parts: mpsc::Receiver<ContentPart>,
+    pub(super) urgency: Urgency,
     pub(super) events: mpsc::Sender<(NodeId, HolderEvent)>,
 }
+
+pub(super) type AskedPart = (ContentPart, FetchCredit);
 
 /// A report about a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +44,10 @@ pub(super) enum HolderEvent {
     Groups(Range<u64>),
     /// The member has no more of its first request.
     Lacks,
+    /// The member is silent, or far too slow.
+    Stuck,
+    /// The member sends the content to a preferred member first.
+    Busy,
 }
 
 /// The reason for the end of a stream.
@@ -46,6 +55,8 @@ pub(super) enum HolderEvent {
 pub(super) enum HolderEnd {
     /// The member has nothing of the content, or the stream broke.
     Gone,
+    /// The preferred member has ended its fetch.
+    Waited,
     /// The member has sent wrong bytes, or violated the protocol.
     Wrong,
     /// This node cannot store the content.
@@ -55,44 +66,88 @@ pub(super) enum HolderEnd {
 /// Parts that arrived and were asked, in their order.
 #[derive(Debug, Default)]
 struct HolderFrames {
-    asked: VecDeque<ContentPart>,
+    asked: VecDeque<AskedPart>,
     /// Frames that wait for the disk. They are read from the stream without delay, because unread
     /// bytes would slow down the other streams of the link.
     frames: VecDeque<Bytes>,
 }
 
-/// The time for a member to open a stream and to say what it has.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
-/// Maximum number of frames that wait for the disk. All requests to a member together have fewer.
+/// The time without a byte, and without a whole frame, after which other members are asked, too.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+const SLOW_AFTER: Duration = Duration::from_mins(1);
+/// Maximum number of frames that wait for the disk.
 const FRAMES_MAX: usize = 32;
 
 impl HolderTask {
     /// Fetches parts until the queue of parts is closed or the stream ends.
-    pub(super) async fn run(mut self, net: Net) -> HolderEnd {
-        let opened = timeout(ANSWERS_WITHIN, self.open(&net)).await;
-        let Ok(Some((stream, held))) = opened else {
-            return HolderEnd::Gone;
+    pub(super) async fn run(
+        self,
+        link: Arc<HolderLink>,
+        mut parts: mpsc::Receiver<AskedPart>,
+    ) -> HolderEnd {
+        let open = async { (link.fetches.acquire().await, self.open().await) };
+        let (_permit, opened) = tokio::select! {
+            opened = open => opened,
+            _closed = parts.recv() => return HolderEnd::Gone,
+        };
+        let (stream, held) = match opened {
+            Some(Ok(opened)) => opened,
+            Some(Err(end)) => return end,
+            None => return HolderEnd::Gone,
         };
         if held.is_empty() || !self.tell(HolderEvent::Holds(held)).await {
             return HolderEnd::Gone;
         }
-        match self.fetch(stream).await {
+        match self.fetch(stream, parts).await {
             Ok(()) => HolderEnd::Gone,
             Err(end) => end,
         }
     }
 
     /// Opens a stream, and returns it with the groups that the member has.
-    async fn open(&self, net: &Net) -> Option<(ContentStream, GroupRanges)> {
-        let mut stream = net.open_content_stream(self.peer).await.ok()?;
-        let request = ContentRequest::Held(vec![self.content.id()]);
-        let held = ask_held(&mut stream, &request).await?;
-        let ranges = held.into_iter().next()?;
-        let groups = self.content.shape().groups();
-        Some((stream, GroupRanges::of_untrusted(ranges, groups)))
+    async fn open(&self) -> Option<Result<(ContentStream, GroupRanges), HolderEnd>> {
+        let (contents, id) = (&self.contents, self.content.id());
+        let mut stream = contents.stream_to(self.peer).await?;
+        // Other members must not wait for a node that is slow or passes nothing on.
+        let takes_turn = self.urgency == Urgency::Later && contents.traffic().is_unlimited();
+        let preferred = contents.preferred_to(self.peer).take(PREFERRED_MAX);
+        let request = match takes_turn && contents.speaks_v5(self.peer) {
+            true => ContentRequest::Turn(id, preferred.collect()),
+            false => ContentRequest::Held(vec![id]),
+        };
+        stream.sender.send(&request.encode()).await.ok()?;
+        let mut frame = self.next(&mut stream.receiver).await?;
+        while ContentAnswer::decode(&frame) == Ok(ContentAnswer::Wait) {
+            self.tell(HolderEvent::Busy).await;
+            let silence = contents.patience(self.peer, LOST_AFTER);
+            frame = stream.receiver.next_within(silence).await.ok()??;
+            if ContentAnswer::decode(&frame) == Ok(ContentAnswer::Lacks) {
+                return Some(Err(HolderEnd::Waited));
+            }
+        }
+        let Ok(ContentAnswer::Held(held)) = ContentAnswer::decode(&frame) else {
+            return None;
+        };
+        let held = GroupRanges::of_untrusted(held.into_iter().next()?, id.shape().groups());
+        Some(Ok((stream, held)))
     }
 
-    async fn fetch(&mut self, stream: ContentStream) -> Result<(), HolderEnd> {
+    /// Returns a frame that the member owes, or `None` if the member is lost.
+    async fn next(&self, receiver: &mut ContentReceiver) -> Option<Bytes> {
+        let silence = self.contents.patience(self.peer, STUCK_AFTER);
+        match timeout(SLOW_AFTER, receiver.next_within(silence)).await {
+            Ok(Ok(frame)) => return frame,
+            Ok(Err(error)) if error.kind() != io::ErrorKind::TimedOut => return None,
+            Ok(Err(_)) | Err(_) => self.tell(HolderEvent::Stuck).await,
+        };
+        receiver.next_within(LOST_AFTER - STUCK_AFTER).await.ok()?
+    }
+
+    async fn fetch(
+        &self,
+        stream: ContentStream,
+        mut parts: mpsc::Receiver<AskedPart>,
+    ) -> Result<(), HolderEnd> {
         let ContentStream {
             mut sender,
             mut receiver,
@@ -105,14 +160,21 @@ impl HolderTask {
             {
                 adding = Some(self.add(&frame, &mut arrivals.asked)?);
             }
+            let is_owed = adding.is_none() && !arrivals.asked.is_empty();
+            let next = async {
+                match is_owed {
+                    true => self.next(&mut receiver).await,
+                    false => receiver.next().await.ok()?,
+                }
+            };
             tokio::select! {
-                part = self.parts.recv() => match part {
+                part = parts.recv() => match part {
                     Some(part) => self.ask(part, &mut arrivals, &mut sender).await?,
                     None => return Ok(()),
                 },
-                frame = receiver.next(), if arrivals.frames.len() < FRAMES_MAX => match frame {
-                    Ok(Some(frame)) => arrivals.frames.push_back(frame),
-                    Ok(None) | Err(_) => return Ok(()),
+                frame = next, if arrivals.frames.len() < FRAMES_MAX => match frame {
+                    Some(frame) => arrivals.frames.push_back(frame),
+                    None => return Ok(()),
                 },
                 added = ended(&mut adding) => {
                     adding = None;
@@ -127,7 +189,7 @@ impl HolderTask {
 
     async fn ask(
         &self,
-        part: ContentPart,
+        (part, credit): AskedPart,
         arrivals: &mut HolderFrames,
         sender: &mut ContentSender,
     ) -> Result<(), HolderEnd> {
@@ -140,7 +202,7 @@ impl HolderTask {
                 return is_told.then_some(()).ok_or(HolderEnd::Gone);
             }
         }
-        arrivals.asked.push_back(part);
+        arrivals.asked.push_back((part, credit));
         let request = ContentRequest::of(self.content.id(), part);
         let sent = sender.send(&request.encode()).await;
         sent.map_err(|_broken| HolderEnd::Gone)
@@ -150,10 +212,10 @@ impl HolderTask {
     fn add(
         &self,
         frame: &Bytes,
-        asked: &mut VecDeque<ContentPart>,
+        asked: &mut VecDeque<AskedPart>,
     ) -> Result<JoinHandle<Result<HolderEvent, HolderEnd>>, HolderEnd> {
         let answer = ContentAnswer::decode(frame).map_err(|_malformed| HolderEnd::Wrong)?;
-        let first = asked.pop_front().ok_or(HolderEnd::Wrong)?;
+        let (first, mut credit) = asked.pop_front().ok_or(HolderEnd::Wrong)?;
         let content = Arc::clone(&self.content);
         Ok(match (answer, first) {
             (ContentAnswer::Lacks, _) => spawn_blocking(|| Ok(HolderEvent::Lacks)),
@@ -169,10 +231,11 @@ impl HolderTask {
                 if bytes.len() as u64 != content.shape().bytes_of(&groups) {
                     return Err(HolderEnd::Wrong);
                 }
+                credit.spend(groups.end - groups.start);
                 let left = first + count - groups.end;
                 if left > 0 {
                     let (first, count) = (groups.end, left);
-                    asked.push_front(ContentPart::Groups { first, count });
+                    asked.push_front((ContentPart::Groups { first, count }, credit));
                 }
                 let bytes = match bytes {
                     std::borrow::Cow::Borrowed(bytes) => frame.slice_ref(bytes),
@@ -190,7 +253,9 @@ impl HolderTask {
                 | ContentAnswer::Keep(_)
                 | ContentAnswer::Needed(_)
                 | ContentAnswer::Referred(_)
-                | ContentAnswer::Copies(_),
+                | ContentAnswer::Copies(_)
+                | ContentAnswer::Wait
+                | ContentAnswer::Sums(_),
                 _,
             ) => return Err(HolderEnd::Wrong),
         })

@@ -1,11 +1,12 @@
 //! The messages about contents between two members.
 //!
 //! The side that has opened the stream sends requests, and the other side answers them in their
-//! order. A later version has another name of the protocol.
+//! order. New requests are sent only on links with their protocol version.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use meshwork_membership::NodeId;
 use meshwork_store::content::{ContentId, ContentPart, GroupRanges, PageId};
 use meshwork_store::file_value::FileReference;
 use meshwork_sync::Key;
@@ -30,6 +31,11 @@ pub(super) enum ContentRequest {
     /// How many members should keep the contents with these hashes? A limited member cannot read
     /// the references itself.
     Copies(Vec<[u8; 32]>),
+    /// Like `Held`, from a member that will fetch the whole content. It prefers to get the content
+    /// from one of the listed members, if that one is fetching it. Since version 5.
+    Turn(ContentId, Vec<NodeId>),
+    /// Return the rolling sums of the groups of the page with this number. Since version 5.
+    Sums(ContentId, u64),
 }
 
 /// The reference of a version of a file, for the member that has written it.
@@ -82,6 +88,10 @@ pub(super) enum ContentAnswer<'a> {
     /// The number of copies for each hash: 0 if no file refers to it, and nothing if this is
     /// unknown.
     Copies(Vec<Option<u8>>),
+    /// A preferred member is fetching the content. This is repeated until `Lacks` reports the end.
+    Wait,
+    /// The sums.
+    Sums(#[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
 }
 
 /// The message of a peer is malformed or exceeds a limit. Close the stream.
@@ -93,6 +103,8 @@ pub(super) struct MalformedContent;
 pub(super) const CONTENTS_MAX: usize = 256;
 /// Maximum number of references in one request.
 pub(super) const REFERENCES_MAX: usize = 32;
+/// Maximum number of preferred members in one request.
+pub(super) const PREFERRED_MAX: usize = 16;
 /// Maximum number of ranges of one content in an answer. Groups of further ranges count as missing.
 pub(super) const RANGES_MAX: usize = 256;
 /// Number of groups in one frame: 256 KiB. Other frames wait for it.
@@ -117,7 +129,8 @@ impl ContentRequest {
         let request = decode(bytes)?;
         let fits = match &request {
             Self::Held(contents) => contents.len() <= CONTENTS_MAX,
-            Self::Page(id, _) => id.is_valid(),
+            Self::Page(id, _) | Self::Sums(id, _) => id.is_valid(),
+            Self::Turn(id, preferred) => id.is_valid() && preferred.len() <= PREFERRED_MAX,
             Self::Groups(id, first, count) => {
                 let end = first.checked_add(*count);
                 id.is_valid()

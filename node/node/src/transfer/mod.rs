@@ -11,22 +11,24 @@
 //! Questions about the members that should keep a content, and about its references, are
 //! [passed on](errand) to the part of the node that looks after contents.
 //!
-//! **Limits.** A node fetches eight contents at the same time, each from up to eight members, and
-//! asks each of them for at most 4 MiB in advance. It reads eight pieces for others at the same time.
-//! Content gives way to all other traffic of its link, and users can [limit it](traffic) further.
+//! **Limits.** A node fetches 48 contents at the same time, each from up to eight members. All
+//! fetches from one member share a [window](links) of at most 8 MiB. The node reads eight pieces for
+//! others at the same time. Users can [limit the traffic](traffic).
 #![doc(hidden)]
 
 mod asking;
+mod earlier;
 mod errand;
 mod fetch;
 pub(crate) mod figures;
 mod holder;
+mod links;
 pub(crate) mod message;
 mod reader;
 mod serve;
 pub(crate) mod traffic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -37,14 +39,16 @@ use fetch::{Fetch, FetchHandle};
 use figures::ContentFigures;
 pub(crate) use figures::{ContentTotals, DeletedContent};
 use futures::future::join_all;
+use links::HolderLink;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentStream, Net};
 use meshwork_store::content::{
-    ContentId, ContentStore, GroupRanges, KeptNamespaces, NewContent, StoreContent,
+    ContentId, ContentStore, GROUP_BYTES, GroupRanges, KeptNamespaces, NewContent, StoreContent,
 };
 use meshwork_store::encryption::DataFiles;
+use meshwork_sync::Key;
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{KeepAnswer, KeepWish, WrittenReference};
 pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
@@ -71,6 +75,12 @@ struct ContentsState {
     fetches: Locked<BTreeMap<ContentId, Weak<FetchHandle>>>,
     /// Permits for fetches.
     slots: Arc<Semaphore>,
+    /// Permits for searches in earlier versions.
+    reuses: Semaphore,
+    /// The last two contents of files that were used on this node, the latest first.
+    versions: Locked<BTreeMap<Key, [ContentId; 2]>>,
+    links: Locked<BTreeMap<NodeId, Weak<HolderLink>>>,
+    servers: Locked<BTreeSet<NodeId>>,
     errands: mpsc::Sender<HolderErrand>,
     /// The errands, until the part of the node that runs them has started.
     new_errands: Locked<Option<mpsc::Receiver<HolderErrand>>>,
@@ -94,10 +104,16 @@ pub struct ContentPlaces {
     pub here_bytes: u64,
     /// The number of connected members that have the whole content.
     pub others: usize,
+    /// The largest number of bytes that a connected member has.
+    pub other_bytes: u64,
 }
 
 /// Maximum number of contents that are fetched at the same time.
-const FETCHES_MAX: usize = 8;
+const FETCHES_MAX: usize = 48;
+/// Maximum number of searches in earlier versions at the same time.
+const REUSES_MAX: usize = 8;
+/// The time without a byte after which a holder counts as lost.
+const LOST_AFTER: Duration = Duration::from_secs(20);
 /// Maximum number of members that are asked at the same time for the contents that they have.
 const ASKED_AT_ONCE: usize = 64;
 /// The time for a member to say which contents it has.
@@ -127,6 +143,10 @@ impl Contents {
             net,
             fetches: Locked::default(),
             slots: Arc::new(Semaphore::new(FETCHES_MAX)),
+            reuses: Semaphore::new(REUSES_MAX),
+            versions: Locked::default(),
+            links: Locked::default(),
+            servers: Locked::default(),
             errands,
             new_errands: Locked::new(Some(new_errands)),
             leaving: Locked::default(),
@@ -165,6 +185,10 @@ impl Contents {
     pub(crate) fn note_member(&self) {
         self.0.members_changed.notify_one();
         self.0.member_news.send_replace(());
+    }
+
+    pub(crate) fn set_servers(&self, servers: BTreeSet<NodeId>) {
+        *self.0.servers.lock() = servers;
     }
 
     /// Returns a receiver that changes with all later news about members.
@@ -247,7 +271,7 @@ impl Contents {
                 .zip(here)
                 .map(|(id, held)| ContentPlaces {
                     here_bytes: held.iter().map(|groups| id.shape().bytes_of(&groups)).sum(),
-                    others: 0,
+                    ..ContentPlaces::default()
                 })
                 .collect();
             let peers = self.0.net.connected().into_iter().take(ASKED_AT_ONCE);
@@ -256,6 +280,8 @@ impl Contents {
                 for ((place, id), held) in found.iter_mut().zip(contents).zip(answer) {
                     let all = 0..id.shape().groups();
                     place.others += usize::from(held.covers(&all));
+                    let bytes = id.bytes.min(held.count() * GROUP_BYTES);
+                    place.other_bytes = place.other_bytes.max(bytes);
                 }
             }
             places.append(&mut found);
@@ -266,11 +292,14 @@ impl Contents {
     /// Asks a member for the groups that it has of some contents.
     async fn held_by(&self, peer: NodeId, contents: &[ContentId]) -> Option<Vec<GroupRanges>> {
         let request = ContentRequest::Held(contents.to_vec());
-        let asked = async {
-            let mut stream = self.0.net.open_content_stream(peer).await.ok()?;
-            ask_held(&mut stream, &request).await
+        let silence = self.patience(peer, ANSWERS_WITHIN);
+        let stream = timeout(silence, self.0.net.open_content_stream(peer));
+        let mut stream = stream.await.ok()?.ok()?;
+        stream.sender.send(&request.encode()).await.ok()?;
+        let answer = stream.receiver.next_within(silence).await.ok()??;
+        let Ok(ContentAnswer::Held(ranges)) = ContentAnswer::decode(&answer) else {
+            return None;
         };
-        let ranges = timeout(ANSWERS_WITHIN, asked).await.ok().flatten()?;
         let held = ranges.into_iter().zip(contents);
         let held = held.map(|(ranges, id)| GroupRanges::of_untrusted(ranges, id.shape().groups()));
         Some(held.collect())
@@ -311,19 +340,6 @@ async fn serve_all(
                 }
             }
         }
-    }
-}
-
-/// Asks the other end of a stream for the groups that it has of some contents.
-async fn ask_held(
-    stream: &mut ContentStream,
-    request: &ContentRequest,
-) -> Option<Vec<Vec<(u64, u64)>>> {
-    stream.sender.send(&request.encode()).await.ok()?;
-    let answer = stream.receiver.next().await.ok()??;
-    match ContentAnswer::decode(&answer) {
-        Ok(ContentAnswer::Held(held)) => Some(held),
-        Ok(_) | Err(_) => None,
     }
 }
 

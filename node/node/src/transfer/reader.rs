@@ -9,7 +9,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use meshwork_base::platform::{blocking, uncache};
 use meshwork_membership::NodeId;
-use meshwork_store::content::{GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency};
+use meshwork_store::content::{
+    ContentId, GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency,
+};
 
 use super::Contents;
 use super::fetch::{FetchHandle, FetchProblem, FetchState};
@@ -23,6 +25,7 @@ pub(crate) struct ContentReader {
     content: Arc<StoredContent>,
     /// Members that probably have the content.
     hints: Vec<NodeId>,
+    earlier: Option<ContentId>,
     /// Begun when this node lacks a part that is read.
     fetch: Arc<OnceLock<Arc<FetchHandle>>>,
 }
@@ -58,6 +61,7 @@ impl ContentReader {
             contents,
             content,
             hints: Vec::new(),
+            earlier: None,
             fetch: Arc::default(),
         }
     }
@@ -71,6 +75,11 @@ impl ContentReader {
     pub(crate) fn expected_at(mut self, members: Vec<NodeId>) -> Self {
         self.hints = members;
         self
+    }
+
+    /// Names an earlier version of the file, which may have most of the bytes.
+    pub(crate) fn after(self, earlier: Option<ContentId>) -> Self {
+        Self { earlier, ..self }
     }
 
     pub(super) const fn content(&self) -> &Arc<StoredContent> {
@@ -221,7 +230,9 @@ impl ContentReader {
             let here = *progress.borrow();
             // The fetch does not know about groups that were lost after the last request.
             if known_losses.replace(here.losses) != Some(here.losses) {
-                fetch.want(wanted.clone(), urgency, &self.hints).await;
+                fetch
+                    .want(wanted.clone(), urgency, &self.hints, self.earlier)
+                    .await;
                 continue;
             }
             let FetchState { holders, problem } = state.borrow_and_update().clone();

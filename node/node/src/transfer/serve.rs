@@ -1,22 +1,24 @@
 //! Serves contents to other members.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, ContentStream};
 use meshwork_store::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::errand::{HolderErrand, run_errand};
 use super::figures::ContentFigures;
-use super::held_here;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
 use super::traffic::ContentTraffic;
+use super::{LOST_AFTER, held_here};
 
 /// Answers the requests on one stream.
 #[derive(Clone, Debug)]
@@ -26,7 +28,14 @@ pub(super) struct ContentServer {
     reads: Arc<Semaphore>,
     /// The last content that the stream has asked for, so that its file stays open.
     last: Option<Arc<StoredContent>>,
+    turns: Arc<Locked<FetchTurns>>,
+    /// Closes its entry in `turns` when the stream ends.
+    turn: Option<watch::Receiver<()>>,
+    sending: Option<Arc<()>>,
 }
+
+/// The members that fetch whole contents from this node.
+type FetchTurns = BTreeMap<(ContentId, NodeId), watch::Sender<()>>;
 
 /// The parts of a node that serve contents to members.
 #[derive(Debug)]
@@ -49,6 +58,9 @@ impl ContentServer {
             served: Arc::new(served),
             reads: Arc::new(Semaphore::new(READS_MAX)),
             last: None,
+            turns: Arc::default(),
+            turn: None,
+            sending: None,
         }
     }
 
@@ -63,7 +75,7 @@ impl ContentServer {
             mut sender,
             mut receiver,
         } = stream;
-        while let Ok(Ok(Some(frame))) = timeout(IDLE_MAX, receiver.next()).await {
+        while let Ok(Some(frame)) = receiver.next_within(IDLE_MAX).await {
             let request = match ContentRequest::decode(&frame) {
                 Ok(request) => request,
                 Err(error) => return tracing::debug!(%peer, %error, "a stream was closed"),
@@ -90,6 +102,17 @@ impl ContentServer {
                 };
                 let answer = ContentAnswer::held(held.iter()).encode();
                 sender.send(&answer).await
+            }
+            ContentRequest::Turn(id, preferred) => {
+                self.give_turn((id, from), &preferred, sender).await
+            }
+            ContentRequest::Sums(id, page) => {
+                let sums = match self.find(id).await? {
+                    Some(content) => self.read(move || content.sums(page).ok()).await?,
+                    None => None,
+                };
+                let answer = sums.map_or(ContentAnswer::Lacks, |it| ContentAnswer::Sums(it.into()));
+                sender.send(&answer.encode()).await
             }
             ContentRequest::Page(id, page) => {
                 let found = match self.find(id).await? {
@@ -132,12 +155,52 @@ impl ContentServer {
         }
     }
 
+    /// Lets a member fetch a content, or wait for a preferred member that is fetching it. Waiting
+    /// members have no turn, so they never wait for each other.
+    async fn give_turn(
+        &mut self,
+        (id, from): (ContentId, NodeId),
+        preferred: &[NodeId],
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let held = self
+            .find(id)
+            .await?
+            .map(|it| it.present())
+            .unwrap_or_default();
+        self.turn = None;
+        let earlier = {
+            let mut turns = self.turns.lock();
+            turns.retain(|_, turn| !turn.is_closed());
+            let earlier = preferred
+                .iter()
+                .find_map(|it| turns.get(&(id, *it)))
+                .cloned();
+            if earlier.is_none() && !held.is_empty() {
+                self.turn = Some(turns.entry((id, from)).or_default().subscribe());
+            }
+            earlier
+        };
+        let Some(earlier) = earlier else {
+            return sender
+                .send(&ContentAnswer::held([held].iter()).encode())
+                .await;
+        };
+        loop {
+            sender.send(&ContentAnswer::Wait.encode()).await?;
+            if timeout(LOST_AFTER / 2, earlier.closed()).await.is_ok() {
+                return sender.send(&ContentAnswer::Lacks.encode()).await;
+            }
+        }
+    }
+
     async fn send_groups(
         &mut self,
         id: ContentId,
         groups: Range<u64>,
         sender: &mut ContentSender,
     ) -> io::Result<()> {
+        self.sending = Some(Arc::clone(&self.served.figures.sending));
         let mut next = groups.start;
         while next < groups.end {
             let piece = next..groups.end.min(next + PIECE_GROUPS);

@@ -44,6 +44,15 @@ impl ContentTraffic {
         *self.cost.borrow() == NetworkCost::Metered
     }
 
+    pub(super) fn is_unlimited(&self) -> bool {
+        !self.is_metered()
+            && self
+                .sent
+                .kib_per_second
+                .or(self.fetched.kib_per_second)
+                .is_none()
+    }
+
     /// Runs a transfer that no user has asked for. Returns `None` if the network is metered, or
     /// becomes so. The parts that have arrived stay.
     pub(crate) async fn unless_metered<T>(&self, transfer: impl Future<Output = T>) -> Option<T> {

@@ -9,6 +9,8 @@ use super::open::OpenFolder;
 
 /// The number of contents about which other members are asked at once.
 pub(super) const ASKED_AT_ONCE: usize = 256;
+/// The same for the first question, which a waiting user repeats several times a second.
+const ASKED_FIRST: usize = 4;
 
 impl OpenFolder {
     /// Returns the reason why the node stores no changes, so that it misses those of other machines.
@@ -42,17 +44,25 @@ impl OpenFolder {
         }
     }
 
+    /// Returns the bytes of contents that no other member is known to have.
+    pub(super) fn undelivered_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        let bytes: u64 = state.undelivered.iter().map(|(_, it)| it.bytes).sum();
+        bytes.saturating_sub(state.partly_delivered_bytes)
+    }
+
     async fn has_delivered_contents(&self) -> bool {
         let Ok(contents) = self.contents() else {
             return true;
         };
+        let mut count = ASKED_FIRST;
         loop {
             let asked: Vec<(FolderPath, Content)> = self
                 .state
                 .lock()
                 .undelivered
                 .iter()
-                .take(ASKED_AT_ONCE)
+                .take(std::mem::replace(&mut count, ASKED_AT_ONCE))
                 .cloned()
                 .collect();
             if asked.is_empty() {
@@ -64,12 +74,11 @@ impl OpenFolder {
                 _ => {
                     let ids: Vec<ContentId> =
                         asked.iter().map(|(_, content)| id_of(content)).collect();
-                    contents
-                        .places(&ids)
-                        .await
-                        .iter()
-                        .map(|it| it.others > 0)
-                        .collect()
+                    let places = contents.places(&ids).await;
+                    let partial = places.iter().filter(|it| it.others == 0);
+                    self.state.lock().partly_delivered_bytes =
+                        partial.map(|it| it.other_bytes).sum();
+                    places.iter().map(|it| it.others > 0).collect()
                 }
             };
             for (file, _) in asked.iter().zip(&has_copies).filter(|(_, has)| **has) {

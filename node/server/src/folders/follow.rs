@@ -146,6 +146,7 @@ impl MeshFollower {
             listed.extend(names.iter().cloned());
         }
         let folder = &self.folder;
+        folder.state.lock().is_reading = true;
         let reads = stream::iter(names).map(|name| async move {
             let written = folder.state.lock().written.get(&name).copied();
             let read = read_versions(folder, &name).await;
@@ -170,7 +171,9 @@ impl MeshFollower {
                 }
             }
         }
-        folder.state.lock().has_unread = !self.unread.is_empty();
+        let mut state = folder.state.lock();
+        state.has_unread = !self.unread.is_empty();
+        (state.is_reading, state.progress.is_at_rest) = (false, false);
         self.news.notify_one();
     }
 

@@ -90,6 +90,10 @@ impl ManagedFolder {
                 (status.state, status.problem) = (SyncState::Failed, Some(problem));
             } else if !open.runtime.block_on(open.is_delivered()) {
                 (status.state, status.undelivered) = (SyncState::Waiting, true);
+                status.undelivered_bytes = open.undelivered_bytes();
+            } else {
+                // Changes may have arrived during these checks.
+                status = status.with(&open);
             }
         }
         Some(status)

@@ -72,6 +72,8 @@ pub(super) enum StepResult {
     Changed,
     /// A program has the file open.
     InUse,
+    /// No reachable member has the content.
+    Unreachable,
     Failed,
 }
 
@@ -80,6 +82,8 @@ pub(super) enum StepResult {
 const BATCHES_MAX: usize = 16;
 const SLOW_BATCHES_MAX: usize = 12;
 const LONG_BATCHES_MAX: usize = 4;
+/// Maximum number of medium files that one batch fetches, so that their round trips overlap.
+const FETCHED_STEPS_MAX: usize = 3;
 /// Maximum number of steps in a batch.
 const BATCH_STEPS_MAX: usize = 256;
 /// The length from which a file is long.
@@ -140,7 +144,11 @@ impl StepQueue {
         let (size, due) = if may_be_long && !self.long.is_empty() {
             (StepSize::Long, self.long.drain(..1))
         } else if may_be_slow && !self.medium.is_empty() {
-            (StepSize::Medium, self.medium.drain(..1))
+            let most = FETCHED_STEPS_MAX.min(self.medium.len().div_ceil(4));
+            let is_fetch =
+                |due: &&DueStep| matches!(due.step, Step::Show(_)) && suits_batch(&due.step);
+            let count = self.medium.iter().take(most).take_while(is_fetch).count();
+            (StepSize::Medium, self.medium.drain(..count.max(1)))
         } else {
             let first = self.quick.iter().take(self.batch_steps);
             let count = first.take_while(|due| suits_batch(&due.step)).count();
@@ -188,7 +196,9 @@ impl StepQueue {
             StepResult::Done => return,
             StepResult::Changed => REST_CHANGED,
             StepResult::InUse => REST_FIRST,
-            StepResult::Failed => (REST_FIRST * 2_u32.saturating_pow(failures)).min(REST_MAX),
+            StepResult::Failed | StepResult::Unreachable => {
+                (REST_FIRST * 2_u32.saturating_pow(failures)).min(REST_MAX)
+            }
         };
         let resting = RestingFile {
             until: now + rest,
@@ -201,6 +211,14 @@ impl StepQueue {
     /// Ends the rest of a file that a user has written.
     pub(super) fn retry_file(&mut self, slot: &FolderPath) {
         self.resting.remove(slot);
+    }
+
+    /// Ends the rest of the files without a reachable holder. Returns whether there are any.
+    pub(super) fn retry_unreachable(&mut self) -> bool {
+        let ended = self
+            .resting
+            .extract_if(.., |_, it| it.result == StepResult::Unreachable);
+        ended.count() > 0
     }
 
     /// Tries everything again at once.

@@ -13,6 +13,7 @@ use meshwork_folder::{
     AgreedFile, FileForm, FolderAge, FolderPath, FolderPlan, FolderRecord, Step, carry_out,
     placeholder_of,
 };
+use meshwork_node::FileError;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
 use tokio::sync::{Notify, watch};
@@ -215,6 +216,7 @@ impl FolderRunner {
                     self.times.is_outdated = true;
                 }
                 Some(Ok(())) = OptionFuture::from(members.as_mut().map(watch::Receiver::changed)) => {
+                    self.times.is_outdated |= self.queue.retry_unreachable();
                     self.checks.note_members(&self.folder).await;
                 }
                 Some(ended) = self.checks.running.join_next() => if let Err(error) = ended {
@@ -529,6 +531,7 @@ impl FolderRunner {
                 state.failed.insert(ended.path, failure.to_string());
                 match failure == SyncFailure::InUse {
                     true => StepResult::InUse,
+                    false if failure == FileError::Unreachable.into() => StepResult::Unreachable,
                     false => StepResult::Failed,
                 }
             }

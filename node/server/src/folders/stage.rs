@@ -10,7 +10,7 @@ use std::time::Duration;
 use meshwork_base::platform::{
     Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_private,
 };
-use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderPath, NewFile};
+use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile};
 use meshwork_node::internals::files::time_of;
 use meshwork_node::{FileProgress, FileReader};
 use tokio::time::sleep;
@@ -169,6 +169,11 @@ impl OpenFolder {
             }
         }
         let entry = self.entry(&new.name)?;
+        let shown = new.over.as_ref().and_then(|over| self.agreed(&over.path));
+        if let Some(shown) = shown.filter(|it| !is_short(it.content.bytes)) {
+            self.contents()?
+                .note_version(entry.key(), id_of(&shown.content));
+        }
         let (versions, _) = entry.versions().await?;
         let mut versions = versions.iter().map(|(_, file)| file);
         let version = versions.find(|file| is_of(file, content));

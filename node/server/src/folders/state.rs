@@ -57,6 +57,8 @@ pub(super) struct FolderState {
     pub(super) writer: [u8; 8],
     /// The long contents from this node that no other member is known to have.
     pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
+    /// The bytes of these contents that other members had at the last check.
+    pub(super) partly_delivered_bytes: u64,
     pub(super) doubted: DoubtedContents,
     /// Whether the mesh has lost a version that the session of the folder has seen.
     pub(super) is_mesh_behind: bool,
@@ -64,6 +66,8 @@ pub(super) struct FolderState {
     pub(super) renamed: BTreeSet<FolderPath>,
     /// Whether some changed keys could not be read yet.
     pub(super) has_unread: bool,
+    /// Whether changed keys are being read.
+    pub(super) is_reading: bool,
     /// When a plan last treated the folder as a restored backup.
     pub(super) restored_at: Option<SystemTime>,
     /// The lengths of the three trees when they were last [packed](Self::pack).

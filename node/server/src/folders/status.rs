@@ -47,6 +47,9 @@ pub struct FolderStatus {
     /// changes, or none of them is reachable.
     #[serde(default)]
     pub undelivered: bool,
+    /// With `undelivered`: the bytes of contents that no other member is known to have.
+    #[serde(default)]
+    pub undelivered_bytes: u64,
     /// Whether the node has found a restored backup within the last day, and has kept the newer files.
     #[serde(default)]
     pub restored: bool,
@@ -135,6 +138,7 @@ impl FolderStatus {
             watched: false,
             scan_seconds: 0,
             undelivered: false,
+            undelivered_bytes: 0,
             restored: false,
             deleted: None,
             conflicts: Vec::new(),
@@ -214,7 +218,7 @@ fn state_of(state: &FolderState) -> SyncState {
     if !state.is_mesh_complete || state.progress.waiting > 0 || state.has_unread {
         return SyncState::Waiting;
     }
-    match state.progress.is_at_rest {
+    match state.progress.is_at_rest && !state.is_reading {
         true => SyncState::Synced,
         false => SyncState::Working,
     }

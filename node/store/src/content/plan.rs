@@ -1,26 +1,23 @@
 //! Decides which part of a content to ask from which member.
 //!
 //! The plan is a core like those below `node`: it has no sockets and no clock. Its user passes in
-//! each event with the present time, and carries out the outputs until there are none:
+//! each event, and takes the next part for a holder whenever the window of its link has room:
 //!
 //! * A part is asked from one holder at a time, in the order of the content, and those that a reader
 //!   waits for come first.
-//! * Each holder has two requests, so that it always has one to answer. Their size follows its
-//!   speed: as much as it sends in a tenth to four tenths of a second. A fast holder thus sends more
-//!   of the content, and the queues of a slow link stay short for more urgent messages.
-//! * A part on which its holder has been stuck for a while is also asked from another one, so that
-//!   the slowest holder does not determine the end.
-//! * The hashes of a page are asked before the groups that they verify.
+//! * The parts of a stuck holder are also asked from another one, so that the slowest holder does
+//!   not determine the end.
+//! * The hashes of a page are asked before the groups that they verify. A holder answers in order,
+//!   so its groups need not wait for its page.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::NodeId;
 
 use super::part::ContentPart;
 use super::ranges::GroupRanges;
-use super::tree::{GROUP_BYTES, PAGE_HASHES, PageId, TreeShape};
+use super::tree::{PAGE_HASHES, PageId, TreeShape};
 
 /// The state of fetching one content.
 #[derive(Debug)]
@@ -33,20 +30,6 @@ pub struct FetchPlan {
     /// The pages that this node has.
     pages: BTreeSet<PageId>,
     holders: BTreeMap<NodeId, PlannedHolder>,
-    outputs: VecDeque<FetchOutput>,
-    /// When the requests were last distributed.
-    looked_at: Time,
-    /// The size of the largest request.
-    groups_max: u64,
-}
-
-/// An action for the user of the plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FetchOutput {
-    /// Send a request to a holder.
-    Ask { holder: NodeId, part: ContentPart },
-    /// Close the stream of a holder that has not answered in time. The plan has removed it.
-    Close { holder: NodeId },
 }
 
 /// How soon groups are needed.
@@ -63,31 +46,16 @@ struct PlannedHolder {
     held: GroupRanges,
     /// The requests without a complete answer. They are answered in their order.
     asked: VecDeque<ContentPart>,
-    /// The size of the next request.
-    groups_at_once: u64,
-    /// When the first request became the one that is answered.
-    turn: Time,
-    /// When the holder last sent a part of an answer.
-    heard: Time,
+    is_stuck: bool,
 }
 
-const REQUESTS_MAX: usize = 2;
-/// The size of the first request to a holder, and the limits: 64 KiB, and 2 MiB.
-const GROUPS_MIN: u64 = 4;
-const GROUPS_MAX: u64 = 128;
-/// The number of requests into which a limit of the speed is divided.
-const REQUESTS_PER_SECOND: u64 = 4;
-/// Requests that are answered sooner grow, and those that take longer shrink.
-const FAST: Duration = Duration::from_millis(100);
-const SLOW: Duration = Duration::from_millis(400);
-/// The time without progress after which another holder is asked for the same part.
-const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// The time without progress after which a holder counts as lost.
-const LOST_AFTER: Duration = Duration::from_secs(20);
 /// The number of pages that are looked at for a part that can be asked.
 const PAGES_TRIED: usize = 8;
 
 impl FetchPlan {
+    /// Maximum number of open requests to a holder.
+    pub const REQUESTS_MAX: usize = 32;
+
     pub fn new(shape: TreeShape) -> Self {
         Self {
             shape,
@@ -95,27 +63,11 @@ impl FetchPlan {
             wanted: GroupRanges::default(),
             pages: BTreeSet::new(),
             holders: BTreeMap::new(),
-            outputs: VecDeque::new(),
-            looked_at: Time::ZERO,
-            groups_max: GROUPS_MAX,
         }
     }
 
-    /// Keeps the requests so small that they suit a limit in bytes a second.
-    pub fn limited_to(self, bytes_per_second: u64) -> Self {
-        let groups = bytes_per_second / REQUESTS_PER_SECOND / GROUP_BYTES;
-        let groups_max = groups.clamp(GROUPS_MIN, GROUPS_MAX);
-        Self { groups_max, ..self }
-    }
-
     /// Adds the groups of a range that are not present.
-    pub fn want(
-        &mut self,
-        now: Time,
-        mut groups: Range<u64>,
-        present: &GroupRanges,
-        urgency: Urgency,
-    ) {
+    pub fn want(&mut self, mut groups: Range<u64>, present: &GroupRanges, urgency: Urgency) {
         groups.end = groups.end.min(self.shape.groups());
         let wanted = match urgency {
             Urgency::Now => &mut self.urgent,
@@ -125,7 +77,6 @@ impl FetchPlan {
             groups.start = gap.end;
             wanted.insert(gap);
         }
-        self.ask_more(now);
     }
 
     /// Whether all wanted groups have arrived.
@@ -135,59 +86,59 @@ impl FetchPlan {
 
     /// Whether a known holder has a group that is wanted.
     pub fn can_go_on(&self) -> bool {
-        let all = 0..self.shape.groups();
-        let has_some = |holder: &PlannedHolder| {
-            let nothing = GroupRanges::default();
-            let of = |set| free_groups(set, &holder.held, &nothing, &all).is_some();
-            of(&self.urgent) || of(&self.wanted)
-        };
-        self.holders.values().any(has_some)
+        self.holders
+            .keys()
+            .any(|it| self.first_wanted(*it).is_some())
+    }
+
+    /// Returns the most urgent group that a holder has.
+    pub fn first_wanted(&self, holder: NodeId) -> Option<u64> {
+        let (held, all) = (&self.holders.get(&holder)?.held, 0..self.shape.groups());
+        let of = |set| free_groups(set, held, &GroupRanges::default(), &all);
+        Some(of(&self.urgent).or_else(|| of(&self.wanted))?.start)
     }
 
     /// Adds a holder, or replaces its groups.
-    pub fn add_holder(&mut self, now: Time, holder: NodeId, held: GroupRanges) {
+    pub fn add_holder(&mut self, holder: NodeId, held: GroupRanges) {
         let added = PlannedHolder {
             held,
             asked: VecDeque::new(),
-            groups_at_once: GROUPS_MIN,
-            turn: now,
-            heard: now,
+            is_stuck: false,
         };
         self.holders.insert(holder, added);
-        self.ask_more(now);
     }
 
     /// Removes a holder whose stream has ended, or which has sent wrong bytes.
-    pub fn remove_holder(&mut self, now: Time, holder: NodeId) {
+    pub fn remove_holder(&mut self, holder: NodeId) {
         self.holders.remove(&holder);
-        self.ask_more(now);
     }
 
     /// Notes that a page was asked from a holder and is present now.
-    pub fn handle_page(&mut self, now: Time, holder: NodeId, page: PageId) {
+    pub fn handle_page(&mut self, holder: NodeId, page: PageId) {
         self.pages.insert(page);
         if let Some(holder) = self.holders.get_mut(&holder) {
             holder.asked.retain(|part| *part != ContentPart::Page(page));
-            holder.heard = now;
-            holder.turn = now;
+            holder.is_stuck = false;
         }
-        self.ask_more(now);
     }
 
     /// Notes that a holder has sent the next groups of its first request, and that they are present
     /// now.
-    pub fn handle_groups(&mut self, now: Time, holder: NodeId, groups: &Range<u64>) {
-        self.urgent.remove(groups.clone());
-        self.wanted.remove(groups.clone());
+    pub fn handle_groups(&mut self, holder: NodeId, groups: &Range<u64>) {
+        self.handle_present(groups.clone());
         if let Some(holder) = self.holders.get_mut(&holder) {
-            holder.hear_groups(now, groups);
-            holder.groups_at_once = holder.groups_at_once.min(self.groups_max);
+            holder.hear_groups(groups);
         }
-        self.ask_more(now);
+    }
+
+    /// Notes that groups are present.
+    pub fn handle_present(&mut self, groups: Range<u64>) {
+        self.urgent.remove(groups.clone());
+        self.wanted.remove(groups);
     }
 
     /// Notes that a holder has no more of its first request.
-    pub fn handle_lacks(&mut self, now: Time, holder: NodeId) {
+    pub fn handle_lacks(&mut self, holder: NodeId) {
         if let Some(holder) = self.holders.get_mut(&holder) {
             match holder.asked.pop_front() {
                 Some(ContentPart::Groups { first, count }) => {
@@ -200,58 +151,28 @@ impl FetchPlan {
                 }
                 Some(ContentPart::Page(_)) | None => holder.held = GroupRanges::default(),
             }
-            holder.turn = now;
-            holder.heard = now;
-        }
-        self.ask_more(now);
-    }
-
-    /// Handles holders that make no progress. An extra call does nothing.
-    pub fn handle_timeout(&mut self, now: Time) {
-        let is_lost = |holder: &PlannedHolder| {
-            !holder.asked.is_empty() && now.since(holder.heard) >= LOST_AFTER
-        };
-        let lost = self.holders.extract_if(.., |_, holder| is_lost(holder));
-        let lost: Vec<NodeId> = lost.map(|(holder, _)| holder).collect();
-        let close = lost.into_iter().map(|holder| FetchOutput::Close { holder });
-        self.outputs.extend(close);
-        self.ask_more(now);
-    }
-
-    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
-    pub fn poll_timeout(&self) -> Option<Time> {
-        let asked = self.holders.values().filter(|it| !it.asked.is_empty());
-        let times = asked.flat_map(|it| [it.heard + STUCK_AFTER, it.heard + LOST_AFTER]);
-        times.filter(|time| *time > self.looked_at).min()
-    }
-
-    pub fn poll_output(&mut self) -> Option<FetchOutput> {
-        self.outputs.pop_front()
-    }
-
-    /// Gives each holder its next requests, one after another, so that the last parts are shared.
-    fn ask_more(&mut self, now: Time) {
-        self.looked_at = now;
-        let holders: Vec<NodeId> = self.holders.keys().copied().collect();
-        for _ in 0..REQUESTS_MAX {
-            for id in &holders {
-                let holder = self.holders.get(id);
-                let holder = holder.filter(|holder| holder.asked.len() < REQUESTS_MAX);
-                let part = holder.and_then(|holder| {
-                    let next = self.next_part(holder);
-                    next.or_else(|| self.stuck_part(now, holder))
-                });
-                if let Some((part, holder)) = part.zip(self.holders.get_mut(id)) {
-                    holder.ask(now, part);
-                    let holder = *id;
-                    self.outputs.push_back(FetchOutput::Ask { holder, part });
-                }
-            }
+            holder.is_stuck = false;
         }
     }
 
-    /// Returns the first part that the holder has and that is asked from no holder.
-    fn next_part(&self, holder: &PlannedHolder) -> Option<ContentPart> {
+    /// Lets other holders take over the parts of a holder, until it answers again.
+    pub fn handle_stuck(&mut self, holder: NodeId) {
+        self.holders
+            .entry(holder)
+            .and_modify(|it| it.is_stuck = true);
+    }
+
+    /// Returns the [next part](Self::next_part), and notes that the holder is asked for it.
+    pub fn ask(&mut self, holder: NodeId, groups_max: u64) -> Option<ContentPart> {
+        let part = self.next_part(holder, groups_max)?;
+        self.holders.get_mut(&holder)?.asked.push_back(part);
+        Some(part)
+    }
+
+    /// Returns the first part that the holder has and that is expected from no holder.
+    pub fn next_part(&self, holder: NodeId, groups_max: u64) -> Option<ContentPart> {
+        let holder = self.holders.get(&holder);
+        let holder = holder.filter(|it| !it.is_stuck && it.asked.len() < Self::REQUESTS_MAX)?;
         let asked = self.asked_groups();
         for set in [&self.urgent, &self.wanted] {
             let mut left = 0..self.shape.groups();
@@ -261,9 +182,9 @@ impl FetchPlan {
                 };
                 let page = TreeShape::page_of(free.start);
                 let end = (page.number + 1) * PAGE_HASHES;
-                match self.missing_page(page) {
+                match self.missing_page(holder, page) {
                     None => {
-                        let count = (free.end.min(end) - free.start).min(holder.groups_at_once);
+                        let count = (free.end.min(end) - free.start).min(groups_max);
                         let first = free.start;
                         return Some(ContentPart::Groups { first, count });
                     }
@@ -277,34 +198,11 @@ impl FetchPlan {
         None
     }
 
-    /// Returns a part that another holder was asked for and does not send.
-    fn stuck_part(&self, now: Time, holder: &PlannedHolder) -> Option<ContentPart> {
-        let is_stuck =
-            |it: &&PlannedHolder| !it.asked.is_empty() && now.since(it.heard) >= STUCK_AFTER;
-        if is_stuck(&holder) {
-            return None;
-        }
-        let stuck = self.holders.values().filter(is_stuck);
-        let mut parts = stuck.flat_map(|other| other.asked.iter().copied());
-        let fits = |part: &ContentPart| {
-            let is_needed = match *part {
-                ContentPart::Page(page) => !self.pages.contains(&page) && !holder.held.is_empty(),
-                ContentPart::Groups { first, count } => {
-                    let groups = first..first + count;
-                    let is_wanted = |set: &GroupRanges| set.first_in(groups.clone()).is_some();
-                    let is_missing = is_wanted(&self.urgent) || is_wanted(&self.wanted);
-                    is_missing && holder.held.covers(&groups)
-                }
-            };
-            is_needed && self.times_asked(*part) == 1
-        };
-        parts.find(fits)
-    }
-
     /// Returns the highest page that must be asked before the hashes of a page can be verified.
-    fn missing_page(&self, page: PageId) -> Option<PageId> {
+    fn missing_page(&self, holder: &PlannedHolder, page: PageId) -> Option<PageId> {
+        let comes = |page: &PageId| holder.asked.contains(&ContentPart::Page(*page));
         let (mut next, mut missing) = (Some(page), None);
-        while let Some(page) = next.filter(|page| !self.pages.contains(page)) {
+        while let Some(page) = next.filter(|page| !self.pages.contains(page) && !comes(page)) {
             missing = Some(page);
             next = self.shape.above(page);
         }
@@ -313,7 +211,7 @@ impl FetchPlan {
 
     fn asked_groups(&self) -> GroupRanges {
         let mut groups = GroupRanges::default();
-        for part in self.holders.values().flat_map(|holder| &holder.asked) {
+        for part in self.expected() {
             if let ContentPart::Groups { first, count } = *part {
                 groups.insert(first..first + count);
             }
@@ -322,45 +220,25 @@ impl FetchPlan {
     }
 
     fn is_asked(&self, part: ContentPart) -> bool {
-        self.times_asked(part) > 0
+        self.expected().any(|asked| *asked == part)
     }
 
-    /// Returns the number of holders that were asked for a part, or for the end of the same groups.
-    fn times_asked(&self, part: ContentPart) -> usize {
-        let end = |part: &ContentPart| match *part {
-            ContentPart::Page(page) => (Some(page), 0),
-            ContentPart::Groups { first, count } => (None, first + count),
-        };
-        let asked = self.holders.values().flat_map(|holder| &holder.asked);
-        asked.filter(|asked| end(asked) == end(&part)).count()
+    fn expected(&self) -> impl Iterator<Item = &ContentPart> {
+        let holders = self.holders.values().filter(|holder| !holder.is_stuck);
+        holders.flat_map(|holder| &holder.asked)
     }
 }
 
 impl PlannedHolder {
-    fn ask(&mut self, now: Time, part: ContentPart) {
-        if self.asked.is_empty() {
-            (self.turn, self.heard) = (now, now);
-        }
-        self.asked.push_back(part);
-    }
-
-    fn hear_groups(&mut self, now: Time, groups: &Range<u64>) {
-        self.heard = now;
+    fn hear_groups(&mut self, groups: &Range<u64>) {
+        self.is_stuck = false;
         let Some(ContentPart::Groups { first, count }) = self.asked.front_mut() else {
             return;
         };
         let left = (*first + *count).saturating_sub(groups.end);
         (*first, *count) = (groups.end, left);
-        if left > 0 {
-            return;
-        }
-        self.asked.pop_front();
-        let took = now.since(self.turn);
-        self.turn = now;
-        if took < FAST {
-            self.groups_at_once *= 2;
-        } else if took > SLOW {
-            self.groups_at_once = (self.groups_at_once / 2).max(GROUPS_MIN);
+        if left == 0 {
+            self.asked.pop_front();
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Fetches from simulated holders: honest, slow, lying and dying ones, on virtual time.
 
+use std::time::Duration;
+
 use meshwork_base::splitmix::{STEP, mix};
+use meshwork_membership::Time;
 
 use super::super::tree::GROUP_BYTES;
 use super::*;
@@ -61,7 +64,7 @@ struct Fetching {
     members: Vec<Member>,
     now: Time,
     /// Everything that was asked, to compare two runs.
-    trace: Vec<(Time, FetchOutput)>,
+    trace: Vec<(Time, NodeId, ContentPart)>,
     received: BTreeMap<NodeId, u64>,
 }
 
@@ -78,25 +81,24 @@ impl Fetching {
         };
         let all = 0..groups;
         let (plan, present) = (&mut fetching.plan, &fetching.present);
-        plan.want(Time::ZERO, all, present, Urgency::Later);
+        plan.want(all, present, Urgency::Later);
         for member in &fetching.members {
-            plan.add_holder(Time::ZERO, member.id, member.held.clone());
+            plan.add_holder(member.id, member.held.clone());
         }
         fetching
     }
 
     fn carry_out(&mut self) {
-        while let Some(output) = self.plan.poll_output() {
-            self.trace.push((self.now, output));
-            if let FetchOutput::Ask { holder, part } = output {
-                let member = self.members.iter_mut().find(|it| it.id == holder);
-                let member = member.expect("only known holders are asked");
+        for member in &mut self.members {
+            while member.answers.len() < 2
+                && let Some(part) = self.plan.ask(member.id, 20)
+            {
+                self.trace.push((self.now, member.id, part));
                 if let ContentPart::Groups { first, count } = part {
                     assert!(count > 0 && member.held.covers(&(first..first + count)));
                     assert_eq!(first / PAGE_HASHES, (first + count - 1) / PAGE_HASHES);
                 }
                 member.ask(self.now, part);
-                assert!(member.answers.len() <= REQUESTS_MAX);
             }
         }
     }
@@ -109,24 +111,21 @@ impl Fetching {
         };
         let member = self.members.iter_mut().filter(is_open);
         let member = member.min_by_key(|member| member.next_at);
-        let timeout = self.plan.poll_timeout();
-        let Some(member) = member.filter(|it| timeout.is_none_or(|at| it.next_at <= at)) else {
-            let Some(timeout) = timeout else { return false };
-            assert!(timeout > self.now, "a timeout in the past would never end");
-            self.now = timeout;
-            self.plan.handle_timeout(timeout);
-            return true;
+        let Some(member) = member else {
+            self.now = self.now + 2 * SECOND;
+            let silent = self.members.iter().filter(|it| !it.answers.is_empty());
+            return silent.inspect(|it| self.plan.handle_stuck(it.id)).count() > 0;
         };
         self.now = self.now.max(member.next_at);
         let now = self.now;
         let received = self.received.entry(member.id).or_default();
         if member.lies_after.is_some_and(|count| *received >= count) {
             member.answers.clear();
-            self.plan.remove_holder(now, member.id);
+            self.plan.remove_holder(member.id);
             return true;
         }
         match member.answers.pop_front() {
-            Some(ContentPart::Page(page)) => self.plan.handle_page(now, member.id, page),
+            Some(ContentPart::Page(page)) => self.plan.handle_page(member.id, page),
             Some(ContentPart::Groups { first, count }) => {
                 let sent = count.min(16);
                 let groups = first..first + sent;
@@ -139,7 +138,7 @@ impl Fetching {
                 member.next_at = now + Duration::from_micros(member.pace * sent);
                 *received += sent;
                 self.present.insert(groups.clone());
-                self.plan.handle_groups(now, member.id, &groups);
+                self.plan.handle_groups(member.id, &groups);
             }
             None => unreachable!("the member has an answer"),
         }
@@ -202,6 +201,7 @@ fn a_fast_holder_sends_more_than_a_slow_one() {
     let received = &fetching.received;
     assert!(received[&fast_id] > 10 * received[&slow_id], "{received:?}");
     assert!(received[&slow_id] > 0);
+    assert_eq!(received.values().sum::<u64>(), groups);
     // Alone, the fast one needs two seconds. The last request to the slow one may take longer.
     assert!(fetching.now < Time::ZERO + 5 * SECOND, "{}", fetching.now);
 }
@@ -214,11 +214,9 @@ fn a_reader_gets_its_groups_first() {
         fetching.step();
     }
     let window = 2_500..2_600;
-    let (now, present) = (fetching.now, fetching.present.clone());
+    let present = fetching.present.clone();
     assert!(present.first_in(window.clone()).is_none());
-    fetching
-        .plan
-        .want(now, window.clone(), &present, Urgency::Now);
+    fetching.plan.want(window.clone(), &present, Urgency::Now);
     while !fetching.present.covers(&window) {
         fetching.step();
     }
@@ -229,20 +227,21 @@ fn a_reader_gets_its_groups_first() {
 #[test]
 fn a_holder_without_a_page_is_not_asked_for_its_groups_again() {
     let mut plan = FetchPlan::new(TreeShape::new(100 * GROUP_BYTES));
-    let (now, holder) = (Time::ZERO, NodeId::from_bytes([1; 32]));
-    plan.want(now, 0..100, &GroupRanges::default(), Urgency::Later);
+    let holder = NodeId::from_bytes([1; 32]);
+    plan.want(0..100, &GroupRanges::default(), Urgency::Later);
     assert!(!plan.can_go_on());
-    plan.add_holder(now, holder, GroupRanges::of(0..100));
+    plan.add_holder(holder, GroupRanges::of(0..100));
     let page = PageId {
         level: 0,
         number: 0,
     };
     let part = ContentPart::Page(page);
-    assert_eq!(plan.poll_output(), Some(FetchOutput::Ask { holder, part }));
-    assert_eq!(plan.poll_output(), None);
+    assert_eq!(plan.ask(holder, 4), Some(part));
+    let (first, count) = (0, 4);
+    let behind = ContentPart::Groups { first, count };
+    assert_eq!(plan.next_part(holder, 4), Some(behind));
     assert!(plan.can_go_on());
-    plan.handle_lacks(now, holder);
-    assert_eq!(plan.poll_output(), None);
+    plan.handle_lacks(holder);
+    assert_eq!(plan.ask(holder, 4), None);
     assert!(!plan.can_go_on() && !plan.is_done());
-    assert_eq!(plan.poll_timeout(), None);
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::super::tree::{GROUP_BYTES, PAGE_HASHES, TreeShape};
-use super::super::{AddContent, ReadContent};
+use super::super::{AddContent, ContentReuse, ReadContent};
 use super::*;
 
 fn content(bytes: usize) -> Vec<u8> {
@@ -333,4 +333,44 @@ fn encrypted_contents_behave_like_plain_ones() {
     a_content_is_copied_while_a_flush_renames_its_file();
     an_upload_with_several_flushes_has_all_its_pages();
     CIPHER.set(None);
+}
+
+#[test]
+fn an_edit_leaves_only_its_groups_and_their_page_to_fetch() {
+    // The length, the replaced bytes, the number of new ones, and the groups and pages to fetch.
+    for (bytes, replaced, inserted, expected) in [
+        (17_000_000, 50_000..50_000, 100, (1, 1)),
+        (300_000, 50_000..50_100, 100, (1, 1)),
+        (300_000, 0..777, 0, (0, 0)),
+        (300_000, 300_000..300_000, 5, (1, 1)),
+        (300_000, 0..300_000, 100_000, (7, 0)),
+    ] {
+        let (from, to, mut bytes) = (Disk::new(), Disk::new(), vec![0; bytes]);
+        blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+        let earlier = to.store.find(to.upload(&bytes)).unwrap().unwrap();
+        bytes.splice(replaced, vec![7; inserted]);
+        let source = from.store.find(from.upload(&bytes)).unwrap().unwrap();
+        let copy = to.store.find_or_create(source.id()).unwrap();
+        let mut reuse = ContentReuse::new(Arc::clone(&copy), Arc::clone(&earlier), 0);
+        let fetch = |page| {
+            copy.add_page(page, &source.read_page(page).unwrap())
+                .unwrap()
+        };
+        reuse.upper_pages().into_iter().for_each(fetch);
+        for page in reuse.open_pages() {
+            reuse.add_sums(page, &source.sums(page).unwrap());
+        }
+        let pages = reuse.search().unwrap();
+        pages.iter().copied().for_each(fetch);
+        reuse.copy().unwrap();
+        // False sums add nothing.
+        if bytes.len() < 1 << 20 {
+            reuse.add_sums(0, &earlier.sums(0).unwrap());
+            reuse.search().unwrap().into_iter().for_each(fetch);
+            reuse.copy().unwrap();
+        }
+        let missing = copy.shape().groups() - copy.present().count();
+        assert_eq!((missing, pages.len()), expected);
+        assert!(source.sums(u64::MAX).unwrap().is_empty());
+    }
 }
