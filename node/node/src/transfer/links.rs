@@ -43,7 +43,7 @@ pub(super) struct FetchCredit {
 const WINDOW_GROUPS_MIN: u64 = 4;
 const WINDOW_GROUPS_MAX: u64 = 512;
 /// The part of the horizon that covers the disks and processors of both ends.
-const WORK_TIME: Duration = Duration::from_millis(250);
+const WORK_TIME: Duration = Duration::from_millis(500);
 /// The round trip up to which all members count as equally near.
 const NEAR: Duration = Duration::from_millis(8);
 

@@ -33,9 +33,14 @@ impl OpenFolder {
         let (target, me) = (self.target.clone(), self.mesh.id());
         let found = self.mesh.call(move |node, _| {
             let is_alone = node.members().all(|it| it.state == State::Left);
-            let is_current = is_alone
-                || node.placement().servers().contains(&me)
-                || node.members().any(|it| it.state == State::Alive);
+            let is_current = match node.members().any(|it| it.state == State::Alive) {
+                // After a restart, a complete mirror still lacks the latest changes.
+                true => {
+                    let mut behind = node.replication().mirrors_behind().into_keys();
+                    !behind.any(|it| it.namespace == target.namespace && it.name.is_empty())
+                }
+                false => is_alone || node.placement().servers().contains(&me),
+            };
             (is_current && node.has_arrived(Some(&target))).then_some(is_alone)
         });
         match found.await.flatten() {
