@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Object, Op};
+use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Limits, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_store::content::{ContentId, PinnedContent};
 use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
@@ -84,6 +84,31 @@ enum FileChange {
 /// The size above which a value is not read, because it can be no file. It has room for many
 /// concurrent versions.
 const VALUE_BYTES_MAX: usize = 8 << 20;
+/// The length from which a content is worth a query for the history of its file.
+const HISTORY_BYTES_MIN: u64 = 512 << 10;
+
+impl Mesh {
+    /// Returns an earlier content of a file, if possible one that this node has.
+    pub(crate) async fn earlier_content(&self, file: &Key, id: ContentId) -> Option<ContentId> {
+        let contents = self.running.contents.as_ref()?;
+        let remembered = contents.versions_of(file);
+        contents.note_version(file, id);
+        contents.may_reuse().then_some(())?;
+        let here = contents.first_here(remembered).await;
+        if here.is_some() || id.bytes < HISTORY_BYTES_MIN {
+            return here;
+        }
+        let history = self.history(file, None, Options::default().timeout).await;
+        let past = history.ok()?.versions.into_iter();
+        let past = past.filter_map(|it| Object::decode(&it.object, &Limits::DEFAULT).ok());
+        let past = past
+            .flat_map(|it| files_in(file, &it))
+            .map(|it| it.content_id());
+        let past = Vec::from_iter(past.filter(|it| *it != id && it.is_valid()));
+        let latest = past.first().copied();
+        contents.first_here(past).await.or(latest)
+    }
+}
 
 impl FoundFile {
     /// Returns the latest version.
@@ -238,14 +263,14 @@ impl FileEntry {
         let source = match &file.body {
             FileBody::Inline(content) => FileSource::Inline(Bytes::copy_from_slice(content)),
             FileBody::Stored(reference) => {
-                let (contents, id) = (self.contents()?, file.content_id());
+                let id = file.content_id();
                 let reader = self
                     .mesh
                     .open_content(id, Some(reference.replica()))
                     .await?;
                 let earlier = match reader.is_here() {
                     true => None,
-                    false => contents.earlier(&self.mesh, &self.key, id).await,
+                    false => self.mesh.earlier_content(&self.key, id).await,
                 };
                 FileSource::Stored(reader.after(earlier))
             }

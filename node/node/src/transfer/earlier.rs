@@ -3,18 +3,13 @@
 use std::sync::Arc;
 
 use meshwork_base::platform::blocking;
-use meshwork_crdt::{Limits, Object};
 use meshwork_membership::NodeId;
 use meshwork_store::content::{ContentId, ContentReuse, StoredContent};
 use meshwork_sync::Key;
 
 use super::message::{ContentAnswer, ContentRequest};
 use super::{Contents, LOST_AFTER};
-use crate::files::files_in;
-use crate::mesh::{Mesh, Options};
 
-/// The length from which a content is worth a query for the history of its file.
-const HISTORY_BYTES_MIN: u64 = 512 << 10;
 /// Maximum number of files with remembered versions.
 const REMEMBERED_MAX: usize = 4_096;
 
@@ -37,34 +32,15 @@ impl Contents {
         peers.any(|peer| self.is_worth_reuse(peer))
     }
 
-    /// Returns an earlier version of a file, if possible one that this node has.
-    pub(crate) async fn earlier(
-        &self,
-        mesh: &Mesh,
-        file: &Key,
-        id: ContentId,
-    ) -> Option<ContentId> {
-        let remembered = self.0.versions.lock().get(file).copied();
-        self.note_version(file, id);
-        self.may_reuse().then_some(())?;
-        let here = self
-            .first_here(remembered.into_iter().flatten().collect())
-            .await;
-        if here.is_some() || id.bytes < HISTORY_BYTES_MIN {
-            return here;
-        }
-        let history = mesh.history(file, None, Options::default().timeout).await;
-        let past = history.ok()?.versions.into_iter();
-        let past = past.filter_map(|it| Object::decode(&it.object, &Limits::DEFAULT).ok());
-        let past = past
-            .flat_map(|it| files_in(file, &it))
-            .map(|it| it.content_id());
-        let past = Vec::from_iter(past.filter(|it| *it != id && it.is_valid()));
-        let latest = past.first().copied();
-        self.first_here(past).await.or(latest)
+    pub(crate) fn versions_of(&self, file: &Key) -> Vec<ContentId> {
+        self.0
+            .versions
+            .lock()
+            .get(file)
+            .map_or_else(Vec::new, |it| it.to_vec())
     }
 
-    async fn first_here(&self, contents: Vec<ContentId>) -> Option<ContentId> {
+    pub(crate) async fn first_here(&self, contents: Vec<ContentId>) -> Option<ContentId> {
         let store = Arc::clone(self.store());
         let found = blocking(move || contents.into_iter().find(|id| store.has_whole(*id)));
         found.await.ok()?
