@@ -64,7 +64,7 @@ impl Connector {
         let (mut round_trip, mut is_patient) = (Duration::ZERO, false);
         while self.shared.lock().store.is_some() {
             let mut denial = None;
-            // Every second round allows for the longest line, and the others pass dead members quickly.
+            // Every second round allows for the longest line, and the others skip dead members quickly.
             let assumed = if is_patient {
                 ROUND_TRIP_MAX
             } else {

@@ -15,7 +15,7 @@ pub(crate) struct Proxy {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time for each handshake, beside its round trips. A busy member needs many seconds.
+/// The time for each handshake, plus its round trips. A busy member needs many seconds.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the URL of a member. Port 443 has TLS, like the connections between members.

@@ -13,6 +13,7 @@ use meshwork_leaf_core::{
     Allowance, Denial, FIRST_SYMBOLS, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf,
     ToMember, Update, WANTS_MAX, Welcome, decode, encode, expand, prefixes_of,
 };
+use meshwork_membership::Time;
 use meshwork_sync::{Grant, Key, Level, Prefix};
 use tokio::sync::{Mutex, watch};
 
@@ -49,12 +50,15 @@ pub struct LeafSession {
     updates: VecDeque<Arc<Update>>,
     /// The large objects that a comparison has yet to read and send. They wait here as announcements.
     unread: VecDeque<Arc<Update>>,
+    /// The time after which the leaf asks for the rest of them, so that it can upload in between.
+    streams_until: Option<Time>,
     /// The messages that follow the updates.
     answers: VecDeque<ToLeaf>,
 }
 
 /// A small object replaces the copy of a leaf, which may have corrected the timestamp of a retry.
 const WHOLE_BYTES_MAX: usize = 4 << 10;
+const STREAMS_FOR: std::time::Duration = std::time::Duration::from_secs(30);
 const PAGE_BYTES: usize = 32 << 10;
 /// The size of a page that costs the leaf a round trip.
 const WANTED_PAGE_BYTES: usize = 128 << 10;
@@ -92,6 +96,7 @@ impl LeafSession {
             uploading: Arc::default(),
             updates: VecDeque::new(),
             unread: VecDeque::new(),
+            streams_until: None,
             answers: VecDeque::new(),
         };
         hub.counts.connected.fetch_add(1, Relaxed);
@@ -442,6 +447,7 @@ impl LeafSession {
         if unknown.iter().all(|id| versions.contains_key(id)) {
             let updates = std::mem::take(&mut self.updates).into_iter();
             (self.updates, self.unread) = updates.partition(|it| it.object.is_some());
+            self.streams_until = None;
         }
         self.report_position(position.filter(|_| is_complete));
         unknown.retain(|id| {
@@ -455,6 +461,10 @@ impl LeafSession {
 
     /// Reads the next page of large objects. After a failed read, the leaf gets the announcement.
     async fn stream_page(&mut self) {
+        let now = self.hub.mesh.call(|_, clock| clock.now).await;
+        if now.is_none_or(|now| now > *self.streams_until.get_or_insert(now + STREAMS_FOR)) {
+            return self.updates.append(&mut self.unread);
+        }
         let _turn = self.hub.turns.acquire().await;
         let keys = self.unread.iter().take(WANTS_MAX);
         let keys = Vec::from_iter(keys.map(|it| (it.key.clone(), CausalContext::new())));

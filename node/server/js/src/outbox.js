@@ -22,6 +22,8 @@ const REFUSED_AFTER = 5, BROKEN_AFTER = 20;
 const LARGE_BODY = 65_536;
 /** The characters that a stored change reserves, so that a full storage can still record its fate. */
 const RESERVED = 192;
+/** The slowest upload that needs no probe. A browser may have no free connection for one. */
+const BYTES_PER_MS = 16;
 
 /** The `order` of the newest change of all clients in this page. */
 let latestOrder = 0;
@@ -573,7 +575,7 @@ export class Outbox {
       ...bytes && { body: bytes },
       headers: { ...this.#identity(record), ...type && { 'Content-Type': type } },
       signal,
-      silenceMs: SILENCE_MS + timeoutMs,
+      silenceMs: SILENCE_MS + timeoutMs + (bytes?.length ?? 0) / BYTES_PER_MS,
       // The `timeoutMs` of the node begins after the upload.
       probes: true,
       sending: token => {

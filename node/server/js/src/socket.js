@@ -92,7 +92,7 @@ export class ReplicaSocket {
       let token;
       const error = await (async () => {
         token = await transport.currentToken(rejected);
-        // Every second round allows for a long line, and the others pass dead nodes quickly.
+        // Every second round allows for a long line, and the others skip dead nodes quickly.
         const opensMs = SOCKET_OPENS_MS * (urls.length > 1 && failures % (2 * urls.length) < urls.length ? 1 : 4);
         return this.#connect(await socketClass(), url, token, await this.engine.hello(token), opensMs);
       })().catch(failure => this.#fail(asFailure(failure)));

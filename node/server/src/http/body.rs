@@ -99,8 +99,13 @@ async fn collect(
 ) -> Result<Vec<u8>, DoorFailure> {
     let mut room = announced.unwrap_or(FREE_BYTES);
     let mut whole = Vec::with_capacity(announced.unwrap_or_default());
-    let mut body = PacedBody::new(body);
+    let (mut body, begun) = (PacedBody::new(body), Instant::now());
     while let Some(data) = body.next().await? {
+        let usual = PAUSE_MAX + Duration::from_secs((room / FREE_BYTES) as u64);
+        if taken.is_contended() && begun.elapsed() > usual {
+            let message = "this slow body holds memory that other requests need: send it again, or use /v1/files";
+            return Err(DoorFailure::new(FailureClass::Slow, "slow_body", message));
+        }
         let bytes = whole.len() + data.len();
         if bytes > BODY_BYTES_MAX {
             return Err(too_large("is longer"));

@@ -58,6 +58,11 @@ impl Taken {
         }
     }
 
+    /// Whether the request holds memory while none is free. A waiting request takes all that is.
+    pub fn is_contended(&self) -> bool {
+        self.room.0.available_permits() == 0 && self.is_any()
+    }
+
     /// Whether the request has reserved any memory.
     pub fn is_any(&self) -> bool {
         let permits = self.permits.lock();
