@@ -20,6 +20,8 @@ pub struct LinkFlow {
     pub sending_at: Time,
     /// The latest time with a backlog of frames from the peer.
     pub receiving_at: Time,
+    /// The latest time at which bytes of a transfer arrived at either end.
+    pub delivered_at: Time,
 }
 
 impl LinkFlow {

@@ -318,7 +318,7 @@ impl Node {
     /// changed before it calls [`Node::handle_timeout`].
     #[doc(hidden)]
     pub fn handle_flow(&mut self, peer: NodeId, flow: LinkFlow) {
-        if flow.busy_at() > self.replication.flow(peer).busy_at() {
+        if flow.delivered_at > self.replication.flow(peer).delivered_at {
             self.membership.handle_transfer(peer);
         }
         self.replication.handle_flow(peer, flow);

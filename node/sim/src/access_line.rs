@@ -214,6 +214,7 @@ impl Inner {
             }
             LineEvent::Echoed => flow.round_trip = round_trip,
         }
+        flow.delivered_at = flow.busy_at();
         let (flow, peer) = (*flow, self.machines[route.to].id);
         self.on(route.from, |process| process.node.handle_flow(peer, flow));
     }

@@ -132,7 +132,7 @@ impl AntiEntropy {
             && serving.session == session
         {
             serving.short |= refused > 0;
-            serving.shipment.in_transit -= 1;
+            serving.shipment.in_transit = serving.shipment.in_transit.saturating_sub(1);
             self.ship_served(peer, node);
         }
     }

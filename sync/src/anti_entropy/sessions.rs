@@ -513,7 +513,7 @@ impl AntiEntropy {
         {
             session.set.short |= refused > 0;
             if let Phase::Objects { mine, .. } = &mut session.phase {
-                mine.in_transit -= 1;
+                mine.in_transit = mine.in_transit.saturating_sub(1);
             }
             self.push_next(session, node, gc);
         }

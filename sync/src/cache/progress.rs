@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use meshwork_crdt::CausalContext;
 use meshwork_dht::Partitions;
 
 use crate::cache::Cache;
@@ -34,15 +35,28 @@ impl Cache {
         }
     }
 
-    /// Counts the answer to a fetch.
-    pub(crate) fn count_fetched(&mut self, key: &Key, bytes: usize) {
+    /// Counts the answer to a fetch, after it was merged.
+    pub(crate) fn count_fetched(
+        &mut self,
+        key: &Key,
+        bytes: usize,
+        version: &CausalContext,
+        node: &mut LocalNode,
+    ) {
+        let is_overtaken = self.mirrors.wanted.contains_key(key)
+            && self.version_here(key, node).is_superset(version);
         if let Some(kept) = self.mirrors.namespaces.get_mut(key.namespace()) {
             kept.fetched = (kept.fetched.0 + 1, kept.fetched.1 + bytes as u64);
             // A key that changes all the time never arrives in the expected version.
-            if kept.awaited.get(key) == Some(&true) && self.mirrors.wanted.contains_key(key) {
+            if kept.awaited.get(key) == Some(&true) && is_overtaken {
                 kept.awaited.remove(key);
+                kept.batch = node.io.journal.latest();
             }
         }
+    }
+
+    pub(crate) fn is_fetching(&self) -> bool {
+        !self.mirrors.fetching.is_empty() || !self.mirrors.wanted.is_empty()
     }
 
     pub(crate) fn mirrors_behind(&self, node: &LocalNode) -> BTreeMap<Prefix, MirrorProgress> {

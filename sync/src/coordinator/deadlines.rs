@@ -47,8 +47,7 @@ impl Coordinator {
                 let write = self.writes.get_mut(&id);
                 let write =
                     write.filter(|it| !it.alone && node.reachable(&it.position) >= it.needed)?;
-                let at =
-                    io.silent_later(node.holdings.replicas(&write.position), since, patience)?;
+                let at = io.silent_later(&node.delivery.carriers(write.seq), since, patience)?;
                 (write.deadline, write.answer_by) = (at, at);
                 Some(at)
             }

@@ -103,7 +103,7 @@ impl Coordinator {
             names,
             strays,
             upto,
-            digests: BTreeSet::new(),
+            digests: BTreeMap::new(),
             withheld: BTreeMap::new(),
             asked_at: node.io.now,
             patience,
@@ -263,16 +263,23 @@ impl Coordinator {
             node.io.set_timer(node.io.now, Timer::Relist(id));
         } else {
             if node.has_distant_replica() && pending.waiting.contains_key(&from) {
-                pending.digests.extend(digest_if_long(&answer.names));
+                pending
+                    .digests
+                    .extend(digest_if_long(&answer.names).map(|it| (it, answer.names.clone())));
             }
             complete.push((from, answer));
         }
-        let is_known = |digest: &ByteBuf| pending.digests.contains(digest.as_slice());
+        let is_known = |digest: &ByteBuf| pending.digests.contains_key(digest.as_slice());
         for (peer, mut answer) in pending
             .withheld
             .extract_if(.., |_, it| it.names.iter().all(is_known))
         {
-            answer.names.clear();
+            // Deleted names are removed for each peer, so an equal page can add a name.
+            let page = answer
+                .names
+                .first()
+                .and_then(|it| pending.digests.get(it.as_slice()));
+            answer.names = page.cloned().unwrap_or_default();
             complete.push((peer, answer));
         }
         for (peer, answer) in complete {

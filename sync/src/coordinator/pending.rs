@@ -62,8 +62,8 @@ pub(super) struct PendingList {
     pub(super) strays: BTreeSet<Vec<u8>>,
     /// The last name up to which all answers are complete; `None` if all of them reach the end.
     pub(super) upto: Option<Vec<u8>>,
-    /// The digests of the long pages that have arrived.
-    pub(super) digests: BTreeSet<Vec<u8>>,
+    /// The long pages that have arrived, by their digests.
+    pub(super) digests: BTreeMap<Vec<u8>, Vec<serde_bytes::ByteBuf>>,
     /// The answers with the digest of a page that has not arrived.
     pub(super) withheld: BTreeMap<NodeId, NamesAnswer>,
     pub(super) asked_at: Time,

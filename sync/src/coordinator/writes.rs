@@ -394,13 +394,13 @@ impl Coordinator {
 
     pub(crate) fn write_timed_out(&mut self, id: RequestId, node: &mut LocalNode) {
         if let Some(pending) = self.writes.get_mut(&id) {
-            let (io, lacking) = (&mut node.io, node.delivery.lacking(pending.seq));
+            let (io, carriers) = (&mut node.io, node.delivery.carriers(pending.seq));
             let silent_at = |peer| {
                 io.peers
                     .flow(peer)
                     .silent_at(pending.began, io.config.patience)
             };
-            let silent_at = lacking.iter().map(silent_at).max().unwrap_or(io.now);
+            let silent_at = carriers.iter().map(silent_at).max().unwrap_or(io.now);
             pending.deadline = silent_at.min(pending.answer_by);
             if pending.deadline > io.now {
                 return io.set_timer(pending.deadline, Timer::Write(id));
@@ -481,6 +481,7 @@ fn is_mirrored(KeyChange { key, work, .. }: &KeyChange, node: &LocalNode, cache:
         io.peers.is_distant(*peer) && io.peers.flow(peer).receiving_at + io.config.patience < io.now
     };
     work.is_put()
+        && !cache.is_fetching()
         && node.holdings.replicas(&position).iter().all(reports)
         && !cache
             .lists_alone(key.namespace(), &[position.partition()].into(), node)

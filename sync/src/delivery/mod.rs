@@ -102,11 +102,6 @@ impl Delivery {
         self.outbox.urgent.remove(&seq);
     }
 
-    /// The replicas that still have to acknowledge a change.
-    pub(crate) fn lacking(&self, seq: u64) -> &[NodeId] {
-        self.outbox.waiting(seq).map_or(&[], |(_, peers)| peers)
-    }
-
     /// Defers the latest queued change for the replicas that neither its consistency level nor a
     /// majority needs.
     pub(crate) fn defer(&mut self, seq: u64, level: Level, io: &mut Io, holdings: &Holdings) {

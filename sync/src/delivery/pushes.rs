@@ -446,7 +446,7 @@ impl Delivery {
             &PushPurpose::Forward(origin, id) => {
                 io.send(origin, Message::NotForwarded { id, to: peer });
             }
-            // The timer of the session ends it, and a later read repeats the repair.
+            // A later sync or read repeats the repair.
             PushPurpose::Repair(_)
             | PushPurpose::Serve(_)
             | PushPurpose::ReadRepair

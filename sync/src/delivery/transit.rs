@@ -5,7 +5,7 @@
 //! probe. The earlier pushes count as lost only if the probe is acknowledged and they are not.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::{NodeId, Time};
 
@@ -13,6 +13,7 @@ use crate::delivery::Delivery;
 use crate::delivery::forwarding::Routes;
 use crate::delivery::pushes::PushPurpose;
 use crate::io::Io;
+use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::{Exchange, Message, SHORT_BYTES_MAX};
@@ -143,6 +144,18 @@ impl Delivery {
             .any(|push| push.lane == Lane::Bulk && (is_new || push.sent + usual < io.now))
     }
 
+    /// The replicas that still have to acknowledge a change, and their forwarders.
+    pub(crate) fn carriers(&self, seq: u64) -> BTreeSet<NodeId> {
+        let lacking = self
+            .outbox
+            .waiting(seq)
+            .into_iter()
+            .flat_map(|(_, peers)| peers);
+        lacking
+            .flat_map(|peer| self.pushes_to(*peer).map(|push| push.via).chain([*peer]))
+            .collect()
+    }
+
     pub(crate) fn lane_of(&self, peer: NodeId, id: u64) -> Option<Lane> {
         Some(self.in_transit.get(&peer)?.pushes.get(&id)?.lane)
     }
@@ -189,7 +202,13 @@ impl Delivery {
         let is_probe = |push: &Push| matches!(push.purpose, PushPurpose::Probe);
         let is_costly = !is_probe(push) && (push.via != peer || all.bytes() > SHORT_BYTES_MAX);
         let (at, fate) = match push.fate {
-            Fate::Unsent => return self.give_up(peer, id, io),
+            Fate::Unsent => {
+                // The copies that the peer had to forward have the same number.
+                for to in Vec::from_iter(self.in_transit.keys().copied()) {
+                    self.give_up(to, id, io);
+                }
+                return;
+            }
             Fate::Unknown | Fate::Probed | Fate::Overtaken if silent_at > io.now => {
                 (silent_at, Fate::Unknown)
             }
@@ -239,6 +258,12 @@ impl Delivery {
         let forwarder = self.in_transit.get_mut(&push.via);
         if let Some(neighbors) = forwarder.and_then(|it| it.routes.neighbors.as_mut()) {
             neighbors.remove(&peer);
+        }
+        // A sync counts a lost push as refused, and compares its set again.
+        if let PushPurpose::Repair(session) = push.purpose {
+            return io.add_task(Task::RepairPushed(peer, session, 1));
+        } else if let PushPurpose::Serve(session) = push.purpose {
+            return io.add_task(Task::ServedPushed(peer, session, 1));
         }
         let given_up = &mut self.in_transit.entry(peer).or_default().given_up;
         given_up.insert(id, push);

@@ -22,6 +22,6 @@ impl Silence {
 
     #[must_use]
     pub const fn is_limited_by(timeout: Duration) -> bool {
-        timeout.subsec_nanos() == 1
+        timeout.subsec_nanos() == 1 && timeout.as_secs() > 0
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct NamesPage {
 /// Maximum number of names in a page, and in an answer.
 pub(crate) const NAMES_MAX: usize = 1_000;
 
-/// The same if replicas are distant, so that each page costs a long round trip.
+/// Maximum number of names for distant replicas, where each page costs a long round trip.
 pub(crate) const DISTANT_NAMES_MAX: usize = 16_384;
 
 /// Size in bytes at which a page of names ends.

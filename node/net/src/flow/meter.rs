@@ -24,6 +24,8 @@ pub(super) enum Demand {
 pub(super) struct FlowMeter {
     /// Bytes per second, or 0 before the first transfer.
     pub(super) rate: u64,
+    /// The latest arrival of bytes that had waited for the line.
+    pub(super) delivered_at: Time,
     sample: RateSample,
     /// The start of the present backlog of each stream, and its end if no more bytes arrive.
     backlogs: BTreeMap<u64, (Time, Time)>,
@@ -50,6 +52,7 @@ impl FlowMeter {
             sample.bytes += bytes;
             if demand == Demand::Waiting {
                 sample.waiting += pause;
+                self.delivered_at = now;
             }
             let took = now.since(sample.began);
             if took < round_trip.max(HELD_UP * 2) || sample.bytes < 4 * PACKET_BYTES {

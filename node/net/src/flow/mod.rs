@@ -112,7 +112,11 @@ impl FlowControl {
     /// Returns the present estimate, with times of `clock`.
     pub(crate) fn estimate(&self, clock: &NodeClock) -> LinkFlow {
         let mut flow = self.state.lock().estimate(self.clock.now());
-        for at in [&mut flow.sending_at, &mut flow.receiving_at] {
+        for at in [
+            &mut flow.sending_at,
+            &mut flow.receiving_at,
+            &mut flow.delivered_at,
+        ] {
             if *at > Time::ZERO {
                 *at = clock.convert(*at, &self.clock);
             }

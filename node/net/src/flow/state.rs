@@ -90,6 +90,7 @@ impl FlowState {
             receive_rate: self.received.rate,
             sending_at: self.sent.busy_at(now),
             receiving_at: self.received.busy_at(now),
+            delivered_at: self.sent.delivered_at.max(self.received.delivered_at),
         }
     }
 

@@ -88,6 +88,17 @@ impl Coordinator {
             true => io.now + read.patience,
             false => read.silent_later(id, read.patience, io)?,
         };
+        // The write itself needs a part of an explicit timeout.
+        if let ReadPurpose::BeforeWrite {
+            id,
+            deadline,
+            write,
+            ..
+        } = &read.purpose
+            && !self.open_ended.contains_key(id)
+        {
+            at = at.min(*deadline - write.timeout / 2);
+        }
         let request = match &mut read.purpose {
             ReadPurpose::Answer(id) => Some((id, &mut read.answer_by)),
             ReadPurpose::Locate(id) => Some((id, &mut read.deadline)),
@@ -106,6 +117,16 @@ impl Coordinator {
 
     pub(in crate::coordinator) fn postpone_hedge(&mut self, id: u64, io: &Io) -> Option<Time> {
         let read = self.reads.get_mut(&id)?;
+        // Further replicas withhold a long value, so a client's read asks them despite a backlog.
+        if !read.is_background() && read.announced.is_empty() && io.peers.common.speaks(Terms::V5) {
+            let round_trip = read
+                .asked
+                .iter()
+                .map(|it| io.peers.flow(it).round_trip)
+                .max()?;
+            read.hedge_at = read.since + io.config.hedge_after + round_trip * 2;
+            return Some(read.hedge_at).filter(|at| *at > io.now);
+        }
         // A needless repetition of a long value, or of a window of fetches, costs much.
         let is_bulk = read.is_background() && read.asked.iter().any(|it| io.peers.is_distant(*it));
         let patience = match read.announced.is_empty() {

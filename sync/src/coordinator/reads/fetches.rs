@@ -17,7 +17,6 @@ pub(super) fn end_mirroring(
 ) {
     let (key, asks_all) = (&pending.key, pending.needed > 1);
     if pending.answered > 0 {
-        cache.count_fetched(key, pending.bytes);
         if asks_all {
             repair_after_read(&key.position(), pending, node);
         }
@@ -25,6 +24,7 @@ pub(super) fn end_mirroring(
         if !is_dropped || (asks_all && !pending.merged.is_empty()) {
             cache.keep_found(key, &pending.merged, node);
         }
+        cache.count_fetched(key, pending.bytes, pending.merged.version(), node);
         match standing {
             CopyStanding::Covered | CopyStanding::Outdated => cache.answered_kept(key, node),
             // The copy differs from the expected version, so that the key is fetched again.
