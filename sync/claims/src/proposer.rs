@@ -275,14 +275,20 @@ impl Attempt {
 
     fn repeat(&mut self, epoch: &Epoch, out: &mut Outbox) {
         let is_long = self.claimants.iter().any(|it| it.value.len() > SHORT_BYTES);
-        match is_long
-            && epoch
-                .acceptors
-                .values()
-                .any(|it| out.holds_up(it, self.sent))
-        {
-            true => self.retry_at = out.now + REPEAT_MIN,
-            false => self.send(epoch, out),
+        let is_held = |node: &NodeId| is_long && out.holds_up(node, self.sent);
+        if !epoch.acceptors.values().any(is_held) {
+            return self.send(epoch, out);
+        }
+        self.retry_at = out.now + REPEAT_MAX;
+        if !self.delegate.iter().any(is_held) {
+            let mut free = epoch.acceptors.clone();
+            // After a delegation, no acceptor has a request of this node yet.
+            free.retain(|_, node| self.delegate.is_some() || !is_held(node));
+            out.request(
+                &free,
+                self.proposal.ballot.tag,
+                &self.proposal.request(self.name.clone()),
+            );
         }
     }
 

@@ -21,6 +21,8 @@ struct Held {
     by: Asker,
     bytes: Vec<u8>,
     until: Time,
+    /// The time of the latest request.
+    asked: Time,
     /// Whether the client has requested the last part. Another client may then replace the backup.
     /// It stays in memory for a while, because the reply may be lost.
     fetched: bool,
@@ -49,6 +51,7 @@ impl Backups {
             by: asker,
             bytes,
             until: now + HELD_FOR,
+            asked: now,
             fetched: false,
         });
         Some(begun)
@@ -60,7 +63,7 @@ impl Backups {
         let Some(held) = self.held.as_mut().filter(of_asker) else {
             return Finding::BackupPart { bytes: Vec::new() };
         };
-        held.until = now + HELD_FOR;
+        (held.asked, held.until) = (now, now + HELD_FOR);
         let mut parts = held.bytes.chunks(PART_BYTES);
         let count = parts.len();
         let part = usize::try_from(part).unwrap_or(usize::MAX);
@@ -74,7 +77,12 @@ impl Backups {
     /// Drops the backup if its parts are no longer being fetched.
     pub(crate) fn handle_timeout(&mut self, now: Time, flows: &LinkFlows) {
         if let Some(held) = &mut self.held {
-            held.until = held.until.max(flows.of(&held.by.0).sending_at + HELD_FOR);
+            // The client asks again after each part, so a much longer backlog is other traffic.
+            let flow = flows.of(&held.by.0);
+            let longest = Duration::from_secs(16 * PART_BYTES as u64 / flow.send_rate.max(1_000));
+            held.until = held
+                .until
+                .max(flow.sending_at.min(held.asked + longest) + HELD_FOR);
         }
         self.held.take_if(|held| held.until <= now);
     }

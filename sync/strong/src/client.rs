@@ -273,8 +273,12 @@ impl Client {
                 continue;
             };
             let silent_at = pending.sent_to.map_or(now, |to| {
-                let flow = self.flows.of(&to);
+                let mut flow = self.flows.of(&to);
                 pending.deadline.follow(flow);
+                // A renewal passes the backlog, and has little time to find another voter.
+                if matches!(pending.ask, Ask::KeepAlive(_) | Ask::Confirm(_)) {
+                    (flow.sending_at, flow.receiving_at) = (Time::ZERO, Time::ZERO);
+                }
                 flow.silent_at(pending.repeated, pending.patience(self.retry))
             });
             if now < silent_at.min(pending.deadline.at) {

@@ -35,8 +35,9 @@ pub(crate) struct Leader {
     proposed: VecDeque<ProposedCommands>,
     /// The earliest time for an entry beyond [`PIPELINE`], if the followers are distant.
     next_entry: Option<Time>,
-    /// The sessions and numbers of the long commands in progress. Their copies are not proposed.
-    long: BTreeMap<Asker, (SessionId, u64)>,
+    /// The long commands in progress, each with its session, its number, and the asker of its latest
+    /// copy. Copies are not proposed.
+    long: BTreeMap<Asker, ((SessionId, u64), Asker)>,
     node: Option<NodeId>,
     reads: Gathered<(Asker, WhenSureToLead)>,
     /// The current round of heartbeats, and the requests that are answered when it ends. All of
@@ -220,10 +221,15 @@ impl Leader {
                 session, sequence, ..
             } = command
         {
-            if self.long.values().any(|it| *it == (session, sequence)) {
+            if let Some((_, latest)) = self
+                .long
+                .values_mut()
+                .find(|it| it.0 == (session, sequence))
+            {
+                *latest = asker;
                 return;
             }
-            self.long.insert(asker, (session, sequence));
+            self.long.insert(asker, ((session, sequence), asker));
         }
         self.inbox.push(bytes, (Some(asker), command));
     }
@@ -539,7 +545,8 @@ impl Leader {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.parked.remove_node(node);
         let waits = |asker: &Asker| asker.0 != node;
-        self.long.retain(|asker, _| waits(asker));
+        self.long
+            .retain(|asker, (_, latest)| waits(asker) && waits(latest));
         self.replies.retain(|(asker, _)| waits(asker));
         self.inbox
             .retain(|(asker, _)| asker.as_ref().is_none_or(waits));
@@ -553,7 +560,17 @@ impl Leader {
     }
 
     fn reply(&mut self, asker: Asker, reply: Reply) {
-        self.long.remove(&asker);
+        if let Some((_, latest)) = self.long.remove(&asker).filter(|it| it.1 != asker) {
+            let is_refusal = matches!(reply, Reply::NotLeader(_) | Reply::Busy);
+            self.replies.push_back((
+                latest,
+                if is_refusal {
+                    Reply::Lost(None)
+                } else {
+                    reply.clone()
+                },
+            ));
+        }
         self.replies.push_back((asker, reply));
     }
 
