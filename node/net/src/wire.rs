@@ -311,7 +311,7 @@ impl Reply {
 
 impl FlowReport {
     /// Maximum number of streams in a report, which is more than a link has.
-    pub const STREAMS_MAX: usize = 256;
+    pub const STREAMS_MAX: usize = 512;
 
     /// Encodes the contents of the frame.
     #[must_use]

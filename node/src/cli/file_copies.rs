@@ -26,7 +26,7 @@ pub(super) struct FileFacts {
 /// The number of files that are copied at the same time, because the disk of a node takes a moment
 /// for each.
 const WORKERS: usize = 8;
-/// Each worker starts another one for each such part of the time of its first copy, which shows the
+/// Each worker starts one more worker per this many milliseconds of its first copy, which shows the
 /// distance of the replicas.
 const MS_PER_WORKER: u128 = 8;
 const WORKERS_MAX: usize = 256;

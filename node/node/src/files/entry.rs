@@ -89,7 +89,12 @@ const HISTORY_BYTES_MIN: u64 = 512 << 10;
 
 impl Mesh {
     /// Returns an earlier content of a file, if possible one that this node has.
-    pub(crate) async fn earlier_content(&self, file: &Key, id: ContentId) -> Option<ContentId> {
+    pub(crate) async fn earlier_content(
+        &self,
+        file: &Key,
+        id: ContentId,
+        options: Options,
+    ) -> Option<ContentId> {
         let contents = self.running.contents.as_ref()?;
         let remembered = contents.versions_of(file);
         contents.note_version(file, id);
@@ -98,7 +103,7 @@ impl Mesh {
         if here.is_some() || id.bytes < HISTORY_BYTES_MIN {
             return here;
         }
-        let history = self.history(file, None, Options::default().timeout).await;
+        let history = self.history(file, None, options.timeout).await;
         let past = history.ok()?.versions.into_iter();
         let past = past.filter_map(|it| Object::decode(&it.object, &Limits::DEFAULT).ok());
         let past = past
@@ -270,7 +275,7 @@ impl FileEntry {
                     .await?;
                 let earlier = match reader.is_here() {
                     true => None,
-                    false => self.mesh.earlier_content(&self.key, id).await,
+                    false => self.mesh.earlier_content(&self.key, id, self.options).await,
                 };
                 FileSource::Stored(reader.after(earlier))
             }

@@ -177,7 +177,9 @@ impl HolderTools {
     async fn earlier(&self, id: ContentId, from: NodeId) -> Option<ContentId> {
         let mesh = self.mesh.upgrade().filter(|_| self.contents.may_reuse())?;
         let file = file_of(&mesh, &id.root).await?;
-        let earlier = mesh.earlier_content(&file, id).await?;
+        let earlier = mesh
+            .earlier_content(&file, id, crate::mesh::Options::default())
+            .await?;
         drop(mesh);
         if earlier.bytes / 2 <= id.bytes
             && !self.contents.is_nearer(id, from).await

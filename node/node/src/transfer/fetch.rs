@@ -315,8 +315,10 @@ impl Fetch {
             (Some(_), _) => {
                 self.since = Instant::now();
                 self.search_at = self.search_at.min(self.since + SEARCH_SOON);
-                // The loss may have interrupted a search.
-                self.searched.clear();
+                // The loss of the last holder may have interrupted a search.
+                if self.holders() == 0 {
+                    self.searched.clear();
+                }
             }
         }
         match end {

@@ -85,7 +85,16 @@ impl HolderTask {
         link: Arc<HolderLink>,
         mut parts: mpsc::Receiver<AskedPart>,
     ) -> HolderEnd {
-        let open = async { (link.fetches.acquire().await, self.open().await) };
+        let open = async {
+            let background = match self.urgency {
+                Urgency::Later => Some(link.background.acquire().await),
+                Urgency::Now => None,
+            };
+            (
+                (background, link.fetches.acquire().await),
+                self.open().await,
+            )
+        };
         let (_permit, opened) = tokio::select! {
             opened = open => opened,
             _closed = parts.recv() => return HolderEnd::Gone,
@@ -117,7 +126,8 @@ impl HolderTask {
         };
         stream.sender.send(&request.encode()).await.ok()?;
         let mut frame = self.next(&mut stream.receiver).await?;
-        while ContentAnswer::decode(&frame) == Ok(ContentAnswer::Wait) {
+        let may_wait = matches!(request, ContentRequest::Turn(..));
+        while may_wait && ContentAnswer::decode(&frame) == Ok(ContentAnswer::Wait) {
             self.tell(HolderEvent::Busy).await;
             let silence = contents.patience(self.peer, LOST_AFTER);
             frame = stream.receiver.next_within(silence).await.ok()??;

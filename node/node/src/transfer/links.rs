@@ -16,6 +16,8 @@ use super::{Contents, FETCHES_MAX};
 pub(super) struct HolderLink {
     /// Permits for streams, because the member refuses too many.
     pub(super) fetches: Semaphore,
+    /// Fetches without a waiting reader also need one of these, which leaves streams for readers.
+    pub(super) background: Semaphore,
     pub(super) questions: Semaphore,
     window: watch::Sender<FetchWindow>,
     /// Lets the fetches take turns.
@@ -98,6 +100,7 @@ impl HolderLink {
     fn new(round_trip: Duration, streams: usize) -> Self {
         Self {
             fetches: Semaphore::new(streams),
+            background: Semaphore::new(streams - 2),
             questions: Semaphore::new(streams / 2),
             window: watch::Sender::new(FetchWindow {
                 asked_groups: 0,
