@@ -108,7 +108,9 @@ impl RichText {
     }
 
     pub(crate) fn text(&self) -> String {
-        self.doc.text(&self.text).unwrap_or_default()
+        // automerge would join the values of the root map into a text.
+        let text = self.has_text().then(|| self.doc.text(&self.text).ok());
+        text.flatten().unwrap_or_default()
     }
 
     /// Returns the text, and keeps a copy of it for the next call.

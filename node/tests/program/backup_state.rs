@@ -216,7 +216,7 @@ fn a_document_with_other_fields_goes_back_and_keeps_offline_edits() {
     doc.put(&list, 2, "rice").unwrap();
     doc.increment(ROOT, "kept", 1).unwrap();
     send(&mut doc);
-    let shown = site.json(&["doc", "cat", "notes/d", "--json"])["contents"].take();
+    let shown = site.json(&["doc", "cat", "notes/d"]);
     let list = serde_json::json!([{"done": true}, "milk", "rice"]);
     assert_eq!(
         shown,
