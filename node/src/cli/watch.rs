@@ -1,10 +1,12 @@
 //! `meshwork watch`: prints changes as they arrive.
 
 use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::internals::doors::answers::keys::{KeyValue, ListedKey};
+use meshwork::internals::doors::answers::keys::{KeyAnswer, KeyValue, ListedKey};
 use meshwork::internals::doors::answers::watch::{ChangedKey, SnapshotBegins, UpToDate};
 use meshwork_sync::Key;
 use serde_json::{Map, Value as Json, json};
@@ -72,17 +74,33 @@ pub(crate) fn run(folder: &Path, args: &WatchArgs) -> Result<(), Failure> {
     if args.from.is_some() {
         return follow(&door, Events::new(stream), only, args);
     }
-    for event in Events::new(stream).filter_map(|frame| event(&frame)) {
-        match event {
-            Event::Changed(key) if only.covers(&key) => changed(&door, &key, None, args)?,
-            Event::Changed(_) => {}
-            Event::Missed if args.json => output::json(&json!({"missed": true}))?,
-            Event::Missed => output::line("(some changes were left out: read the keys again)")?,
+    let (sender, events) = mpsc::sync_channel(READS_AT_ONCE);
+    thread::spawn(move || {
+        Events::new(stream)
+            .filter_map(|frame| event(&frame))
+            .try_for_each(|it| sender.send(it))
+    });
+    for first in &events {
+        let mut keys = Vec::new();
+        for event in [first]
+            .into_iter()
+            .chain(events.try_iter())
+            .take(READS_AT_ONCE)
+        {
+            match event {
+                Event::Changed(key) if only.covers(&key) && !keys.contains(&key) => keys.push(key),
+                Event::Changed(_) => {}
+                Event::Missed if args.json => output::json(&json!({"missed": true}))?,
+                Event::Missed => output::line("(some changes were left out: read the keys again)")?,
+            }
         }
+        changed(&door, &keys, None, args)?;
     }
     Err(Failure::new(Exit::NoNode, "the node stopped"))
 }
 
+/// The number of changed keys that share a round trip to their replicas.
+const READS_AT_ONCE: usize = 32;
 /// The timeout of each request for missing keys. Changes that arrive meanwhile have to wait.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -116,7 +134,7 @@ fn follow(
                     Some(key) if is_short && !args.json => {
                         line(&key, told.values.as_deref().unwrap_or_default())?;
                     }
-                    Some(key) if !is_short => changed(door, &key, told.cursor.as_deref(), args)?,
+                    Some(key) if !is_short => changed(door, &[key], told.cursor.as_deref(), args)?,
                     Some(_) | None => output::json(&told)?,
                 }
             }
@@ -143,17 +161,33 @@ fn follow(
     Err(Failure::new(Exit::NoNode, "the node stopped"))
 }
 
+/// Reads keys concurrently, and prints them in their order.
 fn changed(
     door: &NodeClient,
-    key: &Key,
+    keys: &[Key],
     cursor: Option<&str>,
     args: &WatchArgs,
 ) -> Result<(), Failure> {
-    let answer = match read(door, key, &args.reach) {
-        Ok(answer) => Some(answer),
-        Err(failure) if failure.exit == Exit::NotFound => None,
-        Err(failure) => return Err(failure),
-    };
+    thread::scope(|scope| {
+        let reads = Vec::from_iter(
+            keys.iter()
+                .map(|key| scope.spawn(move || read(door, key, &args.reach))),
+        );
+        keys.iter().zip(reads).try_for_each(|(key, read)| {
+            match read.join().expect("a read does not panic") {
+                Err(failure) if failure.exit == Exit::NotFound => print(key, None, cursor, args),
+                answer => print(key, Some(answer?), cursor, args),
+            }
+        })
+    })
+}
+
+fn print(
+    key: &Key,
+    answer: Option<WithJson<KeyAnswer<'_>>>,
+    cursor: Option<&str>,
+    args: &WatchArgs,
+) -> Result<(), Failure> {
     if !args.json {
         let values = answer.as_ref().map(|answer| answer.values.as_slice());
         return line(key, values.unwrap_or_default());

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use axum::response::Response;
 use axum::response::sse::Event;
+use futures::future::join_all;
+use futures::{FutureExt, StreamExt, stream};
 use meshwork_crdt::CausalContext;
 use meshwork_node::internals::driver::FREE_BYTES;
 use meshwork_node::internals::values::{ShownValue, ValueReader, is_slow, shown_values};
-use meshwork_node::{CursorEvent, CursorWatch, Mesh, Options, RequestError, WatchStart};
+use meshwork_node::{CursorEvent, Mesh, Options, RequestError, WatchStart};
 use meshwork_sync::{Cursor, Found, Key, LostPlace, Prefix, ReadError};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -42,7 +44,7 @@ pub(super) async fn follow(
     // An invalid cursor is answered like one of another node.
     let mut garbage = start.is_err().then_some(LostPlace::Elsewhere);
     let watch = door.mesh.watch_from(prefix, start.unwrap_or_default());
-    let mut watch = match watch.await {
+    let watch = match watch.await {
         Err(RequestError::Refused(ReadError::Strong { namespace })) => {
             let message = format!(
                 "{namespace} is a strong namespace: watch its changes with GET /v1/strong/watch"
@@ -53,19 +55,51 @@ pub(super) async fn follow(
     };
     let mesh = door.mesh.clone();
     Ok(feed(&door, place, |events| async move {
-        while let Some(event) = next(&mesh, &mut watch, garbage.take(), tells).await {
-            events.send(event).await;
+        let changes = stream::unfold(watch, |mut it| async { Some((it.next().await?, it)) });
+        let mut changes = Box::pin(changes.peekable());
+        while let Some(first) = changes.next().await {
+            // The reads of distant values overlap, unless they could show one key out of order.
+            let at_once = match tells {
+                Tells::Keys => 1,
+                Tells::Values => mesh.reads_at_once(1).await.min(VALUES_AT_ONCE),
+            };
+            let mut batch = vec![first];
+            while batch.len() < at_once {
+                let is_other =
+                    |next: &CursorEvent| batch.iter().all(|it| key_of(it) != key_of(next));
+                let Some(Some(next)) = changes.as_mut().next_if(is_other).now_or_never() else {
+                    break;
+                };
+                batch.push(next);
+            }
+            let told = Vec::from_iter(
+                batch
+                    .into_iter()
+                    .map(|it| event_of(&mesh, it, garbage.take(), tells)),
+            );
+            for event in join_all(told).await {
+                let Some(event) = event else { return };
+                events.send(event).await;
+            }
         }
     }))
 }
 
-async fn next(
+const fn key_of(change: &CursorEvent) -> Option<&Key> {
+    if let CursorEvent::Changed { key, .. } = change {
+        Some(key)
+    } else {
+        None
+    }
+}
+
+async fn event_of(
     mesh: &Mesh,
-    watch: &mut CursorWatch,
+    change: CursorEvent,
     garbage: Option<LostPlace>,
     tells: Tells,
 ) -> Option<Event> {
-    Some(match watch.next().await? {
+    Some(match change {
         CursorEvent::Snapshot { lost } => {
             let why = lost.or(garbage).map(|lost| lost.to_string());
             event("snapshot", &SnapshotBegins { why })
@@ -151,4 +185,6 @@ async fn shown(
     }
 }
 
+/// Maximum number of values that one stream holds in memory.
+const VALUES_AT_ONCE: usize = 64;
 const READ_AGAIN: Duration = Duration::from_millis(100);
