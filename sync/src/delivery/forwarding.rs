@@ -11,7 +11,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::NodeId;
 
 use crate::delivery::Delivery;
 use crate::delivery::pushes::PushPurpose;
@@ -20,18 +20,6 @@ use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::message::{ForwardTargets, Item, Message, NEIGHBORS_MAX};
 use crate::placement::holdings::Holdings;
-
-/// The state of forwarding with one peer.
-#[derive(Debug, Default)]
-pub(super) struct Routes {
-    asked: Option<Time>,
-    /// The end of the wait for a round trip that was unknown at the time of the answer.
-    measured_by: Time,
-    /// The round trips from the peer to its neighbors. `None` until it has answered.
-    pub(super) neighbors: Option<BTreeMap<NodeId, Duration>>,
-    /// The pushes that the peer has announced for forwarding, and that have not arrived yet.
-    announced: BTreeMap<u64, ForwardTargets>,
-}
 
 /// Time after which a peer is asked again for its neighbors. A failed route rests until then.
 const ASKED_EVERY: Duration = Duration::from_secs(30);

@@ -10,13 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::Delivery;
-use crate::delivery::forwarding::Routes;
 use crate::delivery::pushes::PushPurpose;
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
-use crate::message::{Exchange, Message, SHORT_BYTES_MAX};
+use crate::message::{Exchange, ForwardTargets, Message, SHORT_BYTES_MAX};
 use crate::terms::Terms;
 
 /// The stream of a link on which a push travels.
@@ -59,6 +58,18 @@ pub(super) struct InTransit {
     /// The latest pushes that count as lost. Their acknowledgements are still accepted.
     pub(super) given_up: BTreeMap<u64, Push>,
     pub(super) routes: Routes,
+}
+
+/// The state of forwarding with one peer.
+#[derive(Debug, Default)]
+pub(super) struct Routes {
+    pub(super) asked: Option<Time>,
+    /// The end of the wait for a round trip that was unknown at the time of the answer.
+    pub(super) measured_by: Time,
+    /// The round trips from the peer to its neighbors. `None` until it has answered.
+    pub(super) neighbors: Option<BTreeMap<NodeId, Duration>>,
+    /// The pushes that the peer has announced for forwarding, and that have not arrived yet.
+    pub(super) announced: BTreeMap<u64, ForwardTargets>,
 }
 
 /// Limits of the window to a distant peer. They stay below those of the queue of its link.

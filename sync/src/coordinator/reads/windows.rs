@@ -46,6 +46,6 @@ impl ValueWindows {
 impl ValueWindow {
     pub(super) fn has_room(&self, node: &LocalNode) -> bool {
         let fitting = self.answer_bytes.map_or(16, |bytes| WINDOW_BYTES / bytes);
-        self.reads < fitting.clamp(2, 64) || !node.has_distant_replica()
+        self.reads < fitting.clamp(2, 128) || !node.has_distant_replica()
     }
 }
