@@ -22,11 +22,11 @@ async fn content_has_streams_of_its_own_in_both_directions() {
     let served = [echo(&a), echo(&b)];
     for (from, to) in [(&a, &b), (&b, &a)] {
         // More than the limit of streams for a link, one after another.
-        for number in 0..30_u8 {
+        for number in 0..140_u8 {
             let opened = timeout(DEADLINE, from.net.open_content_stream(to.id));
             let mut stream = opened.await.unwrap().unwrap();
             assert_eq!(stream.peer, to.id);
-            let frame = vec![number; 300_000];
+            let frame = vec![number; 70_000];
             stream.sender.send(&frame).await.unwrap();
             let back = timeout(DEADLINE, stream.receiver.next()).await.unwrap();
             assert!(back.unwrap().unwrap() == frame);
@@ -42,7 +42,7 @@ async fn too_many_streams_are_refused_and_the_link_stays() {
     let served = echo(&b);
     let mut open = Vec::new();
     let mut refused = 0;
-    for _ in 0..24 {
+    for _ in 0..132 {
         let stream = timeout(DEADLINE, a.net.open_content_stream(b.id)).await;
         let mut stream = stream.unwrap().unwrap();
         // The other end answers or closes the stream after the first frame.
