@@ -75,7 +75,7 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
         mut problems,
         links,
     } = gathered;
-    let (total, present) = (files.len(), present(&door, args)?);
+    let (total, present) = (files.len(), present(&door, args, &files)?);
     files.retain(|file| present.get(&file.key) != Some(&file.facts));
     let skipped = total - files.len();
     let bytes = files.iter().map(|file| file.facts.bytes).sum();
@@ -101,14 +101,33 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
 
 /// Returns the facts of the files that the mesh has in the places of the copies. It leaves out those
 /// whose content is lost, damaged or out of reach.
-fn present(door: &NodeClient, args: &FilesPutArgs) -> Result<BTreeMap<Key, FileFacts>, Failure> {
+fn present(
+    door: &NodeClient,
+    args: &FilesPutArgs,
+    files: &[LocalFile],
+) -> Result<BTreeMap<Key, FileFacts>, Failure> {
+    // A listing reads all short files, so it covers only the common beginning of the names.
+    let names = files
+        .iter()
+        .map(|file| String::from_utf8_lossy(file.key.name()).into_owned());
+    let common = names.reduce(|common, name| {
+        common
+            .chars()
+            .zip(name.chars())
+            .map_while(|(one, other)| (one == other).then_some(one))
+            .collect()
+    });
+    let prefix = common.map_or_else(
+        || prefix_bytes(&args.to),
+        |name| format!("{}/{name}", args.to.namespace).into(),
+    );
     let search = FileSearch {
         door,
         reach: &args.reach,
         with_places: true,
     };
     let mut present = BTreeMap::new();
-    search.each(&prefix_bytes(&args.to), |file| {
+    search.each(&prefix, |file| {
         let is_whole = file.places.is_none_or(|places| {
             places.in_key || places.members > 0 || places.here_bytes >= file.bytes
         });

@@ -181,12 +181,13 @@ impl EventLog {
 
     /// Reads some entries, without those that were deleted.
     pub(super) async fn entries(&self, ids: &[EntryId]) -> Result<Vec<LogEntry>, LogError> {
+        let at_once = self.mesh.reads_at_once(READ_AT_ONCE).await;
         let read = stream::iter(ids.to_vec()).map(|id| async move {
             let key = self.key(id)?;
             let found = self.mesh.read(&key, CausalContext::new(), self.options);
             Ok::<_, LogError>(LogEntry::of(id, &found.await?.object))
         });
-        let read: Vec<_> = read.buffered(READ_AT_ONCE).try_collect().await?;
+        let read: Vec<_> = read.buffered(at_once).try_collect().await?;
         Ok(read.into_iter().flatten().collect())
     }
 

@@ -36,7 +36,7 @@ pub(super) struct FilesQuery {
     timeout_ms: Option<u64>,
 }
 
-/// The number of keys that are read concurrently.
+/// The number of keys that are read concurrently in a local network.
 const AT_ONCE: usize = 16;
 
 pub(super) async fn list(
@@ -64,8 +64,9 @@ pub(super) async fn list(
     } = mesh.list(list).await?;
     let keys = names.iter().map(|name| Key::new(&namespace, name));
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
+    let at_once = mesh.reads_at_once(AT_ONCE).await;
     let read = stream::iter(keys).map(|key| read(&mesh, key, options));
-    let read: Vec<_> = read.buffered(AT_ONCE).collect().await;
+    let read: Vec<_> = read.buffered(at_once).collect().await;
     let mut found = Vec::with_capacity(read.len());
     for file in read {
         found.extend(file?);

@@ -152,8 +152,9 @@ impl FolderMembers {
         let batch = self.named.len().min(BATCH);
         let batch: Vec<MemberName> = self.named.drain(..batch).collect();
         let client = &self.client;
+        let at_once = client.mesh().reads_at_once(AT_ONCE).await;
         let read = stream::iter(batch).map(|member| read(client, member));
-        let read: Vec<_> = read.buffered(AT_ONCE).collect().await;
+        let read: Vec<_> = read.buffered(at_once).collect().await;
         let mut members = Vec::with_capacity(read.len());
         for member in read {
             members.extend(member?.filter(|member| self.is_shown(member)));
