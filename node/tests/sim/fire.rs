@@ -28,6 +28,13 @@ fn members_and_leaves_return_to_a_restored_server() {
 }
 
 #[test]
+fn a_backup_has_the_writes_that_a_thin_line_holds_up() {
+    let plan = Plan::of_seed(1_325, 5, secs(120), &FaultKind::ALL);
+    let violation = plan.run(None, Keep::Timeline).violation;
+    assert_eq!(violation.map(|it| it.to_string()), None);
+}
+
+#[test]
 fn a_restore_that_doubles_a_counter_is_found() {
     let found = with(Some(NodeBug::RestoreAddsAgain), || violation(13, 0, &[])).unwrap();
     assert!(found.contains("a stock of"), "{found}");

@@ -1,6 +1,6 @@
 //! The stream of deltas, from the change logs of as many replicas as cover all partitions.
 //!
-//! A scan that starts after a page of changes, merged with all later pages, gives the present state.
+//! A scan of the same replicas after a page, merged with all later pages, gives the present state.
 //! This holds until a page reports a gap.
 
 use futures::future::join_all;
@@ -87,6 +87,15 @@ impl Mesh {
             stale: page.is_stale,
             ..ChangePage::default()
         })
+    }
+}
+
+impl ChangeCursor {
+    pub(super) fn sources(&self) -> Vec<(NodeId, PartitionSet)> {
+        self.0
+            .iter()
+            .map(|it| (it.node, it.partitions.clone()))
+            .collect()
     }
 }
 

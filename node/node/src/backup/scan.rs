@@ -3,6 +3,9 @@
 //! Each partition comes from one replica with a complete copy: first from those with current
 //! copies, and then from the others. If a replica fails, the next one continues at the same position.
 //! The remaining partitions are [listed](super::listing).
+//!
+//! A scan beside a change log reads each partition from the replica of that log. Another replica
+//! may still lack a write that the log has passed, and the backup would then never get it.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +14,7 @@ use meshwork_membership::NodeId;
 use meshwork_sync::{ExportOf, ExportPage, Item, PartitionSet, Prefix, SeenRecord};
 use serde::{Deserialize, Serialize};
 
+use super::changes::ChangeCursor;
 use super::listing::KeyListing;
 use super::pages::{ExportResult, PageSize};
 use crate::mesh::Mesh;
@@ -23,6 +27,8 @@ pub struct ScanPosition {
     /// The last exported position of each partition that was begun.
     after: Vec<Position>,
     source: Option<ScanSource>,
+    /// The replicas of the change logs with their partitions, until all of them were read.
+    logged: Vec<(NodeId, PartitionSet)>,
     /// The nodes that have nothing more to export in this round.
     tried: BTreeSet<NodeId>,
     is_current_only: bool,
@@ -62,6 +68,7 @@ impl Default for ScanPosition {
             left: PartitionSet::of(&Partitions::all()),
             after: Vec::new(),
             source: None,
+            logged: Vec::new(),
             tried: BTreeSet::new(),
             is_current_only: true,
             listing: None,
@@ -79,6 +86,40 @@ impl ScanPosition {
         }
     }
 
+    /// Starts a scan that has all changes before this cursor.
+    #[must_use]
+    pub fn before(cursor: &ChangeCursor) -> Self {
+        Self {
+            logged: cursor.sources(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the next replica of a change log. After the last one, it reports their failures.
+    fn next_logged(&mut self, lacks: &mut Vec<String>) -> Option<ScanSource> {
+        if let Some((node, partitions)) = self
+            .logged
+            .iter()
+            .find(|it| !self.tried.contains(&it.0))
+            .cloned()
+        {
+            return Some(self.begin(node, partitions));
+        }
+        let left = self.left.first_half();
+        let failed: usize = self
+            .logged
+            .drain(..)
+            .map(|it| (&it.1.first_half() & &left).len())
+            .sum();
+        if failed > 0 {
+            lacks.push(format!(
+                "the latest changes of {failed} partitions, because their replica has failed"
+            ));
+        }
+        self.tried.clear();
+        None
+    }
+
     fn next_source(&mut self, sources: &[(NodeId, Partitions)]) -> Option<ScanSource> {
         let left = self.left.first_half();
         let untried = sources.iter().filter(|(id, _)| !self.tried.contains(id));
@@ -88,13 +129,17 @@ impl ScanPosition {
             std::mem::take(&mut self.is_current_only).then_some(())?;
             return self.next_source(sources);
         };
+        Some(self.begin(node, PartitionSet::of(&partitions)))
+    }
+
+    fn begin(&mut self, node: NodeId, partitions: PartitionSet) -> ScanSource {
         self.tried.insert(node);
-        Some(ScanSource {
+        ScanSource {
             node,
-            partitions: PartitionSet::of(&partitions),
+            partitions,
             size: PageSize::default(),
             seen: Vec::new(),
-        })
+        }
     }
 
     /// Moves behind a page. Returns the seen writes of the partitions that it completes.
@@ -128,13 +173,16 @@ impl Mesh {
             states.next = at.listing.is_some().then_some(at);
             return Ok(states);
         }
+        if at.source.is_none() && !at.logged.is_empty() {
+            at.source = at.next_logged(&mut states.lacks);
+        }
         if at.source.is_none() {
             at.source = at.next_source(&self.export_sources().await?);
         }
         if let Some(mut source) = at.source.take() {
             let of = ExportOf::States {
                 after: at.after.clone(),
-                is_current_only: at.is_current_only,
+                is_current_only: at.is_current_only && at.logged.is_empty(),
             };
             let wanted = (source.node, &(&source.partitions.first_half() & &left));
             if let Some((page, items)) = self.export_page(wanted, of, &mut source.size).await {

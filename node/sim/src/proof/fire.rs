@@ -55,7 +55,7 @@ impl SimArchive {
         let changes = mesh.export_changes(self.cursor.clone()).await.ok()?;
         if changes.has_gap {
             *self = Self::default();
-            self.scan = Some(ScanPosition::default());
+            self.scan = Some(ScanPosition::before(&changes.next));
         }
         self.cursor = changes.next;
         self.items.extend(changes.items);

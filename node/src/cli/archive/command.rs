@@ -112,6 +112,7 @@ pub(crate) fn save(
         door,
         records: &ChunkedRecords::fetch(door)?,
         log: LogPlace::random()?,
+        start: Default::default(),
         keep,
         bar: output::progress(None, "{spinner} {pos} keys {wide_msg}"),
     };

@@ -80,6 +80,7 @@ struct FollowerState {
 #[derive(Clone, Default)]
 struct LogEnd {
     next: LogPlace,
+    cursor: ChangeCursor,
     records: Arc<ChunkedRecords>,
     bytes: usize,
     /// The start of the log is its first gap.
@@ -97,6 +98,7 @@ struct WaitingUpload {
 /// A log segment that is read, and not yet written. A retry writes the same object.
 struct PendingLog {
     segment: LogSegment,
+    cursor: ChangeCursor,
     at_ms: u64,
     records: Arc<ChunkedRecords>,
     complete_at: Option<Instant>,
@@ -307,6 +309,7 @@ impl FollowerShared {
                 let complete_at = (!has_more && missing == 0).then_some(fetched);
                 return Ok(Some(PendingLog {
                     segment,
+                    cursor: cursor.clone(),
                     at_ms: now_ms(),
                     records,
                     complete_at,
@@ -321,6 +324,7 @@ impl FollowerShared {
         let (archive, segment) = (&self.plan.archive, &log.segment);
         let mut end = self.state.lock().end.clone();
         let place = end.next;
+        end.cursor = log.cursor.clone();
         if place.number == 0 {
             archive.create(door)?;
         } else if segment.has_gap {
@@ -451,16 +455,13 @@ impl FollowerShared {
             }
             return Ok(());
         }
-        if last.is_some() {
-            // The scan may read another replica than the log, and the earlier deltas have to reach it.
-            thread::park_timeout(2 * SECOND);
-        }
         archive.check_owner(door)?;
         let scan = SnapshotScan {
             archive,
             door,
             records: &end.records,
             log: end.next,
+            start: source::ScanPosition::before(&end.cursor),
             keep: *keep,
             bar: ProgressBar::hidden(),
         };

@@ -62,6 +62,7 @@ pub(super) struct SnapshotScan<'a> {
     pub(super) door: &'a NodeClient,
     pub(super) records: &'a ChunkedRecords,
     pub(super) log: LogPlace,
+    pub(super) start: ScanPosition,
     pub(super) keep: Duration,
     pub(super) bar: ProgressBar,
 }
@@ -142,7 +143,7 @@ impl SnapshotScan<'_> {
             .collect();
         let (mut report, mut seen, mut wanted) =
             (ScanReport::default(), Vec::new(), BTreeMap::new());
-        let mut next = Some(ScanPosition::default());
+        let mut next = Some(self.start.clone());
         while let Some(position) = next {
             let page = source::states(self.door, &position)?;
             for item in &page.items {
