@@ -85,6 +85,7 @@ pub(super) struct Fetch {
     flushes: JoinSet<io::Result<()>>,
     /// The number of groups that were stored since the last flush.
     unflushed: u64,
+    flushed_at: Instant,
     disk_problem: Option<String>,
     state: watch::Sender<FetchState>,
 }
@@ -122,6 +123,8 @@ const RESTS_AFTER: Duration = Duration::from_secs(2);
 const WAKES_WITHIN: Duration = Duration::from_secs(5);
 /// The number of groups after which a partial content is flushed: 64 MiB.
 const FLUSH_GROUPS: u64 = 4_096;
+/// The time after which fewer groups are flushed, so that a crash costs a slow line little.
+const FLUSH_AFTER: Duration = Duration::from_secs(3);
 
 impl FetchHandle {
     /// Asks for groups. Afterwards, the state tells whether they can arrive.
@@ -179,6 +182,7 @@ impl Fetch {
             reports,
             flushes: JoinSet::new(),
             unflushed: 0,
+            flushed_at: now,
             disk_problem: None,
             state,
         };
@@ -456,11 +460,13 @@ impl Fetch {
 
     /// Makes the stored groups durable from time to time, and at the end.
     fn flush_if_due(&mut self) {
-        let is_due = self.unflushed >= FLUSH_GROUPS || self.plan.is_done();
+        let is_due = self.unflushed >= FLUSH_GROUPS
+            || self.flushed_at.elapsed() >= FLUSH_AFTER
+            || self.plan.is_done();
         if self.unflushed == 0 || !is_due || !self.flushes.is_empty() {
             return;
         }
-        self.unflushed = 0;
+        (self.unflushed, self.flushed_at) = (0, Instant::now());
         let (content, store) = (
             Arc::clone(&self.content),
             Arc::clone(&self.contents.0.store),
