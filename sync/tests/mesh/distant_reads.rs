@@ -55,7 +55,8 @@ fn mirror_within(sim: &mut Sim, round_trips: usize) -> usize {
         sim.core(LAPTOP).mirrors_behind().is_empty()
     }));
     (0..3).for_each(|n| sim.disconnect(LAPTOP, n));
-    stored_names(&*sim.nodes[LAPTOP].disk).unwrap().len()
+    let laptop = sim.nodes.get(LAPTOP).expect("the mesh has four nodes");
+    stored_names(&*laptop.disk).expect("the disk works").len()
 }
 
 #[test]
