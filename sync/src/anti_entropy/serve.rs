@@ -9,7 +9,7 @@ use meshwork_membership::NodeId;
 use crate::anti_entropy::AntiEntropy;
 use crate::anti_entropy::shipment::{Serving, Shipment};
 use crate::anti_entropy::turns::Role;
-use crate::delivery::pushes::PushPurpose;
+use crate::delivery::transit::PushPurpose;
 use crate::local_node::LocalNode;
 use crate::message::{Message, RejectMessage, Step};
 use crate::partitions::PartitionSet;

@@ -17,7 +17,7 @@ use crate::anti_entropy::AntiEntropy;
 use crate::anti_entropy::shipment::Shipment;
 use crate::anti_entropy::synced_set::SyncedSet;
 use crate::anti_entropy::turns::{Role, WAIT_MAX};
-use crate::delivery::pushes::PushPurpose;
+use crate::delivery::transit::PushPurpose;
 use crate::gc::seen::{answer_seen, hear_seen};
 use crate::gc::tombstones::Tombstones;
 use crate::io::Io;

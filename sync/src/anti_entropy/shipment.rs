@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use meshwork_dht::Position;
 use meshwork_membership::{NodeId, Time};
 
-use crate::delivery::pushes::PushPurpose;
-use crate::delivery::transit::{Lane, push_bytes};
+use crate::delivery::transit::{Lane, PushPurpose, push_bytes};
 use crate::local_node::LocalNode;
 use crate::message::{Item, Refusal};
 use crate::output::Refuser;

@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 use meshwork_membership::NodeId;
 
 use crate::delivery::Delivery;
-use crate::delivery::pushes::PushPurpose;
-use crate::delivery::transit::{Lane, PUSHES_MAX, WINDOW_BYTES_MAX};
+use crate::delivery::transit::{Lane, PUSHES_MAX, PushPurpose, WINDOW_BYTES_MAX};
 use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::message::{ForwardTargets, Item, Message, NEIGHBORS_MAX};

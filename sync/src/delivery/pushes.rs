@@ -12,7 +12,7 @@ use meshwork_membership::{NodeId, Time};
 use crate::delivery::Delivery;
 use crate::delivery::hinted_handoff::has_vote;
 use crate::delivery::outbox::{AWAY_PART, PushLimits};
-use crate::delivery::transit::{Lane, Push, push_bytes};
+use crate::delivery::transit::{Lane, OwedKey, Push, PushPurpose, push_bytes};
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
@@ -32,37 +32,6 @@ pub(crate) struct PushAck<'a> {
     pub(crate) id: u64,
     /// The indexes of the items that the peer refused or comments on, each with the reason.
     pub(crate) refused: &'a [(u32, Refusal)],
-}
-
-/// A key of which a peer lacks writes, and the number of the hint that was sent.
-type OwedKey = (Position, u64);
-
-/// The reason for a push.
-#[derive(Clone, Debug)]
-pub(crate) enum PushPurpose {
-    /// To deliver entries of the outbox, in the order of the items.
-    Deliver(Vec<u64>),
-    /// To deliver keys for which there are hints instead of deltas. Contains the hints that were
-    /// taken, in the order of the items.
-    Owed(Vec<OwedKey>),
-    /// To send objects in a sync session that this node began.
-    Repair(u64),
-    /// To send the objects that the peer has asked for in a sync session that it began.
-    Serve(u64),
-    /// To update a replica that a read found outdated. If the push is lost, a later read repeats
-    /// the repair.
-    ReadRepair,
-    /// To pass on the push with this origin and number.
-    Forward(NodeId, u64),
-    /// To find out whether earlier pushes are lost. The push is empty.
-    Probe,
-}
-
-impl PushPurpose {
-    /// Whether the push comes from the outbox, and therefore counts towards the window of the peer.
-    pub(crate) const fn is_delivery(&self) -> bool {
-        matches!(self, Self::Deliver(_) | Self::Owed(_))
-    }
 }
 
 /// Time after which a refused delta is offered again. It is short if only the disk of the receiver

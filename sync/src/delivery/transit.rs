@@ -7,16 +7,47 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshwork_dht::Position;
 use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::Delivery;
-use crate::delivery::pushes::PushPurpose;
 use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::{Exchange, ForwardTargets, Message, SHORT_BYTES_MAX};
 use crate::terms::Terms;
+
+/// A key of which a peer lacks writes, and the number of the hint that was sent.
+pub(crate) type OwedKey = (Position, u64);
+
+/// The reason for a push.
+#[derive(Clone, Debug)]
+pub(crate) enum PushPurpose {
+    /// To deliver entries of the outbox, in the order of the items.
+    Deliver(Vec<u64>),
+    /// To deliver keys for which there are hints instead of deltas. Contains the hints that were
+    /// taken, in the order of the items.
+    Owed(Vec<OwedKey>),
+    /// To send objects in a sync session that this node began.
+    Repair(u64),
+    /// To send the objects that the peer has asked for in a sync session that it began.
+    Serve(u64),
+    /// To update a replica that a read found outdated. If the push is lost, a later read repeats
+    /// the repair.
+    ReadRepair,
+    /// To pass on the push with this origin and number.
+    Forward(NodeId, u64),
+    /// To find out whether earlier pushes are lost. The push is empty.
+    Probe,
+}
+
+impl PushPurpose {
+    /// Whether the push comes from the outbox, and therefore counts towards the window of the peer.
+    pub(crate) const fn is_delivery(&self) -> bool {
+        matches!(self, Self::Deliver(_) | Self::Owed(_))
+    }
+}
 
 /// The stream of a link on which a push travels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

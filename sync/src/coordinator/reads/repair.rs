@@ -5,7 +5,7 @@ use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 
 use crate::coordinator::reads::pending::PendingRead;
-use crate::delivery::pushes::PushPurpose;
+use crate::delivery::transit::PushPurpose;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::local_node::LocalNode;
 use crate::message::Item;
