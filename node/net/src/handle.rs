@@ -173,6 +173,12 @@ impl Net {
         self.shared.route(peer)?.flow.round_trip()
     }
 
+    /// Returns the latest round trip, with its queues. Each new stream measures one.
+    #[must_use]
+    pub fn latest_round_trip(&self, peer: NodeId) -> Option<std::time::Duration> {
+        self.shared.route(peer)?.flow.latest_round_trip()
+    }
+
     /// Whether a connected peer can admit others to the mesh.
     #[must_use]
     pub fn may_admit(&self, peer: NodeId) -> bool {

@@ -83,7 +83,7 @@ impl FlowControl {
 
     /// Opens the accounts of a stream on which nothing was sent or received yet.
     pub(crate) fn open(self: &Arc<Self>, usage: StreamUse) -> (Inflow, Option<Outflow>) {
-        let (link, id) = (Arc::clone(self), self.state.lock().open(usage));
+        let (link, id) = (Arc::clone(self), self.change(|state, _| state.open(usage)));
         let outflow = Outflow {
             link: Arc::clone(self),
             id,
@@ -107,6 +107,10 @@ impl FlowControl {
 
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         self.state.lock().window.base()
+    }
+
+    pub(crate) fn latest_round_trip(&self) -> Option<Duration> {
+        self.state.lock().window.latest_round_trip()
     }
 
     /// Returns the present estimate, with times of `clock`.

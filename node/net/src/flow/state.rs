@@ -96,6 +96,8 @@ impl FlowState {
 
     /// Returns the number of a new stream to the peer.
     pub(super) fn open(&mut self, usage: StreamUse) -> u64 {
+        // A transfer may begin, and the line may have changed since the last one.
+        self.is_probe_due = true;
         self.next_stream += 1;
         let stream = SentStream {
             usage,

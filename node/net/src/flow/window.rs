@@ -85,6 +85,10 @@ impl SendWindow {
         })
     }
 
+    pub(super) fn latest_round_trip(&self) -> Option<Duration> {
+        self.delays.map(|it| it.latest.1)
+    }
+
     pub(super) fn handle_round_trip(&mut self, now: Time, took: Duration) {
         let epoch = now.0.wrapping_add(self.wall_offset_us) / EPOCH_US;
         let delays = self.delays.get_or_insert(Delays {

@@ -98,9 +98,8 @@ impl Mesh {
         let contents = self.running.contents.as_ref()?;
         let remembered = contents.versions_of(file);
         contents.note_version(file, id);
-        contents.may_reuse().then_some(())?;
         let here = contents.first_here(remembered).await;
-        if here.is_some() || id.bytes < HISTORY_BYTES_MIN {
+        if here.is_some() || id.bytes < HISTORY_BYTES_MIN || !contents.may_reuse() {
             return here;
         }
         let history = self.history(file, None, options.timeout).await;

@@ -73,7 +73,7 @@ impl Contents {
 
     /// Whether a member sends sums, and is so far away that a search is faster than a transfer.
     pub(super) fn is_worth_reuse(&self, peer: NodeId) -> bool {
-        self.round_trip(peer) >= LinkFlow::LOCAL && self.speaks_v5(peer)
+        self.0.net.latest_round_trip(peer) >= Some(LinkFlow::LOCAL) && self.speaks_v5(peer)
     }
 
     /// Whether a member is a much better source than another one. A distant member that is no
