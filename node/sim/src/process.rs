@@ -96,7 +96,12 @@ impl Inner {
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
         });
-        self.note(format_args!("n{machine} starts"));
+        match self.machines[machine].protocol {
+            protocol if protocol == Terms::NEWEST.version => {
+                self.note(format_args!("n{machine} starts"));
+            }
+            protocol => self.note(format_args!("n{machine} starts with protocol {protocol}")),
+        }
         self.drain(machine);
     }
 

@@ -65,6 +65,8 @@ impl World {
 
     /// Writes a key on a quorum. Returns `None` if the key may not exist.
     async fn write_one(&self, machine: usize, number: u32, time: Duration) -> Option<Key> {
+        // Release 0.1.0 cannot write deadlines, and does not learn the time of its peers.
+        (!self.inner.borrow().machines[machine].runs_first()).then_some(())?;
         let expires = Expires::After(Lifetime::new(time).ok()?);
         let options = Options {
             timeout: secs(2),
