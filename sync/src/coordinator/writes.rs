@@ -409,6 +409,10 @@ fn deadline_ms(change: &KeyChange, node: &LocalNode) -> Result<Option<u64>, Writ
     let Some(lifetime) = lifetime.filter(|_| !change.work.is_deletion()) else {
         return Ok(None);
     };
+    // A device without a battery starts with an old time, by which the key would expire at once.
+    if change.level >= Level::One && node.io.awaits_clock() {
+        return Err(WriteError::NoClock);
+    }
     match (node.io.at_most_ms(), change.expires) {
         (Some(day_ms), _) => Ok(Some(day_ms.saturating_add(lifetime.ms()))),
         (None, Expires::After(_)) => Err(WriteError::NoClock),

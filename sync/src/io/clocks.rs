@@ -22,6 +22,8 @@ use crate::output::{Output, Refuser};
 pub(super) struct WallClocks {
     own: Option<i64>,
     others: BTreeMap<NodeId, i64>,
+    /// Whether any peer has reported its clock, even one that is not set.
+    has_heard: bool,
 }
 
 /// Maximum number of remembered clocks of peers. More clocks would add nothing.
@@ -38,6 +40,7 @@ impl WallClocks {
 
     /// Records the time on a peer's clock.
     fn hear(&mut self, now: Time, peer: NodeId, wall_ms: u64) {
+        self.has_heard = true;
         let Some(difference) = difference(now, wall_ms) else {
             self.others.remove(&peer);
             return;
@@ -164,6 +167,15 @@ impl Io {
     /// Whether the clock of any peer is known.
     pub(crate) fn has_compared_clocks(&self) -> bool {
         self.clocks.is_compared()
+    }
+
+    /// Whether the first report of a peer's clock is on its way, because a connection is new.
+    pub(crate) fn awaits_clock(&self) -> bool {
+        let mut links = self.peers.links.iter();
+        !self.clocks.has_heard
+            && links.any(|(peer, link)| {
+                self.peers.is_grown(*peer) && self.now < link.since + 3 * self.config.patience
+            })
     }
 
     pub(crate) fn is_expired(&self, object: &Object) -> bool {

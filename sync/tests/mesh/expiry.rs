@@ -159,6 +159,31 @@ fn a_clock_that_is_a_day_ahead_takes_nothing_away_too_early() {
 }
 
 #[test]
+fn a_quorum_write_right_after_a_start_waits_for_the_time_of_a_peer() {
+    let mut sim = Sim::new(1, 3, Config::default());
+    // Node 0 starts with the time of yesterday.
+    (1..3).for_each(|n| sim.nodes[n].clock_ahead = DAY);
+    (0..3).for_each(|n| sim.start(n));
+    sim.connect_all();
+    sim.run_for(secs(65));
+    sim.crash(0);
+    sim.start(0);
+    sim.connect_all();
+    let change = KeyChange {
+        key: key("a/a"),
+        work: Op::Put(b"x".to_vec()).into(),
+        expires: Expires::After(lifetime(secs(600))),
+        level: Level::Quorum,
+        timeout: secs(2),
+    };
+    sim.write(0, 1, change);
+    sim.run_for(secs(300));
+    for n in 0..3 {
+        assert_eq!(shown(&mut sim, n, "a/a"), [b"x"], "node {n}");
+    }
+}
+
+#[test]
 fn a_node_that_is_alone_hides_and_waits_for_another_clock() {
     let mut sim = mesh(3);
     put_for(&mut sim, 0, "a/a", b"x", secs(60));
