@@ -193,6 +193,17 @@ impl EventLog {
 
     /// Returns the present place in the order of changes of this node.
     pub(super) async fn present_place(&self) -> Result<Cursor, LogError> {
+        let keys = self.keys.clone();
+        // A node that lacks some partitions knows their changes only during a watch. Without one,
+        // it would wait for a valid place for good.
+        let unwatched = self.mesh.call(move |node, _| {
+            let last = node.replication().last_change();
+            let changed = node.replication().changed_since(&keys, last);
+            matches!(changed, Err(LostPlace::NotHere)).then_some(last)
+        });
+        if let Some(last) = unwatched.await.ok_or(LogError::STOPPED)? {
+            return Ok(last);
+        }
         let now = self.mesh.changed_since(&self.keys, Since::Now).await;
         Ok(now.and_then(Result::ok).ok_or(LogError::STOPPED)?.upto)
     }

@@ -227,3 +227,21 @@ fn an_entry_is_never_changed() {
         assert_eq!(values, ["1"]);
     });
 }
+
+#[test]
+fn a_node_without_all_partitions_reads_a_log() {
+    let read = Simulation::new(Setup::lan(8, 5)).run(|world| async move {
+        (0..world.machines()).for_each(|machine| world.start(machine));
+        world.sleep(secs(20)).await;
+        let log = world.mesh(0).unwrap().log("orders/7").unwrap();
+        log.append(1).await.unwrap();
+        let first = tokio::select! {
+            biased;
+            page = log.read(LogCursor::default()) => page.unwrap(),
+            () = world.sleep(secs(30)) => panic!("the read does not end"),
+        };
+        let second = log.read(first.cursor).await.unwrap();
+        (first.entries.len(), second.late_unknown)
+    });
+    assert_eq!(read.unwrap(), (1, Some(LostPlace::NotHere)));
+}
