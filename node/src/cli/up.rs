@@ -334,24 +334,25 @@ async fn open_doors(
     config: HttpConfig,
     apps: Option<AppsConfig>,
 ) -> Result<(Http, Option<Http>), Failure> {
-    let door = Http::start(mesh.clone(), config)?;
+    let door = Http::start(mesh.clone(), config);
+    let door = door.map_err(|error| not_started(error, "--http, or with `http`"))?;
     let apps = apps.map(|config| Http::start_for_apps(mesh, config));
     match apps.transpose() {
         Ok(apps) => Ok((door, apps)),
         Err(error) => {
             door.stop().await;
-            // The messages of these errors name the option of the other API.
-            let (address, cause) = if let StartHttp::InUse { address } = &error {
-                (address, "another program uses it".to_owned())
-            } else if let StartHttp::Listen { address, source } = &error {
-                (address, source.to_string())
-            } else {
-                return Err(error.into());
-            };
-            let message = format!("cannot listen on {address}: {cause}");
-            let hint = "choose another address with --apps, or with `listen` under [apps] in settings.toml";
-            Err(Failure::new(Exit::Failed, message).hint(hint))
+            Err(not_started(error, "--apps, or with `listen` under [apps]"))
         }
+    }
+}
+
+/// Adds the option that chooses the address of an API to the errors about this address.
+fn not_started(error: StartHttp, option: &str) -> Failure {
+    match matches!(error, StartHttp::InUse { .. } | StartHttp::Listen { .. }) {
+        true => Failure::new(Exit::Failed, error.to_string()).hint(format!(
+            "choose another address with {option} in settings.toml"
+        )),
+        false => error.into(),
     }
 }
 

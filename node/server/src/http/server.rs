@@ -116,17 +116,13 @@ impl AppsConfig {
 #[non_exhaustive]
 pub enum StartHttp {
     /// Another program uses the address.
-    #[error(
-        "another program uses {address}: choose another address with --http, or with `http` in settings.toml"
-    )]
+    #[error("cannot listen on {address}: another program uses it")]
     InUse {
         /// The address.
         address: SocketAddr,
     },
     /// The system refuses to listen on the address.
-    #[error(
-        "cannot listen on {address}: {source}; choose another address with --http or `http` in settings.toml"
-    )]
+    #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,

@@ -189,7 +189,7 @@ async fn a_port_in_use_is_named_and_nothing_is_left_behind() {
     };
     let error = Http::start(home.mesh.clone(), config).unwrap_err();
     assert!(matches!(error, StartHttp::InUse { address } if address == listen));
-    assert!(error.to_string().contains("--http"));
+    assert!(error.to_string().contains("another program"));
     assert!(!folder.path().join("door.addr").exists());
     home.close().await;
 }
