@@ -200,6 +200,21 @@ impl Policies {
         self.rights.shut_out.contain(node)
     }
 
+    /// The beginnings of the ids that a leaf needs to check certificates: those of the removed
+    /// members, of the keys that may no longer admit others, and of the machines admitted in time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn revocations(&self) -> [BTreeSet<[u8; 12]>; 3] {
+        let rights = &self.rights;
+        let removed = rights.shut_out.recorded.iter().map(short);
+        let in_time = rights.doors.0.values().flat_map(|it| &it.let_in).copied();
+        [
+            removed.chain(rights.shut_out.revoked.clone()).collect(),
+            rights.doors.0.keys().map(short).collect(),
+            in_time.chain(rights.vouched.iter().map(short)).collect(),
+        ]
+    }
+
     /// The limited members.
     pub fn limited_members(&self) -> impl Iterator<Item = NodeId> {
         self.rights.limited.keys().copied()

@@ -22,7 +22,7 @@ pub(super) struct RemovedMembers {
     /// The members that still have a record.
     pub(super) recorded: BTreeSet<NodeId>,
     /// The contents of the revocation lists.
-    revoked: BTreeSet<ShortNodeId>,
+    pub(super) revoked: BTreeSet<ShortNodeId>,
 }
 
 /// The prefix of the names of the revocation lists. The first byte of the listed ids follows.

@@ -144,10 +144,16 @@ impl Rights {
     /// Whether a member has a right to a key.
     pub(crate) fn allow(&self, node: &NodeId, right: Right, key: &Key) -> bool {
         let grants = self.limited.get(node);
-        // The right to write all keys does not extend to revocations and tickets.
-        let is_open = || right == Right::Read || key.namespace() != "meshwork.fleet";
+        // The right to write all keys does not extend to revocations and tickets. A gateway has a
+        // grant for the records of its own leaves.
+        let is_guarded = right != Right::Read && key.namespace() == "meshwork.fleet";
+        let is_open = |grant: &&Grant| {
+            let is_of_site = |within: &Prefix| within.name.starts_with(b"site/");
+            !is_guarded || grant.within.as_ref().is_some_and(is_of_site)
+        };
         grants.is_none_or(|grants| {
-            is_open() && grants.iter().any(|grant| grant.allows_key(right, key))
+            let mut open = grants.iter().filter(is_open);
+            open.any(|grant| grant.allows_key(right, key))
         })
     }
 

@@ -40,6 +40,8 @@ pub enum Right {
     Admin,
     /// A right that a later release has introduced. It allows nothing on this node.
     Other(u8),
+    /// Append to logs without reading them. Only leaves can use this right.
+    Append,
 }
 
 /// The record of a token, which all nodes know.
@@ -64,6 +66,7 @@ impl From<u8> for Right {
             2 => Self::Write,
             3 => Self::Invite,
             4 => Self::Admin,
+            5 => Self::Append,
             other => Self::Other(other),
         }
     }
@@ -76,6 +79,7 @@ impl From<Right> for u8 {
             Right::Write => 2,
             Right::Invite => 3,
             Right::Admin => 4,
+            Right::Append => 5,
             Right::Other(number) => number,
         }
     }
@@ -105,8 +109,8 @@ impl Grant {
     fn means(&self, right: Right) -> bool {
         match self.right {
             Right::Admin => true,
-            Right::Write => matches!(right, Right::Read | Right::Write),
-            Right::Read | Right::Invite => right == self.right,
+            Right::Write => matches!(right, Right::Read | Right::Write | Right::Append),
+            Right::Read | Right::Invite | Right::Append => right == self.right,
             Right::Other(_) => false,
         }
     }
@@ -118,6 +122,7 @@ impl fmt::Display for Grant {
         let verb = match self.right {
             Right::Read => "read",
             Right::Write => "write",
+            Right::Append => "append to",
             Right::Invite => return f.write_str("invite"),
             Right::Admin => return f.write_str("do everything"),
             Right::Other(_) => return f.write_str("use a right of a later release"),
