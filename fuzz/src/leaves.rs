@@ -2,8 +2,9 @@
 
 use meshwork_crdt::{Hlc, Merges, Object, Op};
 use meshwork_leaf_core::{
-    Claims, Fetched, LeafCore, LeafId, Outcome, Record, Refusal, Replica, ReplicaSetup, ToLeaf,
-    ToMember, Update, Welcome, decode, encode, unseen_dots,
+    Claims, DeviceClocks, Fetched, FromDevice, LeafCore, LeafId, MemorySegments, Outcome, Readings,
+    Record, Refusal, Replica, ReplicaSetup, RunPositions, ToLeaf, ToMember, Update, Welcome,
+    WhenFull, decode, decode_marked, encode, encode_marked, unseen_dots,
 };
 use meshwork_sync::{Grant, Key, Right};
 
@@ -69,6 +70,14 @@ pub fn leaf_receives(bytes: &[u8]) {
 
 /// No request of a leaf makes a member panic, and an accepted change names no other replica.
 pub fn leaf_sends(bytes: &[u8]) {
+    if let Some(FromDevice::Readings(batch)) = decode_marked(bytes)
+        && batch.is_sound()
+    {
+        let mut positions = RunPositions::default();
+        assert!(batch.entries_after(&positions).count() <= batch.values().count());
+        positions.confirm(&batch);
+        assert_eq!(batch.entries_after(&positions).count(), 0);
+    }
     match decode(bytes) {
         Some(ToMember::Upload(upload)) => {
             let (mut claims, replica) =
@@ -88,6 +97,18 @@ pub fn leaf_sends(bytes: &[u8]) {
     }
 }
 
+/// Returns a batch of readings.
+fn readings(log: &Key) -> FromDevice {
+    let budget = (1 << 20, WhenFull::Refuse);
+    let mut readings = Readings::open(MemorySegments::default(), [0; 16], budget).unwrap();
+    for now_ms in 0..3 {
+        let clocks = DeviceClocks { now_ms, wall_ms: 0 };
+        readings.append(log, b"21.5", clocks).unwrap();
+        readings.handle_terms(clocks, 1 << 40);
+    }
+    FromDevice::Readings(readings.poll_batch(3).unwrap())
+}
+
 /// Returns seeds for [`leaf_sends`] and for [`leaf_receives`].
 pub fn seeds() -> [Vec<Vec<u8>>; 2] {
     let (mut core, key) = busy_leaf();
@@ -103,7 +124,10 @@ pub fn seeds() -> [Vec<Vec<u8>>; 2] {
         ])
     });
     [
-        vec![encode(&core.poll_message(0).unwrap().unwrap())],
+        vec![
+            encode(&core.poll_message(0).unwrap().unwrap()),
+            encode_marked(&readings(&key)),
+        ],
         answers.into(),
     ]
 }

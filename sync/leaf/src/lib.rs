@@ -10,26 +10,41 @@
 //!
 //! A change gets its dots when it is made, so merging it again has no effect. [`Claims`] keeps a
 //! restored or cloned store from using a dot twice.
+//!
+//! A device also has [`Readings`], which it sends without replicating them.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "an inner layer")]
 
 mod checks;
 mod claims;
+mod device;
 mod fold;
 mod identity;
 pub mod json;
+mod labels;
 mod link;
 mod message;
+mod readings;
 mod record;
 mod replay;
 mod replica;
 mod rescue;
+mod revocations;
 mod summary;
 mod updates;
 
 pub use checks::{Allowance, Usage, unseen_dots};
 pub use claims::{Claim, Claims};
+pub use device::{
+    DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange, FromDevice, Gateways,
+    Greeting, LeafLimit, NoFile, ToDevice, decode_marked, encode_marked,
+};
 pub use identity::{
-    ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_write, prefixes_of,
+    ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, entry_key, expand, may_append, may_write,
+    prefixes_of,
+};
+pub use labels::{
+    Labels, NAME_LABEL, TEXT_CHARS_MAX, bind, fill, is_label, needs_name, placeholders, printable,
+    segment,
 };
 pub use link::{LeafCore, LinkEnd};
 pub use message::{
@@ -37,7 +52,12 @@ pub use message::{
     MESSAGE_BYTES_MAX, OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update,
     Upload, WANTS_MAX, Welcome, decode, encode,
 };
+pub use readings::{
+    DeviceClocks, Durability, LOGS_MAX, MemorySegments, READING_BYTES_MAX, ReadingBatch, Readings,
+    RejectReading, RunPositions, SegmentId, SegmentStore, WhenFull,
+};
 pub use record::{QueuedChange, Record, RefusedChange};
 pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};
+pub use revocations::Revocations;
 pub use summary::{Summary, version_id};
 pub use updates::{update_of, wrap_update};

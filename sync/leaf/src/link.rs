@@ -6,11 +6,13 @@ use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
 use meshwork_sync::{Grant, Key};
 
 use crate::claims::UPLOAD_RUNS_MAX;
+use crate::device::LeafLimit;
 use crate::identity::{derive, may_write};
 use crate::message::{
     CHANGES_MAX, Denial, FIRST_SYMBOLS, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf,
     ToMember, Update, Upload, WANTS_MAX, Welcome,
 };
+use crate::readings::THROTTLED_MS;
 use crate::record::{QueuedChange, Record};
 use crate::replica::Replica;
 use crate::summary::{Summary, version_id};
@@ -57,6 +59,8 @@ struct Link {
     lost: Vec<(u64, SentChange)>,
     rescued: BTreeSet<Key>,
     leave_at_ms: Option<u64>,
+    /// Whether the leaf stays with this member while it reaches too few replicas.
+    is_gateway: bool,
 }
 
 #[derive(Debug)]
@@ -135,6 +139,26 @@ impl LeafCore {
     /// Returns the keys that are too large for a leaf.
     pub const fn oversized(&self) -> &BTreeSet<Key> {
         &self.oversized
+    }
+
+    /// Keeps this connection through an outage, because the member is the gateway of a site.
+    pub const fn stay(&mut self) {
+        self.link.is_gateway = true;
+    }
+
+    /// Returns the limits of the replica that are near.
+    pub fn near_limits(&self, now_ms: u64) -> impl Iterator<Item = LeafLimit> {
+        let (replica, is_near) = (&self.replica, |used, most| used > most / 5 * 4);
+        let is_throttled = self.link.upload_at_ms > now_ms + THROTTLED_MS;
+        let limits = [
+            (LeafLimit::Keys, is_near(replica.keys_len(), KEYS_MAX)),
+            (
+                LeafLimit::Queue,
+                is_near(replica.bytes, replica.setup.queue_bytes_max),
+            ),
+            (LeafLimit::Quota, is_throttled),
+        ];
+        limits.into_iter().filter(|it| it.1).map(|it| it.0)
     }
 
     /// Compares the replica with the member again, before it counts as current.
@@ -269,11 +293,14 @@ impl LeafCore {
         self.link.wanted.extend(found.map(|(key, _)| key.clone()));
     }
 
-    /// Plans to try another member.
+    /// Plans to try another member. At a gateway, only an incomplete comparison is repeated.
     fn degrade(&mut self, now_ms: u64) {
-        self.link
-            .leave_at_ms
-            .get_or_insert(now_ms + self.patience_ms);
+        let link = &mut self.link;
+        if !link.is_gateway || link.has_majority {
+            link.leave_at_ms.get_or_insert(now_ms + self.patience_ms);
+        } else if !link.is_complete {
+            link.compare_at_ms = link.compare_at_ms.min(now_ms + PATIENCE_MS_MIN);
+        }
     }
 
     fn update(&mut self, Update { key, id, object }: Update) -> Result<(), LinkEnd> {

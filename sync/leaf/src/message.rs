@@ -194,6 +194,12 @@ pub enum Denial {
     Malformed,
     #[error("the disk of the member is full")]
     DiskFull,
+    #[error("another leaf has this name: choose another one, or run `meshwork leaves replace`")]
+    NameTaken,
+    #[error("the ticket needs a name: open the leaf with the name of its device")]
+    NoName,
+    #[error("a new name needs an administrator that reaches a majority, or `meshwork leaves set`")]
+    NameUnconfirmed,
 }
 
 impl Update {

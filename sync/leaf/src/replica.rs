@@ -157,6 +157,16 @@ impl Replica {
         self.entries.get(key).map(Entry::shown)
     }
 
+    /// The number of keys, including recently deleted ones.
+    pub fn keys_len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The memory of the queued and the refused changes.
+    pub const fn queue_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the keys with a value under a prefix, in their order.
     pub fn keys<'a>(&'a self, prefix: &'a Prefix) -> impl Iterator<Item = &'a Key> {
         self.objects(prefix).map(|(key, _)| key)

@@ -1,0 +1,210 @@
+use meshwork_sync::EntryId;
+
+use super::*;
+use crate::message::{Refusal, decode, encode};
+
+const TODAY_MS: u64 = 1_798_000_000_000;
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// A device, and the entries and positions of its mesh.
+struct Rig {
+    readings: Readings<MemorySegments>,
+    clocks: DeviceClocks,
+    true_ms: u64,
+    written: u64,
+    entries: BTreeMap<EntryId, u64>,
+    positions: RunPositions,
+}
+
+impl Rig {
+    fn new(budget: (u64, WhenFull)) -> Self {
+        Self {
+            readings: Readings::open(MemorySegments::default(), [0; 16], budget).unwrap(),
+            clocks: DeviceClocks {
+                now_ms: 0,
+                wall_ms: TODAY_MS,
+            },
+            true_ms: TODAY_MS,
+            written: 0,
+            entries: BTreeMap::new(),
+            positions: RunPositions::default(),
+        }
+    }
+
+    fn start(&mut self, mut store: MemorySegments, wall_ms: u64) {
+        store.cut_power();
+        let seed = derive("test", &[&self.readings.seed]);
+        self.readings = Readings::open(store, seed, self.readings.budget).unwrap();
+        self.clocks = DeviceClocks { now_ms: 0, wall_ms };
+    }
+
+    fn restart(&mut self, wall_ms: u64) {
+        self.start(self.readings.store.clone(), wall_ms);
+    }
+
+    /// Appends a reading each second, and returns how many were accepted.
+    fn append(&mut self, stream: &str, count: usize) -> usize {
+        let accepted = (0..count).filter(|_| {
+            self.clocks.now_ms += 1_000;
+            self.clocks.wall_ms += 1_000;
+            self.true_ms += 1_000;
+            self.written += 1;
+            let json = format!("{:>44}", self.written);
+            let stream = stream.parse().unwrap();
+            let appended = self.readings.append(&stream, json.as_bytes(), self.clocks);
+            appended.is_ok()
+        });
+        accepted.count()
+    }
+
+    /// Connects anew, and returns the bytes of the batches. Without an outcome, the first is lost.
+    fn sync(&mut self, outcome: Option<Outcome>) -> usize {
+        self.readings.handle_disconnected();
+        self.readings.handle_terms(self.clocks, self.true_ms);
+        let mut bytes = 0;
+        while let Some(batch) = self.readings.poll_batch(self.clocks.now_ms) {
+            bytes += encode(&batch).len();
+            let batch: ReadingBatch = decode(&encode(&batch)).unwrap();
+            assert!(batch.is_sound());
+            for (id, json) in batch.entries_after(&self.positions) {
+                let value = serde_json::from_slice(json).unwrap();
+                assert!(self.entries.insert(id, value).is_none_or(|it| it == value));
+            }
+            let Some(outcome) = outcome else { break };
+            if outcome == Outcome::Saved && batch.is_next {
+                self.positions.confirm(&batch);
+            }
+            let now_ms = self.clocks.now_ms;
+            self.readings.handle_outcome(now_ms, outcome).unwrap();
+        }
+        bytes
+    }
+
+    fn has_all_in_order(&self) -> bool {
+        self.entries.values().copied().eq(1..=self.written)
+    }
+}
+
+const LARGE: (u64, WhenFull) = (1 << 30, WhenFull::Refuse);
+const SAVED: Option<Outcome> = Some(Outcome::Saved);
+
+#[test]
+fn a_backlog_travels_densely_and_frees_its_space() {
+    let mut rig = Rig::new(LARGE);
+    rig.append("a/air", 20_000);
+    rig.restart(rig.true_ms);
+    assert_eq!(rig.readings.waiting(), 20_000);
+    assert!(rig.sync(SAVED) < 20_000 * 48 && rig.has_all_in_order());
+    rig.restart(rig.true_ms);
+    assert!(rig.readings.bytes() < 16 << 10 && rig.sync(SAVED) == 0);
+}
+
+#[test]
+fn any_three_clocks_give_each_reading_once_and_in_order() {
+    let clocks = [0, TODAY_MS - 7_200_000, TODAY_MS + 7_200_000, 80 * YEAR_MS];
+    for case in 0..4 * 4 * 4 * 27 {
+        let mut rig = Rig::new(LARGE);
+        for run in 0..3 {
+            rig.restart(clocks[(case >> (2 * run)) & 3]);
+            rig.append("a/air", 3);
+            let outcomes = [None, Some(None), Some(Some(Outcome::Held))];
+            if let Some(outcome) = outcomes[(case >> 6) / 3_usize.pow(run) % 3] {
+                rig.sync(outcome);
+                rig.append("a/air", 1);
+            }
+        }
+        rig.sync(SAVED);
+        assert!(rig.has_all_in_order(), "{case}: {:?}", rig.entries);
+        let last = rig.entries.last_key_value().unwrap().0;
+        assert!(last.at_ms().abs_diff(rig.true_ms) <= 1_000, "{case}");
+    }
+}
+
+#[test]
+fn a_restored_store_revives_no_entry_and_loses_no_new_reading() {
+    let mut rig = Rig::new(LARGE);
+    rig.append("a/air", 5);
+    let backup = rig.readings.store.clone();
+    rig.append("a/air", 5);
+    rig.sync(SAVED);
+    rig.entries.clear();
+    rig.start(backup, rig.true_ms);
+    rig.append("a/air", 2);
+    rig.sync(SAVED);
+    assert!(rig.entries.values().eq(&[11, 12]));
+}
+
+#[test]
+fn held_readings_are_sent_again_until_a_majority_has_them() {
+    let mut rig = Rig::new(LARGE);
+    rig.append("a/air", 2_000);
+    rig.sync(Some(Outcome::Held));
+    assert_eq!((rig.readings.waiting(), rig.readings.held()), (0, 2_000));
+    // The member that held them is lost.
+    rig.entries.clear();
+    rig.append("a/air", 1);
+    rig.sync(SAVED);
+    assert!(rig.has_all_in_order() && rig.readings.held() == 0);
+}
+
+#[test]
+fn a_full_budget_refuses_or_drops_the_oldest_of_the_longest_log() {
+    let mut rig = Rig::new((64 << 10, WhenFull::Refuse));
+    let accepted = rig.append("a/air", 2_000);
+    let report = rig.readings.report(0);
+    assert!(accepted > 900 && report.near_limits().eq([LeafLimit::Readings]));
+    rig.sync(SAVED);
+    assert!(rig.entries.values().copied().eq(1..=accepted as u64));
+
+    let mut rig = Rig::new((64 << 10, WhenFull::DropOldest));
+    assert_eq!(rig.append("a/door", 1) + rig.append("a/air", 2_000), 2_001);
+    rig.restart(rig.true_ms);
+    let dropped = rig.readings.report(0).readings_dropped;
+    rig.sync(SAVED);
+    let kept = [1].into_iter().chain(2 + dropped..=2_001);
+    assert!(dropped > 900 && rig.entries.values().copied().eq(kept));
+}
+
+#[test]
+fn damaged_readings_are_counted_and_the_others_arrive() {
+    let mut rig = Rig::new((64 << 10, WhenFull::Refuse));
+    rig.append("a/air", 300);
+    let mut segments = rig.readings.store.0.values_mut();
+    segments.next().unwrap().remove(7);
+    let second = segments.next().unwrap().drain(..);
+    let lost = 1 + second.filter(|it| it.0[0] == 1).count() as u64;
+    segments.next_back().unwrap().remove(0);
+    rig.restart(rig.true_ms);
+    rig.sync(SAVED);
+    assert_eq!(rig.readings.report(0).readings_dropped, lost);
+    assert_eq!(rig.entries.len() as u64, 300 - lost);
+}
+
+#[test]
+fn a_refused_log_waits_and_idle_logs_give_up_their_places() {
+    let mut rig = Rig::new(LARGE);
+    let accepted: usize = (0..70).map(|it| rig.append(&format!("a/{it}"), 1)).sum();
+    rig.sync(Some(Outcome::Refused(Refusal::NotAllowed)));
+    assert_eq!([accepted, rig.readings.refused().count()], [LOGS_MAX; 2]);
+    assert_eq!(rig.readings.discard(&"a/0".parse().unwrap()).unwrap(), 1);
+    rig.entries.clear();
+    for round in 0..200 {
+        assert_eq!(rig.append(&format!("a/{}", round % 100), 1), 1);
+        rig.sync(SAVED);
+    }
+    assert_eq!(rig.entries.len(), LOGS_MAX - 1 + 200);
+}
+
+#[test]
+fn a_log_outlasts_damage_to_the_beginning_of_its_only_segment() {
+    for (count, damaged) in [(2, 1), (300, 60)] {
+        let mut rig = Rig::new(LARGE);
+        rig.append("a/air", count);
+        let frames = rig.readings.store.0.values_mut().next().unwrap();
+        let lost = frames.drain(..damaged).filter(|it| it.0[0] == 1).count();
+        rig.restart(rig.true_ms);
+        rig.sync(SAVED);
+        assert_eq!(rig.entries.len(), count - lost);
+        assert_eq!(rig.readings.report(0).readings_dropped, lost as u64);
+    }
+}
