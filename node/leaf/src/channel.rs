@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Mutex;
 
-use meshwork_leaf_core::{Hello, LeafId, MESSAGE_BYTES_MAX, decode, encode};
+use meshwork_leaf_core::{Greeting, Hello, LeafId, MESSAGE_BYTES_MAX, Revocations, decode, encode};
 use ring::agreement::{self, EphemeralPrivateKey, X25519};
 use ring::rand::SystemRandom;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -59,7 +59,7 @@ struct Certified {
 
 /// The version of the format, and the certificates with their signatures, the member's own first.
 type Chain = (u8, Vec<(Certified, [[u8; 32]; 2])>);
-/// The key and signature of a leaf. A leaf that unpacks messages appends `true`.
+/// The key and signature of a leaf. A leaf that unpacks messages appends `true`, and then its greeting.
 type LeafProof = ([u8; 32], Vec<u8>, Hello);
 
 const MAY_ADMIT: u32 = 1;
@@ -190,6 +190,13 @@ impl Channel {
         [&encode(&self.sign(secret, BY_MEMBER)), credential].concat()
     }
 
+    /// Returns the member that has signed this connection. Its certificates are not checked.
+    pub fn signer(&self, proof: &[u8]) -> Option<[u8; 32]> {
+        let (signature, (_, chain)): (Vec<u8>, Chain) = decode(proof)?;
+        let signer = chain.first()?.0.subject;
+        verify(&signer, [BY_MEMBER, &self.hash], &signature).map(|()| signer)
+    }
+
     /// Verifies that the peer is an administrator of the mesh, and returns the members of its chain.
     /// It ignores dates, because many devices have no clock.
     pub fn check_member(
@@ -197,15 +204,16 @@ impl Channel {
         proof: &[u8],
         ticket: &LeafTicket,
         anchors: &[[u8; 32]],
+        revocations: &Revocations,
     ) -> Option<Vec<[u8; 32]>> {
-        let (signature, (version, chain)): (Vec<u8>, Chain) = decode(proof)?;
-        let mut signer = chain.first()?.0.subject;
-        verify(&signer, [BY_MEMBER, &self.hash], &signature)?;
+        let (_, (version, chain)): (Vec<u8>, Chain) = decode(proof)?;
+        let mut signer = self.signer(proof).filter(|it| !revocations.bars(it))?;
         for (body, signature) in chain.iter().take(32) {
             if body.subject != signer || body.mesh != ticket.mesh || body.roles & MAY_ADMIT == 0 {
                 return None;
             }
             signer = body.issuer.unwrap_or(body.mesh);
+            revocations.accepts(&signer, &body.subject).then_some(())?;
             verify(
                 &signer,
                 [b"meshwork certificate\0", &encode(&(version, body))],
@@ -221,15 +229,18 @@ impl Channel {
         None
     }
 
-    pub fn prove_leaf(&self, secret: &[u8; 32], hello: &Hello) -> Vec<u8> {
-        encode(&(public_key(secret), self.sign(secret, BY_LEAF), hello, true))
+    pub fn prove_leaf(&self, secret: &[u8; 32], hello: &Hello, greeting: Greeting) -> Vec<u8> {
+        let proof = (public_key(secret), self.sign(secret, BY_LEAF), hello);
+        encode(&(proof, true, greeting))
     }
 
-    pub fn check_leaf(&mut self, proof: &[u8]) -> Option<(LeafId, Hello)> {
+    /// Returns the id and the first message of a leaf. A leaf before 0.2.0 has no greeting.
+    pub fn check_leaf(&mut self, proof: &[u8]) -> Option<(LeafId, Hello, Option<Greeting>)> {
         let (key, signature, hello): LeafProof = decode(proof)?;
         self.peer_unpacks = matches!(decode::<(LeafProof, bool)>(proof), Some((_, true)));
+        let greeting = decode::<(LeafProof, bool, Greeting)>(proof).map(|it| it.2);
         verify(&key, [BY_LEAF, &self.hash], &signature)?;
-        Some((LeafId::of(&key), hello))
+        Some((LeafId::of(&key), hello, greeting))
     }
 }
 

@@ -4,7 +4,9 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshwork_leaf_core::{Denial, LinkEnd, decode, encode};
+use meshwork_leaf_core::{
+    Denial, Greeting, LinkEnd, NAME_LABEL, decode, decode_marked, encode, encode_marked,
+};
 use mio::{Events, Interest, Poll, Token};
 use tungstenite::client::client_with_config;
 use tungstenite::{ClientRequestBuilder, HandshakeError, Message, WebSocket};
@@ -16,8 +18,10 @@ use crate::dial::{HANDSHAKE_TIMEOUT, dial, has_tls, url_of};
 use crate::packing::unpack;
 use crate::platform::uptime;
 use crate::proxy::{Proxy, USER_AGENT};
-use crate::state::Shared;
+use crate::state::{Shared, State};
 use crate::store::Store;
+use crate::terms::Serving;
+use crate::ticket::checksum;
 
 pub(crate) struct Connector {
     pub(crate) shared: Arc<Shared>,
@@ -33,7 +37,7 @@ enum Broken {
     Io(#[from] io::Error),
     #[error(transparent)]
     Link(#[from] LinkEnd),
-    #[error("the peer is no administrator of this mesh")]
+    #[error("the peer is no administrator of this mesh, and no gateway of the ticket")]
     Stranger,
     #[error("no member that serves leaves answers ({0})")]
     NoMember(Box<tungstenite::Error>),
@@ -85,18 +89,25 @@ impl Connector {
                     return;
                 }
                 state.core.handle_disconnected();
+                state.device.handle_disconnected();
                 if let Broken::Link(LinkEnd::Denied(denied)) = error
-                    && !matches!(
-                        denied,
-                        Denial::Unavailable | Denial::ClockAhead | Denial::DiskFull
-                    )
+                    && !is_passing(denied)
                 {
                     denial = Some(denied);
                 }
                 state.contact.problem =
                     Some(denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string()));
                 if state.contact.member.take().is_some() {
-                    (last, denial, is_patient) = (Some(address), None, false);
+                    // A gateway that has its majority again stays the first choice.
+                    let stays = matches!(error, Broken::Link(LinkEnd::Degraded))
+                        && state
+                            .device
+                            .terms
+                            .known
+                            .gateways
+                            .addresses
+                            .contains(&address);
+                    (last, denial, is_patient) = ((!stays).then_some(address), None, false);
                     pause = if begun.elapsed() > PAUSE_MAX / 6 {
                         PAUSE_MIN
                     } else {
@@ -109,7 +120,9 @@ impl Connector {
             let is_final = |it: &Denial| *it != Denial::UnknownTicket || pause > 4 * PAUSE_MIN;
             self.shared.lock().contact.denial = denial.filter(is_final);
             self.shared.changed.notify_all();
-            pause = (2 * pause).min(denial.map_or(PAUSE_MAX, |_| PAUSE_IF_DENIED_MAX));
+            // An operator may be about to hand the name over to this device.
+            let lasting = denial.filter(|it| *it != Denial::NameTaken);
+            pause = (2 * pause).min(lasting.map_or(PAUSE_MAX, |_| PAUSE_IF_DENIED_MAX));
             // The jitter keeps the leaves of a failed member from returning at the same moment.
             let jittered = |time: Duration| {
                 time * (128 + u32::from(random::<1>().unwrap_or_default()[0])) / 384
@@ -121,74 +134,71 @@ impl Connector {
         }
     }
 
-    /// Returns the addresses in a random order, so that leaves spread over the members. Those that
-    /// only the ticket names may be old, and the last member has just failed.
+    /// Returns the addresses in an order of this leaf, so that leaves spread over the members, and
+    /// each returns to the member that knows its position. Gateways come first. Addresses that only
+    /// the ticket names may be old, and the last member has just failed.
     fn candidates(&self, last: Option<&String>) -> Vec<String> {
         let state = self.shared.lock();
-        let known = state.core.replica.addresses();
+        let (replica, gateways) = (&state.core.replica, &state.device.terms.known.gateways);
+        let known = [&gateways.addresses, replica.addresses()].concat();
         let mut addresses = self.addresses.clone();
         if addresses.is_empty() {
-            addresses.extend(
-                known
-                    .iter()
-                    .chain(
-                        state
-                            .header
-                            .ticket
-                            .addresses
-                            .iter()
-                            .filter(|it| !known.contains(it)),
-                    )
-                    .cloned(),
-            );
+            addresses = [known.as_slice(), &state.header.ticket.addresses].concat();
         }
-        addresses
-            .sort_by_cached_key(|it| (!known.contains(it), Some(it) == last, random::<4>().ok()));
+        addresses.sort_by_cached_key(|it| {
+            let rank = checksum(&encode(&(replica.identity().id, it)));
+            let is_remote = !gateways.addresses.contains(it);
+            (!known.contains(it), Some(it) == last, is_remote, rank)
+        });
+        addresses.dedup();
         addresses
     }
 
     /// Syncs with one member until the connection breaks, or the leaf is closed.
     fn serve(&self, address: &str, mut socket: Socket<'_>) -> Result<(), Broken> {
-        let mut channel = self.authenticate(&mut socket)?;
+        let (mut channel, serving) = self.authenticate(&mut socket)?;
         loop {
             let frame = socket.try_receive()?;
             let mut state = self.shared.lock();
             if state.store.is_none() {
                 return Ok(());
             }
-            let now_ms = state.now_ms();
             if let Some(frame) = &frame {
                 socket.allow_silence(SILENCE_MAX);
                 let Some(message) = channel.open(frame)? else {
                     continue;
                 };
-                let message = unpack(message).ok_or(LinkEnd::Malformed)?;
-                let handled = state
-                    .core
-                    .handle_message(now_ms, decode(&message).ok_or(LinkEnd::Malformed)?);
-                // A leaf with a full disk keeps syncing, and its status names the problem.
-                drop(state.save());
+                let handled = handle_message(&mut state, serving, message);
                 self.shared.changed.notify_all();
                 handled?;
                 let contact = &mut state.contact;
                 (contact.member, contact.problem, contact.denial) =
                     (Some(address.into()), None, None);
             }
-            let request = state.core.poll_message(now_ms)?;
-            let timeout = state
-                .core
-                .poll_timeout()
-                .map_or(u64::MAX, |at| at.saturating_sub(now_ms));
+            let (now_ms, report) = (state.now_ms(), state.report());
+            let request = match state.core.poll_message(now_ms)? {
+                Some(request) => Some(encode(&request)),
+                None => state
+                    .device
+                    .poll_message(now_ms, report)
+                    .map(|it| encode_marked(&it)),
+            };
+            let due = [
+                state.core.poll_timeout(),
+                state.device.readings.poll_timeout(),
+            ];
             drop(state);
             if let Some(request) = request {
-                socket.send(channel.seal(&encode(&request)))?;
+                socket.send(channel.seal(&request))?;
             } else if frame.is_none() {
-                wait(socket.poll, socket.deadline, Duration::from_millis(timeout))?;
+                let due_ms = due.into_iter().flatten().min().unwrap_or(u64::MAX);
+                let timeout = Duration::from_millis(due_ms.saturating_sub(now_ms));
+                wait(socket.poll, socket.deadline, timeout)?;
             }
         }
     }
 
-    fn authenticate(&self, socket: &mut Socket<'_>) -> Result<Channel, Broken> {
+    fn authenticate(&self, socket: &mut Socket<'_>) -> Result<(Channel, Serving), Broken> {
         let (handshake, first) = Handshake::begin().ok_or(Broken::Stranger)?;
         socket.send([first])?;
         socket.allow_silence(HANDSHAKE_TIMEOUT);
@@ -201,25 +211,65 @@ impl Connector {
             }
         };
         let state = &mut *self.shared.lock();
-        let (header, replica) = (&mut state.header, &state.core.replica);
-        let mut chain = channel
-            .check_member(&proof, &header.ticket, &header.anchors)
-            .ok_or(Broken::Stranger)?;
-        if chain.len() >= ANCHORED_FROM
-            && chain.iter().take(4).all(|it| !header.anchors.contains(it))
-        {
-            chain.extend(header.anchors.iter().take(96));
-            header.anchors = chain;
-            state.store.iter_mut().for_each(Store::outdate);
-        }
-        let proof = channel.prove_leaf(
-            &replica.identity().secret,
-            &header.ticket.hello(&self.name, replica),
-        );
+        let serving = check_member(state, &channel, &proof).ok_or(Broken::Stranger)?;
+        state.device.reported = state.report();
+        let greeting = Greeting {
+            revocations: state.device.terms.known.told,
+            report: state.device.reported,
+        };
+        let replica = &state.core.replica;
+        let name = state.device.terms.known.labels.get(NAME_LABEL);
+        let hello = state
+            .header
+            .ticket
+            .hello(name.unwrap_or(&self.name), replica);
+        let proof = channel.prove_leaf(&replica.identity().secret, &hello, greeting);
         socket.send(channel.seal(&proof))?;
         socket.allow_silence(2 * HANDSHAKE_TIMEOUT);
-        Ok(channel)
+        Ok((channel, serving))
     }
+}
+
+/// Whether another member, or the same one a little later, may serve the leaf.
+const fn is_passing(denial: Denial) -> bool {
+    matches!(
+        denial,
+        Denial::Unavailable | Denial::ClockAhead | Denial::DiskFull | Denial::NameUnconfirmed
+    )
+}
+
+/// Accepts a gateway of the ticket, or an administrator. The leaf remembers a long chain.
+fn check_member(state: &mut State, channel: &Channel, proof: &[u8]) -> Option<Serving> {
+    let (header, terms) = (&mut state.header, &state.device.terms.known);
+    let is_gateway = || {
+        channel
+            .signer(proof)
+            .is_some_and(|it| terms.is_gateway(&it))
+    };
+    if !terms.gateways.members.is_empty() && is_gateway() {
+        state.core.stay();
+        return Some(Serving::Gateway);
+    }
+    let mut chain =
+        channel.check_member(proof, &header.ticket, &header.anchors, &terms.revocations)?;
+    if chain.len() >= ANCHORED_FROM && chain.iter().take(4).all(|it| !header.anchors.contains(it)) {
+        chain.extend(header.anchors.iter().take(96));
+        header.anchors = chain;
+        state.store.iter_mut().for_each(Store::outdate);
+    }
+    Some(Serving::Administrator)
+}
+
+fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<(), LinkEnd> {
+    let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
+    if let Some(message) = decode_marked(&message) {
+        return state.device.handle_message(clocks, from, message);
+    }
+    let message = decode(&message).ok_or(LinkEnd::Malformed)?;
+    let handled = state.core.handle_message(clocks.now_ms, message);
+    // A leaf with a full disk keeps syncing, and its status names the problem.
+    drop(state.save());
+    handled
 }
 
 impl<'a> Socket<'a> {

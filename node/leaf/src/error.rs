@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use meshwork_crdt::ApplyOp;
-use meshwork_leaf_core::{CHANGE_BYTES_MAX, Denial};
+use meshwork_leaf_core::{CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX};
 use meshwork_sync::InvalidKey;
 
 /// A call has failed. A write that fails has changed nothing.
@@ -41,9 +41,11 @@ pub enum LeafError {
     #[error(transparent)]
     Key(#[from] InvalidKey),
     /// The grants of the leaf do not cover this key.
-    #[error("this leaf has no such right to {0}: change its rights with `meshwork leaves limit`")]
+    #[error(
+        "this leaf has no such right to {0}: see `meshwork leaves limit`, or `meshwork leaves set` for a missing label"
+    )]
     NotAllowed(String),
-    /// No grant for writing contains `{id}`.
+    /// No grant for writing contains `{id}` or `{name}`.
     #[error(
         "this leaf has no keys of its own: its ticket needs a right such as --write 'fleet/{{id}}/'"
     )]
@@ -89,4 +91,28 @@ pub enum LeafError {
     /// The [`Leaf`](crate::Leaf) was dropped.
     #[error("the leaf was closed: open it again")]
     Closed,
+    /// The waiting readings have used up their [budget](crate::LeafOptions::readings), or the disk.
+    #[error("there is no room for further readings: append again after a sync")]
+    ReadingsFull,
+    /// The leaf has synced, but the members refuse the readings of this log, and maybe of
+    /// [others](crate::LeafStatus::refused_logs).
+    #[error(
+        "the leaf has synced, apart from the readings of {0}, to which it has no right: restore the right, or let the program move or discard them"
+    )]
+    RefusedLog(String),
+    /// The reading is larger than 64 KiB, or than half of the budget.
+    #[error("a reading can have at most {READING_BYTES_MAX} bytes, and half of the budget")]
+    ReadingTooLarge,
+    /// 64 other logs have waiting readings.
+    #[error("at most {LOGS_MAX} logs can have waiting readings: put the subject into the reading")]
+    TooManyLogs,
+    /// The leaf has 200,000 keys, and could not sync a further one.
+    #[error("a leaf can have at most {KEYS_MAX} keys: delete some, or append readings to a log")]
+    TooManyKeys,
+    /// The mesh has no file under this key.
+    #[error("{0} is no file: store it with `meshwork files put`")]
+    NoFile(String),
+    /// The download of this key has stopped for this reason. The next call continues it.
+    #[error("the download of {0} is incomplete, and continues with the next call: {1}")]
+    NotDownloaded(String, String),
 }

@@ -1,12 +1,13 @@
 //! The handle of a leaf.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::ReplicaId;
-use meshwork_leaf_core::{LeafId, Record, RefusedChange};
+use meshwork_leaf_core::{LeafId, LeafLimit, Record, RefusedChange};
 
 use crate::error::LeafError;
 use crate::options::LeafOptions;
@@ -45,6 +46,17 @@ pub struct LeafStatus {
     /// A copy of the store from when it was found damaged. The leaf went on without the changes
     /// in the damaged part.
     pub damaged: Option<PathBuf>,
+    /// The number of readings that no member has confirmed.
+    pub readings_waiting: u64,
+    /// The number of readings that a member has, but no majority of the replicas so far.
+    pub readings_held: u64,
+    /// The number of readings that were dropped, discarded or damaged, since the leaf was created.
+    pub readings_dropped: u64,
+    /// The logs that the members refuse. Their readings wait for the right, or are
+    /// [moved](crate::Log::move_to) or [discarded](crate::Log::discard).
+    pub refused_logs: Vec<String>,
+    /// The limits that the leaf is near. `meshwork leaves` shows them, too.
+    pub near_limits: Vec<LeafLimit>,
 }
 
 impl Leaf {
@@ -89,7 +101,12 @@ impl Leaf {
         replica.identity().id.replica(replica.writer())
     }
 
-    /// Returns the keys under the first writable prefix with `{id}`.
+    /// Returns the name and the labels from `meshwork leaves set`, if the ticket uses any of them.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        self.shared.lock().device.terms.known.labels.clone()
+    }
+
+    /// Returns the keys under the first writable prefix with `{id}`, or else with `{name}`.
     pub fn own(&self) -> Keys {
         Keys::new(
             Arc::clone(&self.shared),
@@ -100,15 +117,17 @@ impl Leaf {
         )
     }
 
-    /// Waits until a member has all earlier changes of this leaf, and the leaf has those of the
-    /// member. The leaf also syncs without this call.
+    /// Waits until a member has all earlier changes and readings of this leaf, and the leaf has the
+    /// changes of the member. The leaf also syncs without this call.
     ///
     /// # Errors
     /// [`LeafError::NotSynced`] after the timeout, or [`LeafError::Denied`]. After a sync:
-    /// [`LeafError::Damaged`], [`LeafError::Refused`] or [`LeafError::Oversized`].
+    /// [`LeafError::Damaged`], [`LeafError::Refused`], [`LeafError::Oversized`], or
+    /// [`LeafError::RefusedLog`].
     pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
         let mut state = self.shared.lock();
         let last = state.core.replica.waiting().next_back();
+        let ends = state.device.readings.ends();
         state.core.refresh();
         state.contact.callers += 1;
         let denial = state.contact.denial.take();
@@ -117,9 +136,10 @@ impl Leaf {
         let is_synced = |it: &State| {
             it.core.is_current() && last.is_none_or(|last| !it.core.replica.is_waiting_up_to(last))
         };
-        let mut state = self
-            .shared
-            .wait(timeout, |it| is_synced(it) || it.contact.denial.is_some());
+        let has_sent = |it: &State| it.device.readings.has_sent(&ends);
+        let mut state = self.shared.wait(timeout, |it| {
+            is_synced(it) && has_sent(it) || it.contact.denial.is_some()
+        });
         state.contact.callers -= 1;
         let denial = state
             .contact
@@ -130,9 +150,13 @@ impl Leaf {
         match (denial, refused) {
             (Some(denial), _) => Err(LeafError::Denied(denial)),
             _ if !is_synced(&state) => Err(LeafError::NotSynced(delay_of(&state))),
+            _ if !has_sent(&state) => Err(LeafError::NotSynced(state.device_delay())),
             _ if let Some(store) = state.store.as_mut().filter(|it| it.is_damaged) => {
                 store.is_damaged = false;
                 Err(LeafError::Damaged(store.folder.join(DAMAGED)))
+            }
+            (None, 0) if let Some(log) = state.device.readings.refused().next() => {
+                Err(LeafError::RefusedLog(log.to_string()))
             }
             (None, 0) => state
                 .core
@@ -150,13 +174,20 @@ impl Leaf {
 
     /// Returns the state of the sync.
     pub fn status(&self) -> LeafStatus {
+        let state = self.shared.lock();
         let State {
             core,
             contact,
             store,
             ..
-        } = &*self.shared.lock();
+        } = &*state;
+        let (report, readings) = (state.report(), &state.device.readings);
         LeafStatus {
+            readings_waiting: report.readings_waiting,
+            readings_held: readings.held(),
+            readings_dropped: report.readings_dropped,
+            refused_logs: readings.refused().map(ToString::to_string).collect(),
+            near_limits: report.near_limits().collect(),
             member: contact.member.clone(),
             is_current: core.is_current(),
             waiting: core.replica.waiting().count(),

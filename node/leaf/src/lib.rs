@@ -17,32 +17,42 @@
 //! # Ok::<(), meshwork_leaf::LeafError>(())
 //! ```
 //!
+//! A [`Log`] takes readings that the device need not keep, and [`Leaf::download`] fetches a file.
+//!
 //! The feature `tls` (on by default) reaches members on port 443, and `document` edits documents.
 
 #[doc(hidden)]
 pub mod channel;
 mod connection;
+mod device;
 mod dial;
+mod download;
 mod error;
+mod frames;
 mod leaf;
+mod log;
 mod options;
 #[doc(hidden)]
 pub mod packing;
 mod platform;
 #[doc(hidden)]
 pub mod proxy;
+mod segments;
 mod state;
 mod store;
+mod terms;
 mod ticket;
 #[cfg(feature = "tls")]
 mod tls;
 mod values;
 mod watch;
 
+pub use download::Downloaded;
 pub use error::LeafError;
 pub use leaf::{Leaf, LeafStatus};
+pub use log::Log;
 pub use meshwork_crdt::{self as crdt, Kind, Op, Value};
-pub use meshwork_leaf_core::{Denial, LeafId, Refusal, RefusedChange};
+pub use meshwork_leaf_core::{Denial, LeafId, LeafLimit, Refusal, RefusedChange, WhenFull};
 pub use options::LeafOptions;
 #[doc(hidden)]
 pub use ticket::LeafTicket;

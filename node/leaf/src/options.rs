@@ -2,21 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Condvar};
+use std::sync::{Arc, Condvar, Mutex};
 use std::{fs, io, thread};
 
 use meshwork_cipher::Cipher;
 use meshwork_crdt::Merges;
-use meshwork_leaf_core::{LeafCore, Record, Replica, ReplicaSetup};
+use meshwork_leaf_core::{
+    Denial, Labels, LeafCore, NAME_LABEL, Readings, Record, Replica, ReplicaSetup, WhenFull, bind,
+    needs_name, printable,
+};
 
 use crate::channel::{identify, random};
 use crate::connection::Connector;
+use crate::device::Device;
 use crate::error::LeafError;
 use crate::leaf::Leaf;
 use crate::platform::{serial_numbers, uptime};
 use crate::proxy::Proxy;
+use crate::segments::SegmentFiles;
 use crate::state::{Contact, Shared, State};
 use crate::store::{Header, LOG, Store};
+use crate::terms::{KnownTerms, TermsFile};
 use crate::ticket::LeafTicket;
 
 /// The options of a [`Leaf`].
@@ -34,17 +40,22 @@ pub struct LeafOptions {
     addresses: Vec<String>,
     proxy: Option<String>,
     queue_bytes: Option<usize>,
+    readings: Option<(u64, WhenFull)>,
     merges: Merges,
     cipher: Option<Cipher>,
 }
 
 impl LeafOptions {
+    /// The default budget for waiting readings, which holds two months of a small one each second.
+    pub const READINGS_BYTES: u64 = 512 << 20;
+
     /// Returns the default options.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets a lasting name for this device, such as its serial number. `meshwork leaves` shows it.
+    /// Sets a lasting name for this device, such as its serial number. `meshwork leaves` shows it,
+    /// and it replaces `{name}` in the rights of the ticket.
     ///
     /// A store that is opened with another name is a clone, and becomes a new leaf. Without a name,
     /// the serial number of the hardware decides this.
@@ -75,9 +86,16 @@ impl LeafOptions {
         self
     }
 
-    /// Encrypts the file of the leaf, including the names of its keys, with 32 random bytes.
+    /// Limits the disk space for waiting readings, and chooses the action at this limit. The default
+    /// is [`READINGS_BYTES`](Self::READINGS_BYTES) with [`WhenFull::Refuse`].
+    pub const fn readings(mut self, bytes: u64, when_full: WhenFull) -> Self {
+        self.readings = Some((bytes, when_full));
+        self
+    }
+
+    /// Encrypts the files of the leaf, including the names of its keys, with 32 random bytes.
     ///
-    /// An existing plain file is rewritten. From then on, the leaf opens only with this key.
+    /// Existing plain files are rewritten. From then on, the leaf opens only with this key.
     pub fn encryption_key(mut self, key: [u8; 32]) -> Self {
         self.cipher = Some(Cipher::new(&key));
         self
@@ -123,6 +141,7 @@ impl LeafOptions {
             state: state.into(),
             changed: Condvar::new(),
             waker,
+            downloading: Mutex::default(),
         });
         let connector = Connector {
             shared: Arc::clone(&shared),
@@ -137,7 +156,7 @@ impl LeafOptions {
         Ok(Leaf::new(shared))
     }
 
-    fn load(&self, folder: &Path, ticket: Option<LeafTicket>) -> Result<State, LeafError> {
+    fn load(&self, folder: &Path, mut ticket: Option<LeafTicket>) -> Result<State, LeafError> {
         let failed = |error| LeafError::Io(folder.into(), error);
         let setup = ReplicaSetup {
             run: random().map_err(failed)?,
@@ -150,6 +169,8 @@ impl LeafOptions {
             Replica::open(setup, []),
         );
         let stored = store.load(&mut replica)?;
+        let mut terms = TermsFile::load(&store.folder, self.cipher.clone()).map_err(failed)?;
+        let gateways = ticket.as_mut().map(|it| std::mem::take(&mut it.gateways));
         let mut header = stored.clone().unwrap_or_default();
         header.ticket = match (ticket, &stored) {
             (None, None) if store.is_damaged => {
@@ -161,20 +182,38 @@ impl LeafOptions {
             }
             (ticket, _) => ticket.unwrap_or(header.ticket),
         };
-        if stored
-            .as_ref()
-            .is_none_or(|it| it.ticket != header.ticket && replica.addresses().is_empty())
+        let is_new_ticket = stored.as_ref().is_none_or(|it| it.ticket != header.ticket);
+        if let Some(gateways) =
+            gateways.filter(|_| is_new_ticket || terms.known == KnownTerms::default())
         {
-            replica.record(Record::Grants(header.ticket.grants.clone()));
+            terms.known.gateways = gateways;
         }
-        if self.is_clone(&mut header, &store.folder).map_err(failed)? || stored.is_none() {
+        if is_new_ticket {
+            // The mesh may have been restored to a time before a limit.
+            (terms.known.revocations.closed, terms.known.told) = Default::default();
+        }
+        let is_new = self.is_clone(&mut header, &store.folder).map_err(failed)? || stored.is_none();
+        let is_named = needs_name(&header.ticket.grants);
+        let is_unserved = stored.is_none() || is_new_ticket && replica.addresses().is_empty();
+        if is_unserved || is_new && is_named {
+            terms.known.labels = self.first_labels(&header.ticket)?;
+            replica.record(Record::Grants(bind(
+                &header.ticket.grants,
+                &terms.known.labels,
+            )));
+        }
+        if is_new {
             replica.become_leaf(random().map_err(failed)?);
         }
         if stored.as_ref() != Some(&header) {
             store.outdate();
         }
+        // On a full disk, the members send the terms again.
+        drop(terms.save());
+        let readings = self.open_readings(&store.folder).map_err(failed)?;
         let mut state = State {
             core: LeafCore::new(replica),
+            device: Device::new(readings, terms),
             header,
             store: Some(store),
             opened: uptime(),
@@ -182,6 +221,24 @@ impl LeafOptions {
             watches: BTreeMap::new(),
         };
         state.save().map(|()| state)
+    }
+
+    fn open_readings(&self, folder: &Path) -> io::Result<Readings<SegmentFiles>> {
+        let budget = self
+            .readings
+            .unwrap_or((Self::READINGS_BYTES, WhenFull::Refuse));
+        let files = SegmentFiles::open(folder, self.cipher.clone())?;
+        Readings::open(files, random()?, budget)
+    }
+
+    /// Returns the labels of a leaf before its first contact.
+    fn first_labels(&self, ticket: &LeafTicket) -> Result<Labels, LeafError> {
+        let name = printable(self.device.as_deref().unwrap_or_default());
+        match needs_name(&ticket.grants) {
+            false => Ok(Labels::new()),
+            true if name.is_empty() => Err(LeafError::Denied(Denial::NoName)),
+            true => Ok(Labels::from([(NAME_LABEL.into(), name)])),
+        }
     }
 
     /// Records this device and folder, and returns whether the store was copied from others.

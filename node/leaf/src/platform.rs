@@ -1,7 +1,7 @@
 //! The few calls of a leaf that differ between systems. `meshwork-base` would bring a runtime.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -32,6 +32,45 @@ pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     let file = options.write(true).create(true).truncate(true).open(path)?;
     make_private(path);
     Ok(file)
+}
+
+/// Replaces a file that only its owner may read, durably and at once.
+pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    let mut file = create_private(&new)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let renamed = written.and_then(|()| fs::rename(&new, path));
+    renamed.inspect_err(|_| drop(fs::remove_file(&new)))?;
+    path.parent().map_or(Ok(()), flush_folder)
+}
+
+/// Lets those users run a file that may read it.
+#[cfg(unix)]
+pub(crate) fn make_executable(file: &File) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    let mode = file.metadata()?.permissions().mode();
+    file.set_permissions(PermissionsExt::from_mode(mode | (mode & 0o444) >> 2))
+}
+
+#[cfg(not(unix))]
+pub(crate) const fn make_executable(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+/// Returns the free space on the disk of a folder, less a reserve for changes of state: 1 MiB, or an
+/// eighth of a smaller disk. An unknown space counts as unlimited.
+#[cfg(unix)]
+pub(crate) fn spare_bytes(folder: &Path) -> u64 {
+    let found = rustix::fs::statvfs(folder).ok();
+    found.filter(|it| it.f_blocks > 0).map_or(u64::MAX, |disk| {
+        let [free, all] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+        free.saturating_sub((all / 8).min(1 << 20))
+    })
+}
+
+#[cfg(not(unix))]
+pub(crate) const fn spare_bytes(_: &Path) -> u64 {
+    u64::MAX
 }
 
 /// Closes a file to other users, unless its disk has no permissions or forbids the change.

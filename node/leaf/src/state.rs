@@ -1,13 +1,18 @@
 //! The state that the handles of a leaf share with its thread.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use meshwork_crdt::Op;
-use meshwork_leaf_core::{Denial, ID_PLACEHOLDER, LeafCore, Record, RejectChange, prefixes_of};
+use meshwork_leaf_core::{
+    Denial, DeviceClocks, DeviceReport, ID_PLACEHOLDER, KEYS_MAX, LeafCore, LeafLimit, NAME_LABEL,
+    Record, RejectChange, fill, prefixes_of, segment,
+};
 use meshwork_sync::{Key, Right};
 
+use crate::device::Device;
 use crate::error::LeafError;
 use crate::platform::uptime;
 use crate::store::{Header, Store};
@@ -19,11 +24,14 @@ pub(crate) struct Shared {
     pub(crate) changed: Condvar,
     /// Wakes the thread while it waits for its socket.
     pub(crate) waker: mio::Waker,
+    /// Held during a download.
+    pub(crate) downloading: Mutex<()>,
 }
 
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) core: LeafCore,
+    pub(crate) device: Device,
     pub(crate) header: Header,
     /// `None` after the leaf was closed.
     pub(crate) store: Option<Store>,
@@ -46,7 +54,7 @@ pub(crate) struct Contact {
     pub(crate) callers: usize,
 }
 
-/// A key or a prefix. It is resolved for each call, because a clone changes its id.
+/// A key or a prefix. It is resolved for each call, because ids and labels change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Place {
     pub(crate) is_own: bool,
@@ -61,23 +69,25 @@ impl Place {
         }
     }
 
-    pub(crate) fn resolve(&self, core: &LeafCore) -> Result<String, LeafError> {
-        let id = core.replica.identity().id.to_string();
-        let writable = core
-            .replica
+    pub(crate) fn resolve(&self, state: &State) -> Result<String, LeafError> {
+        let (replica, labels) = (&state.core.replica, &state.device.terms.known.labels);
+        let writable = replica
             .grants()
             .iter()
             .filter(|it| it.right == Right::Write);
-        let mut prefixes = writable
+        let prefixes = writable
             .flat_map(|it| &it.within)
             .map(|it| text_of(&it.namespace, &it.name));
+        let find = |part: &str| prefixes.clone().find(|it| it.contains(part));
+        let named = || find(&format!("/{}/", segment(labels.get(NAME_LABEL)?)));
         let begin = match self.is_own {
-            true => prefixes
-                .find(|it| it.contains(ID_PLACEHOLDER))
+            true => find(ID_PLACEHOLDER)
+                .or_else(named)
                 .ok_or(LeafError::NoOwnKeys)?,
             false => String::new(),
         };
-        Ok((begin + &self.text).replace(ID_PLACEHOLDER, &id))
+        let id = replica.identity().id.to_string();
+        Ok((begin + &fill(&self.text, labels)).replace(ID_PLACEHOLDER, &id))
     }
 }
 
@@ -118,9 +128,51 @@ impl State {
             .unwrap_or(u64::MAX)
     }
 
+    pub(crate) fn clocks(&self) -> DeviceClocks {
+        let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        DeviceClocks {
+            now_ms: self.now_ms(),
+            wall_ms: wall.as_millis().try_into().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the folder of a leaf that is still open.
+    pub(crate) fn folder(&self) -> Result<PathBuf, LeafError> {
+        Ok(self.store.as_ref().ok_or(LeafError::Closed)?.folder.clone())
+    }
+
+    pub(crate) fn report(&self) -> DeviceReport {
+        let now_ms = self.now_ms();
+        let mut report = self.device.readings.report(now_ms);
+        let disk = self.contact.store_problem.as_ref().map(|_| LeafLimit::Disk);
+        for limit in self.core.near_limits(now_ms).chain(disk) {
+            report.limits |= limit.bit();
+        }
+        report
+    }
+
+    /// Returns the reason why readings or a download wait.
+    pub(crate) fn device_delay(&self) -> String {
+        self.contact.problem.clone().unwrap_or_else(|| {
+            match (
+                self.core.is_connected(),
+                self.device.readings.is_connected(),
+            ) {
+                (false, _) => "no member has answered so far",
+                (true, false) => {
+                    "its member serves neither readings nor files: upgrade the members"
+                }
+                (true, true) => {
+                    "the data waits for the network, or for the rate or quota of its ticket"
+                }
+            }
+            .into()
+        })
+    }
+
     /// Returns a key that the leaf replicates.
     pub(crate) fn key(&self, place: &Place) -> Result<Key, LeafError> {
-        let (text, replica) = (place.resolve(&self.core)?, &self.core.replica);
+        let (text, replica) = (place.resolve(self)?, &self.core.replica);
         let key = Key::parse(&text)?;
         let is_granted = prefixes_of(replica.grants(), replica.identity().id)
             .iter()
@@ -140,13 +192,12 @@ impl State {
     }
 
     pub(crate) fn write(&mut self, key: &Key, operations: Vec<Op>) -> Result<u64, LeafError> {
-        let wall_ms = SystemTime::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .as_millis();
-        let hlc = self
-            .core
-            .timestamp(key, self.now_ms(), wall_ms.try_into().unwrap_or_default());
+        let replica = &self.core.replica;
+        if replica.keys_len() >= KEYS_MAX && replica.get(key).is_none() {
+            return Err(LeafError::TooManyKeys);
+        }
+        let DeviceClocks { now_ms, wall_ms } = self.clocks();
+        let hlc = self.core.timestamp(key, now_ms, wall_ms);
         let change = self
             .core
             .replica
@@ -180,11 +231,13 @@ impl State {
 
     fn report_changes(&mut self) {
         let changed = self.core.replica.take_changed();
-        for (place, keys) in self.watches.values_mut() {
-            if let Ok(begin) = place.resolve(&self.core) {
+        let mut watches = std::mem::take(&mut self.watches);
+        for (place, keys) in watches.values_mut() {
+            if let Ok(begin) = place.resolve(self) {
                 keys.extend(changed.iter().filter(|it| begins(it, &begin)).cloned());
             }
         }
+        self.watches = watches;
     }
 }
 

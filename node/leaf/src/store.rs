@@ -2,20 +2,21 @@
 //!
 //! The first frame has the [`Header`], and the others have records. Each frame is flushed before the
 //! next is appended, so a power cut can tear only the last. A snapshot replaces the file by a
-//! rename once the file has doubled. With a key, the contents of each frame are encrypted.
+//! rename once the file has doubled, or a long queue has drained. With a key, the contents of each frame are encrypted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use meshwork_cipher::{Cipher, Place};
+use meshwork_cipher::Cipher;
 use meshwork_leaf_core::{Record, Replica, decode, encode};
 use serde::{Deserialize, Serialize};
 
 use crate::error::LeafError;
+use crate::frames::{FRAME_HEAD_BYTES, frames, seal, unseal};
 use crate::platform::{create_private, flush_folder, make_private};
-use crate::ticket::{LeafTicket, checksum};
+use crate::ticket::LeafTicket;
 
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -24,6 +25,12 @@ pub(crate) struct Store {
     file: Option<File>,
     bytes: u64,
     snapshot_bytes: u64,
+    /// The greatest size of the queue since the last snapshot.
+    queued_bytes: u64,
+    /// The records for which the disk had no room. They precede all later ones.
+    unwritten: Vec<Record>,
+    /// Whether the disk has refused the last frame.
+    is_full: bool,
     /// Whether the file was damaged, until the application is told.
     pub(crate) is_damaged: bool,
     cipher: Option<Cipher>,
@@ -45,9 +52,12 @@ pub(crate) const DAMAGED: &str = "leaf.log.damaged";
 const NEW: &str = "leaf.log.new";
 const FORMAT: &[u8] = b"meshwork leaf 1\n";
 const ENCRYPTED_FORMAT: &[u8] = b"meshwork leaf E\n";
-const FRAME_HEAD_BYTES: usize = 16;
+/// The name to which encrypted frames are bound.
+const KIND: &str = "leaf";
 /// The growth that the file may have beyond the double of its snapshot.
 const SLACK_BYTES: u64 = 64 << 10;
+/// With more records that a full disk has refused, the next write needs a snapshot.
+const UNWRITTEN_MAX: usize = 10_000;
 
 impl Store {
     pub(crate) fn lock(folder: &Path, cipher: Option<Cipher>) -> Result<Self, LeafError> {
@@ -73,6 +83,9 @@ impl Store {
             file: None,
             bytes: 0,
             snapshot_bytes: 0,
+            queued_bytes: 0,
+            unwritten: Vec::new(),
+            is_full: false,
             is_damaged: false,
             cipher,
             _lock: lock,
@@ -122,17 +135,14 @@ impl Store {
     ) -> Result<(Option<Header>, bool), LeafError> {
         let path = self.folder.join(LOG);
         let unreadable = || LeafError::Unreadable(path.clone());
-        let decrypt = |at: usize, frame: &[u8]| {
-            self.cipher
-                .as_ref()?
-                .decrypt(place(&(at as u64).to_le_bytes()), frame.into())
-        };
+        let all = || frames(bytes, FORMAT.len());
         // One frame proves the key, so damage to any other part is not taken for a wrong key.
-        let is_encrypted =
-            self.cipher.is_some() && frames(bytes).any(|(at, frame)| decrypt(at, frame).is_some());
+        let cipher = self.cipher.clone();
+        let cipher = cipher.filter(|it| all().any(|frame| unseal(Some(it), KIND, frame).is_some()));
+        let is_encrypted = cipher.is_some();
         let (name, version) = FORMAT.split_at(FORMAT.len() - 2);
         if bytes.starts_with(ENCRYPTED_FORMAT) {
-            if !is_encrypted && (self.cipher.is_none() || frames(bytes).next().is_some()) {
+            if !is_encrypted && (self.cipher.is_none() || all().next().is_some()) {
                 return Err(LeafError::WrongKey(path));
             }
         } else if !is_encrypted
@@ -143,12 +153,9 @@ impl Store {
             return Err(unreadable());
         }
         let (mut header, mut end) = (None, FORMAT.len());
-        for (at, stored) in frames(bytes) {
-            let frame = if is_encrypted {
-                decrypt(at, stored)
-            } else {
-                Some(stored.into())
-            };
+        // A damaged frame is like a lost message: the later records still merge.
+        for (at, stored) in all() {
+            let frame = unseal(cipher.as_ref(), KIND, (at, stored));
             self.is_damaged |= at > end || frame.is_none();
             end = at + FRAME_HEAD_BYTES + stored.len();
             let Some(frame) = &frame else { continue };
@@ -164,45 +171,49 @@ impl Store {
                 self.snapshot_bytes = end as u64;
             }
             records.into_iter().for_each(|it| replica.apply(it));
+            self.queued_bytes = self.queued_bytes.max(replica.queue_bytes() as u64);
         }
         self.bytes = end as u64;
         Ok((header, is_encrypted))
     }
 
-    /// The checksum covers the place of a frame, so that no value within another can pass for one.
     fn frame(&self, at: u64, value: &impl Serialize) -> Vec<u8> {
-        let mut bytes = encode(value);
-        if let Some(cipher) = &self.cipher {
-            bytes = cipher.encrypt(place(&at.to_le_bytes()), &bytes);
-        }
-        let head = [
-            bytes.len() as u64,
-            u64::from_le_bytes(checksum(&bytes)) ^ at,
-        ];
-        [head.map(u64::to_le_bytes).as_flattened(), &bytes].concat()
+        seal(self.cipher.as_ref(), KIND, at, &encode(value))
     }
 
     /// Makes the next [`save`](Self::save) write a snapshot.
     pub(crate) fn outdate(&mut self) {
-        self.file = None;
+        (self.file, self.unwritten) = (None, Vec::new());
     }
 
     /// Stores everything that has changed in the replica.
     pub(crate) fn save(&mut self, header: &Header, replica: &mut Replica) -> io::Result<()> {
         let unsaved = replica.take_unsaved();
-        if unsaved.needs_snapshot
-            || !unsaved.records.is_empty() && self.append(&unsaved.records).is_err()
-        {
+        let mut records = std::mem::take(&mut self.unwritten);
+        records.extend(unsaved.records);
+        let mut appended = Ok(());
+        if unsaved.needs_snapshot || records.len() > UNWRITTEN_MAX && self.is_full {
             self.outdate();
+        } else if !records.is_empty() {
+            appended = self.append(&records);
         }
-        if self.file.is_some() && self.bytes <= 2 * self.snapshot_bytes + SLACK_BYTES {
-            return Ok(());
+        let queued_bytes = replica.queue_bytes() as u64;
+        self.queued_bytes = self.queued_bytes.max(queued_bytes);
+        let is_drained = queued_bytes == 0 && self.queued_bytes > SLACK_BYTES + self.bytes / 2;
+        if self.file.is_some() {
+            if appended.is_err() {
+                self.unwritten = records;
+            }
+            if self.bytes <= 2 * self.snapshot_bytes + SLACK_BYTES && !is_drained {
+                return appended;
+            }
         }
+        self.queued_bytes = queued_bytes;
         self.replace(header, replica).or_else(|error| {
             drop(fs::remove_file(self.folder.join(NEW)));
             // The log can still grow on a disk without room for a snapshot.
             self.snapshot_bytes = self.bytes / 2;
-            self.file.as_ref().map(drop).ok_or(error)
+            self.file.as_ref().map_or(Err(error), |_| appended)
         })
     }
 
@@ -210,12 +221,16 @@ impl Store {
         let frame = self.frame(self.bytes, &records);
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
         file.seek(SeekFrom::Start(self.bytes))?;
-        let written = file.write_all(&frame).and_then(|()| file.sync_data());
+        let cached = file.write_all(&frame);
+        self.is_full = cached.is_err();
+        let written = cached.and_then(|()| file.sync_data());
         if written.is_ok() {
             self.bytes += frame.len() as u64;
-        } else {
-            // After a failed flush, the cache of the system is no guide to the contents of the disk.
-            drop(file.set_len(self.bytes).and_then(|()| file.sync_data()));
+            return written;
+        }
+        // After a failed flush, the cache of the system is no guide to the contents of the disk.
+        let undone = file.set_len(self.bytes).and_then(|()| file.sync_data());
+        if !self.is_full || undone.is_err() {
             self.outdate();
         }
         written
@@ -243,28 +258,4 @@ impl Store {
         (self.file, self.snapshot_bytes) = (Some(file), self.bytes);
         Ok(())
     }
-}
-
-const fn place(at: &[u8]) -> Place<'_> {
-    Place {
-        kind: "leaf",
-        name: at,
-    }
-}
-
-/// Returns the intact frames with their places. A damaged frame is like a lost message: the later
-/// records still merge.
-fn frames(file: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let first_from = |start| (start..file.len()).find_map(|at| Some((at, frame_at(file, at)?)));
-    std::iter::successors(first_from(FORMAT.len()), move |(at, frame)| {
-        first_from(at + FRAME_HEAD_BYTES + frame.len())
-    })
-}
-
-fn frame_at(file: &[u8], at: usize) -> Option<&[u8]> {
-    let (length, rest) = file.get(at..)?.split_first_chunk()?;
-    let (sum, rest) = rest.split_first_chunk()?;
-    let frame = rest.get(..usize::try_from(u64::from_le_bytes(*length)).ok()?)?;
-    let is_intact = || u64::from_le_bytes(checksum(frame)) ^ at as u64 == u64::from_le_bytes(*sum);
-    (!frame.is_empty() && is_intact()).then_some(frame)
 }

@@ -209,8 +209,11 @@ fn an_encrypted_file_hides_its_data_and_tells_a_wrong_key_from_damage() {
 fn a_leaf_of_an_earlier_release_gets_no_packed_messages() {
     let (mut channel, _) = Handshake::answer(&Handshake::begin().unwrap().1).unwrap();
     let hello = meshwork_leaf_core::decode(&[0; 64]).unwrap();
-    let mut proof = channel.prove_leaf(&[1; 32], &hello);
-    assert!(channel.check_leaf(&proof).is_some() && channel.peer_unpacks);
+    let mut proof = channel.prove_leaf(&[1; 32], &hello, Default::default());
+    assert!(channel.check_leaf(&proof).unwrap().2.is_some() && channel.peer_unpacks);
+    let greeting = meshwork_leaf_core::encode(&meshwork_leaf_core::Greeting::default());
+    proof.truncate(proof.len() - greeting.len());
+    assert!(channel.check_leaf(&proof).unwrap().2.is_none() && channel.peer_unpacks);
     proof.pop();
     assert!(channel.check_leaf(&proof).is_some() && !channel.peer_unpacks);
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::BASE64URL_NOPAD;
-use meshwork_leaf_core::{Hello, Replica, decode, encode};
+use meshwork_leaf_core::{Gateways, Hello, Replica, decode, encode};
 use meshwork_sync::Grant;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,9 @@ pub struct LeafTicket {
     pub addresses: Vec<String>,
     /// Members at which a certificate chain may end, if it is too long to reach the mesh key.
     pub anchors: Vec<[u8; 32]>,
+    /// They follow the other fields in the text, and are not stored with them.
+    #[serde(skip)]
+    pub gateways: Gateways,
 }
 
 impl LeafTicket {
@@ -47,6 +50,9 @@ pub(crate) fn checksum(bytes: &[u8]) -> [u8; 8] {
 impl fmt::Display for LeafTicket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = encode(self);
+        if !self.gateways.members.is_empty() {
+            bytes.extend(encode(&self.gateways));
+        }
         bytes.extend(checksum(&bytes));
         write!(f, "{}{}", Self::PREFIX, BASE64URL_NOPAD.encode(&bytes))
     }
@@ -69,7 +75,9 @@ impl FromStr for LeafTicket {
                 .decode(text.strip_prefix(Self::PREFIX)?.as_bytes())
                 .ok()?;
             let (bytes, sum) = bytes.split_last_chunk()?;
-            decode(bytes).filter(|_| checksum(bytes) == *sum)
+            (checksum(bytes) == *sum).then_some(())?;
+            let with_gateways = decode(bytes).map(|(ticket, gateways)| Self { gateways, ..ticket });
+            with_gateways.or_else(|| decode(bytes))
         };
         parse().ok_or(LeafError::Ticket)
     }

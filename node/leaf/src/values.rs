@@ -13,10 +13,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::LeafError;
+use crate::log::Log;
 use crate::state::{Place, Shared, State, text_of};
 use crate::watch::Watch;
 
 /// The keys under a prefix, or the fields of a map. `{id}` in a key stands for the id of the leaf.
+/// If the ticket uses `{name}` or a label such as `{group}`, keys can use these, too.
 ///
 /// No method waits for the network. A write is on the disk when it returns, and returns the number
 /// of its change. A later write that overwrites an unsent one takes its place in the queue.
@@ -78,6 +80,16 @@ impl Keys {
             None => (inner.place, inner.fields) = (self.place.join(name), Some(Vec::new())),
         }
         inner
+    }
+
+    /// A stream of readings, which needs the right to append or to write.
+    #[must_use]
+    pub fn log(&self, name: &str) -> Log {
+        let separator = self.fields.as_ref().map_or("", |_| "/");
+        Log {
+            shared: Arc::clone(&self.shared),
+            place: self.place.join(separator).join(name),
+        }
     }
 
     /// Writes a value as JSON.
@@ -142,9 +154,9 @@ impl Keys {
                 .collect());
         }
         let state = self.shared.lock();
-        let outer = self.place.resolve(&state.core)?;
+        let outer = self.place.resolve(&state)?;
         let keys = state
-            .keys(&self.place.join(begin).resolve(&state.core)?)
+            .keys(&self.place.join(begin).resolve(&state)?)
             .into_iter();
         Ok(keys
             .map(|it| text_of(it.namespace(), it.name()).split_off(outer.len()))

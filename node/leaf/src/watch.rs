@@ -36,7 +36,7 @@ impl Watch {
     pub(crate) fn new(shared: Arc<Shared>, place: Place) -> Self {
         let mut state = shared.lock();
         let keys = place
-            .resolve(&state.core)
+            .resolve(&state)
             .map(|it| state.keys(&it))
             .unwrap_or_default();
         let number = state.watches.keys().next_back().map_or(0, |it| it + 1);

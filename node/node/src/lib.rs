@@ -57,7 +57,8 @@ pub use event_log::{
     Projection,
 };
 pub use files::{FileError, FileInfo, FileProgress, FileReader, Files, NewFile};
-pub use fleet::records::LeafInfo;
+pub use fleet::inventory::LeafInfo;
+pub use fleet::roster::ManageLeaf;
 pub use fleet::tickets::{TicketInfo, TicketTerms};
 pub use keys::Watch;
 pub use keys::names::Names;

@@ -29,6 +29,10 @@ pub enum NodeBug {
     LeafKeepsDeleted,
     /// A member takes the retry of a leaf for the change of another copy.
     LeafRetryDoubled,
+    /// A member writes a batch of readings again although its position says that it is confirmed.
+    LeafBatchDoubled,
+    /// A member serves a leaf with the name of another.
+    LeafNameShared,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.

@@ -12,7 +12,7 @@ use meshwork_node::strong::{
     AcquireError, IdError, RecoverStrong, Refusal, ResetStrong, ResumeStrong, StrongError,
     StrongKeyError,
 };
-use meshwork_node::{FileError, InviteError, LogError, RemoveError, RequestError};
+use meshwork_node::{FileError, InviteError, LogError, ManageLeaf, RemoveError, RequestError};
 use meshwork_protocol::{FindMember, SetRole};
 use meshwork_sync::{
     InvalidKey, InvalidLifetime, KeepNamespace, LimitMember, ReadError, StoreFailure, WriteError,
@@ -354,6 +354,18 @@ impl From<InviteError> for DoorFailure {
             InviteError::Record(error) => meshwork_node::CreateToken::Refused(error).into(),
             InviteError::Entropy => Self::internal(error),
             InviteError::Store(error) => error.into(),
+            _ => Self::internal(error),
+        }
+    }
+}
+
+impl From<ManageLeaf> for DoorFailure {
+    fn from(error: ManageLeaf) -> Self {
+        match error {
+            ManageLeaf::Unknown => Self::missing("no_leaf", error),
+            ManageLeaf::NoName | ManageLeaf::NameTaken => Self::conflict("leaf_name", error),
+            ManageLeaf::Label => Self::bad("bad_label", error),
+            ManageLeaf::Unavailable(_) => Self::unavailable("unavailable", error),
             _ => Self::internal(error),
         }
     }

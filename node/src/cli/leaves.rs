@@ -1,17 +1,18 @@
-//! `meshwork leaves`: lists, limits and revokes leaves.
+//! `meshwork leaves`: lists, labels, limits, replaces and revokes leaves.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
-use meshwork::internals::doors::answers::fleet::LeafPage;
+use meshwork::internals::doors::answers::fleet::{LeafLabels, LeafPage, LeafReplaced};
 use meshwork::{ByteSize, LeafInfo};
 use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::NodeClient;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::tickets::{find_ticket, only_one};
 use super::token::keys;
 use super::{output, span};
@@ -21,11 +22,14 @@ use super::{output, span};
     args_conflicts_with_subcommands = true,
     after_help = "\
 A leaf is a small device that replicates some keys through any one member. It joins with a ticket \
-from `meshwork invite --leaf`. WAITING is the number of its unsent changes at its last contact.
+from `meshwork invite --leaf`. WAITING is the number of its unsent changes and readings at its last \
+contact. NOTES names the limits that it is near, and the readings that it has dropped.
 
 Examples:
   meshwork leaves
   meshwork leaves list --silent 7d
+  meshwork leaves set till-7 group=south
+  meshwork query meshwork.fleet \"SELECT name, heard_ms FROM leaves WHERE labels->>'group' = 'south'\"
   meshwork leaves revoke door-17"
 )]
 pub(crate) struct LeavesArgs {
@@ -37,7 +41,7 @@ pub(crate) struct LeavesArgs {
 
 #[derive(Debug, Args)]
 struct ListLeavesArgs {
-    /// Only leaves with this text in their id, name, release or member
+    /// Only leaves with this text in their id, name, labels, release or member
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// Only the leaves of this ticket
@@ -46,7 +50,7 @@ struct ListLeavesArgs {
     /// Only leaves without contact for at least this long, such as 7d
     #[arg(long, value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     silent: Option<Duration>,
-    /// Only leaves with waiting changes
+    /// Only leaves with waiting changes or readings
     #[arg(long)]
     waiting: bool,
     /// Print the leaves as JSON
@@ -58,10 +62,52 @@ struct ListLeavesArgs {
 enum LeavesCommand {
     /// Show the leaves; this is the default
     List(ListLeavesArgs),
+    /// Set or remove labels of a leaf
+    Set(LabelLeafArgs),
+    /// Revoke a leaf, and give its name, labels and keys to the next device with that name
+    Replace(ReplaceLeafArgs),
     /// Refuse a leaf from now on, or all leaves of a ticket
     Revoke(RevokeLeafArgs),
     /// Change the rights, the rate or the quota of all leaves of a ticket
     Limit(LimitLeavesArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A label fills its placeholder in the rights of the ticket: with --read 'config/{group}/', the leaf \
+gets the settings of its group. Without the label, it lacks this right. Labels belong to the name, \
+and a device cannot change them.
+
+Examples:
+  meshwork leaves set till-7 group=south channel=beta
+  meshwork leaves set till-7 channel=")]
+struct LabelLeafArgs {
+    /// The name of the leaf, or the beginning of its id
+    leaf: String,
+    /// The labels; an empty value removes one
+    #[arg(required = true, value_parser = label, value_name = "KEY=VALUE")]
+    labels: Vec<(String, Option<String>)>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The first device with a name holds it, if its ticket uses {name} or a label. This command revokes \
+that device for good, so changes and readings that still wait on it are not delivered. The next \
+device that connects with the name and a valid ticket takes over. If the old device was stolen, \
+revoke its ticket first: `meshwork invite --revoke`.
+
+Examples:
+  meshwork leaves replace till-7")]
+struct ReplaceLeafArgs {
+    /// The name of the leaf
+    name: String,
+}
+
+fn label(text: &str) -> Result<(String, Option<String>), &'static str> {
+    let (key, value) = text
+        .split_once('=')
+        .ok_or("write a label as in group=south")?;
+    Ok((key.into(), (!value.is_empty()).then(|| value.into())))
 }
 
 #[derive(Debug, Args)]
@@ -83,8 +129,9 @@ struct RevokeLeafArgs {
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("terms").required(true).multiple(true)), after_help = "\
---write and --read replace all rights, so name those that stay as well. Leaves drop the keys that \
-they may no longer read, and roll back the changes that they may no longer write.
+--write, --read and --append replace all rights, so name those that stay as well. Leaves drop the \
+keys that they may no longer read, and roll back the changes that they may no longer write. Readings \
+without a right wait on the leaves.
 
 Examples:
   meshwork leaves limit 3fa85f64 --write 'fleet/{id}/' --read config/ --read prices/
@@ -98,6 +145,12 @@ struct LimitLeavesArgs {
     /// Allow reading keys that begin with this; can be repeated
     #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
+    /// Allow appending to logs that begin with this; can be repeated
+    #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
+    append: Vec<String>,
+    /// Replace the limited members that serve the leaves; can be repeated
+    #[arg(long, group = "terms", value_name = "MEMBER")]
+    via: Vec<String>,
     /// The changes a second that each leaf may send
     #[arg(long, group = "terms", value_name = "NUMBER")]
     rate: Option<u32>,
@@ -111,6 +164,8 @@ pub(crate) fn run(folder: &Path, args: &LeavesArgs) -> Result<(), Failure> {
     let (path, body) = match &args.command {
         None => return list(&node, &args.list),
         Some(LeavesCommand::List(args)) => return list(&node, args),
+        Some(LeavesCommand::Set(args)) => return set(&node, args),
+        Some(LeavesCommand::Replace(args)) => return replace(&node, &args.name),
         Some(LeavesCommand::Revoke(RevokeLeafArgs {
             ticket: Some(ticket),
             ..
@@ -123,17 +178,62 @@ pub(crate) fn run(folder: &Path, args: &LeavesArgs) -> Result<(), Failure> {
             json!({"leaf": find_leaf(&node, leaf.as_deref().unwrap_or_default())?}),
         ),
         Some(LeavesCommand::Limit(limits)) => {
-            let body = json!({
+            let mut body = json!({
+                "append": Some(&limits.append).filter(|it| !it.is_empty()),
+                "via": Some(&limits.via).filter(|it| !it.is_empty()),
                 "ticket": find_ticket(&node, &limits.ticket)?,
                 "write": limits.write,
                 "read": limits.read,
                 "changes_per_second": limits.rate,
                 "bytes_per_day": limits.quota.map(|it| it.0),
             });
+            // A running node of an earlier release refuses the later fields.
+            if let Some(fields) = body.as_object_mut() {
+                fields.retain(|_, value| !value.is_null());
+            }
             ("leaves/limit", body)
         }
     };
     node.post(path, &body).map(|Done {}| ())
+}
+
+fn set(node: &NodeClient, args: &LabelLeafArgs) -> Result<(), Failure> {
+    let labels = BTreeMap::from_iter(args.labels.iter().cloned());
+    let post = |leaf: &str| node.post("leaves/set", &json!({"leaf": leaf, "labels": labels}));
+    // A name that a leaf holds needs no list of the whole fleet.
+    let LeafLabels { labels } = match post(&args.leaf) {
+        Err(failure) if failure.exit == Exit::NotFound => post(&find_leaf(node, &args.leaf)?)?,
+        answer => answer?,
+    };
+    output::line(output::one_line(&shown(&labels)))
+}
+
+fn replace(node: &NodeClient, name: &str) -> Result<(), Failure> {
+    let LeafReplaced { revoked } = node.post("leaves/replace", &json!({"name": name}))?;
+    let before = revoked.map_or_else(
+        || "no leaf holds the name".into(),
+        |id| format!("{id} is revoked"),
+    );
+    let name = output::one_line(name);
+    output::note(format_args!(
+        "# {before}; the next device that connects as {name} takes over"
+    ));
+    Ok(())
+}
+
+fn shown(labels: &BTreeMap<String, String>) -> String {
+    Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
+}
+
+fn notes(leaf: &LeafInfo) -> String {
+    let near = Some(leaf.near_limits.join(", ")).filter(|it| !it.is_empty());
+    let dropped = Some(leaf.readings_dropped).filter(|it| *it > 0);
+    let notes = [
+        (leaf.name_taken && !leaf.revoked).then(|| "another leaf holds this name".into()),
+        near.map(|it| format!("near limits: {it}")),
+        dropped.map(|it| format!("{it} readings dropped")),
+    ];
+    Vec::from_iter(notes.into_iter().flatten()).join("; ")
 }
 
 fn find_leaf(node: &NodeClient, text: &str) -> Result<String, Failure> {
@@ -141,7 +241,17 @@ fn find_leaf(node: &NodeClient, text: &str) -> Result<String, Failure> {
     let is_id = text.parse::<meshwork::LeafId>().is_ok();
     let leaves = read(node, if is_id { text } else { "" })?.into_iter();
     let meant = leaves.filter(|it| is_id || it.name == text || it.id.starts_with(text));
-    only_one(meant.map(|it| it.id), "leaf", text)
+    let mut meant = Vec::from_iter(meant);
+    // A name stands for its holder, and not for the devices that were replaced.
+    let rank = |it: &LeafInfo| {
+        (
+            it.name != text || !it.revoked,
+            it.name == text && it.holds_name,
+        )
+    };
+    let best = meant.iter().map(rank).max();
+    meant.retain(|it| Some(rank(it)) == best);
+    only_one(meant.into_iter().map(|it| it.id), "leaf", text)
         .map_err(|it| it.hint("copy its id from `meshwork leaves`"))
 }
 
@@ -170,7 +280,8 @@ fn list(node: &NodeClient, args: &ListLeavesArgs) -> Result<(), Failure> {
         .transpose()?;
     let (mut leaves, now_ms) = (read(node, "")?, meshwork_base::wall_clock::now_ms());
     leaves.retain(|leaf| {
-        let mut texts = [&leaf.id, &leaf.name, &leaf.release]
+        let labels = shown(&leaf.labels);
+        let mut texts = [&leaf.id, &leaf.name, &labels, &leaf.release]
             .into_iter()
             .chain(&leaf.member);
         let silence = Duration::from_millis(now_ms.saturating_sub(leaf.contact_ms));
@@ -181,7 +292,7 @@ fn list(node: &NodeClient, args: &ListLeavesArgs) -> Result<(), Failure> {
             && args
                 .silent
                 .is_none_or(|it| leaf.member.is_none() && silence >= it)
-            && (!args.waiting || leaf.waiting > 0)
+            && (!args.waiting || leaf.waiting > 0 || leaf.readings_waiting > 0)
     });
     if args.json {
         return output::json(&leaves);
@@ -190,8 +301,18 @@ fn list(node: &NodeClient, args: &ListLeavesArgs) -> Result<(), Failure> {
         output::note("# no such leaves; `meshwork invite --leaf` creates a ticket for some");
         return Ok(());
     }
-    let mut table = output::table(["ID", "NAME", "STATE", "LAST CONTACT", "RELEASE", "WAITING"]);
+    let mut table = output::table([
+        "ID",
+        "NAME",
+        "STATE",
+        "LAST CONTACT",
+        "RELEASE",
+        "WAITING",
+        "LABELS",
+        "NOTES",
+    ]);
     for leaf in leaves {
+        let notes = notes(&leaf);
         let state = match leaf.member {
             _ if leaf.revoked => "revoked".into(),
             Some(member) => format!("at {member}"),
@@ -201,9 +322,18 @@ fn list(node: &NodeClient, args: &ListLeavesArgs) -> Result<(), Failure> {
             leaf.id,
             leaf.name,
             state,
-            output::date(leaf.contact_ms),
+            // A running node of an earlier release does not report `heard_ms`.
+            output::date(if leaf.heard_ms > 0 {
+                leaf.heard_ms
+            } else {
+                leaf.contact_ms
+            }),
             leaf.release,
-            leaf.waiting.to_string(),
+            leaf.waiting
+                .saturating_add(leaf.readings_waiting)
+                .to_string(),
+            shown(&leaf.labels),
+            notes,
         ];
         table.add_row(row.map(|it| output::one_line(&it)));
     }

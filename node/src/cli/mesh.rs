@@ -26,13 +26,17 @@ With --write or --read the new machine gets only these rights, whatever program 
 `meshwork members limit --help`. In that case this node itself must be running.
 
 With --uses or --leaf, other administrators accept the ticket, too, and {id} in a right stands for \
-the id of each machine. During a split, each side can use up the remaining uses.
+the id of each machine. During a split, each side can use up the remaining uses. For leaves, {name} \
+stands for the name of each device, and any other word in braces for a label: see \
+`meshwork leaves set --help`.
 
 Examples:
   meshwork invite
   meshwork invite --expires 10m | ssh cellar meshwork join -
   meshwork invite --write notes/ --read stats/
   meshwork invite --leaf --uses 10000 --expires 365d --write 'fleet/{id}/' --read config/
+  meshwork invite --leaf --uses 500 --append 'readings/{name}/' --write 'state/{name}/' --read 'config/{group}/'
+  meshwork invite --leaf --uses 20 --write shops/3/ --via shop-3
   meshwork invite --list
   meshwork invite --revoke 3fa85f64")]
 pub(crate) struct InviteArgs {
@@ -55,6 +59,12 @@ pub(crate) struct InviteArgs {
     /// For small devices that are no members: see `meshwork leaves --help`
     #[arg(long, conflicts_with = "ephemeral")]
     leaf: bool,
+    /// Let each leaf append readings to logs that begin with this; can be repeated
+    #[arg(long, requires = "leaf", value_parser = keys, value_name = "KEYS")]
+    append: Vec<String>,
+    /// Let this limited member serve the leaves, also without its uplink; can be repeated
+    #[arg(long, requires = "leaf", value_name = "MEMBER")]
+    via: Vec<String>,
     /// The changes a second that each leaf may send; 100 by default
     #[arg(long, requires = "leaf", value_name = "NUMBER")]
     rate: Option<u32>,
@@ -109,6 +119,8 @@ pub(crate) fn invite(folder: &Path, args: &InviteArgs) -> Result<(), Failure> {
         "valid_for_s": valid_for_s,
         "write": args.write,
         "read": args.read,
+        "append": Some(&args.append).filter(|it| !it.is_empty()),
+        "via": Some(&args.via).filter(|it| !it.is_empty()),
         "ephemeral": args.ephemeral,
         "uses": args.uses.or(has_id.then_some(1)),
         "leaf": args.leaf,
@@ -128,7 +140,9 @@ pub(crate) fn invite(folder: &Path, args: &InviteArgs) -> Result<(), Failure> {
     if let Ok(ticket) = ticket.parse::<meshwork_leaf::LeafTicket>() {
         output::person(format_args!(
             "# pass the ticket to `Leaf::open_or_join`. Leaves connect to {}",
-            ticket.addresses.join(", ")
+            [ticket.gateways.addresses, ticket.addresses]
+                .concat()
+                .join(", ")
         ));
         return Ok(());
     }

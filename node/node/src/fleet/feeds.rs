@@ -14,8 +14,9 @@ use meshwork_sync::{Cursor, Key, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::device::RecentRevocations;
 use super::quotas::NewReplicas;
-use super::records::{NAMESPACE, REVOKED};
+use super::records::NAMESPACE;
 use crate::driver::Since;
 use crate::keys::Watch;
 use crate::keys::names::Names;
@@ -29,6 +30,7 @@ pub struct LeafHub {
     /// Permits for requests in progress, so that leaves leave room for other clients.
     pub(super) turns: Semaphore,
     pub(super) new_replicas: Locked<NewReplicas>,
+    pub(super) revocations: Arc<RecentRevocations>,
     /// Held while a session reserves namespaces.
     pub(super) reserving: Mutex<()>,
     feeds: Locked<Feeds>,
@@ -47,6 +49,7 @@ pub struct LeafCounts {
     pub refused: AtomicU64,
     pub throttled: AtomicU64,
     pub forked: AtomicU64,
+    pub readings: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -54,9 +57,9 @@ struct Feeds {
     by_prefix: BTreeMap<Prefix, PrefixFeed>,
     /// The lengths of the names in the prefixes.
     lengths: BTreeSet<usize>,
-    /// The watch of each namespace, with the cursor up to which its changes are in the inboxes.
+    /// The watch of each [root](root_of), with the cursor up to which its changes are in the inboxes.
     /// A watch for each prefix would slow down every write.
-    watched: BTreeMap<String, (Cursor, DropGuard)>,
+    watched: BTreeMap<Prefix, (Cursor, DropGuard)>,
 }
 
 #[derive(Debug, Default)]
@@ -101,6 +104,7 @@ impl LeafHub {
             turns: Semaphore::new(64),
             feeds: Locked::default(),
             new_replicas: Locked::default(),
+            revocations: Arc::default(),
             reserving: Mutex::default(),
             watches: Mutex::new(watches),
         });
@@ -141,20 +145,14 @@ impl LeafHub {
             (feed.inboxes.len(), Arc::clone(&feed.lock))
         };
         let watches = self.watches.lock().await;
-        if self.reported(&prefix.namespace).is_none() {
-            let mut root = Prefix::whole(&prefix.namespace);
-            if root.namespace == NAMESPACE {
-                root.name = REVOKED.into();
-            }
+        let root = root_of(prefix);
+        if self.reported(&root).is_none() {
             let reports = self.mesh.watch(root.clone()).await?;
             // A namespace that has become a strong one has no cursor.
             if let Some(Ok(now)) = self.mesh.changed_since(&root, Since::Now).await {
                 let (permit, end) = (watches.reserve().await.ok()?, CancellationToken::new());
                 let watch = (now.upto, end.clone().drop_guard());
-                self.feeds
-                    .lock()
-                    .watched
-                    .insert(root.namespace.clone(), watch);
+                self.feeds.lock().watched.insert(root.clone(), watch);
                 permit.send((root, reports, now.upto, end));
             }
         }
@@ -174,17 +172,17 @@ impl LeafHub {
             .by_prefix
             .range(Prefix::whole(&prefix.namespace)..)
             .next();
-        // Every session needs the watch of revocations.
+        // Every session needs the watches of revocations and names.
         if prefix.namespace != NAMESPACE
             && first.is_none_or(|it| it.0.namespace != prefix.namespace)
         {
-            feeds.watched.remove(&prefix.namespace);
+            feeds.watched.remove(&root_of(prefix));
         }
     }
 
     async fn follow(&self, root: &Prefix, mut cursor: Cursor) -> Option<()> {
         loop {
-            self.feeds.lock().watched.get_mut(&root.namespace)?.0 = cursor;
+            self.feeds.lock().watched.get_mut(root)?.0 = cursor;
             let Ok(changed) = self.mesh.changed_since(root, Since::Next(cursor)).await? else {
                 cursor = self.mesh.changed_since(root, Since::Now).await?.ok()?.upto;
                 let feeds = &mut self.feeds.lock().by_prefix;
@@ -206,8 +204,8 @@ impl LeafHub {
         }
     }
 
-    pub(super) fn reported(&self, namespace: &str) -> Option<Cursor> {
-        self.feeds.lock().watched.get(namespace).map(|it| it.0)
+    pub(super) fn reported(&self, root: &Prefix) -> Option<Cursor> {
+        self.feeds.lock().watched.get(root).map(|it| it.0)
     }
 
     pub(super) async fn read(&self, key: Key) -> Arc<Update> {
@@ -290,6 +288,16 @@ impl LeafHub {
     }
 }
 
+/// Returns the watched prefix that covers a subscription: its namespace, or its kind of record.
+fn root_of(prefix: &Prefix) -> Prefix {
+    let mut root = Prefix::whole(&prefix.namespace);
+    if root.namespace == NAMESPACE {
+        let kind = prefix.name.split_inclusive(|it| *it == b'/').next();
+        root.name = kind.unwrap_or_default().into();
+    }
+    root
+}
+
 impl Feeds {
     /// Visits the feeds that cover a key, and returns whether there are any.
     fn each_of(&mut self, key: &Key, mut visit: impl FnMut(&mut PrefixFeed)) -> bool {
@@ -355,7 +363,7 @@ mod tests {
                 .await
                 .unwrap();
             hub.unsubscribe(&other, session);
-            assert_eq!(hub.reported("notes"), None);
+            assert_eq!(hub.reported(&Prefix::whole("notes")), None);
         }
     }
 }

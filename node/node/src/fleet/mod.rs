@@ -3,12 +3,20 @@
 //! A [`session`] serves one leaf. It merges [`uploads`], and sends the changes that the [`feeds`]
 //! report. All lasting state is in ordinary keys ([`records`]), so any member can continue. Only
 //! [`sockets`] uses the network and timers; the simulator drives the same sessions.
+//!
+//! A [`device`] also sends readings and reads files. The [`roster`] gives each name to one leaf, and
+//! [`gateways`] are limited members that serve the leaves of a site.
 
+pub(crate) mod device;
 pub(crate) mod feeds;
+mod gateways;
+pub(crate) mod inventory;
 mod positions;
 pub(crate) mod quotas;
 pub(crate) mod records;
+pub(crate) mod roster;
 pub(crate) mod session;
 pub(crate) mod sockets;
 pub(crate) mod tickets;
 mod uploads;
+mod visitors;

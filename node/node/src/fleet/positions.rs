@@ -1,4 +1,4 @@
-//! Lets a browser catch up by the recent changes of this member, without a comparison of all keys.
+//! Lets a leaf catch up by the recent changes of this member, without a comparison of all keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl LeafHub {
     pub(super) fn cursors(&self, prefixes: &[Prefix]) -> FeedCursors {
         let names = prefixes.iter().map(|it| &it.namespace);
         names
-            .filter_map(|it| Some((it.clone(), self.reported(it)?.to_string())))
+            .filter_map(|it| Some((it.clone(), self.reported(&Prefix::whole(it))?.to_string())))
             .collect()
     }
 

@@ -1,7 +1,7 @@
 //! The keys in which the mesh records leaves and the uses of tickets.
 
-use futures::{StreamExt, TryStreamExt, stream};
-use meshwork_base::admission::TicketId;
+use std::time::Duration;
+
 use meshwork_crdt::{CausalContext, Object, Op};
 use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
@@ -10,16 +10,22 @@ use meshwork_sync::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::keys::names::Names;
 use crate::mesh::{Mesh, Options, RequestError};
 
-pub(super) const NAMESPACE: &str = "meshwork.fleet";
+pub(crate) const NAMESPACE: &str = "meshwork.fleet";
 pub(super) const LEAF: &str = "leaf/";
 /// A browser gets its record with its first change, and is in no list.
 pub(super) const BROWSER: &str = "browser/";
 pub(super) const REVOKED: &str = "revoked/";
 /// The set of namespaces that keep their tombstones because of a token for all keys.
 pub(super) const RESERVED: &str = "namespaces";
+/// The positions of the readings of a leaf, and its last report.
+pub(super) const DEVICE: &str = "device/";
+/// The holder and the labels of a name.
+pub(super) const ROSTER: &str = "roster/";
+/// The leaves of a ticket with gateways have their records and uses below `site/TICKET/`. A gateway
+/// may write only there.
+pub(super) const SITE: &str = "site/";
 pub(super) const USES: &str = "uses/";
 
 /// The value of `leaf/ID`. The order of the fields is the stored format.
@@ -34,29 +40,6 @@ pub(super) struct LeafRecord {
     pub(super) waiting: u64,
     pub(super) usage: Usage,
     pub(super) claims: Claims,
-}
-
-/// A leaf, as the mesh knows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct LeafInfo {
-    /// The id of the leaf.
-    pub id: String,
-    /// The name that its application has chosen, or an empty text.
-    pub name: String,
-    /// The id of its ticket.
-    pub ticket: String,
-    /// The release of its library.
-    pub release: String,
-    /// The name of the member to which it is connected.
-    pub member: Option<String>,
-    /// Its last contact, in milliseconds since 1970. For a connected leaf, this is the present time.
-    pub contact_ms: u64,
-    /// The number of changes that it had yet to send at its last contact.
-    pub waiting: u64,
-    /// Whether it was revoked.
-    pub revoked: bool,
 }
 
 pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
@@ -111,7 +94,24 @@ impl Mesh {
     /// Reads a key from a majority, or else from the reachable copies.
     pub(super) async fn read_best(&self, key: &Key) -> Result<Object, RequestError<ReadError>> {
         let read = |level| self.read(key, CausalContext::new(), Options::level(level));
-        if self.reaches(key, Level::Quorum).await {
+        let asked = key.clone();
+        let reach = self.call(move |node, _| {
+            let replication = node.replication();
+            let is_mirrored = || {
+                let mut mirrors = replication.kept_prefixes().iter();
+                mirrors.any(|(prefix, is_complete)| *is_complete && prefix.covers(&asked))
+            };
+            let has_majority = replication.reaches(&asked, Level::Quorum);
+            (
+                has_majority,
+                !replication.reaches(&asked, Level::One) && is_mirrored(),
+            )
+        });
+        let (has_majority, has_only_mirror) = reach.await.ok_or(RequestError::Stopped)?;
+        if has_only_mirror {
+            return self.read_mirror(key).await;
+        }
+        if has_majority {
             match read(Level::Quorum).await {
                 Err(RequestError::Refused(ReadError::Unavailable { .. })) => {}
                 found => return Ok(found?.object),
@@ -127,11 +127,35 @@ impl Mesh {
         }
     }
 
+    /// Reads a key from a complete mirror, for which a missing key does not exist.
+    async fn read_mirror(&self, key: &Key) -> Result<Object, RequestError<ReadError>> {
+        let at_once = Options {
+            timeout: Duration::ZERO,
+            ..Options::level(Level::Local)
+        };
+        let read = |options| self.read(key, CausalContext::new(), options);
+        match read(at_once).await {
+            Err(RequestError::Refused(ReadError::NotHere)) => Ok(Object::new()),
+            Ok(found) => Ok(found.object),
+            // A key that was just written is shown after the next flush.
+            Err(_) => Ok(read(Options::level(Level::Local)).await?.object),
+        }
+    }
+
     /// Writes a key on a majority if one is reachable, and returns the level of the write.
     pub(super) async fn write_best(
         &self,
         key: &Key,
         work: Work,
+    ) -> Result<Level, RequestError<WriteError>> {
+        self.write_best_until(key, work, Expires::Never).await
+    }
+
+    pub(super) async fn write_best_until(
+        &self,
+        key: &Key,
+        work: Work,
+        expires: Expires,
     ) -> Result<Level, RequestError<WriteError>> {
         let level = if self.reaches(key, Level::Quorum).await {
             Level::Quorum
@@ -142,7 +166,7 @@ impl Mesh {
         let change = KeyChange {
             key: key.clone(),
             work,
-            expires: Expires::Never,
+            expires,
             level,
             timeout,
         };
@@ -164,68 +188,12 @@ impl Mesh {
     pub(super) async fn write_leaf(
         &self,
         key: &Key,
-        record: &LeafRecord,
+        record: &(impl Serialize + Sync),
         read: CausalContext,
     ) -> Result<Level, Denial> {
         let put = Op::Put(encode(record));
         let work = WorkFunction::new(move |draft| draft.apply_over(&put, &read).map(drop));
         self.write_best(key, work.into()).await.map_err(unwritten)
-    }
-
-    /// Returns up to `count` leaves in the order of their ids: those that begin with `begin`, and
-    /// follow the id `after`. Both texts may be empty.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the records cannot be read in time.
-    pub async fn leaves(
-        &self,
-        begin: &str,
-        after: &str,
-        count: usize,
-    ) -> Result<Vec<LeafInfo>, RequestError<ReadError>> {
-        let mesh = self.without_session();
-        let names = Names::new(
-            mesh.clone(),
-            NAMESPACE,
-            format!("{LEAF}{begin}"),
-            Options::default(),
-        );
-        let (mut names, mut ids) = (names.after(&format!("{LEAF}{after}")), Vec::new());
-        while ids.len() < count
-            && let Some(key) = names.next().await?
-        {
-            ids.push(String::from_utf8_lossy(key.name()).replacen(LEAF, "", 1));
-        }
-        let leaves = stream::iter(ids).map(|id| mesh.leaf_info(id)).buffered(64);
-        leaves.try_collect().await
-    }
-
-    async fn leaf_info(&self, id: String) -> Result<LeafInfo, RequestError<ReadError>> {
-        let record = LeafRecord::of(&self.read_best(&key_of(LEAF, &id)).await?).unwrap_or_default();
-        let is_revoked = !self.read_best(&key_of(REVOKED, &id)).await?.is_empty();
-        let (me, ticket) = (self.id(), TicketId::from_bytes(record.ticket).to_string());
-        let info = self.call(move |node, clock| {
-            let others = node
-                .members()
-                .filter(|it| it.state.is_live())
-                .map(|it| (it.id, &it.meta));
-            let mut members = others.chain([(me, node.meta())]);
-            let member = record.link.and_then(|(id, instance, _)| {
-                members.find(|it| it.0 == id && it.1.instance == instance)
-            });
-            let tickets = node.replication().policies().tickets(&ticket);
-            LeafInfo {
-                id,
-                name: record.name,
-                ticket,
-                release: record.release,
-                contact_ms: member.map_or(record.contact_ms, |_| clock.wall_ms),
-                member: member.map(|(_, meta)| meta.name.clone()),
-                waiting: record.waiting,
-                revoked: is_revoked || tickets.iter().any(|it| it.revocation >= WITH_LEAVES),
-            }
-        });
-        info.await.ok_or(RequestError::Stopped)
     }
 
     /// Revokes a leaf for good. Each member ends its connections when it learns of this.

@@ -10,17 +10,20 @@ use meshwork_base::admission::{TicketId, TicketSecret};
 use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{
-    Allowance, Denial, FIRST_SYMBOLS, Fetched, Hello, LeafId, OBJECT_BYTES_MAX, Summary, ToLeaf,
-    ToMember, Update, WANTS_MAX, Welcome, decode, encode, expand, prefixes_of,
+    Allowance, Denial, DeviceReport, DeviceTerms, FIRST_SYMBOLS, Fetched, FileRange, Greeting,
+    Hello, Labels, LeafId, NoFile, OBJECT_BYTES_MAX, ReadingBatch, Summary, ToDevice, ToLeaf,
+    ToMember, Update, WANTS_MAX, Welcome, bind, decode, encode, expand, prefixes_of, printable,
 };
 use meshwork_membership::Time;
 use meshwork_sync::{Grant, Key, Level, Prefix};
 use tokio::sync::{Mutex, watch};
 
+use super::device::{Appender, DeviceLink, DigestedRevocations};
 use super::feeds::{Inbox, LeafHub, SESSIONS_OF_LEAF_MAX};
 use super::positions::{Comparison, FeedCursors};
 use super::quotas::ReplicaQuota;
-use super::records::{BROWSER, LEAF, LeafRecord, REVOKED, WITH_LEAVES, key_of, unavailable};
+use super::records::{BROWSER, DEVICE, LEAF, REVOKED, WITH_LEAVES, key_of, unavailable};
+use super::roster::roster_key;
 use super::tickets::{TicketRecord, fits_leaf, keep_tombstones, serving_addresses};
 use super::uploads::Uploader;
 use crate::mesh::Options;
@@ -33,6 +36,16 @@ pub struct LeafSession {
     id: LeafId,
     number: u64,
     ticket: TicketId,
+    /// The beginning of the names of its records.
+    area: String,
+    name: String,
+    /// The labels of a leaf that holds its name, until they may have changed.
+    labels: Option<Labels>,
+    /// `None` for browsers, and for leaves before 0.2.0.
+    device: Option<Box<DeviceLink>>,
+    /// The time of the last request of the leaf, and of the last one in its record.
+    heard_ms: u64,
+    recorded_ms: u64,
     /// The rights of a browser, which has a token instead of a ticket.
     token_grants: Option<Vec<Grant>>,
     quota: Option<ReplicaQuota>,
@@ -56,6 +69,20 @@ pub struct LeafSession {
     answers: VecDeque<ToLeaf>,
 }
 
+/// The present terms of a leaf.
+struct Reviewed {
+    /// `None` for a browser.
+    ticket: Option<TicketRecord>,
+    welcome: Welcome,
+    device: DeviceTerms,
+    revocations: Arc<DigestedRevocations>,
+    /// The instance of this process.
+    instance: u64,
+}
+
+/// A device with fewer keys compares them each time, and so need not store a position.
+const POSITION_FROM_KEYS: usize = 256;
+const RECORDED_EVERY_MS: u64 = 3_600_000;
 /// A small object replaces the copy of a leaf, which may have corrected the timestamp of a retry.
 const WHOLE_BYTES_MAX: usize = 4 << 10;
 const STREAMS_FOR: std::time::Duration = std::time::Duration::from_secs(30);
@@ -81,6 +108,12 @@ impl LeafSession {
             id,
             number: hub.counts.sessions.fetch_add(1, Relaxed),
             ticket,
+            area: String::new(),
+            name: String::new(),
+            labels: None,
+            device: None,
+            heard_ms: 0,
+            recorded_ms: 0,
             token_grants,
             quota: None,
             compared: None,
@@ -127,67 +160,95 @@ impl LeafSession {
     }
 
     /// Serves a leaf that has proved its id, and enrols it at its first contact.
-    pub async fn open(hub: &Arc<LeafHub>, id: LeafId, hello: Hello) -> Result<Self, Denial> {
+    pub async fn open(
+        hub: &Arc<LeafHub>,
+        id: LeafId,
+        hello: Hello,
+        greeting: Option<Greeting>,
+    ) -> Result<Self, Denial> {
         let _turn = hub.turns.acquire().await;
-        let key = key_of(LEAF, id);
+        let offered_id = TicketId::from_bytes(hello.ticket);
+        let offered = hub.mesh.call(move |node, clock| {
+            let found = TicketRecord::find(node, &offered_id.to_string());
+            (found.filter(|it| it.allowance.is_some()), clock.wall_ms)
+        });
+        let (offered, wall_ms) = offered.await.ok_or(Denial::Unavailable)?;
+        let area = offered.as_ref().map(TicketRecord::area).unwrap_or_default();
+        let key = key_of(&format!("{area}{LEAF}"), id);
         let (known, read) = hub.mesh.read_leaf(&key).await?;
-        let ticket = TicketId::from_bytes(known.as_ref().map_or(hello.ticket, |it| it.ticket));
+        // A gateway writes the records of its site, so they cannot name another ticket.
+        let enrolled = known.as_ref().filter(|_| area.is_empty());
+        let ticket = enrolled.map_or(offered_id, |it| TicketId::from_bytes(it.ticket));
         let mut session = Self::new(hub, id, ticket, None).await?;
+        session.area = area;
         session.check_revocation().await?;
-        if hello.ticket != *ticket.as_bytes() {
-            session.change_ticket(&hello).await;
+        let secret = TicketSecret::from_bytes(hello.secret);
+        let redeem = async || match &offered {
+            Some(offered) => {
+                hub.mesh
+                    .redeem(offered, &secret, encode(&id), wall_ms)
+                    .await
+            }
+            None => Err(Denial::UnknownTicket),
+        };
+        // A leaf moves to another ticket, if that admits it.
+        if ticket != offered_id && redeem().await.is_ok() {
+            session.ticket = offered_id;
         }
-        let (ticket, welcome, instance) = session.review().await?;
-        if let Some(ticket) = ticket.filter(|_| known.is_none()) {
-            let secret = TicketSecret::from_bytes(hello.secret);
-            match hub
-                .mesh
-                .redeem(&ticket, &secret, encode(&id), welcome.wall_ms)
-                .await
-            {
+        let terms = session.look_up().await?;
+        if known.is_none() {
+            match redeem().await {
                 // The record of the leaf may be on the replicas that are unreachable.
-                Err(Denial::TicketExpired | Denial::TicketRevoked) if !welcome.has_majority => {
+                Err(Denial::TicketExpired | Denial::TicketRevoked)
+                    if !terms.welcome.has_majority =>
+                {
                     return Err(Denial::Unavailable);
                 }
                 redeemed => redeemed?,
             }
         }
-        let printable = |text: &str| {
-            text.chars()
-                .filter(|it| !it.is_control())
-                .take(64)
-                .collect()
-        };
-        let record = LeafRecord {
-            ticket: *session.ticket.as_bytes(),
-            contact_ms: welcome.wall_ms,
-            link: Some((hub.mesh.id(), instance, session.number)),
-            name: printable(&hello.name),
-            release: printable(&hello.release),
-            waiting: hello.waiting,
-            ..known.unwrap_or_default()
-        };
+        let report = greeting.map(|it| it.report);
+        let report = report.filter(|it| known.is_some() || *it != DeviceReport::default());
+        let mut record = known.unwrap_or_default();
+        // A leaf cannot collect names.
+        if record.name.is_empty() || terms.ticket.as_ref().is_none_or(|it| !it.needs_name) {
+            record.name = hello.name;
+        }
+        (record.name, record.release) = (printable(&record.name), printable(&hello.release));
+        (record.ticket, record.waiting) = (*session.ticket.as_bytes(), hello.waiting);
+        session.greet(&record.name, greeting, wall_ms);
+        let link = (hub.mesh.id(), terms.instance, session.number);
+        // The operator also sees a leaf that waits for its name.
+        let served = session.apply(terms).await.map(drop);
+        (record.contact_ms, record.link) = (wall_ms, served.is_ok().then_some(link));
         hub.mesh.write_leaf(&key, &record, read).await?;
+        if let Some(report) = report {
+            hub.mesh.note_report(&session.device_key(), report).await?;
+        }
+        served.map_err(|denial| session.readable(denial))?;
         Ok(session)
     }
 
-    /// Moves a leaf to another ticket, if that admits it.
-    async fn change_ticket(&mut self, hello: &Hello) -> Option<()> {
-        let (id, secret) = (
-            TicketId::from_bytes(hello.ticket),
-            TicketSecret::from_bytes(hello.secret),
-        );
-        let found = self.hub.mesh.call(move |node, clock| {
-            Some((TicketRecord::find(node, &id.to_string())?, clock.wall_ms))
+    fn greet(&mut self, name: &str, greeting: Option<Greeting>, wall_ms: u64) {
+        (self.name, self.heard_ms, self.recorded_ms) = (name.into(), wall_ms, wall_ms);
+        self.device = greeting.map(|greeting| {
+            let mut device = Box::<DeviceLink>::default();
+            device.revocations = greeting.revocations;
+            device
         });
-        let (ticket, wall_ms) = found.await?.filter(|it| it.0.allowance.is_some())?;
-        self.hub
-            .mesh
-            .redeem(&ticket, &secret, encode(&self.id), wall_ms)
-            .await
-            .ok()?;
-        self.ticket = id;
-        Some(())
+    }
+
+    /// Replaces a denial that a leaf before 0.2.0 cannot decode.
+    pub(super) const fn readable(&self, denial: Denial) -> Denial {
+        let is_new = matches!(
+            denial,
+            Denial::NameTaken | Denial::NoName | Denial::NameUnconfirmed
+        );
+        if is_new && self.device.is_none() {
+            Denial::Unavailable
+        } else {
+            denial
+        }
     }
 
     async fn check_revocation(&self) -> Result<(), Denial> {
@@ -205,32 +266,34 @@ impl LeafSession {
     }
 
     fn record_key(&self) -> Key {
-        key_of(
-            if self.token_grants.is_some() {
-                BROWSER
-            } else {
-                LEAF
-            },
-            self.id,
-        )
+        let kind = self.token_grants.as_ref().map_or(LEAF, |_| BROWSER);
+        key_of(&format!("{}{kind}", self.area), self.id)
     }
 
-    /// Applies the present terms, and returns the ticket of a device and the instance of this process.
-    async fn review(&mut self) -> Result<(Option<TicketRecord>, Welcome, u64), Denial> {
+    fn device_key(&self) -> Key {
+        key_of(&format!("{}{DEVICE}", self.area), self.id)
+    }
+
+    /// Returns the present terms. Their grants may still have placeholders for labels.
+    async fn look_up(&self) -> Result<Reviewed, Denial> {
         let (me, ticket, key) = (
             self.hub.mesh.id(),
             self.ticket.to_string(),
             self.record_key(),
         );
         let token_grants = self.token_grants.clone();
+        let revocations = Arc::clone(&self.hub.revocations);
         let found = self.hub.mesh.call(move |node, clock| {
             let (grants, addresses, ticket) = if let Some(mut grants) = token_grants {
                 grants.retain(|it| fits_leaf(node, it));
                 keep_tombstones(node, &grants).or(Err(Denial::Unavailable))?;
                 (grants, Vec::new(), None)
             } else {
-                node.lets_in(me).then_some(()).ok_or(Denial::Unavailable)?;
                 let ticket = TicketRecord::find(node, &ticket).filter(|it| it.allowance.is_some());
+                let is_gateway = || ticket.as_ref().is_some_and(|it| it.has_gateway(node, me));
+                (node.lets_in(me) || is_gateway())
+                    .then_some(())
+                    .ok_or(Denial::Unavailable)?;
                 let ticket = ticket.ok_or(Denial::UnknownTicket)?;
                 (ticket.revocation < WITH_LEAVES)
                     .then_some(())
@@ -248,10 +311,58 @@ impl LeafSession {
                 has_majority: node.replication().reaches(&key, Level::Quorum)
                     && node.store_failure().is_none(),
             };
-            Ok((ticket, welcome, node.meta().instance))
+            let device = DeviceTerms {
+                day_ms: node.replication().latest_ms().unwrap_or(clock.wall_ms),
+                gateways: ticket
+                    .as_ref()
+                    .map(|it| it.gateways(node, me))
+                    .unwrap_or_default(),
+                ..DeviceTerms::default()
+            };
+            Ok(Reviewed {
+                ticket,
+                welcome,
+                device,
+                revocations: revocations.of(node, clock),
+                instance: node.meta().instance,
+            })
         });
-        let (ticket, welcome, instance) = found.await.ok_or(Denial::Unavailable)??;
+        found.await.ok_or(Denial::Unavailable)?
+    }
+
+    async fn review(&mut self) -> Result<Reviewed, Denial> {
+        self.apply(self.look_up().await?).await
+    }
+
+    /// Returns the labels of a leaf that holds its name, and follows their changes.
+    async fn labels(&mut self) -> Result<Labels, Denial> {
+        if let Some(labels) = &self.labels {
+            return Ok(labels.clone());
+        }
+        let entry = (&roster_key(&self.name)).into();
+        let subscribed = self.hub.subscribe(&entry, self.number, &self.inbox).await;
+        subscribed.ok_or(Denial::Unavailable)?;
+        let labels = self.hub.mesh.hold_name(&self.name, self.id).await?;
+        Ok(self.labels.insert(labels).clone())
+    }
+
+    /// Binds the grants to the labels, and sends the leaf the terms that are new to it.
+    async fn apply(&mut self, mut reviewed: Reviewed) -> Result<Reviewed, Denial> {
+        let Reviewed {
+            ticket,
+            welcome,
+            device,
+            revocations,
+            ..
+        } = &mut reviewed;
+        if ticket.as_ref().is_some_and(|it| it.needs_name) {
+            device.labels = Box::pin(self.labels()).await?;
+            welcome.grants = bind(&welcome.grants, &device.labels);
+        }
         let terms = blake3::hash(&encode(&(&ticket, &welcome.grants, &welcome.addresses)));
+        if let Some(link) = &mut self.device {
+            link.offer(std::mem::take(device), terms, revocations);
+        }
         if self.welcomed.replace(terms) != Some(terms) {
             let before =
                 std::mem::replace(&mut self.prefixes, prefixes_of(&welcome.grants, self.id));
@@ -267,7 +378,7 @@ impl LeafSession {
             }
             self.answers.push_back(ToLeaf::Welcome(welcome.clone()));
         }
-        Ok((ticket, welcome, instance))
+        Ok(reviewed)
     }
 
     /// Waits until [`handle_news`](Self::handle_news) has work. Dropping the future loses nothing.
@@ -290,11 +401,16 @@ impl LeafSession {
         let compared = self.compared.filter(|_| self.unread.is_empty());
         let cursors = compared.map(|_| self.hub.cursors(&self.prefixes));
         let (mut updates, has_lapsed) = std::mem::take(&mut *self.inbox.news.lock());
-        let reported = updates.len();
+        let (reported, mut is_relabelled) = (updates.len(), false);
         updates.retain(|key, _| self.may_read(key));
         if has_lapsed || updates.len() < reported {
             let _turn = self.hub.turns.acquire().await;
             Box::pin(self.check_revocation()).await?;
+            is_relabelled = self.labels.take().is_some();
+        }
+        if is_relabelled {
+            Box::pin(self.review()).await?;
+            updates.retain(|key, _| self.may_read(key));
         }
         self.updates.extend(updates.into_values());
         self.answers.extend(has_lapsed.then_some(ToLeaf::Lapsed));
@@ -307,7 +423,7 @@ impl LeafSession {
     }
 
     pub async fn handle_heartbeat(&mut self) -> Result<(), Denial> {
-        let (_, Welcome { has_majority, .. }, _) = self.review().await?;
+        let has_majority = self.review().await?.welcome.has_majority;
         self.prefixes.iter().for_each(|it| self.hub.release(it));
         self.answers.push_back(ToLeaf::Heartbeat { has_majority });
         // The position of a browser also moves with the changes of other prefixes.
@@ -325,13 +441,14 @@ impl LeafSession {
         let _turn = hub.turns.acquire().await;
         let answer = match message {
             ToMember::Upload(upload) => {
-                let (
+                let Reviewed {
                     ticket,
-                    Welcome {
-                        wall_ms, grants, ..
-                    },
+                    welcome,
                     instance,
-                ) = self.review().await?;
+                    ..
+                } = self.review().await?;
+                let (grants, wall_ms) = (welcome.grants, welcome.wall_ms);
+                (self.heard_ms, self.recorded_ms) = (wall_ms, wall_ms);
                 let link = (hub.mesh.id(), instance, self.number);
                 let corrections = &Locked::default();
                 let uploader = Uploader {
@@ -353,14 +470,14 @@ impl LeafSession {
                 ToLeaf::Outcomes(outcomes)
             }
             ToMember::Compare(summary) => {
-                // A device that sleeps after its sync has to know the new members by then.
-                self.review().await?;
+                self.begin_sync().await?;
                 self.compare(&summary).await
             }
-            ToMember::Resume(position) => self
-                .resume(&position)
-                .await
-                .unwrap_or(ToLeaf::MoreSymbols(FIRST_SYMBOLS)),
+            ToMember::Resume(position) => {
+                self.begin_sync().await?;
+                let resumed = self.resume(&position).await;
+                resumed.unwrap_or(ToLeaf::MoreSymbols(FIRST_SYMBOLS))
+            }
             ToMember::Want(keys) if keys.len() <= WANTS_MAX => {
                 ToLeaf::Fetched(self.fetch_page(keys, WANTED_PAGE_BYTES).await)
             }
@@ -368,6 +485,68 @@ impl LeafSession {
         };
         self.answers.push_back(answer);
         Ok(())
+    }
+
+    /// Reviews the terms, because a device that sleeps after its sync has to know the new members by
+    /// then. A leaf that only reads has its contact recorded here.
+    async fn begin_sync(&mut self) -> Result<(), Denial> {
+        self.heard_ms = self.review().await?.welcome.wall_ms;
+        if self.token_grants.is_none() && self.heard_ms >= self.recorded_ms + RECORDED_EVERY_MS {
+            self.recorded_ms = self.heard_ms;
+            let (key, mesh) = (self.record_key(), &self.hub.mesh);
+            if let (Some(mut record), read) = mesh.read_leaf(&key).await? {
+                record.contact_ms = self.heard_ms;
+                mesh.write_leaf(&key, &record, read).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn handle_readings(&mut self, batch: ReadingBatch) -> Result<(), Denial> {
+        let stream = self.device.as_mut().and_then(|it| it.stream_of(&batch));
+        let stream = stream.ok_or(Denial::Malformed)?;
+        let hub = Arc::clone(&self.hub);
+        let _uploading = Arc::clone(&self.uploading).lock_owned().await;
+        let _turn = hub.turns.acquire().await;
+        let Reviewed {
+            ticket, welcome, ..
+        } = self.review().await?;
+        self.heard_ms = welcome.wall_ms;
+        let appender = Appender {
+            hub: &hub,
+            id: self.id,
+            record: self.device_key(),
+            grants: welcome.grants,
+            allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
+            wall_ms: welcome.wall_ms,
+        };
+        let answer = ToDevice::Stored(appender.run(&stream, &batch).await?);
+        let device = self.device.as_mut().ok_or(Denial::Malformed)?;
+        device.answers.push_back(answer);
+        Ok(())
+    }
+
+    pub async fn handle_report(&self, report: DeviceReport) -> Result<(), Denial> {
+        let _turn = self.hub.turns.acquire().await;
+        self.hub.mesh.note_report(&self.device_key(), report).await
+    }
+
+    /// Returns the answer to a request for a piece of a file. The member may have to fetch it, so
+    /// the session continues meanwhile.
+    pub fn read_file(&self, range: FileRange) -> impl Future<Output = ToDevice> + use<> {
+        let is_allowed = range.key.check().is_ok() && self.may_read(&range.key);
+        let mesh = self.hub.mesh.clone();
+        async move {
+            ToDevice::Piece(match is_allowed {
+                true => mesh.read_piece(range).await,
+                false => Err(NoFile::NotAllowed),
+            })
+        }
+    }
+
+    /// These messages precede those of [`poll_message`](Self::poll_message).
+    pub fn poll_device_message(&mut self) -> Option<ToDevice> {
+        self.device.as_mut()?.answers.pop_front()
     }
 
     pub fn poll_message(&mut self) -> Option<ToLeaf> {
@@ -391,9 +570,9 @@ impl LeafSession {
         self.prefixes.iter().any(|it| it.covers(key))
     }
 
-    /// Returns the position that a browser has after a comparison that begins now.
+    /// Returns the position that a leaf has after a comparison that begins now.
     async fn position(&self) -> Option<(Comparison, FeedCursors)> {
-        self.token_grants.as_ref()?;
+        (self.token_grants.is_some() || self.device.is_some()).then_some(())?;
         let (instance, wall_ms) = self
             .hub
             .mesh
@@ -406,7 +585,11 @@ impl LeafSession {
     }
 
     fn report_position(&mut self, position: Option<(Comparison, FeedCursors)>) {
-        self.compared = position.as_ref().map(|it| it.0);
+        // A device gets no position between its syncs, because it would store each one.
+        self.compared = self
+            .token_grants
+            .as_ref()
+            .and(position.as_ref().map(|it| it.0));
         self.answers
             .extend(position.map(|it| ToLeaf::Position(encode(&it))));
     }
@@ -449,7 +632,8 @@ impl LeafSession {
             (self.updates, self.unread) = updates.partition(|it| it.object.is_some());
             self.streams_until = None;
         }
-        self.report_position(position.filter(|_| is_complete));
+        let is_worth_it = self.token_grants.is_some() || versions.len() >= POSITION_FROM_KEYS;
+        self.report_position(position.filter(|_| is_complete && is_worth_it));
         unknown.retain(|id| {
             is_complete && !versions.contains_key(id) && !planted(NodeBug::LeafKeepsDeleted)
         });
@@ -535,6 +719,7 @@ impl LeafSession {
     /// Records the end of the contact, unless the leaf has a newer connection.
     pub async fn close(self) -> Option<()> {
         let (hub, key, number) = (Arc::clone(&self.hub), self.record_key(), self.number);
+        let heard_ms = self.heard_ms;
         drop(self);
         let _turn = hub.turns.acquire().await;
         let (record, read) = hub.mesh.read_leaf(&key).await.ok()?;
@@ -542,7 +727,7 @@ impl LeafSession {
         record
             .link
             .take_if(|it| (it.0, it.2) == (hub.mesh.id(), number))?;
-        record.contact_ms = hub.mesh.call(|_, clock| clock.wall_ms).await?;
+        record.contact_ms = record.contact_ms.max(heard_ms);
         hub.mesh
             .write_leaf(&key, &record, read)
             .await
@@ -554,7 +739,8 @@ impl LeafSession {
 impl Drop for LeafSession {
     fn drop(&mut self) {
         self.hub.counts.connected.fetch_sub(1, Relaxed);
-        self.prefixes.push((&key_of(REVOKED, self.id)).into());
+        let records = [key_of(REVOKED, self.id), roster_key(&self.name)];
+        self.prefixes.extend(records.iter().map(Prefix::from));
         self.prefixes
             .iter()
             .for_each(|it| self.hub.unsubscribe(it, self.number));

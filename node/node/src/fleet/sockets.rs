@@ -5,11 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, OptionFuture};
 use meshwork_base::admission::Keypair;
 use meshwork_base::platform::{descriptor_limit, memory_bytes};
 use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
 use meshwork_leaf::packing::pack;
-use meshwork_leaf_core::{Denial, Hello, LeafId, ToLeaf, ToMember, decode, encode};
+use meshwork_leaf_core::{
+    Denial, FromDevice, Greeting, Hello, LeafId, ToDevice, ToLeaf, ToMember, decode, decode_marked,
+    encode, encode_marked,
+};
 use meshwork_net::{LeafSocket, Net};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
@@ -28,6 +32,9 @@ struct LeafServer {
     /// Permits for the bytes of messages in transit, of all leaves together.
     bytes: Semaphore,
 }
+
+/// The answer for a piece of a file, while the member reads it.
+type FileRead = BoxFuture<'static, ToDevice>;
 
 const HEARTBEAT: Duration = Duration::from_secs(HEARTBEAT_S);
 /// The time for each round trip of the handshake, and again for opening the session.
@@ -61,6 +68,7 @@ pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
             () = feeds => {}
             () = mesh.admit_members() => {}
             _ = mesh.mirror_prefixes() => {}
+            _ = mesh.mirror_sites() => {}
             _ = server.accept(&mut connections) => {}
         }
         connections.shutdown().await;
@@ -100,20 +108,23 @@ impl LeafServer {
 
     // Rare steps are boxed, because the memory of an idle leaf is the size of this future.
     async fn serve(self: Arc<Self>, mut socket: LeafSocket) -> Option<()> {
-        let (mut channel, id, hello) =
+        let (mut channel, (id, hello, greeting)) =
             Box::pin(timeout(2 * OPENS_WITHIN, self.authenticate(&mut socket)))
                 .await
                 .ok()??;
         let arriving = self.arriving.try_acquire().ok()?;
         let opened = Box::pin(timeout(
             OPENS_WITHIN,
-            LeafSession::open(&self.hub, id, hello),
+            LeafSession::open(&self.hub, id, hello, greeting),
         ))
         .await;
         drop(arriving);
         let mut session = opened.unwrap_or(Err(Denial::Unavailable));
         let denial = match &mut session {
-            Ok(session) => self.carry(&mut socket, &mut channel, session).await,
+            Ok(session) => {
+                let denial = self.carry(&mut socket, &mut channel, session).await;
+                denial.map(|it| session.readable(it))
+            }
             Err(denial) => Some(*denial),
         };
         if let Some(denial) = denial {
@@ -126,16 +137,17 @@ impl LeafServer {
         Box::pin(session.ok()?.close()).await
     }
 
-    async fn authenticate(&self, socket: &mut LeafSocket) -> Option<(Channel, LeafId, Hello)> {
+    async fn authenticate(
+        &self,
+        socket: &mut LeafSocket,
+    ) -> Option<(Channel, (LeafId, Hello, Option<Greeting>))> {
         let first = timeout(OPENS_WITHIN, socket.receive()).await.ok()??;
         let (mut channel, answer) = Handshake::answer(&first)?;
         socket.send(answer).await?;
         let proof = channel.prove_member(&self.keypair.secret(), &self.net.credential().encode());
         self.send(socket, &mut channel, proof).await?;
         let proof = channel.open(&socket.receive().await?).ok()??;
-        channel
-            .check_leaf(&proof)
-            .map(|(id, hello)| (channel, id, hello))
+        channel.check_leaf(&proof).map(|leaf| (channel, leaf))
     }
 
     /// Serves a leaf until its connection breaks, or it is denied.
@@ -148,8 +160,9 @@ impl LeafServer {
         let (mut heartbeat, mut paid_until) = (pin!(sleep(HEARTBEAT)), Instant::now());
         let (mut received, mut received_at): (Vec<SemaphorePermit<'_>>, _) =
             (Vec::new(), Instant::now());
+        let mut piece: Option<FileRead> = None;
         loop {
-            while let Some(message) = session.poll_message().map(|it| encode(&it)) {
+            while let Some(message) = next_message(session) {
                 self.send(socket, channel, message).await?;
             }
             let handled = tokio::select! {
@@ -159,6 +172,11 @@ impl LeafServer {
                     heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
                     Box::pin(session.handle_heartbeat()).await
                 }
+                Some(answer) = OptionFuture::from(piece.as_mut()) => {
+                    piece = None;
+                    self.send(socket, channel, encode_marked(&answer)).await?;
+                    Ok(())
+                }
                 frame = socket.receive() => {
                     let frame = frame?;
                     received_at = Instant::now();
@@ -166,18 +184,13 @@ impl LeafServer {
                         received.push(self.reserve(frame.len())?);
                         continue;
                     };
-                    let Some(message) = decode(&message) else { return Some(Denial::Malformed) };
                     paid_until = paid_until.max(received_at) + PACE;
                     if paid_until > received_at + BURST {
                         Box::pin(sleep_until(paid_until - BURST)).await;
                     }
                     let _received = std::mem::take(&mut received);
-                    let (begun, reads_all) = (Instant::now(), matches!(message, ToMember::Compare(_)));
-                    let handled = Box::pin(session.handle_message(message)).await;
-                    if reads_all {
-                        paid_until += OPENS_WITHIN.min(2 * begun.elapsed());
-                    }
-                    handled
+                    let handled = Box::pin(handle(session, &mut piece, message)).await;
+                    handled.map(|cost| paid_until += cost)
                 }
             };
             if let Err(denial) = handled {
@@ -211,4 +224,33 @@ impl LeafServer {
         }
         Some(())
     }
+}
+
+fn next_message(session: &mut LeafSession) -> Option<Vec<u8>> {
+    let for_device = session.poll_device_message().map(|it| encode_marked(&it));
+    for_device.or_else(|| session.poll_message().map(|it| encode(&it)))
+}
+
+/// Handles a request, and returns the time that it costs the leaf beyond the usual pace.
+async fn handle(
+    session: &mut LeafSession,
+    piece: &mut Option<FileRead>,
+    message: Vec<u8>,
+) -> Result<Duration, Denial> {
+    match decode_marked(&message) {
+        Some(FromDevice::Readings(batch)) => session.handle_readings(batch).await?,
+        Some(FromDevice::Report(report)) => session.handle_report(report).await?,
+        Some(FromDevice::ReadFile(_)) if piece.is_some() => return Err(Denial::Malformed),
+        Some(FromDevice::ReadFile(range)) => *piece = Some(Box::pin(session.read_file(range))),
+        None => {
+            let message = decode(&message).ok_or(Denial::Malformed)?;
+            let reads_many = matches!(message, ToMember::Compare(_) | ToMember::Resume(_));
+            let begun = Instant::now();
+            session.handle_message(message).await?;
+            if reads_many {
+                return Ok(OPENS_WITHIN.min(2 * begun.elapsed()));
+            }
+        }
+    }
+    Ok(Duration::ZERO)
 }

@@ -5,23 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use meshwork_base::address::Address;
-use meshwork_base::admission::{RefuseTicket, Ticket, TicketId, TicketSecret, random};
+use meshwork_base::admission::{Ticket, TicketId, TicketSecret, random};
 use meshwork_crdt::Op;
 use meshwork_leaf::LeafTicket;
 use meshwork_leaf::channel::ANCHORED_FROM;
-use meshwork_leaf_core::{Allowance, Denial, decode, encode};
+use meshwork_leaf_core::{Allowance, Denial, decode, encode, needs_name, placeholders};
 use meshwork_membership::{MemberRole, NodeId, State};
 use meshwork_protocol::Node;
-use meshwork_sync::{AddToken, Grant, Right, StoredTicket, TokenRecord, WorkFunction, is_own};
+use meshwork_sync::{AddToken, Grant, Key, Right, StoredTicket, TokenRecord, WorkFunction, is_own};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-use tokio::sync::mpsc;
 
-use super::records::{USES, WITH_LEAVES, key_of, unavailable, unwritten};
-use crate::driver::admit::{AdmitCommand, Visitor};
-use crate::driver::{Command, DriverCommand, InviteError, reply};
+use super::records::{SITE, USES, WITH_LEAVES, key_of, unavailable, unwritten};
+use crate::driver::admit::AdmitCommand;
+use crate::driver::{Command, DriverCommand, InviteError};
 use crate::mesh::{Mesh, RequestError};
 
 /// The terms of a ticket from [`Mesh::invite_many`] or [`Mesh::invite_leaves`].
@@ -40,6 +38,8 @@ pub struct TicketTerms {
     /// The time in which they can join. They stay after it.
     pub valid_for: Duration,
     /// Their rights, in which `{id}` stands for the id of each. Members without any have no limits.
+    /// For leaves, `{name}` stands for the name, and any other word in braces for a
+    /// [label](Mesh::label_leaf).
     pub grants: Vec<Grant>,
     /// Whether members are [ephemeral](MemberRole::Ephemeral).
     pub is_ephemeral: bool,
@@ -47,6 +47,9 @@ pub struct TicketTerms {
     pub changes_per_second: u32,
     /// The quota of each leaf, 64 MiB by default. Further changes wait on the leaf.
     pub bytes_per_day: u64,
+    /// The limited members that serve these leaves beside the administrators. Their rights must
+    /// cover those of the leaves.
+    pub gateways: Vec<NodeId>,
 }
 
 /// A ticket, without its secret.
@@ -73,7 +76,7 @@ pub struct TicketInfo {
 /// A ticket in the policy table. The order of the fields is the stored format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct TicketRecord {
-    id: TicketId,
+    pub(super) id: TicketId,
     secret_hash: [u8; 32],
     /// The administrators to which new members show the secret. The ticket ends with their rights.
     hosts: Vec<NodeId>,
@@ -84,6 +87,12 @@ pub(super) struct TicketRecord {
     pub(super) allowance: Option<Allowance>,
     #[serde(skip)]
     pub(super) revocation: u8,
+    /// Whether the ticket was created with gateways.
+    #[serde(skip)]
+    pub(super) is_site: bool,
+    /// Whether the rights depend on the name or the labels of each leaf.
+    #[serde(skip)]
+    pub(super) needs_name: bool,
 }
 
 type Issued<T> = Result<T, RequestError<InviteError>>;
@@ -92,6 +101,9 @@ const USES_MAX: u32 = 100_000;
 /// The last uses of a ticket are counted again after the write. Fewer are in progress at once.
 const CHECKED_USES: usize = 512;
 const ADDRESSES_MAX: usize = 16;
+/// Precedes a ticket with names, gateways or the right to append. A member before 0.2.0 would give
+/// its leaves wrong rights, and cannot decode a record that begins like this.
+const EXTENDED: [u8; 64] = [0xff; 64];
 
 impl TicketTerms {
     /// Returns terms without rights, and with the default limits.
@@ -103,19 +115,20 @@ impl TicketTerms {
             is_ephemeral: false,
             changes_per_second: 100,
             bytes_per_day: 64 << 20,
+            gateways: Vec::new(),
         }
     }
 }
 
 impl TicketRecord {
-    fn all(node: &Node, begin: &str) -> Vec<Self> {
+    pub(super) fn all(node: &Node, begin: &str) -> Vec<Self> {
         let records = node
             .replication()
             .policies()
             .tickets(begin)
             .into_iter()
             .filter_map(|stored| {
-                let record: Self = decode(&stored.terms)?;
+                let record = Self::decode(&stored.terms)?;
                 let has_ended = !record.hosts.iter().all(|it| node.lets_in(*it));
                 Some(Self {
                     revocation: stored.revocation.max(has_ended.into()),
@@ -125,6 +138,43 @@ impl TicketRecord {
         records.collect()
     }
 
+    fn decode(terms: &[u8]) -> Option<Self> {
+        let Some(extended) = terms.strip_prefix(&EXTENDED) else {
+            return decode(terms);
+        };
+        let (record, is_site, needs_name) = decode(extended)?;
+        Some(Self {
+            is_site,
+            needs_name,
+            ..record
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let appends = self.grants.iter().any(|it| it.right == Right::Append);
+        match self.is_site || self.needs_name || appends {
+            true => [&EXTENDED, &*encode(&(self, self.is_site, self.needs_name))].concat(),
+            false => encode(self),
+        }
+    }
+
+    /// The beginning of the names of the records of its leaves.
+    pub(super) fn area(&self) -> String {
+        match self.is_site {
+            true => format!("{SITE}{}/", self.id),
+            false => String::new(),
+        }
+    }
+
+    fn uses_key(&self) -> Key {
+        key_of(&format!("{}{USES}", self.area()), self.id)
+    }
+
+    fn set_grants(&mut self, grants: Vec<Grant>) {
+        self.needs_name = self.allowance.is_some() && needs_name(&grants);
+        self.grants = grants;
+    }
+
     pub(super) fn find(node: &Node, id: &str) -> Option<Self> {
         Self::all(node, id)
             .pop()
@@ -132,6 +182,10 @@ impl TicketRecord {
     }
 
     fn check(&self, node: &Node) -> Result<(), &'static str> {
+        let prefixes = self.grants.iter().flat_map(|it| &it.within);
+        let is_open_ended = prefixes
+            .flat_map(placeholders)
+            .any(|it| !it.1.starts_with('/'));
         match self.allowance {
             _ if !(1..=USES_MAX).contains(&self.uses) => Err("a ticket can have 1 to 100,000 uses"),
             _ if self.grants.len() > TokenRecord::GRANTS_MAX
@@ -149,6 +203,12 @@ impl TicketRecord {
             Some(it) if it.changes_per_second == 0 || it.bytes_per_day == 0 => {
                 Err("the rate and the quota must be above 0")
             }
+            Some(_) if self.needs_name && is_open_ended => Err(
+                "a slash must follow {name} and each label, so that till-7 gets no keys of till-70",
+            ),
+            None if self.grants.iter().any(|it| it.right == Right::Append) => {
+                Err("only leaves can have the right to append: add --leaf, or use --write")
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -162,7 +222,7 @@ impl TicketRecord {
         }
         let stored = StoredTicket {
             id: self.id.to_string(),
-            terms: encode(self),
+            terms: self.encode(),
             revocation: self.revocation,
         };
         let ends_ms = self
@@ -179,7 +239,7 @@ impl TicketRecord {
 pub(super) fn fits_leaf(node: &Node, grant: &Grant) -> bool {
     let is_ordinary =
         |name: &str| !is_own(name) && !node.replication().policies().policy(name).is_strong();
-    matches!(grant.right, Right::Read | Right::Write)
+    matches!(grant.right, Right::Read | Right::Write | Right::Append)
         && grant
             .within
             .as_ref()
@@ -209,6 +269,14 @@ pub(super) fn keep_tombstones(node: &mut Node, grants: &[Grant]) -> Result<(), A
 
 /// Returns the addresses of the administrators, or only of the servers if there are any.
 pub(super) fn serving_addresses(node: &Node, me: NodeId) -> Vec<String> {
+    addresses_of(node, me, |it| node.lets_in(it))
+}
+
+pub(super) fn addresses_of(
+    node: &Node,
+    me: NodeId,
+    serves: impl Fn(NodeId) -> bool,
+) -> Vec<String> {
     let others = node
         .members()
         .filter(|it| it.state.is_live() || it.state == State::Down);
@@ -216,7 +284,7 @@ pub(super) fn serving_addresses(node: &Node, me: NodeId) -> Vec<String> {
         .map(|it| (!it.state.is_live(), it.id, &it.meta))
         .chain([(false, me, node.meta())]);
     let mut members: Vec<_> = members
-        .filter(|it| node.lets_in(it.1) && it.2.role() != MemberRole::Ephemeral)
+        .filter(|it| serves(it.1) && it.2.role() != MemberRole::Ephemeral)
         .collect();
     if members.iter().any(|it| it.2.role() == MemberRole::Server) {
         members.retain(|it| it.2.role() == MemberRole::Server);
@@ -271,10 +339,12 @@ impl Mesh {
                 }),
             )
             .await?;
-        let serving = self
-            .call(move |node, _| serving_addresses(node, me))
-            .await
-            .unwrap_or_default();
+        let id = ticket.id.to_string();
+        let serving = self.call(move |node, _| {
+            let gateways = TicketRecord::find(node, &id).map(|it| it.gateways(node, me));
+            (serving_addresses(node, me), gateways.unwrap_or_default())
+        });
+        let (serving, gateways) = serving.await.unwrap_or_default();
         let own = ticket
             .hosts()
             .take(1)
@@ -291,6 +361,7 @@ impl Mesh {
             id: *ticket.id.as_bytes(),
             secret,
             grants,
+            gateways,
             addresses: BTreeSet::from_iter(own.chain(serving))
                 .into_iter()
                 .collect(),
@@ -356,21 +427,24 @@ impl Mesh {
         let stored = self.call(move |node, clock| {
             let expires_s = (clock.wall_ms / 1_000).saturating_add(terms.valid_for.as_secs());
             let secret_hash = TicketSecret::from_bytes(secret).hash();
-            let TicketTerms { uses, grants, .. } = terms;
-            let record = TicketRecord {
+            let mut record = TicketRecord {
                 id,
                 secret_hash,
                 hosts,
                 expires_s,
-                uses,
-                grants,
+                uses: terms.uses,
+                grants: Vec::new(),
                 allowance,
                 revocation: 0,
+                is_site: allowance.is_some() && !terms.gateways.is_empty(),
+                needs_name: false,
             };
+            record.set_grants(terms.grants);
             record.check(node).map_err(InviteError::Terms)?;
-            record
-                .store(node, issuer, clock.wall_ms)
-                .map(|()| expires_s)
+            record.check_gateways(node, &terms.gateways)?;
+            record.store(node, issuer, clock.wall_ms)?;
+            record.set_gateways(node, clock, &terms.gateways)?;
+            Ok::<_, InviteError>(expires_s)
         });
         let expires_s = stored.await.ok_or(RequestError::Stopped)??;
         self.flush_tickets().await.map(|()| expires_s)
@@ -452,10 +526,33 @@ impl Mesh {
             allowance.changes_per_second =
                 changes_per_second.unwrap_or(allowance.changes_per_second);
             allowance.bytes_per_day = bytes_per_day.unwrap_or(allowance.bytes_per_day);
-            record.grants = grants.unwrap_or_else(|| record.grants.clone());
-            record.check(node).map_err(InviteError::Terms)
+            let gateways = record.gateway_ids(node);
+            if let Some(grants) = grants {
+                record.set_grants(grants);
+            }
+            record.check(node).map_err(InviteError::Terms)?;
+            record.check_gateways(node, &gateways)
         })
         .await
+    }
+
+    /// Replaces the [gateways](TicketTerms::gateways) of a ticket that was created with some. A leaf
+    /// accepts a new gateway after its next contact with an administrator.
+    ///
+    /// # Errors
+    /// The same as for [`limit_leaves`](Self::limit_leaves).
+    pub async fn set_gateways(&self, ticket: &str, gateways: Vec<NodeId>) -> Issued<()> {
+        let (me, id) = (self.id(), ticket.to_owned());
+        let changed = self.call(move |node, clock| {
+            let record = TicketRecord::find(node, &id).ok_or(InviteError::UnknownTicket)?;
+            node.lets_in(me)
+                .then_some(())
+                .ok_or(InviteError::MayNotAdmit)?;
+            record.check_gateways(node, &gateways)?;
+            record.set_gateways(node, clock, &gateways)
+        });
+        changed.await.ok_or(RequestError::Stopped)??;
+        self.flush_tickets().await
     }
 
     /// Returns the tickets with many uses and the open ones, or `None` if the node has stopped.
@@ -468,7 +565,7 @@ impl Mesh {
                 id: record.id.to_string(),
                 leaf: record.allowance.is_some(),
                 uses: record.uses,
-                used: self.without_session().uses_of(record.id).await.ok(),
+                used: self.without_session().uses_of(&record).await.ok(),
                 expires_s: record.expires_s,
                 may: may(&record.grants),
                 revoked: record.revocation > 0,
@@ -486,9 +583,9 @@ impl Mesh {
         Some(tickets)
     }
 
-    async fn uses_of(&self, id: TicketId) -> Result<usize, Denial> {
+    async fn uses_of(&self, record: &TicketRecord) -> Result<usize, Denial> {
         let users = self
-            .read_best(&key_of(USES, id))
+            .read_best(&record.uses_key())
             .await
             .map_err(unavailable)?;
         Ok(users.as_set().map_or(0, |it| it.len()))
@@ -510,7 +607,7 @@ impl Mesh {
             _ if record.expires_s <= wall_ms / 1_000 => return Err(Denial::TicketExpired),
             _ => {}
         }
-        let (key, uses) = (key_of(USES, record.id), record.uses as usize);
+        let (key, uses) = (record.uses_key(), record.uses as usize);
         let others = Arc::new(AtomicUsize::new(0));
         let (counted, removal) = (Arc::clone(&others), Op::Remove(user.clone()));
         let insert = WorkFunction::new(move |draft| {
@@ -528,7 +625,7 @@ impl Mesh {
         match uses.saturating_sub(others.load(Ordering::Relaxed)) {
             0 => Err(Denial::TicketUsedUp),
             // Of two members that give away the last use, at least one sees the other.
-            1..CHECKED_USES if self.uses_of(record.id).await? > uses => {
+            1..CHECKED_USES if self.uses_of(record).await? > uses => {
                 self.write_best(&key, removal.into())
                     .await
                     .map_err(unavailable)?;
@@ -537,56 +634,8 @@ impl Mesh {
             _ => Ok(()),
         }
     }
-
-    /// Admits the members that present tickets with many uses, until the node stops.
-    pub(super) async fn admit_members(&self) {
-        let (sender, mut visitors) = mpsc::channel(256);
-        drop(
-            self.commands
-                .send(admit(AdmitCommand::Listen(sender)))
-                .await,
-        );
-        let visitors = stream::poll_fn(|context| visitors.poll_recv(context));
-        visitors
-            .for_each_concurrent(16, |visitor| async move {
-                match self.limits_of(&visitor).await {
-                    Ok(limits) => drop(
-                        self.commands
-                            .send(admit(AdmitCommand::Accept(visitor.into(), limits)))
-                            .await,
-                    ),
-                    Err(Denial::TicketUsedUp) => reply(visitor.answer, Err(RefuseTicket::Used)),
-                    Err(Denial::TicketExpired) => reply(visitor.answer, Err(RefuseTicket::Expired)),
-                    Err(Denial::Unavailable) => {
-                        reply(visitor.answer, Err(RefuseTicket::Unavailable))
-                    }
-                    Err(_) => reply(visitor.answer, Err(RefuseTicket::Unknown)),
-                }
-            })
-            .await;
-    }
-
-    async fn limits_of(&self, visitor: &Visitor) -> Result<Vec<Grant>, Denial> {
-        let id = visitor.ticket.to_string();
-        let found = self.call(move |node, clock| {
-            let record = TicketRecord::find(node, &id);
-            Some((record.filter(|it| it.allowance.is_none())?, clock.wall_ms))
-        });
-        let (mut record, wall_ms) = found.await.flatten().ok_or(Denial::UnknownTicket)?;
-        self.redeem(
-            &record,
-            &visitor.secret,
-            visitor.subject.as_bytes().into(),
-            wall_ms,
-        )
-        .await?;
-        for prefix in record.grants.iter_mut().flat_map(|it| &mut it.within) {
-            *prefix = meshwork_leaf_core::expand(prefix, visitor.subject);
-        }
-        Ok(record.grants)
-    }
 }
 
-const fn admit(command: AdmitCommand) -> Command {
+pub(super) const fn admit(command: AdmitCommand) -> Command {
     Command::OfDriver(DriverCommand::Admit(command))
 }

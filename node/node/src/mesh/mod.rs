@@ -425,6 +425,14 @@ impl Mesh {
         member: NodeId,
         grants: Option<Vec<Grant>>,
     ) -> Result<(), RequestError<LimitMember>> {
+        let grants = match grants {
+            Some(grants) => Some(
+                self.with_gateway_rights(member, grants)
+                    .await
+                    .ok_or(RequestError::Stopped)?,
+            ),
+            None => None,
+        };
         let limit =
             self.call(move |node, clock| node.limit_member(clock, member, grants.as_deref()));
         Ok(limit.await.ok_or(RequestError::Stopped)??)

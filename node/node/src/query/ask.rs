@@ -43,6 +43,11 @@ const MOVE_AFTER: Duration = Duration::from_millis(500);
 ///
 /// If the view of this node cannot answer, another member may have one that can.
 pub async fn run(mesh: &Mesh, query: ViewQuery) -> Result<Arc<RowSet>, QueryError> {
+    if query.namespace == crate::fleet::records::NAMESPACE {
+        return Box::pin(super::leaves::answer(mesh, query))
+            .await
+            .map(Arc::new);
+    }
     let until = Instant::now() + query.timeout;
     let query = Arc::new(query);
     let here = NodeViews::of(mesh);

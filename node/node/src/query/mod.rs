@@ -30,6 +30,7 @@ pub(crate) mod fresh;
 mod handle;
 mod json_text;
 pub(crate) mod json_types;
+mod leaves;
 pub(crate) mod live;
 pub(crate) mod local;
 mod math;

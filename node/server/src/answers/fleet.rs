@@ -1,5 +1,7 @@
 //! Tickets and leaves.
 
+use std::collections::BTreeMap;
+
 use meshwork_node::{LeafInfo, TicketInfo};
 use serde::{Deserialize, Serialize};
 
@@ -21,4 +23,20 @@ pub struct LeafPage {
     pub next: Option<String>,
     /// The number of all leaves that are connected to this node.
     pub connected_here: u64,
+}
+
+/// The labels of a leaf.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LeafLabels {
+    /// All labels after the change.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A name that the next device can take.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LeafReplaced {
+    /// The id of the leaf that held the name; null if the name was free already.
+    pub revoked: Option<String>,
 }

@@ -1,15 +1,19 @@
 //! `/v1/leaves`, and the listing and revocation of tickets.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use meshwork_membership::NodeId;
 use meshwork_node::LeafId;
 use meshwork_node::internals::fleet::LeafCounts;
+use meshwork_sync::{Grant, Right};
 use serde::Deserialize;
 
+use super::members::id_of;
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed};
 use crate::answers::Done;
-use crate::answers::fleet::{LeafPage, TicketList};
+use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -44,7 +48,7 @@ pub(super) struct LeafRevocation {
     leaf: String,
 }
 
-/// New terms for the leaves of a ticket. Without `write` and `read`, their rights stay.
+/// New terms for the leaves of a ticket. Without `write`, `read` and `append`, their rights stay.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -57,10 +61,35 @@ pub(super) struct LeafLimits {
     /// Keys that they may only read.
     #[serde(default)]
     read: Vec<String>,
+    /// Logs to which they may append.
+    #[serde(default)]
+    append: Vec<String>,
+    /// The limited members that serve them, by name or id. Without it, these stay.
+    via: Option<Vec<String>>,
     /// The rate of each leaf.
     changes_per_second: Option<u32>,
     /// The quota of each leaf.
     bytes_per_day: Option<u64>,
+}
+
+/// Changes of the labels of a leaf.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct LabelChanges {
+    /// The id of the leaf, or the name that it holds.
+    leaf: String,
+    /// The new values. Null removes a label, and labels that are not named stay.
+    labels: BTreeMap<String, Option<String>>,
+}
+
+/// A name that is to pass to another device.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct LeafReplacement {
+    /// The name.
+    name: String,
 }
 
 const PAGE_MAX: usize = 1_000;
@@ -114,8 +143,45 @@ pub(super) async fn revoke_leaf(
     Ok(Json(Done {}))
 }
 
+pub(super) async fn label(
+    door: Door,
+    Parsed(wanted): Parsed<LabelChanges>,
+) -> JsonResult<LeafLabels> {
+    let labels = door.mesh.label_leaf(&wanted.leaf, wanted.labels).await?;
+    Ok(Json(LeafLabels { labels }))
+}
+
+pub(super) async fn replace(
+    door: Door,
+    Parsed(wanted): Parsed<LeafReplacement>,
+) -> JsonResult<LeafReplaced> {
+    let revoked = door.mesh.replace_leaf(&wanted.name).await?;
+    let revoked = revoked.map(|it| it.to_string());
+    Ok(Json(LeafReplaced { revoked }))
+}
+
+pub(super) fn append_grants(prefixes: &[String]) -> Result<Vec<Grant>, DoorFailure> {
+    let mut grants = grants(prefixes, &[])?;
+    grants.iter_mut().for_each(|it| it.right = Right::Append);
+    Ok(grants)
+}
+
+pub(super) async fn gateways(door: &Door, names: &[String]) -> Result<Vec<NodeId>, DoorFailure> {
+    let status = door.status().await?;
+    names.iter().map(|it| id_of(status.find(it)?)).collect()
+}
+
 pub(super) async fn limit(door: Door, Parsed(wanted): Parsed<LeafLimits>) -> JsonResult<Done> {
-    let grants = Some(grants(&wanted.write, &wanted.read)?).filter(|it| !it.is_empty());
+    let grants = [
+        grants(&wanted.write, &wanted.read)?,
+        append_grants(&wanted.append)?,
+    ]
+    .concat();
+    let grants = Some(grants).filter(|it| !it.is_empty());
+    if let Some(via) = &wanted.via {
+        let gateways = gateways(&door, via).await?;
+        door.mesh.set_gateways(&wanted.ticket, gateways).await?;
+    }
     door.mesh
         .limit_leaves(
             &wanted.ticket,

@@ -184,7 +184,7 @@ pub(super) async fn limit(
     Ok(Json(limited))
 }
 
-fn id_of(member: &MemberStatus) -> Result<NodeId, DoorFailure> {
+pub(super) fn id_of(member: &MemberStatus) -> Result<NodeId, DoorFailure> {
     let id = member.id.parse();
     id.map_err(|_own| {
         DoorFailure::internal("this node's list of members has an id that is not valid")

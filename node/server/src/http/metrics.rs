@@ -107,6 +107,8 @@ fn fleet(page: &mut Page, leaves: &LeafCounts) {
         /// ones reveal a restored or cloned store.
         counter meshwork_leaf_changes_total by outcome:
             changes.map(|(outcome, count)| (outcome, count.load(Relaxed)));
+        /// Readings of leaves that this node has written.
+        counter meshwork_leaf_readings_total: leaves.readings.load(Relaxed);
     }
 }
 

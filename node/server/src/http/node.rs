@@ -9,6 +9,7 @@ use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::TicketTerms;
 use serde::Deserialize;
 
+use super::fleet::{append_grants, gateways};
 use super::status::JSON;
 use super::tally::reason_name;
 use super::tokens::grants;
@@ -128,13 +129,18 @@ pub(super) struct Invitation {
     write: Vec<String>,
     /// Keys that the new machine may only read, by their beginnings.
     read: Vec<String>,
+    /// Logs to which a leaf may append without reading them, by their beginnings.
+    append: Vec<String>,
+    /// Limited members that serve the leaves beside the administrators, by name or id.
+    via: Vec<String>,
     /// Admits a short-lived worker: it holds no replicas, delivers its writes when it stops, and then
     /// disappears from the member list.
     ephemeral: bool,
     /// The number of machines that can join, up to 100,000. With this field, `leaf`, or more than 30
     /// days, other administrators accept the ticket, and `{id}` in a right stands for the id of each machine.
     uses: Option<u32>,
-    /// Admits leaves instead of members.
+    /// Admits leaves instead of members. In their rights, `{name}` stands for the name of each leaf,
+    /// and any other word in braces for a label.
     leaf: bool,
     /// The rate of each leaf, 100 by default.
     changes_per_second: Option<u32>,
@@ -148,6 +154,8 @@ impl Default for Invitation {
             valid_for_s: 3_600,
             write: Vec::new(),
             read: Vec::new(),
+            append: Vec::new(),
+            via: Vec::new(),
             ephemeral: false,
             uses: None,
             leaf: false,
@@ -169,7 +177,13 @@ pub(super) async fn invite(
     let grants = grants(&wanted.write, &wanted.read)?;
     let mut terms = TicketTerms::new(wanted.uses.unwrap_or(1), valid_for);
     (terms.grants, terms.is_ephemeral) = (grants.clone(), wanted.ephemeral);
+    if !wanted.leaf && wanted.append.len() + wanted.via.len() > 0 {
+        let message = "`append` and `via` need a ticket for leaves";
+        return Err(DoorFailure::bad("bad_ticket", message));
+    }
     if wanted.leaf {
+        terms.grants.extend(append_grants(&wanted.append)?);
+        terms.gateways = gateways(&door, &wanted.via).await?;
         terms.changes_per_second = wanted
             .changes_per_second
             .unwrap_or(terms.changes_per_second);

@@ -1,6 +1,7 @@
 //! `meshwork bench fleet`: thousands of leaves around three members.
 
 mod clients;
+mod readings;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,12 +36,20 @@ setting. Then a member is killed while all of them write, and every counter is c
 If nats-server is installed, three of its processes send a message to as many subscribers, without \
 encryption or storage.
 
+With --readings, the leaves send readings of 44 bytes instead: first as a backlog, and then a tenth \
+as many one by one. NATS stores as many in a stream with three replicas. Both confirm a reading once \
+two replicas have flushed it, but NATS before 2.10.23 does not wait for its disks.
+
 Examples:
-  meshwork bench fleet --leaves 1000,10000")]
+  meshwork bench fleet --leaves 1000,10000
+  meshwork bench fleet --readings 200")]
 pub(crate) struct FleetArgs {
     /// The number of leaves; several numbers, separated by commas, are measured in turn
     #[arg(long, value_delimiter = ',', default_values_t = [1_000], value_parser = clap::value_parser!(u32).range(1..=50_000))]
     leaves: Vec<u32>,
+    /// Measure the rate of readings, with this backlog on each leaf
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=50_000))]
+    readings: Option<u32>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -74,6 +83,20 @@ pub(super) fn run(args: &FleetArgs) -> Result<(), Failure> {
         return Err(failure.hint(format!("raise the limit: `ulimit -n {needed}`")));
     }
     let stage = Stage::new();
+    if let Some(each) = args.readings {
+        let rows = args
+            .leaves
+            .iter()
+            .map(|it| readings::measure(*it, each, &stage));
+        let rows: Result<Vec<_>, Failure> = rows.collect();
+        stage.close();
+        let rows = Vec::from_iter(rows?.into_iter().flatten());
+        return if args.json {
+            output::json(&rows)
+        } else {
+            readings::show(rows)
+        };
+    }
     let measure = |leaves: &u32| {
         let figures = measure_leaves(*leaves, &stage)?;
         Ok(FleetFigures {

@@ -50,9 +50,11 @@ pub(super) fn arguments(
         "jetstream": { "store_dir": home.display().to_string(), "sync_interval": "always" },
         "cluster": { "name": "bench", "listen": peers, "routes": routes },
     });
-    // An earlier release can only serve subscribers.
-    if let (Err(_), Some(fields)) = (super::Rival::Nats.version(), configuration.as_object_mut()) {
-        fields.remove("jetstream");
+    // An earlier release does not know this setting, and flushes every two minutes.
+    if super::Rival::Nats.version().is_err()
+        && let Some(Json::Object(jetstream)) = configuration.get_mut("jetstream")
+    {
+        jetstream.remove("sync_interval");
     }
     let path = home.join("nats.conf");
     fs::write(&path, configuration.to_string())?;

@@ -12,13 +12,23 @@ function showLeaves({ leaves, next, connected_here: here }) {
 const leafItem = ({ id }) => el('li', {}, el('span', {}, el('b', { className: 'state' }), el('small')),
   sureButton('Revoke', `Revoke ${shorten(id, 8)}?`, () => revokeLeaf(id), { 'aria-label': `Revoke ${id}` }));
 
-function fillLeaf(item, { id, name, member, contact_ms: contact, release, waiting, revoked }) {
+function fillLeaf(item, leaf) {
+  const { id, name, labels, member, heard_ms: heard, release, waiting, revoked } = leaf;
   const [title, facts] = item.firstChild.children;
   setText(title, name ? `${name} (${id})` : id);
   title.className = `state${member && !revoked ? ' alive' : ''}`;
   item.lastChild.hidden = revoked;
-  const state = revoked ? 'revoked' : member ? `connected to ${member}` : `last contact ${ago(contact)}`;
-  setText(facts, `${state} · release ${release} · ${many(waiting, 'waiting change')}`);
+  const state = revoked ? 'revoked' : member ? `connected to ${member}` : 'offline';
+  setText(facts, [
+    ...Object.entries(labels).map(([key, value]) => `${key}=${value}`),
+    state,
+    `last contact ${ago(heard)}`,
+    `release ${release}`,
+    many(waiting, 'waiting change'),
+    leaf.readings_waiting && many(leaf.readings_waiting, 'waiting reading'),
+    leaf.readings_dropped && many(leaf.readings_dropped, 'dropped reading'),
+    leaf.near_limits.length && `near its limits: ${leaf.near_limits.join(', ')}`,
+  ].filter(Boolean).join(' · '));
 }
 
 const revokeLeaf = leaf => call('POST', 'leaves/revoke', { leaf }).then(() => poll('leaves'), error => refuse(parts.leaves, error));

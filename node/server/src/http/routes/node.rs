@@ -18,7 +18,7 @@ use crate::answers::Done;
 #[cfg(test)]
 use crate::answers::erasures::ErasureReport;
 #[cfg(test)]
-use crate::answers::fleet::{LeafPage, TicketList};
+use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 #[cfg(test)]
 use crate::answers::folders::{FolderStatus, SyncedFolderList};
 #[cfg(test)]
@@ -152,6 +152,16 @@ routes! {
     POST "/v1/leaves/revoke" => fleet::revoke_leaf, Node, Everywhere(Admin), About::default()
         .body::<fleet::LeafRevocation>()
         .answer::<Done>("Each member refuses the leaf once it learns of this.").fails(&[504, 507]);
+
+    /// Set labels of a leaf
+    POST "/v1/leaves/set" => fleet::label, Node, Everywhere(Admin), About::default()
+        .body::<fleet::LabelChanges>()
+        .answer::<LeafLabels>("The leaf gets the rights for its labels.").fails(&[404, 409]);
+
+    /// Revoke a leaf, and give its name to the next device
+    POST "/v1/leaves/replace" => fleet::replace, Node, Everywhere(Admin), About::default()
+        .body::<fleet::LeafReplacement>()
+        .answer::<LeafReplaced>("The name is free.").fails(&[404]);
 
     /// Change the rights, the rate or the quota of all leaves of a ticket
     POST "/v1/leaves/limit" => fleet::limit, Node, Everywhere(Admin), About::default()

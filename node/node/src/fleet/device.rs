@@ -1,0 +1,258 @@
+//! The part of a session that only devices have: terms, readings, reports and files.
+#![doc(hidden)]
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::{StreamExt, stream};
+use meshwork_base::locked::Locked;
+use meshwork_crdt::{CausalContext, Object, Op};
+use meshwork_leaf_core::{
+    Allowance, Denial, DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange,
+    LeafId, NoFile, Outcome, ReadingBatch, Refusal, Revocations, RunPositions, ToDevice, Usage,
+    decode, encode, entry_key, may_append,
+};
+use meshwork_protocol::{Clock, Node};
+use meshwork_sync::{EntryId, Expires, Grant, Key, Level, WorkFunction, WriteError};
+use serde::{Deserialize, Serialize};
+
+use super::feeds::LeafHub;
+use super::records::{unavailable, unwritten};
+use crate::FileError;
+use crate::files::entry::FileEntry;
+use crate::mesh::{Mesh, Options, RequestError};
+use crate::planted::{NodeBug, planted};
+
+/// The value of `device/ID`. The order of the fields is the stored format.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct DeviceRecord {
+    pub(super) contact_ms: u64,
+    pub(super) report: DeviceReport,
+    /// Readings have a rate and a quota of their own, so that a backlog delays no change of state.
+    usage: Usage,
+    positions: RunPositions,
+}
+
+/// The state of the connection of a device.
+#[derive(Debug, Default)]
+pub(super) struct DeviceLink {
+    /// The digest of the revocations that the leaf has.
+    pub(super) revocations: [u8; 8],
+    /// The hash of the last terms.
+    told: Option<blake3::Hash>,
+    streams: BTreeMap<u8, Key>,
+    pub(super) answers: VecDeque<ToDevice>,
+}
+
+/// The revocations with their digest. They are computed once a second at most.
+#[derive(Debug, Default)]
+pub(super) struct RecentRevocations(Locked<Option<(u64, Arc<DigestedRevocations>)>>);
+
+pub(super) type DigestedRevocations = (Revocations, [u8; 8]);
+
+/// The facts of a session for one batch of readings.
+pub(super) struct Appender<'a> {
+    pub(super) hub: &'a LeafHub,
+    pub(super) id: LeafId,
+    pub(super) record: Key,
+    pub(super) grants: Vec<Grant>,
+    pub(super) allowance: Allowance,
+    pub(super) wall_ms: u64,
+}
+
+/// The clock of a device drifts, so it gets the terms with the time at least this often.
+const TOLD_EVERY_MS: u64 = 3_600_000;
+const ENTRIES_AT_ONCE: usize = 128;
+/// The least that a reading counts for the quota, because each one becomes a key.
+const CHARGED_BYTES_MIN: usize = 32;
+
+impl DeviceRecord {
+    /// Returns the latest of the concurrent records, with the positions of all.
+    pub(super) fn of(object: &Object) -> Self {
+        let siblings = object
+            .as_register()
+            .into_iter()
+            .flat_map(|it| it.siblings());
+        let mut records: Vec<Self> = siblings.filter_map(|(.., it)| decode(it)).collect();
+        records.sort_by_key(|it| it.contact_ms);
+        let merged = records.into_iter().reduce(|mut earlier, later| {
+            earlier.positions.join(later.positions);
+            let positions = earlier.positions;
+            Self { positions, ..later }
+        });
+        merged.unwrap_or_default()
+    }
+}
+
+impl RecentRevocations {
+    pub(super) fn of(&self, node: &Node, clock: Clock) -> Arc<DigestedRevocations> {
+        let (second, mut recent) = (clock.now.0 / 1_000_000, self.0.lock());
+        recent.take_if(|it| it.0 != second);
+        let (_, known) = recent.get_or_insert_with(|| {
+            let revocations = Revocations::new(node.replication().policies().revocations());
+            let digest = revocations.digest();
+            (second, Arc::new((revocations, digest)))
+        });
+        Arc::clone(known)
+    }
+}
+
+impl DeviceLink {
+    /// Sends the terms if they or the welcome have changed.
+    pub(super) fn offer(
+        &mut self,
+        mut terms: DeviceTerms,
+        welcomed: blake3::Hash,
+        (revocations, digest): &DigestedRevocations,
+    ) {
+        let period = terms.day_ms / TOLD_EVERY_MS;
+        let content = (
+            &terms.labels,
+            &terms.gateways,
+            welcomed.as_bytes(),
+            digest,
+            period,
+        );
+        let told = blake3::hash(&encode(&content));
+        if self.told.replace(told) != Some(told) {
+            let is_known = std::mem::replace(&mut self.revocations, *digest) == *digest;
+            terms.revocations = (!is_known).then(|| revocations.clone());
+            self.answers.push_back(ToDevice::Terms(terms));
+        }
+    }
+
+    /// Returns the log of a sound batch.
+    pub(super) fn stream_of(&mut self, batch: &ReadingBatch) -> Option<Key> {
+        batch.is_sound().then_some(())?;
+        if let Some(stream) = &batch.stream {
+            stream.check().ok()?;
+            self.streams.insert(batch.log, stream.clone());
+        }
+        self.streams.get(&batch.log).cloned()
+    }
+}
+
+impl Appender<'_> {
+    pub(super) async fn run(self, stream: &Key, batch: &ReadingBatch) -> Result<Outcome, Denial> {
+        if !may_append(&self.grants, self.id, stream) {
+            return Ok(Outcome::Refused(Refusal::NotAllowed));
+        }
+        let mesh = &self.hub.mesh;
+        let (mut record, read) = mesh.read_device(&self.record).await?;
+        let bytes = batch.values().map(|it| it.len().max(CHARGED_BYTES_MIN));
+        if let Err(wait_ms) = record.usage.take(self.allowance, self.wall_ms, bytes.sum()) {
+            return Ok(Outcome::Later { wait_ms });
+        }
+        let mut writes = Vec::new();
+        if planted(NodeBug::LeafBatchDoubled) {
+            record.positions = RunPositions::default();
+        }
+        for (id, json) in batch.entries_after(&record.positions) {
+            writes.push(self.write(stream, id, json.to_vec()));
+        }
+        let (mut outcome, count) = (Outcome::Saved, writes.len() as u64);
+        let mut writes = stream::iter(writes).buffered(ENTRIES_AT_ONCE);
+        while let Some(written) = writes.next().await {
+            let written = written?;
+            if written == Outcome::Held {
+                outcome = written;
+            } else if written != Outcome::Saved {
+                return Ok(written);
+            }
+        }
+        self.hub.counts.readings.fetch_add(count, Relaxed);
+        // A position before the majority would turn away the readings of a member that is then lost.
+        if outcome == Outcome::Saved && batch.is_next {
+            record.positions.confirm(batch);
+        }
+        (record.contact_ms, record.report.readings_waiting) = (self.wall_ms, batch.waiting);
+        let level = mesh.write_leaf(&self.record, &record, read).await?;
+        Ok(if level < Level::Quorum {
+            Outcome::Held
+        } else {
+            outcome
+        })
+    }
+
+    /// Writes an entry, unless it was deleted or has expired. Writing it again repeats its value.
+    async fn write(&self, stream: &Key, id: EntryId, json: Vec<u8>) -> Result<Outcome, Denial> {
+        let Ok(key) = entry_key(stream, id) else {
+            return Ok(Outcome::Refused(Refusal::Invalid));
+        };
+        let put = Op::Put(json);
+        let work = WorkFunction::new(move |draft| match draft.object().is_deleted() {
+            true => Ok(()),
+            false => draft.apply(&put).map(drop),
+        });
+        let written = self
+            .hub
+            .mesh
+            .write_best_until(&key, work.into(), Expires::AsItsNamespace);
+        match written.await {
+            Ok(Level::Quorum)
+            | Err(RequestError::Refused(WriteError::WrittenOnce | WriteError::Apply(_))) => {
+                Ok(Outcome::Saved)
+            }
+            Ok(_) => Ok(Outcome::Held),
+            Err(RequestError::Refused(WriteError::Busy)) => Ok(Outcome::Later { wait_ms: 1_000 }),
+            Err(RequestError::Refused(
+                WriteError::Strong { .. } | WriteError::Claims { .. } | WriteError::Erased { .. },
+            )) => Ok(Outcome::Refused(Refusal::NotAllowed)),
+            Err(error) => Err(unwritten(error)),
+        }
+    }
+}
+
+impl Mesh {
+    async fn read_device(&self, key: &Key) -> Result<(DeviceRecord, CausalContext), Denial> {
+        let object = self.read_best(key).await.map_err(unavailable)?;
+        Ok((DeviceRecord::of(&object), object.version().clone()))
+    }
+
+    /// Records the report of a device, if it has changed.
+    pub(super) async fn note_report(&self, key: &Key, report: DeviceReport) -> Result<(), Denial> {
+        let (record, read) = self.read_device(key).await?;
+        if record.report != report {
+            self.write_leaf(key, &DeviceRecord { report, ..record }, read)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Reads a part of the present version of a file. The caller has checked the right to it.
+    pub(super) async fn read_piece(&self, range: FileRange) -> Result<FilePiece, NoFile> {
+        let has_majority = self.reaches(&range.key, Level::Quorum).await;
+        let level = if has_majority {
+            Level::Quorum
+        } else {
+            Level::Any
+        };
+        let entry = FileEntry::new(self.clone(), range.key, Options::level(level));
+        let failed = |error| {
+            tracing::debug!(%error, "a leaf cannot download a file");
+            match matches!(error, FileError::NotAFile | FileError::LaterRelease) {
+                true => NoFile::Missing,
+                false => NoFile::Unavailable,
+            }
+        };
+        let found = entry.read().await.map_err(failed)?.ok_or(NoFile::Missing)?;
+        let (file, mut data) = (found.latest(), Vec::new());
+        let wanted = range.bytes.min(FILE_PIECE_BYTES_MAX) as usize;
+        if wanted > 0 && range.offset < file.bytes {
+            let mut reader = entry.open_new(file).await.map_err(failed)?;
+            reader.skip_to(range.offset);
+            while data.len() < wanted
+                && let Some(bytes) = reader.next().await.map_err(failed)?
+            {
+                data.extend_from_slice(&bytes.slice(..bytes.len().min(wanted - data.len())));
+            }
+        }
+        Ok(FilePiece {
+            root: file.root,
+            file_bytes: file.bytes,
+            is_executable: file.executable,
+            data: data.into(),
+        })
+    }
+}
