@@ -1,8 +1,9 @@
 /*
  * A leaf of a Meshwork mesh: a durable replica of some keys, for small devices.
  *
- * Only meshwork_leaf_sync() waits for the network. A write is on the disk when it returns. "{id}" in
- * a key stands for the id of the leaf. Any thread can call the functions, but no child of fork().
+ * Only meshwork_leaf_sync() and meshwork_leaf_download() wait for the network. A write is on the disk
+ * when it returns. "{id}" in a key stands for the id of the leaf. If the ticket uses "{name}" or a
+ * label, keys can use these, too. Any thread can call the functions, but no child of fork().
  * meshwork.h explains the results, meshwork_error() and meshwork_free().
  */
 #ifndef MESHWORK_LEAF_H
@@ -14,11 +15,11 @@
 extern "C" {
 #endif
 
-/* The write was refused, because too many changes wait for a member. */
+/* The write was refused, because too many changes or readings wait for a member. */
 #define MESHWORK_QUEUE_FULL 4
 /* The members do not serve this leaf, for example because it was revoked. */
 #define MESHWORK_DENIED 5
-/* The leaf has synced, but has refused changes. */
+/* The leaf has synced, but has refused changes or logs. */
 #define MESHWORK_REFUSED 6
 
 typedef struct meshwork_leaf meshwork_leaf;
@@ -35,6 +36,30 @@ typedef struct {
     int is_uncertain; /* 1 if an earlier attempt may have taken effect */
 } meshwork_leaf_refusal;
 
+/* Zero stands for the default of each field. */
+typedef struct {
+    const char *device;
+    const unsigned char *key; /* 32 random bytes that encrypt the files of the leaf */
+    uint64_t readings_bytes;  /* the disk space for waiting readings; 512 MiB by default */
+    int drops_oldest;         /* 1 to drop the oldest readings at this limit, instead of refusing */
+} meshwork_leaf_options;
+
+/* The bits of the limits that a leaf is near. */
+#define MESHWORK_NEAR_KEYS 1u
+#define MESHWORK_NEAR_QUEUE 2u
+#define MESHWORK_NEAR_READINGS 4u
+#define MESHWORK_NEAR_DISK 8u
+#define MESHWORK_NEAR_QUOTA 16u
+#define MESHWORK_NEAR_RIGHTS 32u /* the members refuse a log with waiting readings */
+
+typedef struct {
+    uint64_t waiting; /* changes that no member has confirmed */
+    uint64_t readings_waiting;
+    uint64_t readings_held; /* a member has them, but no majority of the replicas */
+    uint64_t readings_dropped;
+    uint32_t near_limits;
+} meshwork_leaf_state;
+
 /*
  * Opens or creates the leaf in a folder, with a ticket from `meshwork invite --leaf`. The device is
  * NULL or a lasting name, such as a serial number. Under another name, the store becomes a new leaf.
@@ -42,10 +67,14 @@ typedef struct {
 int meshwork_leaf_open(const char *folder, const char *ticket, const char *device, meshwork_leaf **leaf);
 /* The same, and encrypts the file of the leaf with a key of 32 random bytes. */
 int meshwork_leaf_open_encrypted(const char *folder, const unsigned char key[32], const char *ticket, const char *device, meshwork_leaf **leaf);
+/* The same, with all options. */
+int meshwork_leaf_open_with(const char *folder, const char *ticket, const meshwork_leaf_options *options, meshwork_leaf **leaf);
 /* Closes the leaf, after all other calls with it have returned. */
 void meshwork_leaf_close(meshwork_leaf *leaf);
 /* The caller frees the id. */
 int meshwork_leaf_id(meshwork_leaf *leaf, char **id);
+/* Returns MESHWORK_NOTHING, or the value of a label that the caller frees. */
+int meshwork_leaf_label(meshwork_leaf *leaf, const char *key, char **value);
 
 int meshwork_leaf_put(meshwork_leaf *leaf, const char *key, const void *value, size_t size);
 /* Write some fields of a record, as meshwork_update() and meshwork_merge() do. */
@@ -64,6 +93,22 @@ int meshwork_leaf_list_each(meshwork_leaf *leaf, const char *key, meshwork_each 
 /* Visits the whole keys with a prefix, in order. */
 int meshwork_leaf_keys(meshwork_leaf *leaf, const char *prefix, meshwork_each each, void *context);
 
+/* Appends a reading to a log. It waits on the disk, and leaves the device once it is confirmed. */
+int meshwork_leaf_append(meshwork_leaf *leaf, const char *log, const char *json);
+/* Visits the logs with readings that the members refuse, as after the device was renamed. */
+int meshwork_leaf_refused_logs(meshwork_leaf *leaf, meshwork_each each, void *context);
+/* Sends the waiting readings of a log to another one. */
+int meshwork_leaf_move_log(meshwork_leaf *leaf, const char *from, const char *to);
+/* Drops the waiting readings of a log. */
+int meshwork_leaf_discard(meshwork_leaf *leaf, const char *log);
+/*
+ * Downloads and verifies a file, and sets 0 if the path had its content already. Returns
+ * MESHWORK_NOTHING if the key is no file. It fails after 90 s without progress, and the next call
+ * continues.
+ */
+int meshwork_leaf_download(meshwork_leaf *leaf, const char *key, const char *path, int *is_new);
+
+int meshwork_leaf_status(meshwork_leaf *leaf, meshwork_leaf_state *status);
 /* Sets 1 if a member serves the leaf now, and 0 otherwise. */
 int meshwork_leaf_is_connected(meshwork_leaf *leaf, int *is_connected);
 /* Waits until the leaf and a member have each other's changes. It also syncs without this call. */

@@ -69,14 +69,15 @@ pub(crate) unsafe fn text<'a>(what: &str, text: *const c_char) -> Result<&'a str
 /// Reads the fields of an update.
 pub(crate) unsafe fn fields<'a>(json: *const c_char) -> Result<&'a RawValue, Failure> {
     // SAFETY: the caller's texts end with a zero, as the header requires.
+    let fields = Some(unsafe { json_value(json)? }).filter(|it| it.get().starts_with('{'));
+    fields.ok_or_else(|| Failure::invalid("the fields must be a JSON object"))
+}
+
+pub(crate) unsafe fn json_value<'a>(json: *const c_char) -> Result<&'a RawValue, Failure> {
+    // SAFETY: the caller's texts end with a zero, as the header requires.
     let json = unsafe { text("json", json)? }.trim_start_matches('\u{feff}');
-    match serde_json::from_str::<&RawValue>(json) {
-        Ok(fields) if fields.get().starts_with('{') => Ok(fields),
-        Ok(_) => Err(Failure::invalid("the fields must be a JSON object")),
-        Err(error) => Err(Failure::invalid(format_args!(
-            "the fields are not valid JSON: {error}"
-        ))),
-    }
+    serde_json::from_str(json)
+        .map_err(|error| Failure::invalid(format_args!("the text is not valid JSON: {error}")))
 }
 
 pub(crate) unsafe fn text_or_none<'a>(

@@ -4,22 +4,25 @@ use core::ffi::{c_char, c_int, c_uint, c_void};
 use core::ptr;
 use std::time::Duration;
 
-use meshwork_leaf::{Kind, Leaf, LeafError, LeafOptions, Op, Value, Watch};
+use meshwork_leaf::{Kind, Leaf, LeafError, LeafOptions, Op, Value, Watch, WhenFull};
 
 use crate::answer::{
-    Each, Failure, NOTHING, OK, bytes, call, fields, give, give_value, set, text, text_or_none,
-    visitor,
+    Each, Failure, NOTHING, OK, bytes, call, fields, give, give_value, json_value, set, text,
+    text_or_none, visitor,
 };
 
 impl From<LeafError> for Failure {
     fn from(error: LeafError) -> Self {
         let code = match error {
-            LeafError::Ticket | LeafError::Key(_) | LeafError::TooLarge => {
+            LeafError::Ticket
+            | LeafError::Key(_)
+            | LeafError::TooLarge
+            | LeafError::ReadingTooLarge => {
                 return Self::invalid(error);
             }
-            LeafError::QueueFull => 4,
+            LeafError::QueueFull | LeafError::ReadingsFull => 4,
             LeafError::Denied(_) => 5,
-            LeafError::Refused(_) => 6,
+            LeafError::Refused(_) | LeafError::RefusedLog(_) => 6,
             _ => return Self::failed(error),
         };
         Self {
@@ -111,6 +114,50 @@ methods! {
         leaf.keys(text("prefix", prefix)?)?.iter().for_each(|it| visit(it.as_bytes()));
     }
 
+    fn meshwork_leaf_append(leaf, log: *const c_char, json: *const c_char) {
+        leaf.log(text("log", log)?).append(json_value(json)?)?;
+    }
+
+    fn meshwork_leaf_discard(leaf, log: *const c_char) {
+        leaf.log(text("log", log)?).discard()?;
+    }
+
+    fn meshwork_leaf_move_log(leaf, from: *const c_char, to: *const c_char) {
+        leaf.log(text("from", from)?).move_to(&leaf.log(text("to", to)?))?;
+    }
+
+    fn meshwork_leaf_refused_logs(leaf, each: Option<Each>, context: *mut c_void) {
+        let visit = visitor(each, context)?;
+        leaf.status().refused_logs.iter().for_each(|it| visit(it.as_bytes()));
+    }
+
+    fn meshwork_leaf_download(leaf, key: *const c_char, path: *const c_char, is_new: *mut c_int) {
+        set(is_new, 0)?;
+        match leaf.download(text("key", key)?, text("path", path)?) {
+            Err(LeafError::NoFile(_)) => return Ok(NOTHING),
+            downloaded => set(is_new, downloaded?.is_new.into())?,
+        }
+    }
+
+    fn meshwork_leaf_label(leaf, key: *const c_char, value: *mut *mut c_void) {
+        set(value, ptr::null_mut())?;
+        let Some(found) = leaf.labels().remove(text("key", key)?) else {
+            return Ok(NOTHING);
+        };
+        give_to(value, found.as_bytes())?;
+    }
+
+    fn meshwork_leaf_status(leaf, status: *mut Status) {
+        let found = leaf.status();
+        set(status, Status {
+            waiting: found.waiting as u64,
+            readings_waiting: found.readings_waiting,
+            readings_held: found.readings_held,
+            readings_dropped: found.readings_dropped,
+            near_limits: found.near_limits.iter().map(|it| it.bit()).sum(),
+        })?;
+    }
+
     fn meshwork_leaf_is_connected(leaf, is_connected: *mut c_int) {
         set(is_connected, leaf.is_connected().into())?;
     }
@@ -157,6 +204,23 @@ struct Refused {
     is_uncertain: c_int,
 }
 
+#[repr(C)]
+struct Status {
+    waiting: u64,
+    readings_waiting: u64,
+    readings_held: u64,
+    readings_dropped: u64,
+    near_limits: u32,
+}
+
+#[repr(C)]
+struct OpenOptions<'a> {
+    device: *const c_char,
+    key: Option<&'a [u8; 32]>,
+    readings_bytes: u64,
+    drops_oldest: c_int,
+}
+
 unsafe fn give_to(to: *mut *mut c_void, bytes: &[u8]) -> Result<(), Failure> {
     // SAFETY: the caller's pointer is valid, as the header requires.
     unsafe { set(to, ptr::null_mut()).and_then(|()| set(to, give(bytes))) }
@@ -183,6 +247,32 @@ unsafe extern "C" fn meshwork_leaf_open_encrypted(
 ) -> c_int {
     let key = key.ok_or_else(|| Failure::invalid("there is no key"));
     let options = key.map(|key| Leaf::options().encryption_key(*key));
+    // SAFETY: the caller's pointers are valid, as the header requires.
+    unsafe { open(folder, options, ticket, device, leaf) }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn meshwork_leaf_open_with(
+    folder: *const c_char,
+    ticket: *const c_char,
+    chosen: Option<&OpenOptions<'_>>,
+    leaf: *mut *mut Leaf,
+) -> c_int {
+    let options = chosen.ok_or_else(|| Failure::invalid("there are no options"));
+    let options = options.map(|chosen| {
+        let bytes = Some(chosen.readings_bytes).filter(|it| *it > 0);
+        let when_full = match chosen.drops_oldest {
+            0 => WhenFull::Refuse,
+            _ => WhenFull::DropOldest,
+        };
+        let options =
+            Leaf::options().readings(bytes.unwrap_or(LeafOptions::READINGS_BYTES), when_full);
+        chosen
+            .key
+            .into_iter()
+            .fold(options, |it, key| it.encryption_key(*key))
+    });
+    let device = chosen.map_or(ptr::null(), |it| it.device);
     // SAFETY: the caller's pointers are valid, as the header requires.
     unsafe { open(folder, options, ticket, device, leaf) }
 }

@@ -89,3 +89,33 @@ async fn a_program_in_c_runs_a_leaf() {
     output(with_key.args(program.get_args()));
     mesh.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_in_c_appends_readings_and_downloads_a_file() {
+    let scratch = tempfile::tempdir().unwrap();
+    let Some(mut program) = compile("air_sensor", scratch.path()) else {
+        return;
+    };
+    let [member, leaf, image] = ["a", "b", "next.bin"].map(|name| scratch.path().join(name));
+    let builder = Mesh::builder(&member).or_found("home");
+    let mesh = builder.listen_on("127.0.0.1:0").start().await.unwrap();
+    let (files, content) = (mesh.files("firmware").unwrap(), vec![7; 300_000]);
+    let stored = files.put("2.bin", &*content, Default::default());
+    stored.await.unwrap();
+    let mut terms = TicketTerms::new(1, Duration::from_secs(600));
+    for (right, within) in [
+        (Right::Append, "readings/{name}/"),
+        (Right::Read, "firmware/"),
+    ] {
+        let within = within.parse().ok();
+        terms.grants.push(Grant { right, within });
+    }
+    let ticket = mesh.invite_leaves(terms).await.unwrap();
+    let said = output(program.arg(leaf).arg(ticket).arg(&image));
+    assert_eq!(said, "air-1: 0 waiting, downloads 1 0\n");
+    assert_eq!(std::fs::read(image).unwrap(), content);
+    let log = mesh.log("readings/air-1/air").unwrap();
+    let entries = log.read(Default::default()).await.unwrap().entries;
+    assert_eq!(entries.last().unwrap().value::<[u32; 1]>().unwrap(), [200]);
+    mesh.stop().await;
+}
