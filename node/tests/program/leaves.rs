@@ -35,7 +35,7 @@ pub(crate) fn joined(ticket: &str) -> (Leaf, TempDir) {
 }
 
 /// Opens a leaf again. A process that another test starts may hold its lock for a moment.
-fn reopen(folder: &TempDir, options: &meshwork_leaf::LeafOptions) -> Leaf {
+pub(crate) fn reopen(folder: &TempDir, options: &meshwork_leaf::LeafOptions) -> Leaf {
     eventually("the folder is free", || options.clone().open(folder).ok())
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn offline(folder: &TempDir) -> Leaf {
     reopen(folder, &Leaf::options().address("no address"))
 }
 
-fn denial(leaf: &Leaf) -> Denial {
+pub(crate) fn denial(leaf: &Leaf) -> Denial {
     eventually("the leaf is denied", || {
         if let Err(LeafError::Denied(it)) = leaf.sync(PATIENCE) {
             Some(it)
@@ -507,4 +507,8 @@ fn members_share_a_ticket_without_its_issuer_and_mirror_their_prefixes() {
 #[ignore = "long: .ci/run includes it"]
 fn the_fleet_of_the_benchmark_loses_no_change() {
     Site::empty().shows(&["bench", "fleet", "--leaves", "30"], "No change was lost");
+    Site::empty().shows(
+        &["bench", "fleet", "--leaves", "30", "--readings", "20"],
+        "Meshwork",
+    );
 }

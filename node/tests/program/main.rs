@@ -23,6 +23,7 @@ mod encryption;
 mod erase;
 mod expiry;
 mod files;
+mod fleet;
 mod folder_recovery;
 mod folder_users;
 mod footprint;

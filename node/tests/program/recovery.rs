@@ -254,6 +254,24 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "readings, names and labels",
+        set_up: |w| {
+            let rights = "--append readings/{name}/ --read config/{group}/";
+            w.keep("named", &format!("invite --leaf --uses 9 {rights}"));
+            w.sensor_appends(0).sync(PATIENCE).unwrap();
+            w.server.does("leaves set air-1 group=south");
+        },
+        offline: |w| drop(w.sensor_appends(w.fires)),
+        together: |w| {
+            let sensor = leaves::online(&w.sensor);
+            sensor.sync(PATIENCE).unwrap();
+            assert_eq!(sensor.labels()["group"], "south");
+            let readings = crate::fleet::logged(&w.server, "readings/air-1/air");
+            assert!(readings.into_iter().eq(0..=w.fires as u64));
+        },
+        ..NOTHING
+    },
+    Feature {
         name: "browser replicas",
         set_up: |w| {
             w.browser_adds(100);
@@ -497,6 +515,7 @@ struct World {
     /// A limited member.
     phone: Site,
     leaf: TempDir,
+    sensor: TempDir,
     /// A replica of the JavaScript client, if Node.js is installed. It ends with its input.
     browser: Option<Child>,
     safe: Safe,
@@ -552,6 +571,7 @@ impl World {
         let browser = crate::javascript::has_node().then(|| browser.spawn().unwrap());
         Self {
             leaf: leaves::joined(&leaves::invite(&server, &[])).1,
+            sensor: tempfile::tempdir().unwrap(),
             browser,
             safe: Safe::of(&server),
             server,
@@ -611,6 +631,19 @@ impl World {
         let leaf = leaves::online(&self.leaf);
         leaf.own().counter("sold").add(amount).unwrap();
         leaf
+    }
+
+    fn sensor_appends(&self, reading: usize) -> Leaf {
+        let options = Leaf::options().device("air-1");
+        let open = || {
+            options
+                .clone()
+                .open_or_join(&self.sensor, self.kept("named"))
+                .ok()
+        };
+        let sensor = eventually("the folder is free", open);
+        sensor.log("readings/{name}/air").append(reading).unwrap();
+        sensor
     }
 
     fn browser_adds(&self, amount: usize) {

@@ -34,6 +34,8 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafDotReused,
         NodeBug::LeafKeepsDeleted,
         NodeBug::LeafRetryDoubled,
+        NodeBug::LeafBatchDoubled,
+        NodeBug::LeafNameShared,
     ] {
         let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
         assert!(

@@ -33,6 +33,7 @@ static int run(const char *call, const char *key, const char *word, size_t size)
     if (IS(get_set)) return CALL(set_each, key, say, NULL);
     if (IS(get_list)) return CALL(list_each, key, say, NULL);
     if (IS(get_keys)) return CALL(keys, key, say, NULL);
+    if (IS(log_append) && leaf) return meshwork_leaf_append(leaf, key, word);
     if (IS(synced)) return node ? meshwork_synced(node, 20000) : meshwork_leaf_sync(leaf, 20000);
     if (IS(list_take) && node) {
         result = meshwork_list_take(node, key, &value, NULL);

@@ -17,6 +17,10 @@ class Refusal(Exception):
     """An error code or an exit code."""
 
 
+def logged(page: Any) -> list[str]:
+    return [json.dumps(it["value"], separators=(",", ":")) for it in page["entries"]]
+
+
 def command() -> Calls:
     def run(*words: Any, given: bytes = b"") -> bytes:
         typed = [os.environ["MESHWORK_PROGRAM"], *words]
@@ -41,6 +45,8 @@ def command() -> Calls:
         "flag_set": lambda key, on: run("flag", "on" if on == b"true" else "off", key),
         "map_put": lambda *words: run("map", "set", *words),
         "text_append": lambda key, text: run("doc", "edit", key, "--append", text),
+        "log_append": lambda *words: run("log", "append", *words),
+        "get_log": lambda key: [it.split()[-1] for it in run("log", "read", key).splitlines()],
         "synced": lambda prefix: run("sync", prefix, "--wait", "20s"),
         "get": lambda key: run("get", key),
         "get_counter": lambda key: int(run("get", key)),
@@ -111,6 +117,8 @@ def http() -> Calls:
             key, op="field", name=name, kind="register", then={"op": "put", "value": it}
         ),
         "text_append": append,
+        "log_append": lambda key, entry: send("POST", key, entry, "logs/{}"),
+        "get_log": lambda key: logged(get(key, "logs/{}")),
         "synced": synced,
         "get": lambda key: send("GET", key, route="keys/{}?raw=1"),
         "get_counter": lambda key: read(key, "counter"),
@@ -133,6 +141,8 @@ def python() -> Calls:
         "update": lambda key, fields: node.update(key, json.loads(fields)),
         "merge": lambda key, patch: node.merge(key, json.loads(patch)),
         "counter_add": lambda key, amount: node.counter_add(key, int(amount)),
+        "log_append": lambda key, entry: node.log_append(key, json.loads(entry)),
+        "get_log": lambda key: logged(node.log_read(key)),
         "synced": lambda _prefix: node.synced(),
         "get_counter": node.counter_get,
         "get_set": lambda key: sorted(node.set_get(key)),

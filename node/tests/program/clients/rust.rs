@@ -59,6 +59,11 @@ async fn ask_member(node: &BlockingMesh, call: [&str; 3], bytes: &[u8]) -> Resul
         "flag_set" => done(keys.flag(name).set(text.parse()?).await)?,
         "map_put" => done(keys.map(name).register(text).put(bytes).await)?,
         "text_append" => done(keys.document(name).push_str(text).await)?,
+        "log_append" => done(node.mesh().log(key)?.append(json?).await)?,
+        "get_log" => {
+            let page = node.mesh().log(key)?.read(Default::default()).await?;
+            all(page.entries.iter().map(|it| it.json()))
+        }
         "synced" => done(node.mesh().synced(PATIENCE).await)?,
         "get" => found(keys.register(name).latest().await?)?,
         "get_string" => found(keys.get::<String>(name).await?)?,
@@ -98,6 +103,7 @@ fn ask_leaf(leaf: &Leaf, [call, key, text]: [&str; 3], bytes: &[u8]) -> Result<W
         "list_push" => done(leaf.list(key).push(bytes))?,
         "flag_set" => done(leaf.flag(key).set(text.parse()?))?,
         "map_put" => done(leaf.map(key).register(text).put(bytes))?,
+        "log_append" => done(leaf.log(key).append(json?))?,
         "synced" => done(leaf.sync(PATIENCE))?,
         "get" => found(leaf.register(key).latest()?)?,
         "get_string" => found(leaf.get::<String>(key)?)?,

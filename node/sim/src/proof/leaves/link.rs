@@ -7,10 +7,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
-use meshwork_leaf_core::{Hello, LeafCore, LeafId, Record, Replica, ReplicaSetup, decode, encode};
+use meshwork_leaf_core::{
+    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, Readings, Record, Replica,
+    ReplicaSetup, ToDevice, WhenFull, decode, encode,
+};
 use meshwork_node::internals::fleet::{LeafHub, LeafSession};
 use meshwork_sync::Key;
 use rand::RngExt;
+use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 use crate::world::World;
@@ -29,7 +33,19 @@ pub(super) struct SimLeaf {
     /// The chance that a message breaks the connection, and that a request is damaged.
     pub(super) loss: f64,
     pub(super) garbage: f64,
-    session: Option<LeafSession>,
+    pub(super) session: Option<LeafSession>,
+    pub(super) readings: Readings<MemorySegments>,
+    pub(super) name: String,
+    /// The error of its clock in this run.
+    ahead_ms: u64,
+    /// Whether a member has told it a wrong time, after which its readings may be out of order.
+    pub(super) was_misled: bool,
+}
+
+/// The budget is small, so that segments are begun and removed.
+fn open_readings(mut segments: MemorySegments, rng: &mut ChaCha8Rng) -> Readings<MemorySegments> {
+    segments.cut_power();
+    Readings::open(segments, rng.random(), (8 << 10, WhenFull::Refuse)).expect("they are in memory")
 }
 
 fn open(log: &[Vec<u8>], rng: &mut ChaCha8Rng) -> LeafCore {
@@ -49,6 +65,10 @@ impl SimLeaf {
     pub(super) fn new(log: Vec<Vec<u8>>, ticket: [u8; 16], mut rng: ChaCha8Rng) -> Self {
         Self {
             core: open(&log, &mut rng),
+            readings: open_readings(MemorySegments::default(), &mut rng),
+            name: String::new(),
+            ahead_ms: 0,
+            was_misled: false,
             log,
             rng,
             ticket,
@@ -65,11 +85,29 @@ impl SimLeaf {
     /// Starts again from the log, without the records that were not stored yet.
     pub(super) fn crash(&mut self) {
         (self.core, self.session) = (open(&self.log, &mut self.rng), None);
+        self.readings = open_readings(std::mem::take(&mut self.readings.store), &mut self.rng);
+        let errors = [
+            0,
+            0,
+            7_200_000,
+            1 << 39,
+            7_200_000_u64.wrapping_neg(),
+            (1_u64 << 39).wrapping_neg(),
+        ];
+        self.ahead_ms = *errors.choose(&mut self.rng).unwrap_or(&0);
+    }
+
+    pub(super) fn clocks(&self, world: &World) -> DeviceClocks {
+        DeviceClocks {
+            now_ms: world.true_ms(),
+            wall_ms: world.true_ms().wrapping_add(self.ahead_ms),
+        }
     }
 
     pub(super) fn disconnect(&mut self) {
         self.session = None;
         self.core.handle_disconnected();
+        self.readings.handle_disconnected();
     }
 
     pub(super) fn save(&mut self) {
@@ -113,12 +151,15 @@ impl SimLeaf {
                 ticket: self.ticket,
                 secret: SECRET,
                 release: String::new(),
-                name: String::new(),
+                name: self.name.clone(),
                 waiting: 0,
             };
-            self.session = LeafSession::open(&hub, self.id(), hello).await.ok();
+            self.session = LeafSession::open(&hub, self.id(), hello, Some(Greeting::default()))
+                .await
+                .ok();
         }
         for _ in 0..4 {
+            self.exchange_readings(world).await?;
             let session = self.session.as_mut()?;
             while let Some(message) = session.poll_message() {
                 let message = decode(&encode(&message)).expect("the member wrote it");
@@ -126,11 +167,7 @@ impl SimLeaf {
                 self.core.handle_message(world.true_ms(), message).ok()?;
             }
             if let Some(request) = self.core.poll_message(world.true_ms()).ok()? {
-                let mut bytes = encode(&request);
-                while self.rng.random_bool(self.garbage) {
-                    let at = self.rng.random_range(0..bytes.len());
-                    *bytes.get_mut(at)? ^= 1 << self.rng.random_range(0..8);
-                }
+                let bytes = damaged(encode(&request), self.garbage, &mut self.rng);
                 session.handle_message(decode(&bytes)?).await.ok()?;
             } else if session.news().now_or_never().is_some() {
                 session.handle_news().await.ok()?;
@@ -138,6 +175,37 @@ impl SimLeaf {
         }
         Some(())
     }
+
+    async fn exchange_readings(&mut self, world: &World) -> Option<()> {
+        let clocks = self.clocks(world);
+        let session = self.session.as_mut()?;
+        while let Some(message) = session.poll_device_message() {
+            (!self.rng.random_bool(self.loss)).then_some(())?;
+            match message {
+                ToDevice::Terms(terms) => {
+                    self.was_misled |= terms.day_ms.abs_diff(clocks.now_ms) > 600_000;
+                    self.readings.handle_terms(clocks, terms.day_ms);
+                }
+                ToDevice::Stored(it) => self.readings.handle_outcome(clocks.now_ms, it).ok()?,
+                ToDevice::Piece(_) => return None,
+            }
+        }
+        if let Some(batch) = self.readings.poll_batch(clocks.now_ms) {
+            let bytes = damaged(encode(&batch), self.garbage, &mut self.rng);
+            session.handle_readings(decode(&bytes)?).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+/// Flips bits, each further one with this chance.
+fn damaged(mut bytes: Vec<u8>, chance: f64, rng: &mut ChaCha8Rng) -> Vec<u8> {
+    while rng.random_bool(chance)
+        && let Some(byte) = bytes.choose_mut(rng)
+    {
+        *byte ^= 1 << rng.random_range(0..8);
+    }
+    bytes
 }
 
 fn hub_of(world: &World, machine: usize, hubs: &LeafHubs) -> Option<Arc<LeafHub>> {

@@ -6,6 +6,8 @@
 
 mod erasure;
 mod link;
+mod names;
+mod readings;
 mod records;
 
 use std::cell::{Cell, RefCell};
@@ -18,12 +20,14 @@ use futures::channel::oneshot;
 use futures::future::join_all;
 use meshwork_base::admission::TicketId;
 use meshwork_crdt::{CausalContext, Object, Op};
-use meshwork_leaf_core::{Allowance, Record, encode};
+use meshwork_leaf_core::{Allowance, MemorySegments, Record, encode};
 use meshwork_node::{Mesh, Options, TicketTerms};
-use meshwork_sync::{Grant, Key, Level, Right};
+use meshwork_sync::{Grant, Key, Level, Prefix, Right};
 use rand::RngExt;
 
 use self::link::{LeafHubs, SECRET, SimLeaf};
+use self::names::{NAMED, Namesakes, named_grants};
+use self::readings::{AppendedReadings, READINGS};
 use self::records::{RECORDS, RecordWrites};
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
@@ -37,7 +41,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) struct LeafRun {
     book: Rc<LeafBook>,
-    devices: oneshot::Receiver<Vec<LeafDevice>>,
+    devices: oneshot::Receiver<(Vec<LeafDevice>, Namesakes)>,
 }
 
 struct LeafBook {
@@ -50,13 +54,16 @@ struct LeafBook {
     /// The changes that were waiting when a store was copied.
     copied: RefCell<BTreeSet<(Key, i64)>>,
     records: RecordWrites,
+    readings: AppendedReadings,
 }
 
 struct LeafDevice {
     leaf: SimLeaf,
     /// The changes in its store, by their numbers.
     changes: BTreeMap<u64, (Key, i64)>,
-    backup: Option<(Vec<Vec<u8>>, u64)>,
+    backup: Option<(Vec<Vec<u8>>, MemorySegments, u64)>,
+    /// Its readings since its store was restored or cloned.
+    appended: Vec<usize>,
     /// Its writes of records that may still be refused or lost.
     unconfirmed: Vec<usize>,
 }
@@ -73,12 +80,14 @@ fn grants(second_half: Right) -> Vec<Grant> {
         (second_half, "1/"),
         (Right::Read, "config/"),
     ];
-    grants
-        .map(|(right, name)| Grant {
-            right,
-            within: Some((&key(name)).into()),
-        })
-        .into()
+    let keys = grants.map(|(right, name)| (right, Prefix::from(&key(name))));
+    let all = keys
+        .into_iter()
+        .chain([(Right::Append, Prefix::whole(READINGS))]);
+    Vec::from_iter(all.map(|(right, within)| Grant {
+        right,
+        within: Some(within),
+    }))
 }
 
 impl World {
@@ -93,9 +102,14 @@ impl World {
             changes_per_second: 3,
             bytes_per_day: 1 << 30,
         });
-        for (id, count) in [(HONEST, 4), (HOSTILE, 1)] {
+        let own = grants(Right::Write).into_iter().take(1).collect();
+        for (id, grants) in [
+            (HONEST, grants(Right::Write)),
+            (HOSTILE, own),
+            (NAMED, named_grants()),
+        ] {
             let mut terms = TicketTerms::new(1_000, Duration::MAX);
-            terms.grants = grants(Right::Write).into_iter().take(count).collect();
+            terms.grants = grants;
             self.mesh(0)?
                 .store_ticket(
                     TicketId::from_bytes(id),
@@ -115,6 +129,7 @@ impl World {
             written: Cell::new(0),
             copied: RefCell::default(),
             records: RefCell::default(),
+            readings: RefCell::default(),
         });
         let (done, devices) = oneshot::channel();
         let run = LeafRun {
@@ -128,14 +143,15 @@ impl World {
                 .collect();
             let until = book.world.now() + lasts;
             let work = join_all(devices.iter_mut().map(|it| book.work(it, until)));
-            futures::join!(
+            let (namesakes, ..) = futures::join!(
+                book.contend(until),
                 work,
                 book.administer(until),
                 book.attack(until),
                 book.write_records_on_members(until)
             );
             open.set(open.get() - 1);
-            drop(done.send(devices));
+            drop(done.send((devices, namesakes)));
         });
         Some(run)
     }
@@ -143,8 +159,9 @@ impl World {
 
 impl LeafRun {
     pub(super) async fn reckon(self) -> Result<(), Violation> {
-        let (book, mut devices) = (self.book, self.devices.await.unwrap_or_default());
+        let (book, (mut devices, namesakes)) = (self.book, self.devices.await.unwrap_or_default());
         book.settle(&mut devices).await?;
+        Box::pin(book.check_names(namesakes)).await?;
         book.check_records().await?;
         for round in 0..4 {
             let mut clones = Vec::new();
@@ -163,6 +180,8 @@ impl LeafRun {
         book.lose_confirmed(&mut devices).await?;
         book.check_effects().await?;
         book.check_records().await?;
+        book.check_readings(&devices).await?;
+        Box::pin(book.check_deleted_reading(&mut devices)).await?;
         book.check_deletion(&mut devices).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
@@ -178,6 +197,7 @@ impl LeafBook {
             leaf,
             changes: BTreeMap::new(),
             backup: None,
+            appended: Vec::new(),
             unconfirmed: Vec::new(),
         }
     }
@@ -202,11 +222,12 @@ impl LeafBook {
             self.world
                 .sleep(leaf.rng.random_range(Duration::ZERO..SECOND / 2))
                 .await;
-            match leaf.rng.random_range(0..23) {
+            match leaf.rng.random_range(0..27) {
                 0 => leaf.crash(),
                 1 => {
                     device.backup = Some((
                         self.copy(device),
+                        device.leaf.readings.store.clone(),
                         device.changes.keys().max().copied().unwrap_or(0),
                     ))
                 }
@@ -219,6 +240,7 @@ impl LeafBook {
                 4 => drop(leaf.write(&self.world, key("0/shared"), Op::Delete)),
                 5..12 => drop(self.add(device)),
                 12 | 13 => self.write_records(device),
+                14..18 => drop(self.append(device)),
                 _ => leaf.sync(&self.world, &self.hubs).await,
             }
             self.note_refusals(device);
@@ -272,21 +294,24 @@ impl LeafBook {
     }
 
     fn clone_of(&self, device: &mut LeafDevice) -> LeafDevice {
-        let leaf = SimLeaf::new(
+        let mut leaf = SimLeaf::new(
             self.copy(device),
             HONEST,
             random_stream(device.leaf.rng.random(), 0),
         );
+        leaf.readings.store = device.leaf.readings.store.clone();
+        leaf.crash();
         LeafDevice {
             leaf,
             changes: device.changes.clone(),
             backup: None,
+            appended: Vec::new(),
             unconfirmed: Vec::new(),
         }
     }
 
     fn restore(&self, device: &mut LeafDevice) {
-        let Some((log, last)) = device.backup.clone() else {
+        let Some((log, segments, last)) = device.backup.clone() else {
             return;
         };
         let later = device.changes.split_off(&(last + 1));
@@ -300,7 +325,8 @@ impl LeafBook {
             self.effects.borrow_mut().insert(lost.clone(), 0..=1);
         }
         device.unconfirmed.clear();
-        device.leaf.log = log;
+        self.lose_waiting(device);
+        (device.leaf.log, device.leaf.readings.store) = (log, segments);
         device.leaf.crash();
     }
 
@@ -352,6 +378,11 @@ impl LeafBook {
             for name in [format!("own/{}/a", leaf.id()), "0/0".into()] {
                 leaf.write(&self.world, key(name), Op::Add(1));
             }
+            let stream = Key::new(READINGS, b"all/air").expect("it is short");
+            drop(
+                leaf.readings
+                    .append(&stream, b"null", leaf.clocks(&self.world)),
+            );
             leaf.sync(&self.world, &self.hubs).await;
         }
     }
@@ -388,7 +419,9 @@ impl LeafBook {
 
     async fn difference(&self, devices: &[LeafDevice]) -> Option<String> {
         let is_behind = |it: &&SimLeaf| {
-            it.core.replica.waiting().count() + it.core.replica.held() > 0 || !it.core.is_current()
+            it.core.replica.waiting().count() + it.core.replica.held() > 0
+                || it.readings.waiting() + it.readings.held() > 0
+                || !it.core.is_current()
         };
         if let Some(leaf) = devices.iter().map(|it| &it.leaf).find(is_behind) {
             return Some(format!("the leaf {} does not finish its sync", leaf.id()));

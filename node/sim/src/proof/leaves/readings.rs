@@ -1,0 +1,134 @@
+//! Readings: each becomes one entry, in the order of its store, and a deleted one stays deleted.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use meshwork_crdt::Op;
+use meshwork_leaf_core::entry_key;
+use meshwork_node::{LogCursor, Options};
+use meshwork_sync::{EntryId, Key, Level};
+
+use super::{LeafBook, LeafDevice, SECOND};
+use crate::violation::Violation;
+
+/// A namespace that collects its tombstones.
+pub(super) const READINGS: &str = "readings";
+
+/// The readings by their values, which are consecutive numbers.
+pub(super) type AppendedReadings = RefCell<Vec<AppendedReading>>;
+
+#[derive(Clone, Copy)]
+pub(super) struct AppendedReading {
+    /// The previous reading of its store, unless the store was restored or cloned since.
+    follows: Option<usize>,
+    /// Whether its store was rolled back while it was waiting.
+    may_be_lost: bool,
+}
+
+fn stream() -> Key {
+    Key::new(READINGS, b"all/air").expect("it is short")
+}
+
+impl LeafBook {
+    pub(super) fn append(&self, device: &mut LeafDevice) -> Option<()> {
+        let (mut all, leaf) = (self.readings.borrow_mut(), &mut device.leaf);
+        let (json, clocks) = (all.len().to_string(), leaf.clocks(&self.world));
+        leaf.readings
+            .append(&stream(), json.as_bytes(), clocks)
+            .ok()?;
+        let follows = device.appended.last().copied().filter(|_| !leaf.was_misled);
+        device.appended.push(all.len());
+        all.push(AppendedReading {
+            follows,
+            may_be_lost: false,
+        });
+        Some(())
+    }
+
+    /// Records that a store is replaced by an older copy.
+    pub(super) fn lose_waiting(&self, device: &mut LeafDevice) {
+        let readings = &device.leaf.readings;
+        let waiting = usize::try_from(readings.waiting() + readings.held()).unwrap_or(usize::MAX);
+        for number in device.appended.drain(..).rev().take(waiting) {
+            if let Some(reading) = self.readings.borrow_mut().get_mut(number) {
+                reading.may_be_lost = true;
+            }
+        }
+    }
+
+    async fn entries(&self) -> Option<Vec<(EntryId, usize)>> {
+        let log = self.any_member()?.log(&stream().to_string()).ok()?;
+        let (log, mut entries) = (log.with(Options::level(Level::All)), Vec::new());
+        loop {
+            let after = entries.last().map(|(id, _)| LogCursor::from(*id));
+            let page = log.read(after.unwrap_or_default()).await.ok()?;
+            let found = page.entries.iter();
+            entries.extend(found.map(|it| (it.id, it.value().unwrap_or(usize::MAX))));
+            if !page.more {
+                return Some(entries);
+            }
+        }
+    }
+
+    pub(super) async fn check_readings(&self, devices: &[LeafDevice]) -> Result<(), Violation> {
+        let wrong = |what: String| Err(Violation::Client(format!("a leaf's reading {what}")));
+        let Some(entries) = self.entries().await else {
+            return wrong("cannot be read".into());
+        };
+        let (all, mut ids) = (self.readings.borrow(), BTreeMap::new());
+        for (id, number) in entries {
+            if number >= all.len() || ids.insert(number, id).is_some() {
+                return wrong(format!("{number} is doubled or invented, as {id}"));
+            }
+        }
+        let has_order = devices.iter().all(|it| !it.leaf.was_misled);
+        for (number, reading) in all.iter().enumerate() {
+            let earlier = reading.follows.and_then(|it| ids.get(&it));
+            match ids.get(&number) {
+                None if !reading.may_be_lost => return wrong(format!("{number} is lost")),
+                Some(id) if has_order && earlier >= Some(id) => {
+                    return wrong(format!("{number} has {id}, which is before {earlier:?}"));
+                }
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a confirmed reading, and restores its store after the tombstone was collected.
+    pub(super) async fn check_deleted_reading(
+        &self,
+        devices: &mut [LeafDevice],
+    ) -> Result<(), Violation> {
+        let Some(device) = devices.first_mut() else {
+            return Ok(());
+        };
+        let number = self.readings.borrow().len();
+        self.append(device);
+        let segments = device.leaf.readings.store.clone();
+        let find = async || self.entries().await?.into_iter().find(|it| it.1 == number);
+        self.settle(devices).await?;
+        let key = find().await.and_then(|it| entry_key(&stream(), it.0).ok());
+        let (Some(mesh), Some(key)) = (self.any_member(), key) else {
+            return Err(Violation::Client("a leaf's last reading is lost".into()));
+        };
+        if mesh
+            .write(&key, Op::Delete, Options::level(Level::All))
+            .await
+            .is_err()
+        {
+            return Ok(());
+        }
+        self.world.sleep(120 * SECOND).await;
+        if let Some(LeafDevice { leaf, .. }) = devices.first_mut() {
+            leaf.readings.store = segments;
+            leaf.crash();
+        }
+        self.settle(devices).await?;
+        find().await.map_or(Ok(()), |(id, _)| {
+            Err(Violation::Client(format!(
+                "a leaf has revived the deleted reading {id}"
+            )))
+        })
+    }
+}
