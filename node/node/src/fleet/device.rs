@@ -14,11 +14,11 @@ use meshwork_leaf_core::{
     decode, encode, entry_key, may_append,
 };
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{EntryId, Expires, Grant, Key, Level, WorkFunction, WriteError};
+use meshwork_sync::{Expires, Grant, Key, Level, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
 
 use super::feeds::LeafHub;
-use super::records::{unavailable, unwritten};
+use super::records::{best_level, unavailable, unwritten};
 use crate::FileError;
 use crate::files::entry::FileEntry;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -144,12 +144,22 @@ impl Appender<'_> {
         if let Err(wait_ms) = record.usage.take(self.allowance, self.wall_ms, bytes.sum()) {
             return Ok(Outcome::Later { wait_ms });
         }
-        let mut writes = Vec::new();
         if planted(NodeBug::LeafBatchDoubled) {
             record.positions = RunPositions::default();
         }
+        let mut entries = Vec::new();
         for (id, json) in batch.entries_after(&record.positions) {
-            writes.push(self.write(stream, id, json.to_vec()));
+            let Ok(key) = entry_key(stream, id) else {
+                return Ok(Outcome::Refused(Refusal::Invalid));
+            };
+            entries.push((key, json.to_vec()));
+        }
+        let entries = mesh.call(move |node, _| {
+            Vec::from_iter(entries.into_iter().map(|it| (best_level(node, &it.0), it)))
+        });
+        let mut writes = Vec::new();
+        for (level, (key, json)) in entries.await.ok_or(Denial::Unavailable)? {
+            writes.push(self.write(key, json, level));
         }
         let (mut outcome, count) = (Outcome::Saved, writes.len() as u64);
         let mut writes = stream::iter(writes).buffered(ENTRIES_AT_ONCE);
@@ -176,10 +186,7 @@ impl Appender<'_> {
     }
 
     /// Writes an entry, unless it was deleted or has expired. Writing it again repeats its value.
-    async fn write(&self, stream: &Key, id: EntryId, json: Vec<u8>) -> Result<Outcome, Denial> {
-        let Ok(key) = entry_key(stream, id) else {
-            return Ok(Outcome::Refused(Refusal::Invalid));
-        };
+    async fn write(&self, key: Key, json: Vec<u8>, level: Level) -> Result<Outcome, Denial> {
         let put = Op::Put(json);
         let work = WorkFunction::new(move |draft| match draft.object().is_deleted() {
             true => Ok(()),
@@ -188,7 +195,7 @@ impl Appender<'_> {
         let written = self
             .hub
             .mesh
-            .write_best_until(&key, work.into(), Expires::AsItsNamespace);
+            .write_at(&key, work.into(), Expires::AsItsNamespace, level);
         match written.await {
             Ok(Level::Quorum)
             | Err(RequestError::Refused(WriteError::WrittenOnce | WriteError::Apply(_))) => {
@@ -222,12 +229,9 @@ impl Mesh {
 
     /// Reads a part of the present version of a file. The caller has checked the right to it.
     pub(super) async fn read_piece(&self, range: FileRange) -> Result<FilePiece, NoFile> {
-        let has_majority = self.reaches(&range.key, Level::Quorum).await;
-        let level = if has_majority {
-            Level::Quorum
-        } else {
-            Level::Any
-        };
+        let key = range.key.clone();
+        let level = self.call(move |node, _| best_level(node, &key)).await;
+        let level = level.ok_or(NoFile::Unavailable)?;
         let entry = FileEntry::new(self.clone(), range.key, Options::level(level));
         let failed = |error| {
             tracing::debug!(%error, "a leaf cannot download a file");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_crdt::{CausalContext, Object, Op};
 use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
+use meshwork_protocol::Node;
 use meshwork_sync::{
     Expires, Key, KeyChange, Level, ReadError, StoreFailure, Work, WorkFunction, WriteError,
 };
@@ -44,6 +45,14 @@ pub(super) struct LeafRecord {
 
 pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
     Key::new(NAMESPACE, format!("{kind}{id}").as_bytes()).expect("ids are short")
+}
+
+/// Returns the level of a majority, if one is reachable.
+pub(super) fn best_level(node: &Node, key: &Key) -> Level {
+    match node.replication().reaches(key, Level::Quorum) {
+        true => Level::Quorum,
+        false => Level::Any,
+    }
 }
 
 /// A request of the member itself has failed, so the leaf should try another one.
@@ -148,20 +157,19 @@ impl Mesh {
         key: &Key,
         work: Work,
     ) -> Result<Level, RequestError<WriteError>> {
-        self.write_best_until(key, work, Expires::Never).await
+        let asked = key.clone();
+        let level = self.call(move |node, _| best_level(node, &asked)).await;
+        let level = level.ok_or(RequestError::Stopped)?;
+        self.write_at(key, work, Expires::Never, level).await
     }
 
-    pub(super) async fn write_best_until(
+    pub(super) async fn write_at(
         &self,
         key: &Key,
         work: Work,
         expires: Expires,
+        level: Level,
     ) -> Result<Level, RequestError<WriteError>> {
-        let level = if self.reaches(key, Level::Quorum).await {
-            Level::Quorum
-        } else {
-            Level::Any
-        };
         let timeout = Options::default().timeout;
         let change = KeyChange {
             key: key.clone(),
