@@ -8,7 +8,8 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use meshwork_leaf::Leaf;
+use meshwork_leaf::{Leaf, LeafError, LeafLimit, LeafTicket};
+use meshwork_sync::{Grant, Right};
 
 use crate::site::{PATIENCE, Site, eventually};
 
@@ -28,6 +29,13 @@ fn a_full_disk_refuses_writes_says_so_and_takes_them_again() {
 #[test]
 fn a_file_without_room_is_refused_before_it_is_fetched() {
     if !run_on_small_disk("child_gets_a_large_file", 224) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
+#[test]
+fn a_leaf_on_a_nearly_full_disk_takes_small_writes() {
+    if !run_on_small_disk("child_fills_the_disk_of_a_leaf", 4) {
         eprintln!("{SKIPPED}");
     }
 }
@@ -147,4 +155,40 @@ fn child_fills_the_disk() {
     site.up();
     assert_eq!(site.ok(&["get", "notes/first"]), "kept");
     assert_eq!(site.ok(&["get", "notes/last"]), "kept as well");
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_fills_the_disk_of_a_leaf() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+        return;
+    };
+    let (right, within) = (Right::Write, "a/".parse().ok());
+    let ticket = LeafTicket {
+        grants: vec![Grant { right, within }],
+        ..LeafTicket::default()
+    };
+    let open = || Leaf::open_or_join(folder.join("leaf"), ticket.to_string()).unwrap();
+    let leaf = open();
+    for number in 0..50 {
+        leaf.put(&format!("a/{number}"), "x".repeat(10_000))
+            .unwrap();
+    }
+    std::fs::write(folder.join("small"), vec![0; 200_000]).unwrap();
+    let refusal = (0..).find_map(|_| leaf.log("a/air").append("x".repeat(1_000)).err());
+    assert!(matches!(refusal, Some(LeafError::ReadingsFull)));
+    assert_eq!(leaf.status().near_limits, [LeafLimit::Disk]);
+    leaf.put("a/alarm", true).unwrap();
+
+    std::fs::write(folder.join("large"), vec![0; 4 << 20]).unwrap_err();
+    let added = (0..).take_while(|_| leaf.counter("a/n").add(1).is_ok());
+    let added = added.count() as i128;
+    // There is room for a change now, but not for a snapshot.
+    std::fs::remove_file(folder.join("small")).unwrap();
+    leaf.counter("a/n").add(1).unwrap();
+    let readings = leaf.status().readings_waiting;
+    drop(leaf);
+    let leaf = open();
+    assert_eq!(leaf.counter("a/n").get().unwrap(), added + 1);
+    assert_eq!(leaf.status().readings_waiting, readings);
 }
