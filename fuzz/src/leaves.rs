@@ -101,8 +101,11 @@ pub fn leaf_sends(bytes: &[u8]) {
 fn readings(log: &Key) -> FromDevice {
     let budget = (1 << 20, WhenFull::Refuse);
     let mut readings = Readings::open(MemorySegments::default(), [0; 16], budget).unwrap();
-    for now_ms in 0..3 {
-        let clocks = DeviceClocks { now_ms, wall_ms: 0 };
+    for tick in 0..3 {
+        let clocks = DeviceClocks {
+            now_ms: tick,
+            wall_ms: 0,
+        };
         readings.append(log, b"21.5", clocks).unwrap();
         readings.handle_terms(clocks, 1 << 40);
     }
