@@ -44,6 +44,14 @@ pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), flush_folder)
 }
 
+/// Treats a missing file or folder like an empty one.
+pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
 /// Lets those users run a file that may read it.
 #[cfg(unix)]
 pub(crate) fn make_executable(file: &File) -> io::Result<()> {

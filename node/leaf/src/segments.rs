@@ -12,7 +12,7 @@ use meshwork_cipher::Cipher;
 use meshwork_leaf_core::{Durability, SegmentId, SegmentStore};
 
 use crate::frames::{frames, seal, unseal};
-use crate::platform::{create_private, flush_folder, replace_private, spare_bytes};
+use crate::platform::{create_private, flush_folder, replace_private, spare_bytes, unless_missing};
 
 #[derive(Debug)]
 pub(crate) struct SegmentFiles {
@@ -75,13 +75,6 @@ impl SegmentFiles {
 
 fn name_of(id: SegmentId) -> String {
     format!("{:02}-{:012}", id.log, id.first)
-}
-
-fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
-        result => result,
-    }
 }
 
 impl SegmentStore for SegmentFiles {

@@ -2,7 +2,8 @@
 //!
 //! The first frame has the [`Header`], and the others have records. Each frame is flushed before the
 //! next is appended, so a power cut can tear only the last. A snapshot replaces the file by a
-//! rename once the file has doubled, or a long queue has drained. With a key, the contents of each frame are encrypted.
+//! rename once the file has doubled, or a long queue has drained. With a key, the contents of each
+//! frame are encrypted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};

@@ -10,7 +10,7 @@ use meshwork_leaf_core::{DeviceTerms, Gateways, Labels, Revocations, decode, enc
 use serde::{Deserialize, Serialize};
 
 use crate::frames::{frames, seal, unseal};
-use crate::platform::replace_private;
+use crate::platform::{replace_private, unless_missing};
 
 /// The order of the fields is the stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,10 +63,7 @@ impl KnownTerms {
 impl TermsFile {
     pub(crate) fn load(folder: &Path, cipher: Option<Cipher>) -> io::Result<Self> {
         let path = folder.join(TERMS);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            read => read?,
-        };
+        let bytes = unless_missing(fs::read(&path))?;
         let frame = frames(&bytes, 0).next();
         let read = |cipher| decode::<(String, KnownTerms)>(&unseal(cipher, TERMS, frame?)?);
         let fitting = read(cipher.as_ref());

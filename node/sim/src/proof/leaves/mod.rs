@@ -27,7 +27,7 @@ use rand::RngExt;
 
 use self::link::{LeafHubs, SECRET, SimLeaf};
 use self::names::{NAMED, Namesakes, named_grants};
-use self::readings::{AppendedReadings, READINGS};
+use self::readings::{AppendedReadings, READINGS, stream};
 use self::records::{RECORDS, RecordWrites};
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
@@ -378,10 +378,9 @@ impl LeafBook {
             for name in [format!("own/{}/a", leaf.id()), "0/0".into()] {
                 leaf.write(&self.world, key(name), Op::Add(1));
             }
-            let stream = Key::new(READINGS, b"all/air").expect("it is short");
             drop(
                 leaf.readings
-                    .append(&stream, b"null", leaf.clocks(&self.world)),
+                    .append(&stream(), b"null", leaf.clocks(&self.world)),
             );
             leaf.sync(&self.world, &self.hubs).await;
         }

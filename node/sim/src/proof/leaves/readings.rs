@@ -25,7 +25,7 @@ pub(super) struct AppendedReading {
     may_be_lost: bool,
 }
 
-fn stream() -> Key {
+pub(super) fn stream() -> Key {
     Key::new(READINGS, b"all/air").expect("it is short")
 }
 
