@@ -344,11 +344,14 @@ proptest! {
         for (from, message, wait_ms) in steps {
             now = now + Duration::from_millis(wait_ms);
             let before = core.me().incarnation;
-            let held: Vec<_> = core.members().map(|m| (m.id, m.incarnation)).collect();
+            let held: Vec<_> = core.members().map(|m| (m.id, m.incarnation, m.state)).collect();
             core.handle_timeout(now);
+            // A member can be reported as down just before its time in the list ends.
+            let held = held.into_iter().filter(|it| it.2.is_live() || core.member(it.0).is_some());
+            let held: Vec<_> = held.collect();
             let _refused = core.handle_message(now, id(from), &message.encode());
             prop_assert!(core.me().incarnation >= before && core.me().state == State::Alive);
-            for (about, incarnation) in held {
+            for (about, incarnation, _) in held {
                 let lower = core.member(about).unwrap().incarnation < incarnation;
                 prop_assert!(!lower || about == id(from), "only its owner knows better");
             }
