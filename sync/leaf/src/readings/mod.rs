@@ -93,8 +93,7 @@ impl<S: SegmentStore> Readings<S> {
         let (mut logs, mut unreadable) = (Vec::new(), BTreeMap::new());
         for (place, segments) in places {
             let bytes = segments.values().sum();
-            let run = derive("meshwork 2026 run of a log", &[&seed, &[place]]);
-            match ReadingLog::load(&mut store, (place, run), segments)? {
+            match ReadingLog::load(&mut store, (place, run_of(&seed, place)), segments)? {
                 Some(log) => logs.push((log, LogLink::default())),
                 None => drop(unreadable.insert(place, bytes)),
             }
@@ -153,12 +152,13 @@ impl<S: SegmentStore> Readings<S> {
             .map_err(RejectReading::Io)
     }
 
-    /// Deletes a segment: one that a member has, or else the oldest of the longest log.
+    /// Deletes a segment: one that a member has, or else the oldest of the longest log. Held
+    /// readings have a single other copy, so only [`WhenFull::DropOldest`] gives them up.
     fn make_room(&mut self) -> Result<(), RejectReading> {
         let may_drop = self.budget.1 == WhenFull::DropOldest;
         let candidates = self.logs.iter_mut().filter_map(|(log, _)| {
             let end = log.end_of_oldest()?;
-            (may_drop || end <= log.held).then_some((end, log))
+            (may_drop || end <= log.progress.confirmed).then_some((end, log))
         });
         let (end, log) = candidates
             .max_by_key(|(end, log)| (*end <= log.held, log.bytes))
@@ -186,8 +186,7 @@ impl<S: SegmentStore> Readings<S> {
         };
         // A stream that returns after its log was removed begins with the number 0 again.
         self.seed = derive("meshwork 2026 next log", &[&self.seed]);
-        let run = derive("meshwork 2026 run of a log", &[&self.seed, &[place]]);
-        let mut log = ReadingLog::new(place, run, stream.clone());
+        let mut log = ReadingLog::new(place, run_of(&self.seed, place), stream.clone());
         log.progress.dropped = dropped;
         self.logs.push((log, LogLink::default()));
         Some(self.logs.len() - 1)
@@ -347,6 +346,10 @@ impl<S: SegmentStore> Readings<S> {
             limits: limits.iter().filter(|it| it.1).map(|it| it.0.bit()).sum(),
         }
     }
+}
+
+fn run_of(seed: &[u8; 16], place: u8) -> batch::RunId {
+    derive("meshwork 2026 run of a log", &[seed, &[place]])
 }
 
 /// Returns the time from which a log has a batch to send.

@@ -208,3 +208,15 @@ fn a_log_outlasts_damage_to_the_beginning_of_its_only_segment() {
         assert_eq!(rig.readings.report(0).readings_dropped, lost as u64);
     }
 }
+
+#[test]
+fn a_budget_that_refuses_keeps_held_readings() {
+    let mut rig = Rig::new((64 << 10, WhenFull::Refuse));
+    let accepted = rig.append("a/air", 2_000);
+    rig.sync(Some(Outcome::Held));
+    assert_eq!(rig.append("a/air", 500), 0);
+    // The member that held them is lost.
+    rig.entries.clear();
+    rig.sync(SAVED);
+    assert!(rig.entries.values().copied().eq(1..=accepted as u64));
+}
