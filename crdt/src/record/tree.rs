@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::cells::{ANY_VALUE, FieldCell, FieldCells, Seeing, VALUES_MAX, sorted};
+use super::cells::{ANY_VALUE, FieldCell, FieldCells, Seeing, VALUES_MAX, WriteId, sorted};
 use super::json::{Container, canonical};
 use crate::{ApplyOp, CausalContext};
 
@@ -105,10 +105,7 @@ impl<'a> Members<'a> {
         let Some(((within, name), below)) = path.split_first() else {
             return Ok(());
         };
-        let member = self.member(match within {
-            Container::Object => name.clone(),
-            Container::Set => canonical(name),
-        });
+        let member = self.member(stored_name(*within, name));
         member.offset.get_or_insert(offset);
         match below
             .first()
@@ -119,6 +116,21 @@ impl<'a> Members<'a> {
             None => member.replace(*within, cell),
         }
         Ok(())
+    }
+
+    /// Returns the latest write of a path.
+    pub(super) fn write_at(&self, path: &[(Container, String)]) -> Option<WriteId> {
+        let ((within, name), below) = path.split_first()?;
+        let member = self.named.get(&stored_name(*within, name))?;
+        match below.first() {
+            Some(next) => member
+                .inner
+                .iter()
+                .find(|it| it.0 == next.0)?
+                .1
+                .write_at(below),
+            None => Some(member.cells.0.first()?.write),
+        }
     }
 
     /// Drops the removed members of each container that has more than `max` of them. The seen
@@ -162,6 +174,13 @@ impl<'a> Members<'a> {
             .into_iter()
             .map(|(name, it)| (&**name, it.versions(container)))
             .collect()
+    }
+}
+
+fn stored_name(within: Container, name: &str) -> String {
+    match within {
+        Container::Object => name.into(),
+        Container::Set => canonical(name),
     }
 }
 

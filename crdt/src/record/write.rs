@@ -26,6 +26,10 @@ pub struct Requeued {
     pub folded: CausalContext,
     /// The last dot of the update, if it is made again and has to keep its number of dots.
     pub last: Option<u64>,
+    /// The dot and the time of each edit that an earlier, folded update has written.
+    pub writes: Vec<Option<(Dot, Hlc)>>,
+    /// The dots of folded updates that keep their writer, while this update gets another one.
+    pub seen: CausalContext,
 }
 
 /// The dots of an update besides its edits: witness, manifest, mark and register.
@@ -50,7 +54,7 @@ impl Object {
         update: &RecordUpdate,
         requeued: &Requeued,
     ) -> Result<Self, ApplyOp> {
-        let mut state = self.updated(stamp, update)?;
+        let mut state = self.updated(stamp, update, requeued)?;
         let (mut written, mut replaces) = (update.names(), CausalContext::new());
         for (name, edits) in self.edits() {
             for (dot, ..) in edits {
@@ -106,6 +110,18 @@ impl Object {
         Ok(Self(Edit { store, replaces }.at(&whole)))
     }
 
+    /// Returns the dot and the time that each edit of an update has in this delta of the update.
+    #[doc(hidden)]
+    pub fn writes_of(&self, update: &RecordUpdate) -> Vec<Option<(Dot, Hlc)>> {
+        let fields = RecordState::of(self).fields;
+        let writes = update.edits.iter().map(|edit| {
+            // An edit that only creates a container may have found it there.
+            Container::of_bracket(&edit.json).is_none().then_some(())?;
+            fields.write_at(&edit.path).map(|it| (it.dot, it.hlc))
+        });
+        writes.collect()
+    }
+
     /// Returns the delta of an update with an earlier time, and with the same dots and values.
     #[doc(hidden)]
     pub fn backdated_update(&self, hlc: Hlc) -> Option<Self> {
@@ -133,6 +149,7 @@ impl Object {
         &'a self,
         stamp: &Stamp,
         update: &'a RecordUpdate,
+        requeued: &Requeued,
     ) -> Result<RecordState<'a>, ApplyOp> {
         update.check()?;
         match self.as_register() {
@@ -147,13 +164,17 @@ impl Object {
             state.seen.join(self.version());
         }
         state.fields.drop_removed(REMOVED_MAX);
-        let write = WriteId {
-            hlc: stamp.hlc,
-            dot: stamp.dot,
-            is_update: true,
-        };
+        state.seen.join(&requeued.seen);
+        let mut writes = requeued.writes.iter().copied();
         // New members come behind all present ones.
         for (edit, offset) in update.edits.iter().zip(usize::MAX / 2..) {
+            let (dot, hlc) = writes.next().flatten().unwrap_or((stamp.dot, stamp.hlc));
+            state.seen.insert(dot);
+            let write = WriteId {
+                hlc,
+                dot,
+                is_update: true,
+            };
             state
                 .fields
                 .write(&edit.path, FieldCell::new(write, &edit.json), offset)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshwork_crdt::{Dot, Hlc, Object, Op, ReplicaId};
+use meshwork_crdt::{ApplyOp, CausalContext, Dot, Hlc, Object, Op, ReplicaId, Requeued};
 use meshwork_sync::Key;
 
 use crate::identity::{LeafId, LeafIdentity, derive};
@@ -96,16 +96,22 @@ impl Replica {
                 let before = author.replica(change.writer);
                 change.writer = writer;
                 let last = written.get(&change.key).copied();
+                let folded_after = change.claim_after.map(|it| it.max(first - 1));
                 self.choose_dots(&mut change, seen, last);
                 writer = change.writer;
                 let replica = self.identity.id.replica(writer);
+                // Another copy of the store may send the folded changes under the same new dots.
+                let is_free = |after: &u64| seen.version().max_of(replica) <= *after;
+                change.claim_after = change.claim_after.or(folded_after.filter(is_free));
                 let dots = (change.first..).take(change.operations.len());
                 moved.extend(dots.map(|at| (Dot::new(before, at), replica)));
                 change
                     .operations
                     .iter_mut()
                     .for_each(|it| move_elements(&mut it.0, &moved));
-                change.delta = self.delta_of(&change, seen).unwrap_or_default();
+                change.delta = self
+                    .forked_delta(&change, seen, Dot::new(before, first))
+                    .unwrap_or_default();
                 if !change.delta.is_empty() {
                     written.insert(change.key.clone(), Dot::new(replica, change.last));
                 }
@@ -116,6 +122,36 @@ impl Replica {
             self.apply(Record::Queued(change));
             refused.into_iter().for_each(|it| self.apply(it));
         }
+    }
+
+    /// Computes the delta of a change that has got a new writer, like all dots from `fork` on.
+    ///
+    /// Each path of a folded update keeps its counter and its time. It is thus the same write as in
+    /// a copy of the store that has not folded it.
+    fn forked_delta(
+        &self,
+        change: &QueuedChange,
+        seen: &Object,
+        fork: Dot,
+    ) -> Result<Object, ApplyOp> {
+        let Some(update) = change.update() else {
+            return self.delta_of(change, seen);
+        };
+        let (stamp, mut kept) = (self.stamp_of(change), CausalContext::new());
+        kept.insert_run(fork.replica, 1..=fork.counter - 1);
+        let moved = |(dot, hlc): (Dot, Hlc)| match dot.replica != fork.replica || dot < fork {
+            true => Some((dot, hlc)),
+            false => (dot.counter > change.claim_after?)
+                .then_some((Dot::new(stamp.dot.replica, dot.counter), hlc)),
+        };
+        let writes = change.delta.writes_of(&update).into_iter();
+        let requeued = Requeued {
+            last: Some(change.last),
+            writes: writes.map(|it| moved(it?)).collect(),
+            seen: kept.common(change.delta.version()),
+            ..Requeued::default()
+        };
+        seen.apply_update(&stamp, &update, &requeued)
     }
 
     /// Returns the state that the author of a change saw.

@@ -334,7 +334,7 @@ impl Replica {
         Ok(())
     }
 
-    fn stamp_of(&self, change: &QueuedChange) -> Stamp {
+    pub(crate) fn stamp_of(&self, change: &QueuedChange) -> Stamp {
         Stamp {
             dot: Dot::new(self.identity.id.replica(change.writer), change.first),
             claim_after: change.claim_after,
@@ -342,15 +342,9 @@ impl Replica {
         }
     }
 
+    /// Computes the delta of a change that is no update.
     pub(crate) fn delta_of(&self, change: &QueuedChange, seen: &Object) -> Result<Object, ApplyOp> {
         let mut stamp = self.stamp_of(change);
-        if let Some(update) = change.update() {
-            let requeued = Requeued {
-                last: Some(change.last),
-                ..Requeued::default()
-            };
-            return seen.apply_update(&stamp, &update, &requeued);
-        }
         // The `put` that is left of an update has more dots than it needs.
         stamp.claim_after.get_or_insert(change.first - 1);
         stamp.dot.counter = change.last + 1 - change.operations.len() as u64;

@@ -305,3 +305,27 @@ fn a_retry_with_another_timestamp_ends_with_that_of_the_member() {
     }
     assert_eq!(leaf.replica.get(&key("a")), Some(&kept));
 }
+
+#[test]
+fn a_folded_update_and_its_unfolded_copy_are_the_same_writes_after_a_fork() {
+    for is_copy_first in [false, true] {
+        let (mut hub, mut original, mut restored) = (Hub::default(), open(1, []), open(2, []));
+        write(&mut original, "other", 1, put(0));
+        hub.sync(&mut original);
+        write(&mut restored, "a", 2, patch(r#"{"x":1,"y":1}"#));
+        let mut copy = open(3, restored.replica.snapshot());
+        write(&mut restored, "a", 3, patch(r#"{"x":2}"#));
+        if is_copy_first {
+            hub.sync(&mut copy);
+            let seen = Record::Joined(key("a"), hub.objects.get(&key("a")).unwrap().clone());
+            original.replica.record(seen);
+            write(&mut original, "a", 4, patch(r#"{"y":3}"#));
+            let delta = &original.replica.queued().next().unwrap().delta;
+            hub.objects.get_mut(&key("a")).unwrap().join(delta);
+        }
+        hub.sync(&mut restored);
+        hub.sync(&mut copy);
+        let y = if is_copy_first { 3 } else { 1 };
+        assert_eq!(hub.values("a"), [format!(r#"{{"x":2,"y":{y}}}"#)]);
+    }
+}
