@@ -64,6 +64,8 @@ pub use decided::decided_value;
 pub use delivery::outbox::Lag;
 pub use delivery::status::Undelivered;
 pub use entry_id::{EntryId, ParseEntryId};
+#[doc(hidden)]
+pub use gc::leaves::{SETTLED, settled_key, settled_writes};
 pub use identity::{Identity, Origin};
 pub use inspect::{
     dropped_in, forget_complete, forget_owner, says_complete, stored_complete, stored_copy,

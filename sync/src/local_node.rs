@@ -210,8 +210,7 @@ impl LocalNode {
 
     /// Whether no member has this store any more.
     pub(crate) fn is_gone(&self, store: &ReplicaId) -> bool {
-        let stores = &self.io.peers.stores;
-        !stores.is_empty() && stores.values().all(|there| there != store)
+        !self.io.peers.stores.is_empty() && !self.io.peers.has_store(store)
     }
 
     /// Handles a peer's message that other nodes have held some of this node's partitions for a

@@ -164,6 +164,8 @@ pub(crate) mod meta {
     /// Prefix for the number of a partition. The record contains the writes that this store has
     /// seen.
     pub(crate) const SEEN: &[u8] = b"seen/";
+    /// Followed by a partition and the first byte of replica ids: the seen writes of these leaves.
+    pub(crate) const LEAF_WRITES: &[u8] = b"leaf-writes/";
     /// Prefix for the position of a deleted key, as long as its tombstone exists.
     pub(crate) const GRAVE: &[u8] = b"grave/";
     /// The order of the latest changes, if the last run was stopped cleanly.

@@ -27,9 +27,11 @@ impl Cache {
         {
             has.join(object.version());
         }
-        if let Some(forgotten) = node.storage.forgotten(first.partition()) {
-            has.join(forgotten);
-        }
+        has.join(
+            &node
+                .storage
+                .forgotten_among(first.partition(), seen, &node.io),
+        );
         has.has_writes_of(seen)
     }
 

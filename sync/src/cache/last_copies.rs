@@ -128,8 +128,7 @@ impl Cache {
                 // The tombstone waits here for an older copy of its key.
                 return Ok(());
             }
-            if let Judged::New(left) | Judged::Gone(left) =
-                without_forgotten(&position, None, copy, node)
+            if let Judged::New(left) | Judged::Gone(left) = without_forgotten(key, None, copy, node)
                 && node.merge(key, &left, None)?.changed()
                 && may_send(key, node)
             {
@@ -239,9 +238,10 @@ fn is_covered(position: &Position, copy: &Object, node: &mut LocalNode) -> bool 
     if let Some(entry) = node.storage.entry(position, &node.io) {
         lacking.subtract(entry.object.version());
     }
-    let seen = node.storage.forgotten(position.partition());
-    seen.unwrap_or(&CausalContext::new())
-        .has_writes_of(&lacking)
+    let seen = node
+        .storage
+        .forgotten_among(position.partition(), &lacking, &node.io);
+    seen.has_writes_of(&lacking)
 }
 
 fn has_room(record: &CopyRecord, node: &LocalNode) -> bool {

@@ -13,7 +13,7 @@ use meshwork_membership::planted::{Bug, planted};
 use crate::cache::Cache;
 use crate::cache::copies::mirrored::mark;
 use crate::cache::copies::{CopyRecord, FETCHES_MAX, KEPT, Resting, Stays};
-use crate::gc::old_copies::without_deleted;
+use crate::gc::old_copies::{deletion_of, without_deleted};
 use crate::io::tasks::{Applied, Fetch, FetchPurpose, Task};
 use crate::key::Key;
 use crate::local_node::LocalNode;
@@ -287,7 +287,9 @@ impl Cache {
             return;
         }
         if let Some(copy) = self.copies.read(node.io.store(), &position) {
-            if let Some(left) = without_deleted(&copy.object(), deleted) {
+            let object = copy.object();
+            if let Some(left) = without_deleted(&object, &deletion_of(key, &object, deleted, node))
+            {
                 self.change_resting(key, copy.written, &left, node);
             }
             return;
@@ -296,11 +298,10 @@ impl Cache {
             .storage
             .entry(&position, &node.io)
             .map(|entry| entry.object.clone());
-        if copy.is_none_or(|copy| without_deleted(&copy, deleted).is_none()) {
-            return;
+        if let Some(copy) = copy.filter(|copy| without_deleted(copy, deleted).is_some()) {
+            let deletion = Object::deleted(deletion_of(key, &copy, deleted, node));
+            drop(node.merge(key, &deletion, None));
         }
-        let deletion = Object::deleted(deleted.clone());
-        drop(node.merge(key, &deletion, None));
     }
 
     /// Returns the state that may be shown once its batch is durable. A client must not see writes

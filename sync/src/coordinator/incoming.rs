@@ -112,7 +112,7 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
     let position = item.key.position();
     check_growth(&position, item, &delta, node)?;
     let is_ahead = node.io.is_ahead(&delta);
-    let (delta, is_deleted) = match without_forgotten(&position, Some(from), delta, node) {
+    let (delta, is_deleted) = match without_forgotten(&item.key, Some(from), delta, node) {
         Judged::New(delta) => (delta, false),
         Judged::Gone(left) => (left, true),
         // The record of the deletion may not be durable yet.

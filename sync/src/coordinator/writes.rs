@@ -345,7 +345,7 @@ fn take_in(
 ) -> Result<(Dot, Option<u64>), WriteError> {
     let position = key.position();
     let nothing_drawn = node.storage.no_dot();
-    let delta = match without_forgotten(&position, None, delta.clone(), node) {
+    let delta = match without_forgotten(key, None, delta.clone(), node) {
         Judged::New(delta) | Judged::Gone(delta) => delta,
         Judged::Known => return Ok((nothing_drawn, None)),
     };

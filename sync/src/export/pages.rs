@@ -4,14 +4,13 @@ use meshwork_dht::{Partition, Partitions, Position};
 
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
-use crate::message::deletions::SeenRecord;
 use crate::message::export::{ChangeLogPlace, ExportOf, ExportPage, ExportQuestion};
 use crate::partitions::PartitionSet;
 use crate::records::{self, BaseRecord};
 use crate::storage::change_log::ChangeLog;
 use crate::storage::index::first_byte;
 use crate::storage::objects::{WHOLE_BYTES_MAX, damaged};
-use crate::storage::seen::stored_seen;
+use crate::storage::seen::stored_records;
 use crate::store::{ReadStore, Space};
 
 /// The size at which a page ends, and the size of the longest object in a page.
@@ -132,16 +131,11 @@ impl OpenPage {
         node: &mut LocalNode,
     ) -> Result<Option<Position>, ReadStore> {
         // The seen writes come first: each of them is in an object below, or was deleted.
-        if after.is_none()
-            && let Some(context) = stored_seen(node.io.store(), partition)?
-        {
-            let context = context.encode();
-            self.room = self.room.saturating_sub(context.len());
-            self.page.seen.push(SeenRecord {
-                partition: partition.number(),
-                context: context.into(),
-                has_forgotten: true,
-            });
+        if after.is_none() {
+            for record in stored_records(node.io.store(), partition)? {
+                self.room = self.room.saturating_sub(record.context.len());
+                self.page.seen.push(record);
+            }
         }
         let behind = |position: Position| records::object_key(&position, u64::MAX);
         let mut at = after.map_or(partition.first().as_bytes().to_vec(), behind);

@@ -9,11 +9,13 @@
 //!    [dropped](old_copies).
 //! 5. Some minutes after its deadline, an [expired](expiry) key is deleted by its first replica
 //!    like by any client.
+//! 6. [Leaves](leaves) take no part in syncs, and report instead which of their writes are settled.
 //!
 //! **Invariant:** a deleted value never returns, however long a member was offline. No clock
 //! decides which data is collected, except for the deadlines of expiring keys.
 
 pub(crate) mod expiry;
+pub(crate) mod leaves;
 pub(crate) mod old_copies;
 pub(crate) mod seen;
 pub(crate) mod tombstones;

@@ -3,11 +3,12 @@
 //! An old copy belongs to a key that was deleted, and that no longer has a tombstone.
 
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
+use crate::key::Key;
 use crate::local_node::LocalNode;
+use crate::storage::seen::with_removals;
 
 /// Returns an object without its deleted writes, or `None` if it contains none of them. The result
 /// includes the whole deletion `deleted`, because states with the same version have to be equal.
@@ -24,6 +25,19 @@ pub(crate) fn without_deleted(object: &Object, deleted: &CausalContext) -> Optio
     })
 }
 
+/// Returns the version of the deletion that removes the `deleted` writes from an old copy.
+pub(crate) fn deletion_of(
+    key: &Key,
+    copy: &Object,
+    deleted: &CausalContext,
+    node: &LocalNode,
+) -> CausalContext {
+    match node.policies.has_leaves(key.namespace()) {
+        true => with_removals(copy.version().common(deleted)),
+        false => deleted.clone(),
+    }
+}
+
 /// The assessment of a peer's copy by a replica that collects tombstones.
 #[derive(Debug)]
 pub(crate) enum Judged {
@@ -38,14 +52,22 @@ pub(crate) enum Judged {
 /// Removes the writes from a peer's copy that were deleted here, and that no longer have a
 /// tombstone. `from` is `None` if the copy was made or found on this node.
 pub(crate) fn without_forgotten(
-    position: &Position,
+    key: &Key,
     from: Option<NodeId>,
     delta: Object,
     node: &mut LocalNode,
 ) -> Judged {
+    let position = &key.position();
     let partition = position.partition();
     let is_replica = node.holdings.is_replica(partition);
-    let seen = node.storage.forgotten(partition);
+    let among = node.policies.has_leaves(key.namespace()).then(|| {
+        node.storage
+            .forgotten_among(partition, &delta.remains().0, &node.io)
+    });
+    let seen = node
+        .storage
+        .forgotten(partition)
+        .map(|all| among.as_ref().unwrap_or(all));
     // Planted bug: every write in an old copy counts as new.
     let is_asked = is_replica && !planted(Bug::OldCopyBelieved);
     // The seen writes can be long, and are not copied for a write that they do not concern.
@@ -63,7 +85,7 @@ pub(crate) fn without_forgotten(
         // The damaged record may have contained these writes, so they are merged.
         Err(_) => return Judged::New(delta),
     };
-    let left = without_deleted(&delta, &seen);
+    let left = without_deleted(&delta, &deletion_of(key, &delta, &seen, node));
     // If the peer is a replica, it has to learn of the deletion, which is therefore merged
     // again. Other nodes drop their copies or ask a replica. For them, no tombstone has to be
     // restored.
@@ -94,6 +116,7 @@ mod tests {
     use super::*;
     use crate::gc::tombstones::Tombstones;
     use crate::message::deletions::KnownDeleted;
+    use crate::storage::seen::ReportedSeen;
     use crate::tests::{TestNode, delta, id, key};
 
     #[test]
@@ -121,21 +144,21 @@ mod tests {
 
         // The writes of both stores have arrived by syncs with them.
         let TestNode { node, .. } = &mut here;
-        let mut seen = node.storage.seen_in(partition, &node.holdings);
-        seen.context.join(deleted.version());
-        node.storage.join_seen(partition, &seen);
+        let mut seen = ReportedSeen::default();
+        seen.members.join(deleted.version());
+        node.storage.join_seen(partition, &seen, &mut node.io);
         gc.receive_known_deleted(id(2), &known, &mut here.node);
         here.outputs();
         assert!(here.object("notes/a").is_empty());
 
-        let judged = without_forgotten(&position, Some(id(2)), old.clone(), &mut here.node);
+        let judged = without_forgotten(&key("notes/a"), Some(id(2)), old.clone(), &mut here.node);
         let Judged::Gone(left) = judged else {
             panic!("{judged:?}");
         };
         assert!(!left.has_value());
         // A write that the deletion did not see survives.
         let newer = delta(&old, (2, 2), &Op::Put("new".into()));
-        let judged = without_forgotten(&position, Some(id(2)), newer, &mut here.node);
+        let judged = without_forgotten(&key("notes/a"), Some(id(2)), newer, &mut here.node);
         assert!(matches!(judged, Judged::New(object) if object.has_value()));
     }
 }

@@ -10,7 +10,7 @@ use crate::local_node::LocalNode;
 use crate::message::deletions::SeenRecord;
 use crate::message::{Message, RejectMessage, Step};
 use crate::partitions::PartitionSet;
-use crate::storage::seen::Seen;
+use crate::storage::seen::ReportedSeen;
 
 /// The state of seen writes during the sync of one set of partitions.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct SeenByPeer {
     pub(crate) last_dot: u64,
     /// The partitions for which the peer was asked for its seen writes.
     asked: Partitions,
-    told: BTreeMap<Partition, Seen>,
+    told: BTreeMap<Partition, ReportedSeen>,
     pub(crate) is_told: bool,
     /// The writes that this store had seen when the sync began. It contains the partitions that
     /// this node hands off, and those in which tombstones are to be collected.
@@ -58,7 +58,10 @@ impl Tombstones {
             let seen = node.storage.seen_in(partition, &node.holdings);
             (!seen.context.is_empty()).then(|| seen.record(partition))
         });
-        let own = own.collect();
+        let mut own: Vec<SeenRecord> = own.collect();
+        for partition in set.iter().filter(|it| !node.holdings.is_replica(*it)) {
+            own.extend(node.storage.leaf_records(partition, peer, &mut node.io));
+        }
         if !asked.is_empty() {
             let partitions = PartitionSet::halves(&asked, &filling);
             node.io
@@ -83,8 +86,8 @@ impl Tombstones {
         node: &mut LocalNode,
     ) -> Result<(), RejectMessage> {
         for record in records {
-            let seen = Seen::received(record, &node.io)?;
-            let partition = Partition::new(record.partition);
+            let seen = ReportedSeen::default().with(record, &node.io)?;
+            let partition = record.place();
             // Some data may have been removed since the peer sent this message. Other replicas will
             // send the same writes again.
             let link = node.io.peers.links.get(&from);
@@ -96,7 +99,7 @@ impl Tombstones {
             let Some(partition) = partition.filter(has_all) else {
                 continue;
             };
-            let has_forgotten = node.storage.join_seen(partition, &seen);
+            let has_forgotten = node.storage.join_seen(partition, &seen, &mut node.io);
             // Another replica repeats this report, also with each round of tombstone collection. A
             // node that hands off its copy does not, so its report is stored.
             let hands_over = !node.holdings.placement().holds(from, partition);
@@ -118,6 +121,9 @@ pub(crate) fn answer_seen(from: NodeId, session: u64, asked: &PartitionSet, node
     let mut records = Vec::new();
     for partition in asked.first_half() {
         let seen = node.storage.seen_in(partition, &node.holdings);
+        if filling.contains(partition) {
+            records.extend(node.storage.leaf_records(partition, from, &mut node.io));
+        }
         // A node that backfills the partition needs the record only if tombstones were
         // collected, since nothing else shows these deletions.
         if seen.context.is_empty() || (filling.contains(partition) && !seen.has_forgotten) {
@@ -158,11 +164,11 @@ pub(crate) fn hear_seen(
     node: &LocalNode,
 ) -> Result<(), RejectMessage> {
     for record in records {
-        let partition = Partition::new(record.partition);
+        let partition = record.place();
         let partition = partition.filter(|partition| seen.asked.contains(*partition));
         let partition = partition.ok_or(RejectMessage::Unasked)?;
-        seen.told
-            .insert(partition, Seen::received(record, &node.io)?);
+        let told = seen.told.remove(&partition).unwrap_or_default();
+        seen.told.insert(partition, told.with(record, &node.io)?);
     }
     Ok(())
 }
@@ -174,7 +180,7 @@ pub(crate) fn take_seen(set: &Partitions, seen: &SeenByPeer, node: &mut LocalNod
         if !set.contains(*partition) || !node.holdings.is_replica(*partition) {
             continue;
         }
-        if node.storage.join_seen(*partition, told) {
+        if node.storage.join_seen(*partition, told, &mut node.io) {
             node.storage.record_seen(*partition, &mut node.io);
         }
     }

@@ -30,16 +30,18 @@ use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
+use crate::gc::leaves::SettledWrites;
 use crate::gc::seen::{SeenByPeer, pages_of};
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::Message;
-use crate::message::deletions::{GRAVES_MAX, KnownDeleted};
+use crate::message::deletions::{GRAVES_MAX, KnownDeleted, SeenRecord};
 use crate::reconcile::ShortId;
 use crate::records::meta;
 use crate::storage::graves::{buried_at, grave_key};
 use crate::storage::index::first_byte;
+use crate::storage::seen::ReportedSeen;
 use crate::store::{ReadStore, Space, Store, scan_slots};
 
 /// The state of the tombstone collection.
@@ -50,6 +52,7 @@ pub(crate) struct Tombstones {
     /// Partitions with tombstones.
     graves: Partitions,
     round: Round,
+    pub(super) settled: SettledWrites,
     pauses: Pauses,
     /// Number of tombstones that were examined since the present scope began.
     looked_at: u32,
@@ -123,6 +126,8 @@ struct Round {
     /// Partitions that are being synced for the second time. The first sync tells this node which
     /// writes the others have seen, and the second one passes this on to each of them.
     told: Partitions,
+    /// The writes of leaves that were settled before the syncs of this round began.
+    settled: CausalContext,
     /// The last tombstone that was examined. The next round continues behind it. `None` if this
     /// round has reached the end of its scope.
     last: Option<Position>,
@@ -257,6 +262,7 @@ impl Tombstones {
         let mut round = Round {
             number,
             began: node.io.now,
+            settled: self.settled.known.clone(),
             ..Round::default()
         };
         let begun = after.map(|last| last.partition());
@@ -331,12 +337,14 @@ impl Tombstones {
         if !told.is_empty() {
             node.io.add_task(Task::SyncWhereDue);
         }
+        let of_leaves = core::mem::take(&mut self.round.settled);
         for partition in settled {
             let graves = self.round.graves.remove(&partition);
             let graves = graves.unwrap_or_default();
-            let versions = self.forget(partition, &graves, node);
-            tell_known_deleted(partition, versions, node);
+            let collected = self.forget(partition, &graves, &of_leaves, node);
+            tell_known_deleted(partition, collected, node);
         }
+        self.round.settled = of_leaves;
         let round = &self.round;
         if was_any && round.graves.is_empty() {
             match round.last {
@@ -349,6 +357,7 @@ impl Tombstones {
                 }
             }
         }
+        self.fetch_settled(node);
     }
 
     /// Requests a second sync of a partition if it has several other replicas, to tell each of them
@@ -387,39 +396,45 @@ impl Tombstones {
         let graves = deleted_in(partition, None, usize::MAX, node).into_iter();
         let known = graves.filter(|(_, version)| known.versions.contains(version));
         let graves: Vec<Position> = known.map(|(position, _)| position).collect();
-        self.forget(partition, &graves, node);
+        self.forget(partition, &graves, &CausalContext::new(), node);
     }
 
     /// Collects those of these tombstones whose writes were all seen. Returns the short ids of the
-    /// versions that were collected.
+    /// versions that were collected, and the `settled` writes of leaves that are recorded as seen.
     fn forget(
         &mut self,
         partition: Partition,
         graves: &[Position],
+        settled: &CausalContext,
         node: &mut LocalNode,
-    ) -> BTreeSet<u64> {
+    ) -> (BTreeSet<u64>, CausalContext) {
         let seen = node.storage.seen_in(partition, &node.holdings).context;
-        let (mut forgotten, mut versions) = (CausalContext::new(), BTreeSet::new());
+        let (mut forgotten, mut versions) = (ReportedSeen::default(), BTreeSet::new());
         if node.io.now < self.paused_until {
-            return versions;
+            return (versions, forgotten.leaves);
         }
         for position in graves {
             let loaded = node.storage.load(position, &node.io);
             let Ok(Some(entry)) = loaded else { continue };
             let object = entry.object.clone();
-            let is_recalled = node.policies.recalls_deleted(entry.key.namespace());
+            let has_leaves = node.policies.has_leaves(entry.key.namespace());
+            let is_recalled = node.policies.keeps_tombstone(&entry.key);
             if !object.is_deleted() || is_recalled || node.delivery.holds(position) {
                 continue;
             }
-            let (dots, sums) = object.remains();
-            if !may_forget(partition, &seen, &dots, &sums, node) {
-                continue;
-            }
-            // All members must be able to decode the seen writes afterwards.
-            let limits = node.io.version_limits();
-            if !seen.is_superset(&dots) && !limits.admit([&seen, &forgotten, &dots]) {
-                continue;
-            }
+            let dots = if has_leaves {
+                self.settled.cover(partition, &object, &seen, settled, node)
+            } else {
+                let (dots, sums) = object.remains();
+                // All members must be able to decode the seen writes afterwards.
+                let fits = seen.is_superset(&dots)
+                    || node
+                        .io
+                        .version_limits()
+                        .admit([&seen, &forgotten.members, &dots]);
+                (fits && may_forget(partition, &seen, &dots, &sums, node)).then_some(dots)
+            };
+            let Some(dots) = dots else { continue };
             let removed = node.storage.remove(position, &mut node.io);
             match removed {
                 Ok(digest) => {
@@ -431,15 +446,20 @@ impl Tombstones {
                     break;
                 }
             }
-            forgotten.join(&dots);
+            match has_leaves {
+                true => forgotten.leaves.join(&dots),
+                false => forgotten.members.join(&dots),
+            }
         }
         // This record goes into the batch that deletes the tombstones.
         self.pauses.is_any |= !versions.is_empty();
         if !versions.is_empty() && !planted(Bug::SeenNotDurable) {
-            node.storage
-                .note_collected(partition, &forgotten, &mut node.io, &node.holdings);
+            forgotten.members.join(&seen);
+            forgotten.has_forgotten = true;
+            node.storage.join_seen(partition, &forgotten, &mut node.io);
+            node.storage.record_seen(partition, &mut node.io);
         }
-        versions
+        (versions, forgotten.leaves)
     }
 }
 
@@ -502,7 +522,11 @@ fn deleted_in(
     }
 }
 
-fn tell_known_deleted(partition: Partition, versions: BTreeSet<u64>, node: &mut LocalNode) {
+fn tell_known_deleted(
+    partition: Partition,
+    (versions, leaves): (BTreeSet<u64>, CausalContext),
+    node: &mut LocalNode,
+) {
     let others = node.holdings.others(partition);
     if versions.is_empty() || others.is_empty() {
         return;
@@ -513,6 +537,10 @@ fn tell_known_deleted(partition: Partition, versions: BTreeSet<u64>, node: &mut 
         versions,
     };
     for to in others {
+        if !leaves.is_empty() {
+            let records = vec![SeenRecord::of_leaves(partition, leaves.encode())];
+            node.io.send_durable(to, Message::Held { records });
+        }
         let message = Message::AllKnowDeleted(known.clone());
         // A crash must not undo the facts that this message is based on.
         node.io.send_durable(to, message);

@@ -116,6 +116,10 @@ impl Peers {
         self.spared = spared;
     }
 
+    pub(crate) fn has_store(&self, store: &ReplicaId) -> bool {
+        self.stores.values().any(|it| it == store)
+    }
+
     pub(crate) fn is_near(&self, peer: &NodeId) -> bool {
         self.near.as_ref().is_none_or(|near| near.contains(peer))
     }

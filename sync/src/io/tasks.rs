@@ -4,7 +4,7 @@
 //! queues a task. `Replication` carries out all tasks before the
 //! present call returns.
 
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, Object, ReplicaId};
 use meshwork_dht::{Partition, Position};
 use meshwork_membership::NodeId;
 
@@ -55,6 +55,8 @@ pub(crate) enum Task {
     DropPartition(Partition),
     /// Fetch a key for the cache.
     Fetch(Fetch),
+    /// The record with the settled writes of a leaf was fetched. It is empty after a failure.
+    Settled(ReplicaId, Box<Object>),
     /// Delete an expired key.
     Delete(Key),
     /// Drop the cached copy at this position if it expired before this time.
@@ -83,6 +85,8 @@ pub(crate) enum FetchPurpose {
     Validate,
     /// Fetches a key of a mirrored namespace.
     Mirror,
+    /// Fetches the settled writes of a leaf, for the tombstone collection.
+    Settled(ReplicaId),
 }
 
 /// The result of merging a delta.

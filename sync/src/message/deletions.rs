@@ -34,7 +34,7 @@ const REPLICAS_MAX: usize = 64;
 /// The seen writes of a partition, as they are stored and sent to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenRecord {
-    /// The number of the partition.
+    /// The number of the partition. Its highest bit is set if the writes are those of leaves.
     pub partition: u16,
     /// An encoded context.
     pub context: ByteBuf,
@@ -42,12 +42,31 @@ pub struct SeenRecord {
     pub has_forgotten: bool,
 }
 
+/// Releases before 0.2.0 skip a record with this bit, because no partition has such a number.
+const OF_LEAVES: u16 = 1 << 15;
+
 impl SeenRecord {
+    pub(crate) fn of_leaves(partition: Partition, context: Vec<u8>) -> Self {
+        Self {
+            partition: partition.number() | OF_LEAVES,
+            context: context.into(),
+            has_forgotten: true,
+        }
+    }
+
+    pub(crate) const fn is_of_leaves(&self) -> bool {
+        self.partition & OF_LEAVES != 0
+    }
+
+    pub(crate) fn place(&self) -> Option<Partition> {
+        Partition::new(self.partition & !OF_LEAVES)
+    }
+
     /// Whether the record belongs to one of these partitions.
     #[doc(hidden)]
     #[must_use]
     pub fn is_of(&self, partitions: &Partitions) -> bool {
-        let partition = Partition::new(self.partition);
-        partition.is_some_and(|partition| partitions.contains(partition))
+        self.place()
+            .is_some_and(|partition| partitions.contains(partition))
     }
 }

@@ -8,11 +8,14 @@ pub(crate) const BRIEF: u64 = 1 << 62;
 /// No client waits for the answer.
 pub(crate) const BACKGROUND: u64 = 1 << 61;
 
+/// The replica only reports which of the named writes it has deleted and collected.
+pub(crate) const COLLECTED: u64 = 1 << 60;
+
 /// The size of the longest answer that is never withheld.
 pub(crate) const BRIEF_BYTES_MAX: usize = 4 << 10;
 
 pub(crate) const fn without_flags(id: u64) -> u64 {
-    id & !(BRIEF | BACKGROUND)
+    id & !(BRIEF | BACKGROUND | COLLECTED)
 }
 
 impl Message {

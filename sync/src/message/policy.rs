@@ -35,7 +35,7 @@ impl Policy {
     pub(crate) const LIFETIME: u16 = 2;
 
     /// The deleted keys are recorded for good. This is never revoked. (Field 3 belongs to
-    /// tokens.)
+    /// tokens.) Without a value, it gives way to [`Self::LEAVES`], which earlier releases ignore.
     pub(crate) const RECALLS: u16 = 4;
 
     /// Selected members mirror the whole namespace. The value is empty if this was revoked. (Field
@@ -59,6 +59,9 @@ impl Policy {
 
     /// The keys are claims. The field has no value, and stays for good.
     pub(crate) const CLAIMS: u16 = 13;
+
+    /// Leaves write the keys. The field has no value, and stays for good.
+    pub(crate) const LEAVES: u16 = 14;
 
     /// The name of the role that an administrator has assigned to a member.
     pub(crate) const ROLE: u16 = 24;
@@ -97,7 +100,7 @@ impl Policy {
         u64::from_be_bytes(ms).try_into().ok()
     }
 
-    /// Whether the deleted keys are recorded for good.
+    /// Whether the deleted keys are recorded for good, or until the writes of leaves are settled.
     ///
     /// This is necessary if programs outside of the mesh have copies, which would otherwise bring
     /// deleted keys back.

@@ -238,13 +238,29 @@ impl Administration<'_> {
     /// Makes all nodes record the deleted keys of a namespace for good, because programs outside of
     /// the mesh have copies of its keys.
     pub fn recall_deleted(&mut self, namespace: &str) {
-        let is_known = self.policies.policy(namespace).recalls_deleted();
-        if !is_known
+        self.mark(
+            namespace,
+            Policy::saying(Policy::RECALLS, Hlc::default(), vec![1]),
+        );
+    }
+
+    /// Makes the tombstones of a namespace wait until the writes of leaves in them are settled.
+    #[doc(hidden)]
+    pub fn admit_leaves(&mut self, namespace: &str) {
+        let mut fields = Policy::default();
+        for field in [Policy::RECALLS, Policy::LEAVES] {
+            fields.merge(Policy::saying(field, Hlc::default(), Vec::new()));
+        }
+        self.mark(namespace, fields);
+    }
+
+    /// Sets fields that are never revoked.
+    fn mark(&mut self, namespace: &str, fields: Policy) {
+        if self.policies.policy(namespace).merge(fields.clone())
             && Key::new(namespace, b"*").is_ok()
             && self.policies.make_room(namespace, None, self.io)
         {
-            let recalls = Policy::saying(Policy::RECALLS, Hlc::default(), Vec::new());
-            self.policies.say(namespace.to_owned(), recalls, self.io);
+            self.policies.say(namespace.to_owned(), fields, self.io);
         }
     }
 

@@ -14,6 +14,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::key::Key;
 use crate::message::policy::Policy;
 use crate::policy::Policies;
 use crate::policy::erasures::{ERASURE_RECORD, Erasures};
@@ -101,11 +102,23 @@ impl Policies {
             .is_some_and(Policy::is_strong)
     }
 
-    pub(crate) fn recalls_deleted(&self, namespace: &str) -> bool {
-        self.namespaces
-            .records
-            .get(namespace)
-            .is_some_and(Policy::recalls_deleted)
+    /// Whether leaves may have written keys of the namespace.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_leaves(&self, namespace: &str) -> bool {
+        let record = self.namespaces.records.get(namespace);
+        record.is_some_and(|it| it.said(Policy::LEAVES).is_some())
+    }
+
+    /// Whether the tombstone of a key stays for good.
+    pub(crate) fn keeps_tombstone(&self, key: &Key) -> bool {
+        // Earlier releases set the same field for leaves and for the clients of `automerge-repo`.
+        // Only the name, 20 bytes in Base58, then shows that a key was a document of these clients.
+        let is_digit = |it: &u8| it.is_ascii_alphanumeric() && !b"0OIl".contains(it);
+        let is_document = (26..=28).contains(&key.name().len()) && key.name().iter().all(is_digit);
+        let record = self.namespaces.records.get(key.namespace());
+        let recalls = record.and_then(|it| it.said(Policy::RECALLS));
+        recalls.is_some_and(|it| !it.is_empty() || is_document || !self.has_leaves(key.namespace()))
     }
 
     pub(crate) fn lifetime(&self, namespace: &str) -> Option<Lifetime> {

@@ -73,7 +73,8 @@ impl Administration<'_> {
 
     /// Merges only the settings in the record of a namespace, which may be that of another mesh.
     pub fn merge_settings(&mut self, namespace: &str, saved: Policy) {
-        let is_merged = |field| field == Policy::RECALLS || SETTINGS.contains(&field);
+        let is_merged =
+            |field| matches!(field, Policy::RECALLS | Policy::LEAVES) || SETTINGS.contains(&field);
         self.merge_record(namespace, saved.filtered(is_merged));
     }
 

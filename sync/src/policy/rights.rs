@@ -145,10 +145,11 @@ impl Rights {
     pub(crate) fn allow(&self, node: &NodeId, right: Right, key: &Key) -> bool {
         let grants = self.limited.get(node);
         // The right to write all keys does not extend to revocations and tickets. A gateway has a
-        // grant for the records of its own leaves.
+        // grant for the records of its own leaves, and one for their settled writes.
         let is_guarded = right != Right::Read && key.namespace() == "meshwork.fleet";
         let is_open = |grant: &&Grant| {
-            let is_of_site = |within: &Prefix| within.name.starts_with(b"site/");
+            let is_of_site =
+                |within: &Prefix| within.name.starts_with(b"site/") || within.name == b"settled/";
             !is_guarded || grant.within.as_ref().is_some_and(is_of_site)
         };
         grants.is_none_or(|grants| {

@@ -6,14 +6,14 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use meshwork_crdt::ReplicaId;
-use meshwork_dht::{Partition, Partitions};
+use meshwork_dht::Partitions;
 use meshwork_membership::{NodeId, Time};
 
 use crate::message::deletions::SeenRecord;
 use crate::message::export::ExportQuestion;
 use crate::replication::Replication;
 use crate::request::RequestId;
-use crate::storage::seen::Seen;
+use crate::storage::seen::ReportedSeen;
 use crate::terms::Terms;
 
 #[doc(hidden)]
@@ -80,11 +80,11 @@ impl Replication {
     pub fn import_seen(&mut self, records: &[SeenRecord]) {
         let node = &mut self.node;
         for record in records {
-            if let Some(partition) = Partition::new(record.partition)
+            if let Some(partition) = record.place()
                 && node.holdings.others(partition).is_empty()
-                && let Ok(seen) = Seen::received(record, &node.io)
+                && let Ok(seen) = ReportedSeen::default().with(record, &node.io)
             {
-                node.storage.join_seen(partition, &seen);
+                node.storage.join_seen(partition, &seen, &mut node.io);
                 node.storage.record_seen(partition, &mut node.io);
             }
         }

@@ -319,7 +319,9 @@ impl Replication {
             Message::Surveyed(answer) => return cache.receive_surveyed(from, answer, node),
             Message::Held { records } => return self.gc.receive_held(from, &records, node),
             Message::Forgotten { id, seen } => {
-                return self.coordinator.receive_forgotten(from, id, &seen, node);
+                return self
+                    .coordinator
+                    .receive_forgotten(from, id, &seen, node, cache);
             }
             Message::Outdated { id } => self.coordinator.receive_outdated(from, id),
             Message::AllKnowDeleted(known) => self.gc.receive_known_deleted(from, &known, node),

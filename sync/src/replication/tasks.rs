@@ -48,6 +48,7 @@ impl Replication {
                 Task::SyncSoon(peer) => anti_entropy.sync_soon(peer, node),
                 Task::DropPartition(partition) => cache.drop_partition(partition, node),
                 Task::Fetch(fetch) => coordinator.fetch(fetch, node),
+                Task::Settled(writer, record) => gc.receive_settled(writer, &record, node),
                 Task::Delete(key) => coordinator.delete(key, node, cache),
                 Task::DropExpired(position, until_ms) => {
                     cache.drop_expired_copy(&position, until_ms, node);

@@ -22,6 +22,7 @@ pub(crate) mod expiries;
 pub(crate) mod graves;
 pub(crate) mod index;
 pub(crate) mod indexing;
+mod leaf_writes;
 mod lost_bases;
 pub(crate) mod names;
 pub(crate) mod next_kept;
@@ -45,6 +46,7 @@ use crate::records;
 use crate::storage::change_log::ChangeLog;
 use crate::storage::dots::Dots;
 use crate::storage::index::Index;
+use crate::storage::leaf_writes::LeafWrites;
 use crate::storage::names::Names;
 use crate::storage::next_kept::NextKept;
 use crate::storage::objects::{CachedObject, Objects};
@@ -62,6 +64,7 @@ pub(crate) struct Storage {
     /// The last batch in which the name records of stored objects were deleted or written anew.
     names_batch: u64,
     seen: SeenPartitions,
+    leaf_writes: LeafWrites,
     packing: Packing,
     pub(crate) change_log: Option<ChangeLog>,
 }
@@ -78,6 +81,7 @@ impl Storage {
             seen: SeenPartitions::restore(io.store(), &names, identity.origin, last_dot)?,
             names,
             names_batch: 0,
+            leaf_writes: LeafWrites::default(),
             packing: Packing::default(),
             change_log: None,
         })
@@ -95,6 +99,7 @@ impl Storage {
     /// Handles a batch that has become durable.
     pub(crate) fn stored(&mut self, io: &Io) {
         self.objects.stored(&io.journal);
+        self.leaf_writes.stored(io);
     }
 
     /// Copies the long-lived data if the node is idle after many objects or cached copies have left

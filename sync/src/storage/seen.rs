@@ -13,8 +13,9 @@
 
 use std::collections::BTreeMap;
 
-use meshwork_crdt::{CausalContext, Limits};
+use meshwork_crdt::{CausalContext, Limits, ReplicaId};
 use meshwork_dht::{Partition, Partitions};
+use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 use serde_bytes::ByteBuf;
 
@@ -28,8 +29,10 @@ use crate::records;
 use crate::records::meta;
 use crate::storage::Storage;
 use crate::storage::dots::read_counter;
+use crate::storage::leaf_writes;
 use crate::storage::names::Names;
 use crate::store::{ReadStore, Space, Store, scan_slots};
+use crate::terms::Terms;
 
 /// The seen writes of all partitions.
 #[derive(Debug, Default)]
@@ -73,11 +76,6 @@ impl Seen {
         Some(Self::new(record, context))
     }
 
-    /// Reads the record of a peer.
-    pub(crate) fn received(record: &SeenRecord, io: &Io) -> Result<Self, RejectMessage> {
-        Ok(Self::new(record, io.decode_context(&record.context)?))
-    }
-
     pub(crate) fn record(&self, partition: Partition) -> SeenRecord {
         SeenRecord {
             partition: partition.number(),
@@ -85,10 +83,25 @@ impl Seen {
             has_forgotten: self.has_forgotten,
         }
     }
+}
 
-    fn join(&mut self, other: &Self) {
-        self.context.join(&other.context);
-        self.has_forgotten |= other.has_forgotten;
+/// Seen writes that a peer or a backup reports for one partition.
+#[derive(Debug, Default)]
+pub(crate) struct ReportedSeen {
+    pub(crate) members: CausalContext,
+    pub(crate) leaves: CausalContext,
+    pub(crate) has_forgotten: bool,
+}
+
+impl ReportedSeen {
+    pub(crate) fn with(mut self, record: &SeenRecord, io: &Io) -> Result<Self, RejectMessage> {
+        let writes = io.decode_context(&record.context)?;
+        match record.is_of_leaves() {
+            true => self.leaves.join(&writes),
+            false => self.members.join(&writes),
+        }
+        self.has_forgotten |= record.has_forgotten;
+        Ok(self)
     }
 }
 
@@ -103,10 +116,29 @@ pub fn stored_seen(
     store: &dyn Store,
     partition: Partition,
 ) -> Result<Option<CausalContext>, ReadStore> {
+    let records = stored_records(store, partition)?;
+    let contexts = records
+        .iter()
+        .filter_map(|it| Some(Seen::stored(it)?.context));
+    Ok(contexts.reduce(|mut all, context| {
+        all.join(&context);
+        all
+    }))
+}
+
+/// Returns the durable records of a partition in which tombstones were collected.
+pub(crate) fn stored_records(
+    store: &dyn Store,
+    partition: Partition,
+) -> Result<Vec<SeenRecord>, ReadStore> {
     let record = store.get(Space::Meta, &record_key(partition))?;
     let record = record.and_then(|bytes| records::decode::<(SeenRecord, u64)>(&bytes).ok());
-    let record = record.filter(|(record, _)| record.has_forgotten);
-    Ok(record.and_then(|(record, _)| Some(Seen::stored(&record)?.context)))
+    match record.filter(|(record, _)| record.has_forgotten) {
+        Some((record, _)) => {
+            Ok([vec![record], leaf_writes::stored_records(store, partition)?].concat())
+        }
+        None => Ok(Vec::new()),
+    }
 }
 
 impl SeenPartitions {
@@ -176,9 +208,19 @@ impl Storage {
 
     /// Adds writes that this store has seen. Returns whether tombstones in the partition were
     /// collected. Other nodes then rely on the record of seen writes, so it has to be stored.
-    pub(crate) fn join_seen(&mut self, partition: Partition, seen: &Seen) -> bool {
+    pub(crate) fn join_seen(
+        &mut self,
+        partition: Partition,
+        seen: &ReportedSeen,
+        io: &mut Io,
+    ) -> bool {
         let own = self.seen.seen.entry(partition).or_default();
-        own.join(seen);
+        // A restored store and an earlier release leave invalid records of leaves behind.
+        if seen.has_forgotten && !core::mem::replace(&mut own.has_forgotten, true) {
+            self.leaf_writes.clear(partition, io);
+        }
+        own.context.join(&seen.members);
+        self.leaf_writes.join(partition, &seen.leaves, io);
         own.has_forgotten
     }
 
@@ -247,6 +289,9 @@ impl Storage {
         }
         let last = self.last_dot();
         if let Some(seen) = self.seen.seen.get_mut(&partition) {
+            if seen.has_forgotten {
+                self.leaf_writes.clear(partition, io);
+            }
             *seen = Seen {
                 last: seen.last,
                 ..Seen::default()
@@ -271,21 +316,6 @@ impl Storage {
         seen
     }
 
-    /// Records that tombstones in a partition were collected, with all writes of their keys.
-    pub(crate) fn note_collected(
-        &mut self,
-        partition: Partition,
-        dots: &CausalContext,
-        io: &mut Io,
-        holdings: &Holdings,
-    ) {
-        let mut seen = self.seen_in(partition, holdings);
-        seen.context.join(dots);
-        seen.has_forgotten = true;
-        self.seen.seen.insert(partition, seen);
-        self.record_seen(partition, io);
-    }
-
     pub(crate) fn weigh(&mut self, key: &Key, io: &Io) -> usize {
         let loaded = self.load(&key.position(), io);
         let entry = loaded.ok().flatten();
@@ -295,4 +325,52 @@ impl Storage {
     pub(crate) fn forgotten(&self, partition: Partition) -> Option<&CausalContext> {
         self.seen.forgotten_in(partition)
     }
+
+    /// Returns the seen ones among these writes of members and leaves, if tombstones in their
+    /// partition were collected.
+    pub(crate) fn forgotten_among(
+        &self,
+        partition: Partition,
+        dots: &CausalContext,
+        io: &Io,
+    ) -> CausalContext {
+        let Some(seen) = self.forgotten(partition) else {
+            return CausalContext::new();
+        };
+        let mut found = dots.common(seen);
+        let is_leaf =
+            |id: &ReplicaId| found.max_of(*id) < dots.max_of(*id) && !io.peers.has_store(id);
+        for writer in Vec::from_iter(dots.replicas().filter(is_leaf)) {
+            found.join(&self.leaf_writes.of(partition, writer, io).common(dots));
+        }
+        with_removals(found).common(dots)
+    }
+
+    /// Returns the seen writes of leaves in a partition, for a peer that takes over its data.
+    pub(crate) fn leaf_records(
+        &self,
+        partition: Partition,
+        peer: NodeId,
+        io: &mut Io,
+    ) -> Vec<SeenRecord> {
+        match self.forgotten(partition).is_some() && io.peers.speaks(peer, Terms::V5) {
+            true => self.leaf_writes.records(partition, io),
+            false => Vec::new(),
+        }
+    }
+}
+
+/// Adds a dot for the removal of each write: the same counter under a derived replica id.
+///
+/// States with equal versions must be equal, so the deletion of an old copy needs dots of its own.
+/// In most namespaces, it brings all seen writes of the partition, which include the original
+/// deletion. With leaves, this would add thousands of ids to a key.
+pub(crate) fn with_removals(mut writes: CausalContext) -> CausalContext {
+    for (writer, run) in writes.clone().runs() {
+        writes.insert_run(
+            ReplicaId::from_bytes(writer.to_bytes().map(|it| it ^ 0x55)),
+            run,
+        );
+    }
+    writes
 }

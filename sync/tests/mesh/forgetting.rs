@@ -9,7 +9,7 @@ use crate::chaos::{durable, local};
 use crate::claims::{key, write};
 use crate::sim::{Sim, id, replica, secs, view};
 
-fn start(count: usize) -> Sim {
+pub(crate) fn start(count: usize) -> Sim {
     start_with(count, Config::default())
 }
 
@@ -76,7 +76,7 @@ fn not_placed(sim: &Sim, n: usize) -> String {
 }
 
 /// The numbers of object records and of tombstones.
-fn records(sim: &Sim, n: usize) -> (usize, usize) {
+pub(crate) fn records(sim: &Sim, n: usize) -> (usize, usize) {
     let disk = &sim.nodes[n].disk;
     let graves = disk.keys(Space::Meta);
     let graves = graves.iter().filter(|key| key.starts_with(b"grave/"));

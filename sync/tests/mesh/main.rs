@@ -46,6 +46,8 @@ mod keeping;
 #[cfg(test)]
 mod last_copies;
 #[cfg(test)]
+mod leaf_writes;
+#[cfg(test)]
 mod load;
 #[cfg(test)]
 mod lost_batches;

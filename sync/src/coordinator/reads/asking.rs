@@ -26,7 +26,9 @@ impl PendingRead {
             id |= BRIEF;
         }
         self.asked.insert(peer);
-        let (key, have) = (self.key.clone(), self.merged_version().encode());
+        let named = self.merged_version();
+        let (key, have) = (self.key.clone(), named.encode());
+        self.checked.insert(peer, named);
         io.send(peer, Message::Get { id, key, have });
     }
 

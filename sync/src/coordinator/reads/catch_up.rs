@@ -87,12 +87,8 @@ pub(super) fn lacks(
         let mut has = has.clone();
         has.join(object.version());
         let partition = position.partition();
-        if let Some(forgotten) = node
-            .storage
-            .forgotten(partition)
-            .filter(|_| node.holdings.is_whole(partition))
-        {
-            has.join(forgotten);
+        if node.holdings.is_whole(partition) {
+            has.join(&node.storage.forgotten_among(partition, seen, &node.io));
         }
         has.has_writes_of(seen)
     })

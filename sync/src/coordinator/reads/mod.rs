@@ -5,6 +5,7 @@
 
 mod asking;
 pub(crate) mod catch_up;
+mod collected;
 mod fetches;
 pub(crate) mod pending;
 pub(crate) mod repair;
@@ -14,7 +15,6 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_dht::Partition;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
@@ -22,18 +22,18 @@ use crate::cache::Cache;
 use crate::coordinator::Coordinator;
 use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
+use crate::coordinator::reads::collected::{gone_since, take_out_deleted, with_gone};
 use crate::coordinator::reads::fetches::{compare_copy, end_mirroring};
 use crate::coordinator::reads::pending::{Announced, Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
 use crate::coordinator::waiting::Postponed;
 use crate::delivery::hinted_handoff::hint_holders;
-use crate::gc::old_copies::{Judged, without_deleted, without_forgotten};
 use crate::io::journal::Due;
-use crate::io::tasks::{Fetch, FetchPurpose};
+use crate::io::tasks::{Fetch, FetchPurpose, Task};
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
-use crate::message::flags::{BRIEF, BRIEF_BYTES_MAX, without_flags};
+use crate::message::flags::{BRIEF, BRIEF_BYTES_MAX, COLLECTED, without_flags};
 use crate::message::{Message, Refusal, RejectMessage};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
@@ -43,16 +43,6 @@ use crate::terms::Terms;
 /// Maximum size of all answers to a read, as a multiple of the largest object. Several large
 /// objects may result from concurrent writes.
 const RECEIVED_FACTOR: usize = 4;
-
-/// Returns the part that a client lacks, together with the deletion of writes that only the client
-/// still has.
-fn with_gone(missing: Option<Object>, gone: CausalContext) -> Object {
-    let mut missing = missing.unwrap_or_default();
-    if !gone.is_empty() {
-        missing.join(&Object::deleted(gone));
-    }
-    missing
-}
 
 impl Coordinator {
     pub(crate) fn read_after(
@@ -222,6 +212,7 @@ impl Coordinator {
             .iter()
             .filter(|(_, pending)| {
                 pending.asked.contains(&peer) && !pending.versions.contains_key(&peer)
+                    || pending.checking.contains_key(&peer)
             })
             .map(|(id, _)| *id)
             .collect();
@@ -243,26 +234,10 @@ impl Coordinator {
         };
         let answers =
             |peer: &NodeId| node.io.is_connected(peer) && !pending.versions.contains_key(peer);
-        if pending.may_end_short() && !pending.asked.iter().any(answers) {
+        let is_checking = pending.checking.keys().any(|it| node.io.is_connected(it));
+        if pending.may_end_short() && !is_checking && !pending.asked.iter().any(answers) {
             self.read_timed_out(id, node, cache);
         }
-    }
-
-    /// Handles the seen writes of a partition, which a replica sends with its answer.
-    pub(crate) fn receive_forgotten(
-        &mut self,
-        from: NodeId,
-        id: u64,
-        seen: &[u8],
-        node: &LocalNode,
-    ) -> Result<(), RejectMessage> {
-        let seen = node.io.decode_context(seen)?;
-        // The answer may belong to a read that has ended, which is not an error.
-        let pending = self.reads.get_mut(&without_flags(id));
-        if let Some(pending) = pending.filter(|pending| pending.asked.contains(&from)) {
-            pending.forgotten.insert(from, seen);
-        }
-        Ok(())
     }
 
     /// Handles the report that the copy of a replica may be outdated, which the replica sends
@@ -349,6 +324,9 @@ impl Coordinator {
         let Some(pending) = self.reads.get_mut(&id) else {
             return;
         };
+        if pending.ask_collected(id, node, cache) {
+            return;
+        }
         let awaited = pending.asked.len() - pending.versions.len();
         // Planted bug: the first answer ends the read, whatever the level.
         let enough = pending.is_answered() || planted(Bug::FirstAnswerWins);
@@ -383,7 +361,9 @@ impl Coordinator {
         match pending.purpose {
             ReadPurpose::BeforeWrite { .. }
             | ReadPurpose::Locate(_)
-            | ReadPurpose::Fetch(FetchPurpose::Mirror | FetchPurpose::Validate) => {
+            | ReadPurpose::Fetch(
+                FetchPurpose::Mirror | FetchPurpose::Validate | FetchPurpose::Settled(_),
+            ) => {
                 self.end_read(id, node, cache);
             }
             ReadPurpose::Fetch(FetchPurpose::Complete) => {
@@ -472,6 +452,10 @@ impl Coordinator {
                 }
                 cache.checked_copy(&pending.key, standing, node);
             }
+            ReadPurpose::Fetch(FetchPurpose::Settled(writer)) => {
+                node.io
+                    .add_task(Task::Settled(writer, pending.merged.into()));
+            }
             ReadPurpose::Fetch(FetchPurpose::Mirror) => {
                 end_mirroring(&pending, standing, node, cache)
             }
@@ -549,23 +533,6 @@ fn check_ordinary(namespace: &str, node: &LocalNode) -> Result<(), ReadError> {
     }
 }
 
-/// The writes in a client's version that were deleted since, and that no longer have a
-/// tombstone on this node.
-fn gone_since(
-    partition: Partition,
-    since: &CausalContext,
-    version: &CausalContext,
-    node: &LocalNode,
-) -> CausalContext {
-    let seen = node.storage.forgotten(partition);
-    let Some(seen) = seen.filter(|_| !since.is_empty() && node.holdings.is_whole(partition)) else {
-        return CausalContext::new();
-    };
-    let mut gone = since.common(seen);
-    gone.subtract(version);
-    gone
-}
-
 fn answer_here(id: RequestId, read: &Read, node: &mut LocalNode, cache: &mut Cache) {
     node.io.counts.reads += 1;
     let position = read.key.position();
@@ -620,9 +587,19 @@ pub(crate) fn receive_get(
             return Ok(());
         }
     };
+    let mut gone = gone_since(partition, &have, object.version(), node);
+    if id & COLLECTED != 0 {
+        let seen = gone.encode();
+        node.io
+            .send_after(batch, from, Message::Forgotten { id, seen });
+        return Ok(());
+    }
     let forgotten = node.storage.forgotten(partition).filter(|_| complete);
     let is_grown = node.io.peers.is_grown(from);
-    let forgotten_bytes = forgotten.filter(|_| is_grown).map(CausalContext::encode);
+    let forgotten_bytes = forgotten.filter(|_| is_grown).map(|seen| {
+        gone.join(seen);
+        gone.encode()
+    });
     // Release 0.1.0 receives the seen writes as a part of the version.
     if let Some(seen) = forgotten.filter(|_| !is_grown) {
         Arc::make_mut(&mut object).has_seen(seen);
@@ -663,20 +640,4 @@ pub(crate) fn receive_get(
         node.io.send_after(batch, from, message);
     }
     Ok(())
-}
-
-/// Removes deleted writes from the answer, because some of the merged copies may be old.
-fn take_out_deleted(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache) {
-    for deleted in pending.deleted() {
-        if let Some(left) = without_deleted(&pending.merged, &deleted) {
-            pending.merged = left;
-        }
-        cache.bury_copy(&pending.key, &deleted, node);
-    }
-    // This node may be a replica that has seen more deletions than the replicas that were
-    // asked.
-    let position = pending.key.position();
-    if let Judged::Gone(left) = without_forgotten(&position, None, pending.merged.clone(), node) {
-        pending.merged = left;
-    }
 }

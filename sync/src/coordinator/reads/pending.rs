@@ -51,6 +51,10 @@ pub(crate) struct PendingRead {
     /// The seen writes of replicas with complete copies, for partitions in which tombstones were
     /// collected.
     pub(super) forgotten: BTreeMap<NodeId, CausalContext>,
+    /// The writes that were named to each replica, so that it reports the collected ones.
+    pub(super) checked: BTreeMap<NodeId, CausalContext>,
+    /// The further writes about which replicas were asked after their answers.
+    pub(super) checking: BTreeMap<NodeId, CausalContext>,
     /// Replicas that reported a copy which may be outdated.
     pub(super) outdated: BTreeSet<NodeId>,
     pub(super) deadline: Time,
@@ -134,6 +138,8 @@ impl PendingRead {
             patience: Duration::ZERO,
             versions: BTreeMap::new(),
             forgotten: BTreeMap::new(),
+            checked: BTreeMap::new(),
+            checking: BTreeMap::new(),
             outdated: BTreeSet::new(),
             deadline: Time::ZERO,
             hedge_at: Time::ZERO,
@@ -224,7 +230,8 @@ impl PendingRead {
 
     /// Whether the merged state contains everything that a majority of the replicas has.
     pub(super) fn shows_all(&self) -> bool {
-        self.best == CopyQuality::Current || self.answered >= self.quorum
+        self.checking.is_empty()
+            && (self.best == CopyQuality::Current || self.answered >= self.quorum)
     }
 
     /// Whether the answer would report a key as absent although this node has a damaged record of

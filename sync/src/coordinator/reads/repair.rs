@@ -26,7 +26,7 @@ pub(super) fn repair_after_read(
     }
     if node.holdings.is_replica(position.partition()) && !pending.merged.version().is_empty() {
         let key = &pending.key;
-        let merged = match without_forgotten(position, None, pending.merged.clone(), node) {
+        let merged = match without_forgotten(key, None, pending.merged.clone(), node) {
             Judged::New(merged) | Judged::Gone(merged) => merged,
             Judged::Known => return batch,
         };

@@ -1,0 +1,199 @@
+//! Tombstone collection in a namespace that leaves write.
+
+use std::time::Duration;
+
+use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
+use meshwork_sync::{Expires, KeyChange, Level, Output, Space, Terms, Work, settled_key};
+
+use crate::claims::{key, siblings, write};
+use crate::forgetting::{records, start};
+use crate::sim::{Sim, read_of, secs, view};
+
+const LEAF: ReplicaId = ReplicaId::from_bytes(*b"leaf-one");
+
+fn with_leaves(count: usize) -> Sim {
+    let mut sim = start(count);
+    sim.on(0, |core| core.administer().admit_leaves("a"));
+    sim.run_for(secs(1));
+    sim
+}
+
+fn change(before: &Object, counter: u64, op: &Op) -> Object {
+    let stamp = Stamp {
+        dot: Dot::new(LEAF, counter),
+        claim_after: Some(before.version().max_of(LEAF)).filter(|it| *it > 0),
+        hlc: Hlc::default(),
+    };
+    before.apply(&stamp, op, &Merges::default()).unwrap()
+}
+
+fn put(counter: u64) -> Object {
+    change(
+        &Object::new(),
+        counter,
+        &Op::Put(counter.to_string().into()),
+    )
+}
+
+fn upload(sim: &mut Sim, n: usize, name: &str, delta: Object) {
+    let change = KeyChange {
+        key: key(name),
+        work: Work::Merge(delta),
+        expires: Expires::Never,
+        level: Level::Local,
+        timeout: secs(2),
+    };
+    sim.write(n, 1, change);
+    sim.run_for(Duration::from_millis(20));
+}
+
+fn create_and_delete(sim: &mut Sim, name: &str, counter: u64) {
+    upload(sim, 0, name, put(counter));
+    upload(
+        sim,
+        0,
+        name,
+        change(&put(counter), counter + 1, &Op::Delete),
+    );
+}
+
+fn settle(sim: &mut Sim, run: std::ops::RangeInclusive<u64>) {
+    let (mut settled, name) = (CausalContext::new(), settled_key(LEAF).unwrap().to_string());
+    settled.insert_run(LEAF, run);
+    write(sim, 0, &name, Op::Put(settled.encode()), Level::Quorum);
+    sim.run_for(secs(120));
+}
+
+/// Reads a key from a quorum, for a client that has seen these writes.
+fn read_after(sim: &mut Sim, n: usize, name: &str, seen: &Object) -> Vec<Vec<u8>> {
+    let (now, read) = (sim.now, read_of(key(name), Level::Quorum, secs(5)));
+    sim.on(n, |core| {
+        core.read_after(now, 7, read, seen.version().clone())
+    });
+    sim.await_output(Duration::from_millis(5), 1_100, |it| match it {
+        Output::Found { id: 7, result } => Some(siblings(&result.as_ref().unwrap().object)),
+        _ => None,
+    })
+}
+
+fn read(sim: &mut Sim, n: usize, name: &str) -> Vec<Vec<u8>> {
+    read_after(sim, n, name, &Object::new())
+}
+
+fn tombstones(sim: &Sim) -> usize {
+    (0..sim.nodes.len())
+        .filter(|n| sim.is_up(*n))
+        .map(|n| records(sim, n).1)
+        .sum()
+}
+
+fn of_one_partition() -> impl Iterator<Item = String> {
+    let partition = |name: &str| key(name).position().partition();
+    (0..)
+        .map(|n| format!("a/{n}"))
+        .filter(move |it| partition(it) == partition("a/0"))
+}
+
+fn set_members(sim: &mut Sim, members: &[usize]) {
+    for n in 0..sim.nodes.len() {
+        sim.nodes[n].view = view(members.to_vec());
+        if sim.is_up(n) {
+            sim.set_view(n, view(members.to_vec()));
+        }
+    }
+}
+
+#[test]
+fn tombstones_wait_for_the_leaf_and_then_leave_a_record_of_constant_size() {
+    for nodes in [1, 3, 5] {
+        let (mut sim, mut names, mut sizes) = (with_leaves(nodes), of_one_partition(), Vec::new());
+        for first in [200, 400, 600] {
+            for counter in (first..first + 40).step_by(2) {
+                create_and_delete(&mut sim, &names.next().unwrap(), counter);
+            }
+            sim.run_for(secs(120));
+            assert_eq!(tombstones(&sim), 20 * nodes.min(3));
+            settle(&mut sim, 1..=first + 40);
+            assert_eq!(tombstones(&sim), 0);
+            let holder = (0..nodes).rfind(|n| sim.holds(*n, &key("a/0"))).unwrap();
+            sizes.push(sim.nodes[holder].disk.bytes(Space::Meta));
+        }
+        assert!(sizes[2] <= sizes[0] + 16, "{sizes:?}");
+        for n in 0..nodes {
+            assert!(read_after(&mut sim, n, "a/0", &put(200)).is_empty());
+            upload(&mut sim, n, "a/0", put(200));
+            assert!(read(&mut sim, n, "a/0").is_empty());
+        }
+        sim.run_for(secs(120));
+        assert_eq!(tombstones(&sim), 0);
+    }
+}
+
+#[test]
+fn a_write_that_is_not_settled_survives_the_collection_of_later_ones() {
+    let (mut sim, names) = (with_leaves(3), Vec::from_iter(of_one_partition().take(2)));
+    create_and_delete(&mut sim, &names[0], 2);
+    settle(&mut sim, 2..=3);
+    assert_eq!(tombstones(&sim), 0);
+    upload(&mut sim, 1, &names[1], put(1));
+    assert_eq!(read(&mut sim, 2, &names[1]), [b"1"]);
+}
+
+#[test]
+fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
+    let (mut sim, name) = (with_leaves(8), |n| format!("a/{n}"));
+    set_members(&mut sim, &[0, 1, 7]);
+    sim.run_for(secs(60));
+    sim.keep(6, "a");
+    (1..=60).for_each(|n| upload(&mut sim, 0, &name(n), put(n)));
+    sim.run_for(secs(60));
+    // A mirror and a replica miss the deletions.
+    sim.crash(6);
+    sim.crash(7);
+    set_members(&mut sim, &[0, 1, 2]);
+    (1..=40).for_each(|n| upload(&mut sim, 0, &name(n), change(&put(n), 100 + n, &Op::Delete)));
+    settle(&mut sim, 1..=140);
+    assert_eq!(tombstones(&sim), 0);
+    (1..=10).for_each(|n| upload(&mut sim, 0, &name(n), put(200 + n)));
+    for members in [[3, 1, 2], [3, 4, 2], [3, 4, 5]] {
+        set_members(&mut sim, &members);
+        sim.run_for(secs(60));
+    }
+    let of_leaves = |it: &Vec<u8>| it.starts_with(b"leaf-writes/");
+    assert!(!sim.nodes[0].disk.keys(Space::Meta).iter().any(of_leaves));
+    (3..6).for_each(|n| sim.crash(n));
+    set_members(&mut sim, &[3, 4, 5, 7]);
+    (3..8).for_each(|n| sim.start(n));
+    sim.connect_all();
+    for pause in [0, 300] {
+        sim.run_for(secs(pause));
+        for (n, node) in (1..=60).flat_map(|n| [0, 3, 6, 7].map(|node| (n, node))) {
+            let counter = (n <= 10).then_some(200 + n).or((n > 40).then_some(n));
+            let expected = Vec::from_iter(counter.map(|it| it.to_string().into_bytes()));
+            assert_eq!(read(&mut sim, node, &name(n)), expected, "a/{n} at {node}");
+        }
+    }
+    assert_eq!(tombstones(&sim), 0);
+}
+
+#[test]
+fn sums_documents_and_earlier_releases_keep_their_tombstones() {
+    let mut sim = with_leaves(1);
+    sim.on(0, |core| core.administer().recall_deleted("docs"));
+    sim.on(0, |core| core.administer().admit_leaves("docs"));
+    let earlier = Terms {
+        version: Terms::V4,
+        ..Terms::default()
+    };
+    sim.on(0, |core| core.handle_common_terms(earlier));
+    let sum = change(&Object::new(), 1, &Op::Add(5));
+    upload(&mut sim, 0, "a/sum", change(&sum, 2, &Op::Delete));
+    create_and_delete(&mut sim, "a/4NMNnkMhL8jXrdJ9jamS58PAVdXu", 3);
+    create_and_delete(&mut sim, "docs/a", 5);
+    create_and_delete(&mut sim, "a/plain", 7);
+    settle(&mut sim, 1..=8);
+    assert_eq!(tombstones(&sim), 4);
+    sim.on(0, |core| core.handle_common_terms(Terms::default()));
+    sim.run_for(secs(120));
+    assert_eq!(tombstones(&sim), 3);
+}
