@@ -33,6 +33,8 @@ pub enum NodeBug {
     LeafBatchDoubled,
     /// A member serves a leaf with the name of another.
     LeafNameShared,
+    /// A member takes the changes of a leaf for settled as soon as it has claimed their dots.
+    LeafSettledEarly,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.

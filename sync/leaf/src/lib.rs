@@ -29,6 +29,7 @@ mod replay;
 mod replica;
 mod rescue;
 mod revocations;
+mod settling;
 mod summary;
 mod updates;
 

@@ -15,6 +15,7 @@ use crate::message::{
 use crate::readings::THROTTLED_MS;
 use crate::record::{QueuedChange, Record};
 use crate::replica::Replica;
+use crate::settling::SettledReports;
 use crate::summary::{Summary, version_id};
 
 #[derive(Debug)]
@@ -58,6 +59,7 @@ struct Link {
     /// The lost writes that are to be sent again, and the keys for which this was tried.
     lost: Vec<(u64, SentChange)>,
     rescued: BTreeSet<Key>,
+    settled: SettledReports,
     leave_at_ms: Option<u64>,
     /// Whether the leaf stays with this member while it reaches too few replicas.
     is_gateway: bool,
@@ -68,6 +70,8 @@ enum Request {
     Upload(Vec<u64>),
     /// An upload of the last lost write.
     Rescue,
+    /// A report of settled writes.
+    Settle,
     Compare,
     Want(Vec<Key>),
 }
@@ -204,6 +208,7 @@ impl LeafCore {
                 self.outcomes(now_ms, &outcomes)?;
             }
             (ToLeaf::Outcomes(outcomes), Some(Request::Rescue)) => self.rescued(now_ms, &outcomes),
+            (ToLeaf::Outcomes(outcomes), Some(Request::Settle)) => self.reported(now_ms, &outcomes),
             (ToLeaf::MoreSymbols(symbols), Some(Request::Compare)) => {
                 (self.link.asked, self.link.symbols) = (None, Some(symbols));
             }
@@ -375,11 +380,34 @@ impl LeafCore {
         self.link.asked = None;
         if let [Outcome::Later { wait_ms }] = outcomes {
             self.link.upload_at_ms = now_ms.saturating_add(*wait_ms);
-        } else if let (Some((_, lost)), [Outcome::Refused(reason)]) =
-            (self.link.lost.pop(), outcomes)
-        {
-            self.replica.keep_lost(&lost, *reason);
+        } else if let Some((_, lost)) = self.link.lost.pop() {
+            match outcomes {
+                [Outcome::Refused(reason)] => self.replica.keep_lost(&lost, *reason),
+                [Outcome::Held] if !self.replica.queue.contains_key(&lost.last) => {
+                    self.replica.record(Record::Held(lost.last));
+                }
+                _ => {}
+            }
         }
+    }
+
+    fn reported(&mut self, now_ms: u64, outcomes: &[Outcome]) {
+        self.link.asked = None;
+        if let [Outcome::Later { wait_ms }] = outcomes {
+            self.link.upload_at_ms = now_ms.saturating_add(*wait_ms);
+        }
+        if let [Outcome::Later { .. } | Outcome::Held] = outcomes {
+            self.link.settled.repeat();
+        }
+    }
+
+    /// Returns the time of the next report of settled writes. It follows a whole comparison, in
+    /// which the leaf has sent all writes again that the mesh has lost.
+    fn settle_at_ms(&self) -> Option<u64> {
+        let link = &self.link;
+        let is_compared = self.is_current() && link.lost.is_empty() && link.grants.is_none();
+        (is_compared && link.has_majority).then_some(())?;
+        Some(link.settled.due_ms(&self.replica)?.max(link.upload_at_ms))
     }
 
     fn outcomes(&mut self, now_ms: u64, outcomes: &BTreeMap<u64, Outcome>) -> Result<(), LinkEnd> {
@@ -395,6 +423,7 @@ impl LeafCore {
                         self.link.wanted.insert(change.key.clone());
                     }
                     self.replica.record(Record::Saved(number));
+                    self.link.settled.note_saved(now_ms);
                 }
                 Outcome::Held => {
                     if !change.is_held {
@@ -476,10 +505,15 @@ impl LeafCore {
             return Some(link.upload_at_ms);
         }
         let upload = self.unsent().next().map(|_| link.upload_at_ms);
-        [upload, link.leave_at_ms, Some(link.compare_at_ms)]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            upload,
+            self.settle_at_ms(),
+            link.leave_at_ms,
+            Some(link.compare_at_ms),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Returns the last change of another run that the next upload may have. Where processes share
@@ -554,15 +588,17 @@ impl LeafCore {
     }
 
     fn download(&mut self, now_ms: u64) -> Option<ToMember> {
+        if self.settle_at_ms().is_some_and(|at| at <= now_ms) {
+            let report = self.link.settled.report(&self.replica, now_ms)?;
+            self.link.asked = Some(Request::Settle);
+            return Some(ToMember::Upload(report));
+        }
         let link = &mut self.link;
         if let Some((writer, lost)) = link.lost.last() {
             link.asked = Some((link.upload_at_ms <= now_ms).then_some(Request::Rescue)?);
-            return Some(ToMember::Upload(Upload {
-                writer: *writer,
-                is_doubted: false,
-                waiting: self.replica.waiting().count() as u64,
-                changes: vec![lost.clone()],
-            }));
+            return Some(ToMember::Upload(
+                self.replica.upload_of(*writer, lost.clone()),
+            ));
         }
         let (mut wanted, mut bytes) = (Vec::new(), 0);
         while wanted.len() < WANTS_MAX

@@ -30,6 +30,7 @@ pub enum Record {
     Joined(Key, Object),
     Replaced(Key, Object),
     Queued(QueuedChange),
+    /// A member has the change, but no majority. Outside the queue, the number is its last counter.
     Held(u64),
     Saved(u64),
     /// Rolls a change back. It stays in the queue without a delta, so that its dots are claimed.

@@ -29,7 +29,11 @@ pub struct Replica {
     pub(crate) writer: u64,
     pub(crate) doubted: Option<u64>,
     /// The counter of the last dot, of any writer.
-    last: u64,
+    pub(crate) last: u64,
+    /// The last counter of a change that has left the queue without a majority.
+    pub(crate) given_up: u64,
+    /// The last counter that this leaf has drawn for a key that is now deleted.
+    pub(crate) deleted_upto: u64,
     grants: Vec<Grant>,
     addresses: Vec<String>,
     pub(crate) position: Option<Vec<u8>>,
@@ -117,6 +121,8 @@ impl Replica {
             writer: 0,
             doubted: None,
             last: 0,
+            given_up: 0,
+            deleted_upto: 0,
             grants: Vec::new(),
             addresses: Vec::new(),
             position: None,
@@ -280,7 +286,9 @@ impl Replica {
             .checked_sub(change.weight());
         while self.bytes > room.ok_or(RejectChange::QueueFull)? {
             let held = self.queue.values().next().filter(|it| it.is_held);
-            self.record(Record::Saved(held.ok_or(RejectChange::QueueFull)?.first));
+            let &QueuedChange { first, last, .. } = held.ok_or(RejectChange::QueueFull)?;
+            self.record(Record::Saved(first));
+            self.record(Record::Held(last));
         }
         Ok(change)
     }
@@ -405,11 +413,10 @@ impl Replica {
                 self.note_tombstone(key);
             }
             Record::Queued(change) => self.enqueue(change),
-            Record::Held(number) => self
-                .queue
-                .get_mut(&number)
-                .into_iter()
-                .for_each(|it| it.is_held = true),
+            Record::Held(number) => match self.queue.get_mut(&number) {
+                Some(change) => change.is_held = true,
+                None => self.given_up = self.given_up.max(number),
+            },
             Record::Saved(number) => self.confirm(number),
             Record::Refused(refused) => self.roll_back(refused),
             Record::Dismissed(number) => {
@@ -511,8 +518,13 @@ impl Replica {
 
     fn note_tombstone(&mut self, key: Key) {
         let is_tombstone = |it: &Entry| !it.confirmed.has_value() && it.pending.is_empty();
-        if self.entries.get(&key).is_some_and(is_tombstone) && !self.tombstones.contains(&key) {
-            self.tombstones.push_back(key);
+        if let Some(entry) = self.entries.get(&key).filter(|it| is_tombstone(it)) {
+            self.deleted_upto = self
+                .deleted_upto
+                .max(entry.written.map_or(0, |it| it.counter));
+            if !self.tombstones.contains(&key) {
+                self.tombstones.push_back(key);
+            }
         }
         if self.tombstones.len() > TOMBSTONES_MAX
             && let Some(oldest) = self.tombstones.pop_front()
@@ -549,6 +561,7 @@ impl Replica {
         });
         head.into_iter()
             .chain(self.doubted.map(Record::Doubted))
+            .chain((self.given_up > 0).then_some(Record::Held(self.given_up)))
             .chain(self.position.clone().map(Record::Position))
             .chain(self.refused.values().cloned().map(Record::Refused))
             .chain(self.queue.values().cloned().map(Record::Queued))

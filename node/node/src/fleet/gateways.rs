@@ -6,7 +6,7 @@
 use meshwork_leaf_core::Gateways;
 use meshwork_membership::NodeId;
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{Grant, Prefix, Right};
+use meshwork_sync::{Grant, Prefix, Right, SETTLED};
 
 use super::records::{NAMESPACE, REVOKED, ROSTER, SITE};
 use super::tickets::{TicketRecord, addresses_of};
@@ -22,8 +22,13 @@ fn record_grant(right: Right, name: &str) -> Grant {
     Grant { right, within }
 }
 
-fn shared_grants() -> [Grant; 2] {
-    [REVOKED, ROSTER].map(|it| record_grant(Right::Read, it))
+fn shared_grants() -> [Grant; 3] {
+    [
+        (Right::Read, REVOKED),
+        (Right::Read, ROSTER),
+        (Right::Write, SETTLED),
+    ]
+    .map(|(right, name)| record_grant(right, name))
 }
 
 /// Returns the ticket with the area to which a grant applies.
@@ -157,7 +162,9 @@ impl Mesh {
         loop {
             self.call(move |node, _| {
                 for site in sites_of(node, me) {
-                    let records = shared_grants().into_iter();
+                    let records = shared_grants()
+                        .into_iter()
+                        .filter(|it| it.right == Right::Read);
                     let records = records.chain([record_grant(Right::Write, &site.area())]);
                     let read = records
                         .chain(site.grants)

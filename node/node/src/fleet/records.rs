@@ -18,7 +18,7 @@ pub(super) const LEAF: &str = "leaf/";
 /// A browser gets its record with its first change, and is in no list.
 pub(super) const BROWSER: &str = "browser/";
 pub(super) const REVOKED: &str = "revoked/";
-/// The set of namespaces that keep their tombstones because of a token for all keys.
+/// The set of namespaces that are marked for leaves because of a token for all keys.
 pub(super) const RESERVED: &str = "namespaces";
 /// The positions of the readings of a leaf, and its last report.
 pub(super) const DEVICE: &str = "device/";
@@ -134,6 +134,18 @@ impl Mesh {
             }
             found => Ok(found?.object),
         }
+    }
+
+    /// Returns those of these writes of a key that were deleted, also if their tombstone is gone.
+    pub(super) async fn deleted_among(
+        &self,
+        key: &Key,
+        writes: &CausalContext,
+    ) -> Option<CausalContext> {
+        self.reaches(key, Level::Quorum).await.then_some(())?;
+        // The version of a delta has all dead dots, and omits the live ones that the reader has.
+        let read = self.read(key, writes.clone(), Options::level(Level::Quorum));
+        Some(read.await.ok()?.object.version().common(writes))
     }
 
     /// Reads a key from a complete mirror, for which a missing key does not exist.

@@ -218,7 +218,7 @@ impl TicketRecord {
             return Err(InviteError::MayNotAdmit);
         }
         if self.allowance.is_some() {
-            keep_tombstones(node, &self.grants).map_err(InviteError::Record)?;
+            mark_namespaces(node, &self.grants).map_err(InviteError::Record)?;
         }
         let stored = StoredTicket {
             id: self.id.to_string(),
@@ -246,10 +246,10 @@ pub(super) fn fits_leaf(node: &Node, grant: &Grant) -> bool {
             .is_some_and(|it| is_ordinary(&it.namespace))
 }
 
-/// A leaf may repeat a change, or continue a sum, at any time after the deletion of its key.
-pub(super) fn keep_tombstones(node: &mut Node, grants: &[Grant]) -> Result<(), AddToken> {
-    let is_kept =
-        |node: &Node, name: &str| node.replication().policies().policy(name).recalls_deleted();
+/// A leaf may repeat a change, or continue a sum, at any time after the deletion of its key. The
+/// tombstone collection therefore has to know the namespaces that leaves write.
+pub(super) fn mark_namespaces(node: &mut Node, grants: &[Grant]) -> Result<(), AddToken> {
+    let is_kept = |node: &Node, name: &str| node.replication().policies().has_leaves(name);
     for prefix in grants
         .iter()
         .filter(|it| it.right == Right::Write)
@@ -258,7 +258,7 @@ pub(super) fn keep_tombstones(node: &mut Node, grants: &[Grant]) -> Result<(), A
         if !is_kept(node, &prefix.namespace) {
             node.replication_mut()
                 .administer()
-                .recall_deleted(&prefix.namespace);
+                .admit_leaves(&prefix.namespace);
             is_kept(node, &prefix.namespace)
                 .then_some(())
                 .ok_or(AddToken::Full)?;

@@ -12,7 +12,9 @@ use meshwork_leaf_core::{
     SentChange, Update, Upload, may_write, unseen_dots, version_id,
 };
 use meshwork_membership::NodeId;
-use meshwork_sync::{EntryId, Grant, Key, Level, Right, Work, WriteError};
+use meshwork_sync::{
+    EntryId, Grant, Key, Level, Right, Work, WorkFunction, WriteError, settled_key, settled_writes,
+};
 
 use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
@@ -38,6 +40,8 @@ pub(super) struct Uploader<'a> {
 /// The number of unknown dots that a change may remove while they cannot be looked up.
 const UNSEEN_MAX: u64 = 1_024;
 const KEYS_AT_ONCE: usize = 32;
+/// A leaf begins a further run each time that its queue overflows.
+const SETTLED_RUNS_MAX: usize = 32;
 
 impl Uploader<'_> {
     pub(super) async fn run(mut self, ticket: TicketId) -> Result<Vec<Outcome>, Denial> {
@@ -55,6 +59,22 @@ impl Uploader<'_> {
             return Ok(vec![Outcome::Refused(Refusal::NotAllowed); changes.len()]);
         }
         let (stop, level) = self.claim(ticket).await?;
+        let replica = self.id.replica(self.upload.writer);
+        if let [report] = &*self.upload.changes
+            && settled_key(replica).is_some_and(|it| it == report.key)
+        {
+            return Ok(vec![self.settle(report).await]);
+        }
+        if let Some(key) = settled_key(replica).filter(|_| planted(NodeBug::LeafSettledEarly))
+            && let Some(last) = self.upload.changes.last().cloned()
+        {
+            self.settle(&SentChange {
+                key,
+                first: 1,
+                ..last
+            })
+            .await;
+        }
         let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
         for change in self.upload.changes.iter().filter(|it| !it.delta.is_empty()) {
             by_key.entry(&change.key).or_default().push(change);
@@ -87,6 +107,34 @@ impl Uploader<'_> {
             count.fetch_add(1, Relaxed);
         });
         Ok(counted.collect())
+    }
+
+    /// Records that a run of the leaf's dots is settled, so that their tombstones can be collected.
+    async fn settle(&self, report: &SentChange) -> Outcome {
+        let (replica, run) = (
+            self.id.replica(self.upload.writer),
+            report.first..=report.last,
+        );
+        let work = WorkFunction::new(move |draft| {
+            let known = settled_writes(replica, draft.object());
+            let mut settled = CausalContext::new();
+            let outdated = known.runs_len().saturating_sub(SETTLED_RUNS_MAX);
+            for run in known
+                .runs()
+                .skip(outdated)
+                .map(|it| it.1)
+                .chain([run.clone()])
+            {
+                settled.insert_run(replica, run);
+            }
+            match known.is_superset(&settled) {
+                true => Ok(()),
+                false => draft.apply(&Op::Put(settled.encode())).map(drop),
+            }
+        });
+        let written = self.hub.mesh.write_best(&report.key, work.into()).await;
+        // The report only saves space, so its failure must not end the sync.
+        written.map_or(Outcome::Held, |_| Outcome::Saved)
     }
 
     /// Keeps the first changes, as far as their dots could be claimed. Returns the outcome of the
@@ -314,13 +362,26 @@ impl Uploader<'_> {
             object.join(&whole);
             is_whole = true;
         }
-        match unseen_dots(&delta, object, replica) {
+        let unknown = self.unknown_dots(key, &delta, object).await;
+        is_whole &= unknown.is_some();
+        match unknown.unwrap_or_else(|| unseen_dots(&delta, object, replica)) {
             0 => Ok(Ok(delta)),
-            // The tombstone may have been collected before leaves could write the namespace.
+            // A restored store no longer knows which tombstones it has collected.
             ..=UNSEEN_MAX if !is_whole || object.is_empty() => Ok(Ok(delta)),
             _ if is_whole => Ok(Err(Refusal::UnknownWrite)),
             _ => Err(Denial::Unavailable),
         }
+    }
+
+    /// Counts the dots that a delta removes, and that neither the object nor a collected tombstone has.
+    async fn unknown_dots(&self, key: &Key, delta: &Object, object: &Object) -> Option<u64> {
+        let replica = self.id.replica(self.upload.writer);
+        if unseen_dots(delta, object, replica) == 0 {
+            return Some(0);
+        }
+        let mut known = object.clone();
+        known.has_seen(&self.hub.mesh.deleted_among(key, delta.removed()).await?);
+        Some(unseen_dots(delta, &known, replica))
     }
 
     /// Applies the lifetime of the namespace by this member's clock.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures::{StreamExt, stream};
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId, NoFile,
     OBJECT_BYTES_MAX, ReadingBatch, Summary, ToDevice, ToLeaf, ToMember, Update, WANTS_MAX, decode,
@@ -63,6 +63,8 @@ pub struct LeafSession {
     /// The sessions of a leaf upload in turn, so that each sees the usage of the others.
     uploading: Arc<Mutex<()>>,
     updates: VecDeque<Arc<Update>>,
+    /// The updates that have to precede the answer to the present request.
+    corrections: Locked<Vec<Update>>,
     /// The large objects that a comparison has yet to read and send. They wait here as announcements.
     unread: VecDeque<Arc<Update>>,
     /// The time after which the leaf asks for the rest of them, so that it can upload in between.
@@ -157,7 +159,6 @@ impl LeafSession {
                 let (grants, wall_ms) = (welcome.grants, welcome.wall_ms);
                 (self.heard_ms, self.recorded_ms) = (wall_ms, wall_ms);
                 let link = (hub.mesh.id(), instance, self.number);
-                let corrections = &Locked::default();
                 let uploader = Uploader {
                     hub: &hub,
                     id: self.id,
@@ -168,13 +169,9 @@ impl LeafSession {
                     wall_ms,
                     link,
                     upload,
-                    corrections,
+                    corrections: &self.corrections,
                 };
-                let outcomes = uploader.run(self.ticket).await?;
-                let mut updates = std::mem::take(&mut *corrections.lock());
-                updates.retain(|it| self.may_read(&it.key));
-                self.updates.extend(updates.into_iter().map(Arc::new));
-                ToLeaf::Outcomes(outcomes)
+                ToLeaf::Outcomes(uploader.run(self.ticket).await?)
             }
             ToMember::Compare(summary) => {
                 self.begin_sync().await?;
@@ -190,6 +187,9 @@ impl LeafSession {
             }
             ToMember::Want(_) => return Err(Denial::Malformed),
         };
+        let mut updates = std::mem::take(&mut *self.corrections.lock());
+        updates.retain(|it| self.may_read(&it.key));
+        self.updates.extend(updates.into_iter().map(Arc::new));
         self.answers.push_back(answer);
         Ok(())
     }
@@ -408,7 +408,7 @@ impl LeafSession {
         if mesh.reaches(&key, Level::All).await
             && let Ok(found) = read(CausalContext::new(), Level::All).await
         {
-            return Some(Fetched::Whole(found.object));
+            return self.replacement(key, &version, found.object).await;
         }
         if mesh.reaches(&key, Level::Quorum).await
             && read(CausalContext::new(), Level::Quorum)
@@ -417,10 +417,31 @@ impl LeafSession {
                 .object
                 .is_empty()
         {
-            return Some(Fetched::Whole(Default::default()));
+            return self.replacement(key, &version, Object::new()).await;
         }
         let delta = read(version, Level::Any).await.ok()?.object;
         (!delta.is_empty()).then_some(Fetched::Delta(delta))
+    }
+
+    /// Returns the state that replaces the copy of a leaf. The leaf first learns which of its writes
+    /// were deleted and collected, because it would send them again as lost ones.
+    async fn replacement(
+        &self,
+        key: Key,
+        version: &CausalContext,
+        mut object: Object,
+    ) -> Option<Fetched> {
+        if !object.version().is_superset(version) {
+            let deleted = self.hub.mesh.deleted_among(&key, version).await?;
+            if !object.has_value() {
+                object.has_seen(&deleted);
+            } else if !object.version().is_superset(&deleted) {
+                // The leaf must end up with the version of the mesh, which lacks these dots.
+                let deletion = Update::new(key, &Object::deleted(deleted));
+                self.corrections.lock().push(deletion);
+            }
+        }
+        Some(Fetched::Whole(object))
     }
 
     /// Records the end of the contact, unless the leaf has a newer connection.

@@ -17,7 +17,7 @@ use crate::fleet::feeds::{LeafHub, SESSIONS_OF_LEAF_MAX};
 use crate::fleet::quotas::ReplicaQuota;
 use crate::fleet::records::{BROWSER, DEVICE, LEAF, REVOKED, WITH_LEAVES, key_of, unavailable};
 use crate::fleet::roster::roster_key;
-use crate::fleet::tickets::{TicketRecord, fits_leaf, keep_tombstones, serving_addresses};
+use crate::fleet::tickets::{TicketRecord, fits_leaf, mark_namespaces, serving_addresses};
 
 /// The present terms of a leaf.
 pub(super) struct Reviewed {
@@ -62,6 +62,7 @@ impl LeafSession {
             inbox: Arc::default(),
             uploading: Arc::default(),
             updates: VecDeque::new(),
+            corrections: Default::default(),
             unread: VecDeque::new(),
             streams_until: None,
             answers: VecDeque::new(),
@@ -102,9 +103,15 @@ impl LeafSession {
     ) -> Result<Self, Denial> {
         let _turn = hub.turns.acquire().await;
         let offered_id = TicketId::from_bytes(hello.ticket);
+        let me = hub.mesh.id();
         let offered = hub.mesh.call(move |node, clock| {
             let found = TicketRecord::find(node, &offered_id.to_string());
-            (found.filter(|it| it.allowance.is_some()), clock.wall_ms)
+            let found = found.filter(|it| it.allowance.is_some());
+            // The namespaces of a ticket from an earlier release keep all tombstones until then.
+            if let Some(ticket) = found.as_ref().filter(|_| node.lets_in(me)) {
+                drop(mark_namespaces(node, &ticket.grants));
+            }
+            (found, clock.wall_ms)
         });
         let (offered, wall_ms) = offered.await.ok_or(Denial::Unavailable)?;
         let area = offered.as_ref().map(TicketRecord::area).unwrap_or_default();
@@ -220,7 +227,7 @@ impl LeafSession {
         let found = self.hub.mesh.call(move |node, clock| {
             let (grants, addresses, ticket) = if let Some(mut grants) = token_grants {
                 grants.retain(|it| fits_leaf(node, it));
-                keep_tombstones(node, &grants).or(Err(Denial::Unavailable))?;
+                mark_namespaces(node, &grants).or(Err(Denial::Unavailable))?;
                 (grants, Vec::new(), None)
             } else {
                 let ticket = TicketRecord::find(node, &ticket).filter(|it| it.allowance.is_some());
