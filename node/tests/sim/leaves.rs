@@ -36,6 +36,7 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafRetryDoubled,
         NodeBug::LeafBatchDoubled,
         NodeBug::LeafNameShared,
+        NodeBug::LeafSettledEarly,
     ] {
         let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
         assert!(
@@ -56,6 +57,18 @@ fn an_update_that_writes_its_copies_anew_is_found() {
         found
             .as_ref()
             .is_some_and(|it| it.contains("of the record")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn a_deletion_that_is_revived_after_its_collection_is_found() {
+    use meshwork_membership::planted::{Bug, with};
+    let found = with(Bug::OldCopyBelieved, || violation(0, &[]));
+    assert!(
+        found
+            .as_ref()
+            .is_some_and(|it| it.contains("after a tombstone collection")),
         "{found:?}"
     );
 }

@@ -4,6 +4,7 @@
 //! the faults of the mesh, leaves crash, lose answers and lose rights, and one sends garbage.
 //! Afterwards their stores are also restored and cloned, which members detect only with a majority.
 
+mod collection;
 mod erasure;
 mod link;
 mod names;
@@ -183,6 +184,7 @@ impl LeafRun {
         book.check_readings(&devices).await?;
         Box::pin(book.check_deleted_reading(&mut devices)).await?;
         book.check_deletion(&mut devices).await?;
+        Box::pin(book.check_collection()).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
 }
