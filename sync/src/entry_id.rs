@@ -9,7 +9,7 @@ use core::str::{FromStr, from_utf8};
 use meshwork_crdt::{Draft, Hlc, Object, ReplicaId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::key::Key;
+use crate::key::{InvalidKey, Key, Prefix};
 
 /// The id of an entry in an event log: a timestamp of the hybrid clock, and the store that drew it.
 ///
@@ -50,6 +50,22 @@ impl EntryId {
         let (stream, id) = key.name().split_last_chunk::<{ Self::BYTES }>()?;
         let id = stream.ends_with(Self::SEPARATOR.as_bytes()).then_some(id)?;
         from_utf8(id).ok()?.parse().ok()
+    }
+
+    /// Returns the prefix of the entries of a stream.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prefix_of(stream: &Key) -> Prefix {
+        let mut entries = Prefix::from(stream);
+        entries.name.extend(Self::SEPARATOR.as_bytes());
+        entries
+    }
+
+    /// Returns the key of this entry in a stream, unless it would be too long.
+    #[doc(hidden)]
+    pub fn key_in(self, stream: &Key) -> Result<Key, InvalidKey> {
+        let name = [Self::prefix_of(stream).name, self.to_string().into()];
+        Key::new(stream.namespace(), &name.concat())
     }
 
     /// Returns the timestamp.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshwork_crdt::{Hlc, ReplicaId};
-use meshwork_leaf_core::{RejectReading, entry_key, may_append};
+use meshwork_leaf_core::{RejectReading, may_append};
 use meshwork_sync::{EntryId, Key};
 use serde::Serialize;
 
@@ -95,7 +95,7 @@ impl Log {
     fn stream(&self, state: &State) -> Result<Key, LeafError> {
         let stream = Key::parse(&self.place.resolve(state)?)?;
         let any = EntryId::new(Hlc::default(), ReplicaId::from_bytes([0; 8]));
-        entry_key(&stream, any)?;
+        any.key_in(&stream)?;
         Ok(stream)
     }
 }

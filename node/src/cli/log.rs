@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use meshwork::LogCursor;
 use meshwork::internals::doors::answers::logs::{AppendedEntry, EntriesPage, ShownEntry};
-use meshwork_sync::{EntryId, Key, Prefix};
+use meshwork_sync::{EntryId, Key};
 use serde_json::json;
 use ureq::http::Method;
 
@@ -121,8 +121,7 @@ impl EntryPrinter<'_> {
             return self.catch_up(Reported::Always);
         }
         // The watch begins first, so that it reports each entry that the read does not have.
-        let stream = prefix_bytes(&Prefix::from(&self.args.stream));
-        let entries = [&stream, EntryId::SEPARATOR.as_bytes()].concat();
+        let entries = prefix_bytes(&EntryId::prefix_of(&self.args.stream));
         let path = ApiPath::from("watch").with("prefix", entries);
         let changes = Events::new(self.door.stream(path)?);
         self.catch_up(Reported::Always)?;

@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 use data_encoding::BASE32_NOPAD;
 use meshwork_crdt::ReplicaId;
-use meshwork_sync::{EntryId, Grant, InvalidKey, Key, Prefix, Right};
+use meshwork_sync::{EntryId, Grant, Key, Prefix, Right};
 use serde::{Deserialize, Serialize};
 
 /// The text in the grants of a ticket that stands for the id of each leaf.
@@ -77,18 +77,8 @@ pub fn may_write(grants: &[Grant], id: LeafId, key: &Key) -> bool {
         .any(|it| expand(it, id).covers(key))
 }
 
-/// Returns the key of an entry in a log.
-pub fn entry_key(stream: &Key, id: EntryId) -> Result<Key, InvalidKey> {
-    let end = format!("{}{id}", EntryId::SEPARATOR);
-    Key::new(
-        stream.namespace(),
-        &[stream.name(), end.as_bytes()].concat(),
-    )
-}
-
 pub fn may_append(grants: &[Grant], id: LeafId, stream: &Key) -> bool {
-    let mut entries = Prefix::from(stream);
-    entries.name.extend(EntryId::SEPARATOR.as_bytes());
+    let entries = EntryId::prefix_of(stream);
     grants.iter().any(|grant| {
         let within = grant.within.as_ref().map(|it| expand(it, id));
         let right = grant.right;

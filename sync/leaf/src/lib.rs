@@ -40,8 +40,7 @@ pub use device::{
     Greeting, LeafLimit, NoFile, ToDevice, decode_marked, encode_marked,
 };
 pub use identity::{
-    ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, entry_key, expand, may_append, may_write,
-    prefixes_of,
+    ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_append, may_write, prefixes_of,
 };
 pub use labels::{
     Labels, NAME_LABEL, TEXT_CHARS_MAX, bind, fill, is_label, needs_name, placeholders, printable,

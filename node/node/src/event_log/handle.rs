@@ -56,10 +56,7 @@ impl EventLog {
     pub fn new(mesh: Mesh, stream: &Key) -> Result<Self, InvalidKey> {
         let log = Self {
             mesh,
-            keys: Prefix {
-                namespace: stream.namespace().to_owned(),
-                name: [stream.name(), EntryId::SEPARATOR.as_bytes()].concat(),
-            },
+            keys: EntryId::prefix_of(stream),
             options: Options::default(),
             expires: Expires::default(),
         };

@@ -11,7 +11,7 @@ use meshwork_crdt::{CausalContext, Object, Op};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange,
     LeafId, NoFile, Outcome, ReadingBatch, Refusal, Revocations, RunPositions, ToDevice, Usage,
-    decode, encode, entry_key, may_append,
+    decode, encode, may_append,
 };
 use meshwork_protocol::{Clock, Node};
 use meshwork_sync::{Expires, Grant, Key, Level, WorkFunction, WriteError};
@@ -149,7 +149,7 @@ impl Appender<'_> {
         }
         let mut entries = Vec::new();
         for (id, json) in batch.entries_after(&record.positions) {
-            let Ok(key) = entry_key(stream, id) else {
+            let Ok(key) = id.key_in(stream) else {
                 return Ok(Outcome::Refused(Refusal::Invalid));
             };
             entries.push((key, json.to_vec()));

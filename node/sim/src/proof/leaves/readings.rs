@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use meshwork_crdt::Op;
-use meshwork_leaf_core::entry_key;
 use meshwork_node::{LogCursor, Options};
 use meshwork_sync::{EntryId, Key, Level};
 
@@ -108,7 +107,7 @@ impl LeafBook {
         let segments = device.leaf.readings.store.clone();
         let find = async || self.entries().await?.into_iter().find(|it| it.1 == number);
         self.settle(devices).await?;
-        let key = find().await.and_then(|it| entry_key(&stream(), it.0).ok());
+        let key = find().await.and_then(|it| it.0.key_in(&stream()).ok());
         let (Some(mesh), Some(key)) = (self.any_member(), key) else {
             return Err(Violation::Client("a leaf's last reading is lost".into()));
         };
