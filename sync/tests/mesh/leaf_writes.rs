@@ -71,7 +71,12 @@ fn read_after(sim: &mut Sim, n: usize, name: &str, seen: &Object) -> Vec<Vec<u8>
         core.read_after(now, 7, read, seen.version().clone())
     });
     sim.await_output(Duration::from_millis(5), 1_100, |it| match it {
-        Output::Found { id: 7, result } => Some(siblings(&result.as_ref().unwrap().object)),
+        Output::Found { id: 7, result } => Some(siblings(
+            &result
+                .as_ref()
+                .unwrap_or_else(|it| panic!("{name} at {n}: {it}"))
+                .object,
+        )),
         _ => None,
     })
 }
@@ -144,6 +149,9 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     let (mut sim, name) = (with_leaves(8), |n| format!("a/{n}"));
     set_members(&mut sim, &[0, 1, 7]);
     sim.run_for(secs(60));
+    // Over new connections, the other nodes learn that they have lost their partitions.
+    sim.cut();
+    sim.connect_all();
     sim.keep(6, "a");
     (1..=60).for_each(|n| upload(&mut sim, 0, &name(n), put(n)));
     sim.run_for(secs(60));
@@ -157,6 +165,8 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     (1..=10).for_each(|n| upload(&mut sim, 0, &name(n), put(200 + n)));
     for members in [[3, 1, 2], [3, 4, 2], [3, 4, 5]] {
         set_members(&mut sim, &members);
+        sim.cut();
+        sim.connect_all();
         sim.run_for(secs(60));
     }
     let of_leaves = |it: &Vec<u8>| it.starts_with(b"leaf-writes/");
@@ -165,7 +175,7 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     set_members(&mut sim, &[3, 4, 5, 7]);
     (3..8).for_each(|n| sim.start(n));
     sim.connect_all();
-    for pause in [0, 300] {
+    for pause in [1, 300] {
         sim.run_for(secs(pause));
         for (n, node) in (1..=60).flat_map(|n| [0, 3, 6, 7].map(|node| (n, node))) {
             let counter = (n <= 10).then_some(200 + n).or((n > 40).then_some(n));

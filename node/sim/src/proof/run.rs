@@ -284,8 +284,9 @@ impl Plan {
             // sees them.
             setup.config.replication.anti_entropy_period = secs(100_000);
         }
-        if random_stream(self.seed, 103).random_bool(0.2) {
-            // With frequent anti-entropy, tombstones are collected during the load.
+        if random_stream(self.seed, 103).random_bool(0.2) || matches!(self.seed % 48, 15 | 31) {
+            // With frequent anti-entropy, tombstones are collected during the load. This
+            // includes two thirds of the seeds with leaves.
             setup.config.replication.anti_entropy_period = secs(3);
         }
         if rng.random_bool(0.3) {

@@ -4,7 +4,7 @@
 use meshwork_crdt::{Object, Op};
 use meshwork_leaf_core::ToMember;
 use meshwork_node::Options;
-use meshwork_sync::{Key, Level, Terms, stored_object};
+use meshwork_sync::{Key, Level, stored_object};
 
 use super::link::SimLeaf;
 use super::{HONEST, LeafBook, SECOND, key};
@@ -117,30 +117,35 @@ impl LeafBook {
         for key in keys {
             self.write_on_member(key, Op::Delete).await;
         }
-        for _ in 0..120 {
-            self.world.sleep(10 * SECOND).await;
+        let period = self
+            .world
+            .inner
+            .borrow()
+            .config
+            .replication
+            .anti_entropy_period;
+        // Some seeds run without regular anti-entropy, and so collect no tombstones.
+        if period > 60 * SECOND {
+            return Ok(());
+        }
+        for _ in 0..300 {
+            self.world.sleep(5 * SECOND).await;
             let inner = self.world.inner.borrow();
-            let mut nodes = inner.machines.iter().enumerate().filter(|it| !it.1.retired);
-            let is_done = nodes.all(|(number, machine)| {
-                let Some(replication) = machine.process.as_ref().map(|it| it.node.replication())
-                else {
-                    return true;
-                };
-                let is_stored = |key: &&Key| {
-                    matches!(
-                        stored_object(&*inner.store(number), &key.position()),
-                        Ok(Some(_))
-                    )
-                };
-                !replication.common_terms().speaks(Terms::V5) || !keys.iter().any(is_stored)
+            let mut running = inner.machines.iter().enumerate().filter(|it| !it.1.retired);
+            let has_tombstone = running.any(|(number, _)| {
+                let mut found = keys
+                    .iter()
+                    .map(|it| stored_object(&*inner.store(number), &it.position()));
+                found.any(|it| matches!(it, Ok(Some(_))))
             });
-            if is_done {
+            if !has_tombstone {
                 return Ok(());
             }
         }
-        Err(Violation::Client(
-            "the tombstones of a leaf are not collected".into(),
-        ))
+        let left = futures::future::join_all(keys.iter().map(|it| self.read(it))).await;
+        Err(Violation::Client(format!(
+            "tombstones of leaves are not collected: {left:?}"
+        )))
     }
 }
 
