@@ -38,7 +38,8 @@ const FIXED_DOTS: u64 = 4;
 const REMOVED_MAX: usize = 512;
 /// Beyond this number of runs, a state forgets the writers that have no value in it any more.
 const SEEN_RUNS_MAX: usize = 1_024;
-/// The witnesses that stay although an update without a manifest has hidden their purpose.
+/// The witnesses that stay although no manifest explains them: an update without a manifest has
+/// hidden their purpose, or a repair has removed their register before its successor arrived.
 const UNKNOWN_WITNESSES_MAX: usize = 32;
 
 impl Object {
@@ -214,7 +215,7 @@ impl RecordState<'_> {
         before.retain(|it| !used.contains(it.dot));
         let (mut unused, mut spared) = (object.missed_dots(&before), 0..UNKNOWN_WITNESSES_MAX);
         for (dot, ..) in object.entry(WITNESS).filter(|it| !used.contains(it.0)) {
-            if !self.has_adopted || self.seen.contains(dot) || spared.next().is_none() {
+            if self.seen.contains(dot) || spared.next().is_none() {
                 unused.insert(dot);
             }
         }

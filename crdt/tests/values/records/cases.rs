@@ -253,3 +253,14 @@ fn an_update_does_not_grow_with_past_fields_elements_or_writers() {
     assert_eq!(shown(&record), "{a:0,b:0,s:[2399]}");
     assert!(record.record_edits().unwrap().len() < 520);
 }
+
+#[test]
+fn an_update_keeps_a_conflict_that_a_partial_repair_hides_from_it() {
+    let first = write(&base(), 2, "/a", "2");
+    let [next, missed] = by(Release::New, &first, 3, "/b", "3");
+    let whole = joined(&next, &write(&base(), 4, "/a", "4"));
+    // The repair removes the first register, but lacks the one that has replaced it.
+    let repaired = joined(&first, &whole.delta_since(missed.version()).unwrap());
+    let all = joined(&whole, &write(&repaired, 5, "/c", "5"));
+    assert!(shown(&all).contains("a:2"), "{}", shown(&all));
+}
