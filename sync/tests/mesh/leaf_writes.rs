@@ -172,10 +172,13 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     let of_leaves = |it: &Vec<u8>| it.starts_with(b"leaf-writes/");
     assert!(!sim.nodes[0].disk.keys(Space::Meta).iter().any(of_leaves));
     (3..6).for_each(|n| sim.crash(n));
-    set_members(&mut sim, &[3, 4, 5, 7]);
-    (3..8).for_each(|n| sim.start(n));
+    (3..6).for_each(|n| sim.start(n));
     sim.connect_all();
-    for pause in [1, 300] {
+    sim.run_for(secs(10));
+    set_members(&mut sim, &[3, 4, 5, 7]);
+    (6..8).for_each(|n| sim.start(n));
+    sim.connect_all();
+    for pause in [20, 300] {
         sim.run_for(secs(pause));
         for (n, node) in (1..=60).flat_map(|n| [0, 3, 6, 7].map(|node| (n, node))) {
             let counter = (n <= 10).then_some(200 + n).or((n > 40).then_some(n));
@@ -206,4 +209,23 @@ fn sums_documents_and_earlier_releases_keep_their_tombstones() {
     sim.on(0, |core| core.handle_common_terms(Terms::default()));
     sim.run_for(secs(120));
     assert_eq!(tombstones(&sim), 3);
+}
+
+/// Such an answer omits the writes that the reader has, but removes the values that they replaced.
+#[test]
+fn a_read_since_a_version_repairs_no_replica_that_lacks_this_version() {
+    let mut sim = crate::claims::mesh(3);
+    upload(&mut sim, 0, "a/0", put(1));
+    sim.run_for(secs(1));
+    sim.disconnect(0, 2);
+    let second = change(&put(1), 2, &Op::Put("2".into()));
+    upload(&mut sim, 0, "a/0", second.clone());
+    upload(&mut sim, 0, "a/0", put(3));
+    sim.run_for(Duration::from_millis(300));
+    let mut read = read_of(key("a/0"), Level::Quorum, secs(1));
+    read.since = second.version().clone();
+    sim.read(2, 7, read);
+    sim.run_for(Duration::from_millis(300));
+    let values = siblings(&crate::chaos::local(&mut sim, 2, &key("a/0")));
+    assert!(values.iter().any(|it| it != b"3"), "{values:?}");
 }

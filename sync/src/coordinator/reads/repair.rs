@@ -1,6 +1,6 @@
 //! Read repair: the update of replicas that a read found outdated.
 
-use meshwork_crdt::Object;
+use meshwork_crdt::{CausalContext, Object};
 use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 
@@ -24,7 +24,23 @@ pub(super) fn repair_after_read(
         // The other replicas have this state independently of this node's disk.
         return batch;
     }
-    if node.holdings.is_replica(position.partition()) && !pending.merged.version().is_empty() {
+    // The answer omits the writes that the client has, but removes the values that these replaced.
+    // A copy without those writes would be left with neither.
+    let mut omitted = CausalContext::new();
+    pending
+        .versions
+        .values()
+        .for_each(|it| omitted.join(&pending.have.common(it)));
+    omitted.subtract(pending.merged.version());
+    let fits_here = omitted.is_empty()
+        || node
+            .storage
+            .entry(position, &node.io)
+            .is_some_and(|it| it.object.version().is_superset(&omitted));
+    if node.holdings.is_replica(position.partition())
+        && !pending.merged.version().is_empty()
+        && fits_here
+    {
         let key = &pending.key;
         let merged = match without_forgotten(key, None, pending.merged.clone(), node) {
             Judged::New(merged) | Judged::Gone(merged) => merged,
@@ -53,6 +69,7 @@ pub(super) fn repair_after_read(
         Ok(None) | Err(_) => pending
             .versions
             .iter()
+            .filter(|(_, version)| version.is_superset(&omitted))
             .filter_map(|(node, version)| Some((*node, pending.merged.delta_since(version)?)))
             .collect(),
     };
