@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use tempfile::{TempDir, tempdir};
 
 use crate::leaves::{denial, reopen};
-use crate::site::{PATIENCE, Site, eventually, within};
+use crate::site::{PATIENCE, Site, eventually, free_address, within};
 
 const RIGHTS: &str =
     "--append readings/{name}/ --write state/{name}/ --read config/{group}/ --read firmware/";
@@ -425,4 +425,50 @@ fn a_drained_queue_frees_its_space_and_a_sync_of_many_keys_resumes() {
     leaf.sync(PATIENCE).unwrap();
     let has = |name| leaf.own().get::<u32>(name).unwrap();
     assert_eq!([has("new"), has("7"), has("8")], [Some(1), None, Some(8)]);
+}
+
+#[test]
+#[ignore = "long: .ci/run includes it"]
+fn collected_keys_stay_deleted_when_an_old_store_returns_after_a_fire() {
+    let (mut site, address, safe) = (Site::empty(), free_address(), tempdir().unwrap());
+    let listen = format!("--listen {address} --http 127.0.0.1:0");
+    does(&site, &format!("init --mesh home {listen}"));
+    site.up();
+    let (leaf, folder) = device(named("till"), &invite(&site, ""));
+    let objects = |site: &Site| {
+        site.json(&["status", "--json"])["objects"]
+            .as_u64()
+            .unwrap()
+    };
+    (0..200).for_each(|it| _ = leaf.put(&format!("state/till/{it}"), it).unwrap());
+    leaf.sync(PATIENCE).unwrap();
+    drop(leaf);
+    let (old, before) = (tempdir().unwrap(), objects(&site));
+    copy(&folder, old.path());
+
+    // The device goes to sleep right after its sync.
+    let leaf = reopen(&folder, &named("till"));
+    (1..200).for_each(|it| _ = leaf.delete(&format!("state/till/{it}")).unwrap());
+    leaf.sync(PATIENCE).unwrap();
+    drop(leaf);
+    within(
+        Duration::from_secs(300),
+        "the tombstones are collected",
+        || (objects(&site) + 195 < before).then_some(()),
+    );
+
+    let (backup, key) = (safe.path().join("backup"), site.folder().join("mesh.key"));
+    let (backup, key, mut restored) = (backup.display(), key.display(), Site::empty());
+    does(&site, &format!("backup {backup}"));
+    site.stop();
+    does(
+        &restored,
+        &format!("init --restore {backup} --mesh-key {key} {listen}"),
+    );
+    let leaf = reopen(&old, &named("till"));
+    leaf.put("state/till/7", "new").unwrap();
+    restored.up();
+    leaf.sync(3 * PATIENCE).unwrap();
+    assert_eq!(leaf.keys("").unwrap(), ["state/till/0", "state/till/7"]);
+    assert_eq!(does(&restored, "ls state/").lines().count(), 2);
 }
