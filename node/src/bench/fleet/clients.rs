@@ -253,15 +253,18 @@ impl BenchLeaf {
 }
 
 pub(super) async fn subscribe(fleet: Arc<Fleet>, mut stream: TcpStream) -> Option<()> {
-    // The single message of the second subscription shows that all servers know the first.
-    let greeting = b"CONNECT {\"verbose\":false}\r\nSUB config 1\r\nSUB ready 2\r\nUNSUB 2 1\r\n";
+    // A message of the second subscription shows that all servers know the first. With a limit of
+    // one message, NATS can end this subscription without delivering any.
+    let greeting = b"CONNECT {\"verbose\":false}\r\nSUB config 1\r\nSUB ready 2\r\n";
     stream.write_all(greeting).await.ok()?;
     let mut lines = BufReader::with_capacity(1_024, stream).lines();
+    let mut is_ready = false;
     loop {
         let line = lines.next_line().await.ok()??;
         if line.starts_with("MSG config") {
             fleet.note_setting();
-        } else if line.starts_with("MSG ready") {
+        } else if line.starts_with("MSG ready") && !std::mem::replace(&mut is_ready, true) {
+            lines.get_mut().write_all(b"UNSUB 2\r\n").await.ok()?;
             fleet.ready.fetch_add(1, Relaxed);
         }
     }
