@@ -65,7 +65,7 @@ pub use delivery::outbox::Lag;
 pub use delivery::status::Undelivered;
 pub use entry_id::{EntryId, ParseEntryId};
 #[doc(hidden)]
-pub use gc::leaves::{SETTLED, settled_key, settled_writes};
+pub use gc::leaves::{SETTLED, settled_register, settled_writes};
 pub use identity::{Identity, Origin};
 pub use inspect::{
     dropped_in, forget_complete, forget_owner, says_complete, stored_complete, stored_copy,

@@ -436,7 +436,7 @@ fn collected_keys_stay_deleted_when_an_old_store_returns_after_a_fire() {
     site.up();
     let (leaf, folder) = device(named("till"), &invite(&site, ""));
     let objects = |site: &Site| {
-        site.json(&["status", "--json"])["objects"]
+        site.json(&["status", "--json"])["status"]["objects"]
             .as_u64()
             .unwrap()
     };

@@ -5,7 +5,7 @@
 
 use core::ops::RangeInclusive;
 
-use meshwork_sync::{Right, settled_key};
+use meshwork_sync::{Right, settled_register};
 
 use crate::claims::UNKNOWN_RUN;
 use crate::message::{SentChange, Upload};
@@ -49,7 +49,7 @@ impl SettledReports {
         (self.upto, self.next_ms) = (last, now_ms + PAUSE_MS);
         self.routine_ms = Some(now_ms + ROUTINE_MS);
         let change = SentChange {
-            key: settled_key(replica.identity.id.replica(replica.writer))?,
+            key: settled_register(replica.identity.id.replica(replica.writer))?,
             delta: Vec::new().into(),
             run: UNKNOWN_RUN,
             first,

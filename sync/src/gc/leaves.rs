@@ -4,7 +4,7 @@
 //! at any time. No store can thus tell by itself that it has all writes of a leaf up to some dot.
 //!
 //! 1. The leaf reports the writes that are *settled*: a majority has them, or they were refused. Its
-//!    member stores this under [`settled_key`].
+//!    member stores this under [`settled_register`].
 //! 2. A replica reads this key when a tombstone waits for the leaf.
 //! 3. The next round syncs with all replicas, after which each of them has the settled writes. They
 //!    count as [seen](crate::storage::seen) from then on.
@@ -23,7 +23,7 @@ use crate::local_node::LocalNode;
 use crate::storage::seen::with_removals;
 use crate::terms::Terms;
 
-/// The beginning of the names of [`settled_key`].
+/// The beginning of the names of [`settled_register`].
 pub const SETTLED: &str = "settled/";
 
 /// The settled writes of the leaves for which tombstones have waited.
@@ -40,11 +40,11 @@ const WRITERS_MAX: usize = 65_536;
 
 /// Returns the key of the register with the settled writes of a leaf's replica id.
 #[must_use]
-pub fn settled_key(writer: ReplicaId) -> Option<Key> {
+pub fn settled_register(writer: ReplicaId) -> Option<Key> {
     Key::new("meshwork.fleet", format!("{SETTLED}{writer}").as_bytes()).ok()
 }
 
-/// Reads the object under [`settled_key`]. Each of its concurrent values is an encoded context.
+/// Reads the object under [`settled_register`]. Each of its concurrent values is an encoded context.
 #[must_use]
 pub fn settled_writes(writer: ReplicaId, record: &Object) -> CausalContext {
     let mut settled = CausalContext::new();
@@ -95,7 +95,7 @@ impl Tombstones {
     pub(super) fn fetch_settled(&mut self, node: &mut LocalNode) {
         while self.settled.fetching.len() < FETCHES_MAX
             && let Some(writer) = self.settled.wanted.pop_first()
-            && let Some(key) = settled_key(writer)
+            && let Some(key) = settled_register(writer)
         {
             let position = key.position();
             if node.holdings.is_replica(position.partition()) {

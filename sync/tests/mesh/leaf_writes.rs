@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_sync::{Expires, KeyChange, Level, Output, Space, Terms, Work, settled_key};
+use meshwork_sync::{Expires, KeyChange, Level, Output, Space, Terms, Work, settled_register};
 
 use crate::claims::{key, siblings, write};
 use crate::forgetting::{records, start};
@@ -58,7 +58,10 @@ fn create_and_delete(sim: &mut Sim, name: &str, counter: u64) {
 }
 
 fn settle(sim: &mut Sim, run: std::ops::RangeInclusive<u64>) {
-    let (mut settled, name) = (CausalContext::new(), settled_key(LEAF).unwrap().to_string());
+    let (mut settled, name) = (
+        CausalContext::new(),
+        settled_register(LEAF).unwrap().to_string(),
+    );
     settled.insert_run(LEAF, run);
     write(sim, 0, &name, Op::Put(settled.encode()), Level::Quorum);
     sim.run_for(secs(120));

@@ -13,7 +13,8 @@ use meshwork_leaf_core::{
 };
 use meshwork_membership::NodeId;
 use meshwork_sync::{
-    EntryId, Grant, Key, Level, Right, Work, WorkFunction, WriteError, settled_key, settled_writes,
+    EntryId, Grant, Key, Level, Right, Work, WorkFunction, WriteError, settled_register,
+    settled_writes,
 };
 
 use super::feeds::LeafHub;
@@ -61,11 +62,11 @@ impl Uploader<'_> {
         let (stop, level) = self.claim(ticket).await?;
         let replica = self.id.replica(self.upload.writer);
         if let [report] = &*self.upload.changes
-            && settled_key(replica).is_some_and(|it| it == report.key)
+            && settled_register(replica).is_some_and(|it| it == report.key)
         {
             return Ok(vec![self.settle(report).await]);
         }
-        if let Some(key) = settled_key(replica).filter(|_| planted(NodeBug::LeafSettledEarly))
+        if let Some(key) = settled_register(replica).filter(|_| planted(NodeBug::LeafSettledEarly))
             && let Some(last) = self.upload.changes.last().cloned()
         {
             self.settle(&SentChange {

@@ -326,6 +326,6 @@ fn a_folded_update_and_its_unfolded_copy_are_the_same_writes_after_a_fork() {
         hub.sync(&mut restored);
         hub.sync(&mut copy);
         let y = if is_copy_first { 3 } else { 1 };
-        assert_eq!(hub.values("a"), [format!(r#"{{"x":2,"y":{y}}}"#)]);
+        assert_eq!(hub.values("a"), [format!("{{x:2,y:{y}}}")]);
     }
 }
