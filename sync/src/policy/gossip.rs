@@ -244,6 +244,16 @@ impl Administration<'_> {
         );
     }
 
+    /// Like [`recall_deleted`](Self::recall_deleted), but where leaves write, it applies only to
+    /// the documents of `automerge-repo`.
+    #[doc(hidden)]
+    pub fn recall_documents(&mut self, namespace: &str) {
+        self.mark(
+            namespace,
+            Policy::saying(Policy::RECALLS, Hlc::default(), Vec::new()),
+        );
+    }
+
     /// Makes the tombstones of a namespace wait until the writes of leaves in them are settled.
     #[doc(hidden)]
     pub fn admit_leaves(&mut self, namespace: &str) {

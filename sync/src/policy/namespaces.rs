@@ -112,10 +112,14 @@ impl Policies {
 
     /// Whether the tombstone of a key stays for good.
     pub(crate) fn keeps_tombstone(&self, key: &Key) -> bool {
-        // Earlier releases set the same field for leaves and for the clients of `automerge-repo`.
-        // Only the name, 20 bytes in Base58, then shows that a key was a document of these clients.
+        // The name of a document of `automerge-repo` ends in its id: 20 bytes in Base58.
+        let id = key
+            .name()
+            .rsplit(|it| *it == b'/')
+            .next()
+            .unwrap_or_default();
         let is_digit = |it: &u8| it.is_ascii_alphanumeric() && !b"0OIl".contains(it);
-        let is_document = (26..=28).contains(&key.name().len()) && key.name().iter().all(is_digit);
+        let is_document = (26..=28).contains(&id.len()) && id.iter().all(is_digit);
         let record = self.namespaces.records.get(key.namespace());
         let recalls = record.and_then(|it| it.said(Policy::RECALLS));
         recalls.is_some_and(|it| !it.is_empty() || is_document || !self.has_leaves(key.namespace()))

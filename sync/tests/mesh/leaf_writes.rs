@@ -204,7 +204,7 @@ fn sums_documents_and_earlier_releases_keep_their_tombstones() {
     sim.on(0, |core| core.handle_common_terms(earlier));
     let sum = change(&Object::new(), 1, &Op::Add(5));
     upload(&mut sim, 0, "a/sum", change(&sum, 2, &Op::Delete));
-    create_and_delete(&mut sim, "a/4NMNnkMhL8jXrdJ9jamS58PAVdXu", 3);
+    create_and_delete(&mut sim, "a/ann/4NMNnkMhL8jXrdJ9jamS58PAVdXu", 3);
     create_and_delete(&mut sim, "docs/a", 5);
     create_and_delete(&mut sim, "a/plain", 7);
     settle(&mut sim, 1..=8);

@@ -314,15 +314,15 @@ impl Mesh {
         self.ask(status).await
     }
 
-    /// Makes all nodes remember the deletions in a namespace, because programs outside of the mesh
-    /// have copies of its keys.
+    /// Makes all nodes remember the deleted documents of a namespace, because clients of
+    /// `automerge-repo` have copies of them.
     #[doc(hidden)]
-    pub async fn recall_deleted(&self, namespace: &str) {
+    pub async fn recall_documents(&self, namespace: &str) {
         let namespace = namespace.to_owned();
         let recall = self.call(move |node, _| {
             node.replication_mut()
                 .administer()
-                .recall_deleted(&namespace)
+                .recall_documents(&namespace)
         });
         // If the node has stopped, it cannot collect a tombstone either.
         recall.await.unwrap_or_default();

@@ -28,11 +28,11 @@ export class AutomergeLink extends Store {
    * @internal
    * @param {Transport} transport
    * @param {{ WebSocketClientAdapter: new (url: string) => Adapter, cbor: { decode(bytes: Uint8Array): any } }} library
-   * @param {string} [namespace]
+   * @param {string} [prefix]
    */
-  constructor(transport, { WebSocketClientAdapter, cbor }, namespace) {
+  constructor(transport, { WebSocketClientAdapter, cbor }, prefix) {
     super({ connected: false });
-    const address = `${transport.url.replace(/^http/, 'ws')}/automerge${namespace ? `/${encodeURIComponent(namespace)}` : ''}`;
+    const address = `${transport.url.replace(/^http/, 'ws')}/automerge${prefix ? `/${prefix.replace(/\/$/, '').split('/').map(encodeURIComponent).join('/')}` : ''}`;
     /** The adapter for the option `network` of a `Repo`. */
     this.adapter = new WebSocketClientAdapter(address);
     const adapter = /** @type {any} */ (this.adapter);

@@ -472,11 +472,11 @@ export class Meshwork extends Store {
    * has no dependencies.
    * @template Adapter
    * @param {{ WebSocketClientAdapter: new (url: string) => Adapter, cbor: { decode(bytes: Uint8Array): any } }} library
-   * @param {{ namespace?: string }} [options]
+   * @param {{ namespace?: string, prefix?: string }} [options] The documents are below `prefix`, such as `users/ann/notes/`, or else in `namespace`.
    * @returns {AutomergeLink<Adapter>}
    */
-  automerge(library, { namespace } = {}) {
-    return new AutomergeLink(this.#transport, library, namespace);
+  automerge(library, { namespace, prefix = namespace } = {}) {
+    return new AutomergeLink(this.#transport, library, prefix);
   }
 
   /**

@@ -4,7 +4,7 @@
 //! sync protocol.
 //!
 //! A document is an ordinary key of the mesh: `automerge/<document id>`, unless the address that
-//! the client opened names another namespace. Clients receive the changes that other programs write
+//! the client opened names another prefix. Clients receive the changes that other programs write
 //! to this key, and the reverse. A client receives an acknowledgement of its own changes only after
 //! they are on disk.
 //!

@@ -85,7 +85,13 @@ impl OpenDocument {
     ) -> Self {
         Self {
             me: documents.mesh.id().to_string(),
-            id: String::from_utf8_lossy(key.name()).into_owned(),
+            id: String::from_utf8_lossy(
+                key.name()
+                    .rsplit(|it| *it == b'/')
+                    .next()
+                    .unwrap_or_default(),
+            )
+            .into_owned(),
             documents,
             key,
             inbox,
@@ -106,7 +112,7 @@ impl OpenDocument {
         ) else {
             return;
         };
-        mesh.recall_deleted(self.key.namespace()).await;
+        mesh.recall_documents(self.key.namespace()).await;
         self.refresh(Options::default()).await;
         loop {
             let stop = self.documents.stop.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use meshwork_node::internals::access::{Access, Authority, with_key};
-use meshwork_sync::{Key, Right};
+use meshwork_sync::{Key, Prefix, Right};
 use serde_bytes::ByteBuf;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
@@ -48,7 +48,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     documents: Arc<OpenDocuments>,
     socket: WebSocketStream<S>,
     access: Access,
-    namespace: String,
+    prefix: Prefix,
 ) {
     let (mut out, mut heard) = socket.split();
     let me = documents.mesh.id().to_string();
@@ -91,7 +91,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         me,
         peer,
         access,
-        namespace,
+        prefix,
         frames,
         hang_up,
         open: BTreeMap::new(),
@@ -116,7 +116,7 @@ struct SocketClient {
     me: String,
     peer: String,
     access: Access,
-    namespace: String,
+    prefix: Prefix,
     frames: mpsc::Sender<Frame>,
     hang_up: CancellationToken,
     open: BTreeMap<Key, mpsc::Sender<ClientNews>>,
@@ -210,10 +210,12 @@ impl SocketClient {
     async fn tell(&mut self, id: &str, what: NewsOfClient) -> bool {
         let is_id = bs58::decode(id).with_check(None).into_vec();
         let is_id = is_id.is_ok_and(|bytes| bytes.len() == ID_BYTES);
-        let Some(key) = Key::new(&self.namespace, id.as_bytes())
-            .ok()
-            .filter(|_| is_id)
-        else {
+        let Some(key) = Key::new(
+            &self.prefix.namespace,
+            &[&self.prefix.name, id.as_bytes()].concat(),
+        )
+        .ok()
+        .filter(|_| is_id) else {
             return false;
         };
         let client = self.number;

@@ -7,6 +7,8 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper_util::rt::TokioIo;
 use meshwork_node::internals::access::Access;
+use meshwork_sync::Prefix;
+use percent_encoding::percent_decode_str;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -15,17 +17,20 @@ use super::{Door, DoorFailure};
 use crate::automerge::{self, NAMESPACE};
 use crate::patience::Patient;
 
-/// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents of another namespace.
+/// Opens a WebSocket at `/automerge`, or at `/automerge/…` for documents below another prefix.
 pub(super) async fn automerge(door: Door, request: Request) -> Result<Response, DoorFailure> {
-    let namespace = request.uri().path().strip_prefix("/automerge/");
-    let namespace = namespace
-        .filter(|name| !name.is_empty())
-        .unwrap_or(NAMESPACE)
-        .to_owned();
+    let path = request.uri().path().strip_prefix("/automerge/");
+    let path = path.filter(|it| !it.is_empty()).unwrap_or(NAMESPACE);
+    let (namespace, name) = path.split_once('/').unwrap_or((path, ""));
+    let mut prefix = Prefix::whole(namespace);
+    prefix.name.extend(percent_decode_str(name));
+    if prefix.name.last().is_some_and(|it| *it != b'/') {
+        prefix.name.push(b'/');
+    }
     let documents = Arc::clone(&door.documents);
     let serve = move |mut socket: ClientSocket, access| {
         socket.get_mut().end_after_silence();
-        automerge::serve(documents, socket, access, namespace)
+        automerge::serve(documents, socket, access, prefix)
     };
     upgrade(&door, request, automerge::bounds(), serve).await
 }

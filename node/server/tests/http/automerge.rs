@@ -306,3 +306,26 @@ async fn garbage_ends_a_connection_with_a_word_and_nothing_else() {
     apps.0.stop().await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_below_a_prefix_belong_to_the_user_of_this_prefix() {
+    let home = Home::open().await;
+    let apps = Apps::open(&home);
+    let (anns, _) = token(&home, "ann", &json!({"write": ["users/a%7Cnn/"]})).await;
+    let (bobs, _) = token(&home, "bob", &json!({"write": ["users/bob/"]})).await;
+    let path = |user, token| format!("/automerge/users/{user}/notes?token={token}");
+    let mut ann = Client::dial(&apps, "ann", &path("a%257Cnn", &anns)).await;
+    ann.put("title", 1);
+    ann.saved().await;
+    let stored = home
+        .get(&format!("/v1/docs/users/a%257Cnn/notes/{ID}"))
+        .await;
+    assert_eq!(stored.status, 200);
+    for user in ["a%257Cnn", "bob", "bob/%2E%2E/a%257Cnn"] {
+        let mut bob = Client::dial(&apps, "bob", &path(user, &bobs)).await;
+        bob.sync("request").await;
+        bob.hear_type("doc-unavailable").await;
+    }
+    apps.0.stop().await;
+    home.close().await;
+}

@@ -26,6 +26,9 @@ routes! {
     /// Open the documents of a namespace
     GET "/automerge/{namespace}" => sockets::automerge, Socket, AnyToken, About::default();
 
+    /// Open the documents below a prefix
+    GET "/automerge/{namespace}/{name}" => sockets::automerge, Socket, AnyToken, About::default();
+
     /// Tell WebDAV clients that this server has files
     OPTIONS "/" => webdav::options, WebDav, AnyToken, About::default();
 
