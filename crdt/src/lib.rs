@@ -26,7 +26,7 @@
 #![no_std]
 
 extern crate alloc;
-#[cfg(any(test, feature = "document", feature = "laws"))]
+#[cfg(any(test, feature = "plain-text", feature = "laws"))]
 extern crate std;
 
 mod causal;
@@ -43,7 +43,7 @@ mod op;
 mod record;
 mod replica;
 mod rewrite;
-#[cfg(feature = "document")]
+#[cfg(feature = "plain-text")]
 mod text;
 mod wire;
 
@@ -69,6 +69,9 @@ pub use op::{ApplyOp, Op, Stamp};
 pub use record::{Container, FieldEdit, JsonFields, RecordUpdate, Requeued, json_fields};
 pub use replica::{ParseReplicaId, ReplicaId};
 pub use rewrite::Content;
+#[cfg(feature = "plain-text")]
+#[doc(hidden)]
+pub use text::PlainEditor;
 #[cfg(feature = "document")]
 pub use text::{
     ActorSeed, EditText, RefuseSync, SyncClient, SyncReceived, SyncedDocument, Text, UnknownHead,

@@ -11,8 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use automerge::ActorId;
-
+use crate::text::ids::ActorId;
 use crate::text::plain_change::CharacterId;
 
 /// The characters of a text.
@@ -149,6 +148,18 @@ impl Characters {
         let mut spans = block.spans.iter();
         let span = spans.find(|span| !skips(&mut left, span.visible_len()))?;
         Some((span.id(left), most.min(span.len - left)))
+    }
+
+    /// Returns the position behind a character, which may be deleted.
+    pub(crate) fn position_after(&self, id: CharacterId) -> Option<usize> {
+        let place = self.find(id)?;
+        let (block, blocks) = self.blocks.get(..=place.block)?.split_last()?;
+        let (span, spans) = block.spans.get(..=place.span)?.split_last()?;
+        let before = blocks
+            .iter()
+            .map(|it| it.len)
+            .chain(spans.iter().map(Span::visible_len));
+        Some(before.sum::<usize>() + span.visible_len().min(place.offset + 1))
     }
 
     /// Inserts characters behind another one, or at the beginning. Returns `None` if that one is not

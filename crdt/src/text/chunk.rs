@@ -5,11 +5,14 @@
 //! chunks and our own packs of them, and only if their expanded size is bounded.
 
 use alloc::vec::Vec;
+#[cfg(feature = "document")]
 use std::panic::catch_unwind;
 
+#[cfg(feature = "document")]
 use automerge::{Automerge, Change};
 
 use crate::text::pack;
+#[cfg(feature = "document")]
 use crate::text::synced::RefuseSync;
 
 /// Maximum number of operations in one change, and of predecessors of all its operations.
@@ -37,6 +40,7 @@ const PRED_COLUMN: u64 = 7 << 4;
 
 /// Reads the changes of a chunk. Returns `None` unless all of it consists of plain, bounded and
 /// well-formed changes.
+#[cfg(feature = "document")]
 pub(crate) fn parse(chunk: &[u8]) -> Option<Vec<Change>> {
     let unpacked = pack::unpack(chunk)?;
     let mut chunk = &*unpacked;
@@ -56,6 +60,7 @@ pub(crate) fn parse(chunk: &[u8]) -> Option<Vec<Change>> {
 }
 
 /// Reads chunks as automerge sends them: plain changes, compressed changes, or whole documents.
+#[cfg(feature = "document")]
 pub(crate) fn received(mut chunks: &[u8]) -> Result<Vec<Change>, RefuseSync> {
     let mut changes = Vec::new();
     while !chunks.is_empty() {
@@ -83,6 +88,7 @@ pub(crate) fn received(mut chunks: &[u8]) -> Result<Vec<Change>, RefuseSync> {
 }
 
 /// Reads a plain change, for which `content` is the part after the length.
+#[cfg(feature = "document")]
 fn plain(change: &[u8], content: &[u8]) -> Result<Vec<Change>, RefuseSync> {
     match is_bounded(content) {
         true => parse(change).ok_or(RefuseSync::Malformed),
@@ -93,6 +99,7 @@ fn plain(change: &[u8], content: &[u8]) -> Result<Vec<Change>, RefuseSync> {
 }
 
 /// Reads the changes of a whole document, each of which must later be readable on its own.
+#[cfg(feature = "document")]
 fn whole(chunk: &[u8], content: &[u8]) -> Result<Vec<Change>, RefuseSync> {
     if !is_bounded_document(content).ok_or(RefuseSync::Malformed)? {
         return Err(RefuseSync::TooMany);

@@ -8,18 +8,16 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use automerge::{ActorId, ChangeHash};
-
 use crate::text::characters::{Characters, Visibility};
-use crate::text::genesis;
-use crate::text::plain_change::{CharacterId, FIRST_COUNTER, PlainChange, PlainEdit};
+use crate::text::ids::{ActorId, ChangeHash};
+use crate::text::plain_change::{CharacterId, FIRST_COUNTER, GENESIS, PlainChange, PlainEdit};
 use crate::text::ready::{ReadChange, Ready};
 use crate::{CausalContext, Dot};
 
 /// A document that consists of a text.
 #[derive(Clone, Debug)]
 pub(crate) struct PlainText {
-    elements: Characters,
+    pub(super) elements: Characters,
     ready: Ready<PlainChange>,
     /// The changes in an order in which each follows those on which it depends.
     changes: Vec<ChangeRecord>,
@@ -380,7 +378,7 @@ impl PlainText {
         let bytes = change.encode(0);
         // The edit depends on the change that creates the text.
         if !core::mem::replace(&mut self.has_first, true) {
-            self.unsent.extend_from_slice(genesis::BYTES);
+            self.unsent.extend_from_slice(GENESIS);
         }
         self.unsent.extend(bytes);
         self.ready.note_own(&change);

@@ -7,16 +7,23 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use automerge::{ActorId, ChangeHash};
 use sha2::{Digest, Sha256};
 
 use crate::text::chunk::{self, CHANGE, MAGIC, signed, string, take, unsigned};
+use crate::text::ids::{ActorId, ChangeHash};
+use crate::text::pack;
 use crate::text::ready::Receivable;
 use crate::text::runs::{
     BooleanReader, BooleanWriter, DeltaReader, DeltaWriter, RunReader, RunWriter, write_signed,
     write_unsigned,
 };
-use crate::text::{genesis, pack};
+
+/// The change that creates the text. Its bytes are the same on all nodes, so that two nodes that
+/// start a document at the same time create one text and not two.
+pub(crate) const GENESIS: &[u8] = &[
+    133, 111, 74, 131, 174, 45, 131, 186, 1, 32, 0, 1, 0, 1, 1, 0, 0, 0, 5, 21, 6, 52, 1, 66, 2,
+    86, 2, 112, 2, 127, 4, 116, 101, 120, 116, 1, 127, 4, 127, 0, 127, 0,
+];
 
 /// A change of a text.
 #[derive(Clone, Debug)]
@@ -126,7 +133,7 @@ impl PlainChange {
 
     /// Returns the change that creates the text.
     pub(crate) fn first() -> Self {
-        let hash = hash_of(genesis::BYTES.get(HEAD_BYTES..).unwrap_or_default());
+        let hash = hash_of(GENESIS.get(HEAD_BYTES..).unwrap_or_default());
         Self {
             hash: ChangeHash(hash),
             deps: Vec::new(),
@@ -140,7 +147,7 @@ impl PlainChange {
     }
 
     fn parse(bytes: &[u8], hash: ChangeHash) -> Option<Self> {
-        if bytes == genesis::BYTES {
+        if bytes == GENESIS {
             return Some(Self::first());
         }
         let mut left = bytes.get(HEAD_BYTES + 1..)?;

@@ -4,8 +4,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use automerge::{ActorId, Change, ChangeHash};
-
+use crate::text::ids::{ActorId, ChangeHash};
 use crate::{CausalContext, Dot, ReplicaId};
 
 /// The changes that automerge has received, and those that wait for their dependencies.
@@ -13,7 +12,7 @@ use crate::{CausalContext, Dot, ReplicaId};
 /// Changes wait here and not in automerge's own queue. A bad change is thus detected when it is
 /// applied itself, and the good change that it waited for is not blamed.
 #[derive(Clone, Debug)]
-pub(crate) struct Ready<C = Change> {
+pub(crate) struct Ready<C> {
     known: BTreeMap<(ActorId, u64), KnownChange>,
     applied: BTreeSet<ChangeHash>,
     waiting: Vec<C>,
@@ -24,7 +23,7 @@ pub(crate) struct Ready<C = Change> {
 
 /// A change, and the dot of the chunk that contains it. Changes that are not written yet have the dot
 /// counter 0.
-pub(crate) type ReadChange<C = Change> = (Dot, C);
+pub(crate) type ReadChange<C> = (Dot, C);
 
 /// A change that may have to wait for others.
 pub(crate) trait Receivable {
@@ -34,7 +33,8 @@ pub(crate) trait Receivable {
     fn seq(&self) -> u64;
 }
 
-impl Receivable for Change {
+#[cfg(feature = "document")]
+impl Receivable for automerge::Change {
     fn hash(&self) -> ChangeHash {
         self.hash()
     }

@@ -13,6 +13,7 @@ use automerge::{
 };
 
 use crate::text::apply::{apply_good, try_apply};
+use crate::text::plain_change::GENESIS;
 use crate::text::ready::{ReadChange, Ready};
 use crate::text::shown::ShownText;
 use crate::text::{chunk, genesis};
@@ -25,7 +26,7 @@ pub(crate) struct RichText {
     pub(crate) doc: AutoCommit,
     pub(crate) text: ObjId,
     first_text: ObjId,
-    ready: Ready,
+    ready: Ready<Change>,
     unsent: Vec<u8>,
     refused: usize,
     /// Whether the change that creates the text has been written.
@@ -283,7 +284,7 @@ impl RichText {
     fn note_made(&mut self, change: Change) {
         // The edit depends on the change that creates the text.
         if !self.is_foreign && !core::mem::replace(&mut self.has_first, true) {
-            self.unsent.extend_from_slice(genesis::BYTES);
+            self.unsent.extend_from_slice(GENESIS);
         }
         // The change is written uncompressed, because other nodes refuse compressed changes.
         self.unsent.extend_from_slice(change.raw_bytes());
@@ -336,7 +337,7 @@ impl RichText {
 /// The changes that were read from chunks.
 #[derive(Debug, Default)]
 struct Changes {
-    changes: Vec<ReadChange>,
+    changes: Vec<ReadChange<Change>>,
     refused: usize,
 }
 
@@ -353,7 +354,7 @@ impl Changes {
 
     fn has_first(&self) -> bool {
         let mut changes = self.changes.iter();
-        changes.any(|(_, change)| change.raw_bytes() == genesis::BYTES)
+        changes.any(|(_, change)| change.raw_bytes() == GENESIS)
     }
 
     /// Returns whether another program created the document, or `None` if these changes do not show
@@ -403,7 +404,7 @@ mod tests {
             .commit_with(CommitOptions::default().with_time(0))
             .unwrap();
         let change = doc.get_change_by_hash(&hash).unwrap();
-        assert_eq!(change.raw_bytes(), genesis::BYTES);
+        assert_eq!(change.raw_bytes(), GENESIS);
     }
 
     /// Returns a document of the first store.

@@ -47,7 +47,7 @@ use crate::{CausalContext, Document, Dot, Object, Op, ReplicaId};
 #[derive(Default)]
 pub struct SyncedDocument {
     doc: Automerge,
-    ready: Ready,
+    ready: Ready<Change>,
     chunks: ReadChunks,
 }
 
@@ -104,7 +104,11 @@ impl SyncedDocument {
         self.add(changes)
     }
 
-    fn read_chunks(&mut self, document: &Document, version: &CausalContext) -> Vec<ReadChange> {
+    fn read_chunks(
+        &mut self,
+        document: &Document,
+        version: &CausalContext,
+    ) -> Vec<ReadChange<Change>> {
         let mut changes = Vec::new();
         self.chunks.read(document, version, |dot, chunk| {
             let parsed = chunk::parse(chunk).unwrap_or_default();
@@ -238,7 +242,7 @@ impl SyncedDocument {
         self.chunks.len()
     }
 
-    fn add(&mut self, changes: Vec<ReadChange>) -> bool {
+    fn add(&mut self, changes: Vec<ReadChange<Change>>) -> bool {
         if self.ready.add(changes).is_err() {
             return false;
         }
