@@ -401,7 +401,7 @@ impl LeafSession {
         if !object.is_empty() && object.version().is_superset(&version) {
             return Some(match object.encode().len() <= WHOLE_BYTES_MAX {
                 true => Fetched::Whole(object),
-                false => Fetched::Delta(object.delta_since(&version).unwrap_or_default()),
+                false => Fetched::Delta(self.next_part(key, &object, &version)),
             });
         }
         // This member is behind, or the writes have expired, were collected or were lost.
@@ -421,6 +421,24 @@ impl LeafSession {
         }
         let delta = read(version, Level::Any).await.ok()?.object;
         (!delta.is_empty()).then_some(Fetched::Delta(delta))
+    }
+
+    /// Returns the part of an object that a leaf lacks, or the next page of a long document.
+    fn next_part(&self, key: Key, object: &Object, version: &CausalContext) -> Object {
+        let delta = object.delta_since(version).unwrap_or_default();
+        if object.as_document().is_none() || delta.encode().len() <= OBJECT_BYTES_MAX / 2 {
+            return delta;
+        }
+        let page = delta
+            .split(OBJECT_BYTES_MAX / 2)
+            .into_iter()
+            .next()
+            .unwrap_or(delta);
+        // The announcement makes the leaf ask for the rest.
+        if encode(&page).len() < OBJECT_BYTES_MAX {
+            self.corrections.lock().push(Update::new(key, object));
+        }
+        page
     }
 
     /// Returns the state that replaces the copy of a leaf. The leaf first learns which of its writes
