@@ -86,6 +86,8 @@ impl Leaf {
                 is_new: false,
             };
             if has_content(path, &file) {
+                // A rollback has ended the download of another version.
+                drop(only_part(path, &file).and_then(fs::remove_file));
                 return Ok(downloaded);
             }
             let mut partial = PartialFile::open(path, &file).map_err(failed)?;
@@ -180,28 +182,33 @@ fn folder_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
+/// Returns the path for the part of this content, and removes the parts of other contents.
+fn only_part(target: &Path, wanted: &FilePiece) -> io::Result<PathBuf> {
+    let (folder, mut begin) = (folder_of(target), OsString::from("."));
+    begin.push(target.file_name().ok_or(io::ErrorKind::InvalidFilename)?);
+    let mut name = begin.clone();
+    let hash = HEXLOWER.encode(wanted.root.split_at(8).0);
+    name.push(format!(".{hash}.part"));
+    for entry in fs::read_dir(folder)?.flatten() {
+        let other = entry.file_name();
+        let end = other.as_encoded_bytes();
+        let end = end.strip_prefix(begin.as_encoded_bytes());
+        let hash = end.and_then(|it| it.strip_prefix(b".")?.strip_suffix(b".part"));
+        let is_hash = |it: &[u8]| it.len() == 16 && HEXLOWER.decode(it).is_ok();
+        if other != name && hash.is_some_and(is_hash) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(folder.join(name))
+}
+
 impl PartialFile {
-    /// Continues the part of this content, and removes those of other contents for the same path.
+    /// Continues the part of this content.
     fn open(target: &Path, wanted: &FilePiece) -> io::Result<Self> {
         if fs::metadata(target).is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::other("it is no regular file"));
         }
-        let (folder, mut begin) = (folder_of(target), OsString::from("."));
-        begin.push(target.file_name().ok_or(io::ErrorKind::InvalidFilename)?);
-        let mut name = begin.clone();
-        let hash = HEXLOWER.encode(wanted.root.split_at(8).0);
-        name.push(format!(".{hash}.part"));
-        for entry in fs::read_dir(folder)?.flatten() {
-            let other = entry.file_name();
-            let end = other.as_encoded_bytes();
-            let end = end.strip_prefix(begin.as_encoded_bytes());
-            let hash = end.and_then(|it| it.strip_prefix(b".")?.strip_suffix(b".part"));
-            let is_hash = |it: &[u8]| it.len() == 16 && HEXLOWER.decode(it).is_ok();
-            if other != name && hash.is_some_and(is_hash) {
-                fs::remove_file(entry.path())?;
-            }
-        }
-        let path = folder.join(name);
+        let (folder, path) = (folder_of(target), only_part(target, wanted)?);
         let before = fs::metadata(&path).map_or(0, |it| it.len());
         if wanted.file_bytes.saturating_sub(before) > spare_bytes(folder) {
             return Err(io::ErrorKind::StorageFull.into());

@@ -291,7 +291,13 @@ fn a_download_is_verified_and_continues_after_an_outage() {
         "{reported:?}"
     );
     assert!(fs::read(&target).unwrap() == content && parts().is_empty());
+    fs::write(
+        folder.path().join(".next.bin.0123456789abcdef.part"),
+        "withdrawn",
+    )
+    .unwrap();
     assert!(!leaf.download("firmware/2.bin", &target).unwrap().is_new);
+    assert!(parts().is_empty());
 }
 
 #[test]
@@ -334,6 +340,12 @@ fn a_gateway_serves_its_site_without_the_uplink() {
     });
     drop(stranger);
 
+    let (files, mut firmware) = (tempdir().unwrap(), vec![0; 3_000_000]);
+    let [source, first, second] = ["0", "1", "2"].map(|it| files.path().join(it));
+    blake3::Hasher::new().finalize_xof().fill(&mut firmware);
+    fs::write(&source, &firmware).unwrap();
+    hub.ok(&["files", "put", "config/2.bin", source.to_str().unwrap()]);
+    one.download("config/2.bin", first).unwrap();
     for prefix in ["shop/3/", "config/"] {
         does(&shop, &format!("keep {prefix} --wait 1m"));
     }
@@ -350,6 +362,7 @@ fn a_gateway_serves_its_site_without_the_uplink() {
         (one.counter("shop/3/sold").get().unwrap() == 2).then_some(())
     });
     assert_eq!(two.get::<u32>("config/price").unwrap(), Some(3));
+    two.download("config/2.bin", second).unwrap();
     assert_eq!((two.status().held, two.status().readings_held), (1, 1));
 
     hub.up();

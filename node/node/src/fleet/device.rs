@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
@@ -19,10 +20,10 @@ use serde::{Deserialize, Serialize};
 
 use super::feeds::LeafHub;
 use super::records::{best_level, unavailable, unwritten};
-use crate::FileError;
 use crate::files::entry::FileEntry;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
+use crate::{FileError, FileReader};
 
 /// The value of `device/ID`. The order of the fields is the stored format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,7 +44,11 @@ pub(super) struct DeviceLink {
     told: Option<blake3::Hash>,
     streams: BTreeMap<u8, Key>,
     pub(super) answers: VecDeque<ToDevice>,
+    pub(super) download: Arc<OpenDownload>,
 }
+
+/// The reader of the previous piece. Closing it would discard the parts that are being fetched.
+pub(super) type OpenDownload = Locked<Option<FileReader>>;
 
 /// The revocations with their digest. They are computed once a second at most.
 #[derive(Debug, Default)]
@@ -63,6 +68,7 @@ pub(super) struct Appender<'a> {
 
 /// The clock of a device drifts, so it gets the terms with the time at least this often.
 const TOLD_EVERY_MS: u64 = 3_600_000;
+const COMPLETES_FOR: Duration = Duration::from_secs(3);
 const ENTRIES_AT_ONCE: usize = 128;
 /// The least that a reading counts for the quota, because each one becomes a key.
 const CHARGED_BYTES_MIN: usize = 32;
@@ -228,7 +234,11 @@ impl Mesh {
     }
 
     /// Reads a part of the present version of a file. The caller has checked the right to it.
-    pub(super) async fn read_piece(&self, range: FileRange) -> Result<FilePiece, NoFile> {
+    pub(super) async fn read_piece(
+        &self,
+        range: FileRange,
+        open: &OpenDownload,
+    ) -> Result<FilePiece, NoFile> {
         let key = range.key.clone();
         let level = self.call(move |node, _| best_level(node, &key)).await;
         let level = level.ok_or(NoFile::Unavailable)?;
@@ -251,6 +261,13 @@ impl Mesh {
             {
                 data.extend_from_slice(&bytes.slice(..bytes.len().min(wanted - data.len())));
             }
+            let is_last = range.offset + data.len() as u64 == file.bytes;
+            // The leaf may have got its first pieces elsewhere. A gateway needs all of them to serve
+            // further leaves without its uplink.
+            if is_last {
+                drop(tokio::time::timeout(COMPLETES_FOR, reader.fetch(drop)).await);
+            }
+            *open.lock() = (!is_last).then_some(reader);
         }
         Ok(FilePiece {
             root: file.root,

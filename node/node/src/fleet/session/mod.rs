@@ -243,9 +243,14 @@ impl LeafSession {
     pub fn read_file(&self, range: FileRange) -> impl Future<Output = ToDevice> + use<> {
         let is_allowed = range.key.check().is_ok() && self.may_read(&range.key);
         let mesh = self.hub.mesh.clone();
+        let open = self
+            .device
+            .as_ref()
+            .map(|it| Arc::clone(&it.download))
+            .unwrap_or_default();
         async move {
             ToDevice::Piece(match is_allowed {
-                true => mesh.read_piece(range).await,
+                true => mesh.read_piece(range, &open).await,
                 false => Err(NoFile::NotAllowed),
             })
         }
