@@ -28,6 +28,6 @@ export { IndexedDBStorageAdapter } from "@automerge/automerge-repo-storage-index
 END
 npx esbuild entry.js --bundle --format=esm --target=es2022 --minify --legal-comments=eof \
     --log-level=warning --outfile="$here/vendor/automerge-repo.js"
-npx esbuild "$client" --bundle --format=esm --external:'*/meshwork-wasm.js' \
+npx esbuild "$client" --bundle --format=esm --external:'*-wasm.js' \
     --log-level=warning --outfile="$here/vendor/meshwork.js"
 echo "wrote automerge-repo.js and meshwork.js in $here/vendor"

@@ -477,6 +477,38 @@ export class LocalChange extends BaseChange<{
  * - `refused`: the change was not made, or was rolled back.
  */
 export type LocalState = "pending" | "stored" | "saved" | "refused";
+/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
+export class SharedText {
+    protected constructor();
+    /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
+    error: MeshworkError | undefined;
+    /** @type {string | undefined} The text before the latest refusal or deletion took edits back. */
+    takenBack: string | undefined;
+    key: Data;
+    /** Resolves once `current` has the text of this replica. */
+    ready: Promise<void>;
+    /** The text, which is empty until it is `ready`. */
+    get current(): string;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (text: string) => void) => () => void;
+    /**
+     * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
+     */
+    splice(at: number, remove: number, insert?: string): LocalChange;
+    /**
+     * Replaces the part of the text from its first to its last difference.
+     */
+    set(text: string): LocalChange;
+    /**
+     * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
+     */
+    bind: (element: HTMLTextAreaElement) => () => void;
+    /** Frees the memory of the text. Its edits are still stored. */
+    close(): void;
+    #private;
+}
 /**
  * An array that follows a replica, and shows the writes of this tab at once. Unchanged items keep
  * their identity. Subscribers are also called when the state of a key changes.
@@ -568,6 +600,10 @@ export class Replica extends Store<ReplicaState> {
     collection<T extends object = Record<string, any>>(prefix: string, { sets }?: {
         sets?: readonly string[];
     }): Collection<T>;
+    /**
+     * Opens the text of a document. Further calls return the same object, until it is closed.
+     */
+    text(key: Input): SharedText;
     /**
      * Reads a key of any kind, or returns `undefined` if it has no value.
      */
@@ -921,14 +957,16 @@ export class Meshwork extends Store<ClientState> {
     /**
      * Connects automerge-repo to the node. The application passes the library in, because the client
      * has no dependencies.
+     * @param {{ namespace?: string, prefix?: string }} [options] The documents are below `prefix`, such as `users/ann/notes/`, or else in `namespace`.
      */
     automerge<Adapter>(library: {
         WebSocketClientAdapter: new (url: string) => Adapter;
         cbor: {
             decode(bytes: Uint8Array): any;
         };
-    }, { namespace }?: {
+    }, { namespace, prefix }?: {
         namespace?: string;
+        prefix?: string;
     }): AutomergeLink<Adapter>;
     /**
      * Sends a change to any route below `/v1/` through the outbox.

@@ -14,3 +14,4 @@ export { Replica } from './src/replica.js';
 export { SignIn } from './src/sign-in.js';
 export { Store } from './src/store.js';
 export { Stream, Watch } from './src/streams.js';
+export { SharedText } from './src/text.js';

@@ -15,6 +15,7 @@ fn the_javascript_client_passes_its_tests() {
             "last-seen",
             "replica",
             "records",
+            "text",
             "sign-in",
             "guide",
             "types",

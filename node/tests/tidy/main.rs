@@ -325,7 +325,7 @@ fn sources() -> Vec<PathBuf> {
 fn texts() -> Vec<(PathBuf, String)> {
     let text = |path: PathBuf| fs::read_to_string(&path).ok().map(|text| (path, text));
     // Its base64 contains short words by chance.
-    let is_text = |path: &PathBuf| !path.ends_with("meshwork-wasm.js");
+    let is_text = |path: &PathBuf| !path.to_string_lossy().ends_with("-wasm.js");
     files()
         .into_iter()
         .filter(is_text)

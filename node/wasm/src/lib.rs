@@ -1,17 +1,19 @@
 //! The core of a leaf for the JavaScript client, which provides the socket, the clock and the log.
 //!
-//! An instance has one replica, and no imports. A call and its answer each consist of JSON and of
-//! bytes. `node/server/js/src/core.js` is the other side, and `.ci/wasm` builds the module.
+//! An instance has one replica or one text, and no imports. A call and its answer each consist of
+//! JSON and of bytes. `node/server/js/src/core.js` is the other side, and `.ci/wasm` builds the modules.
 
 mod json;
 mod operations;
 mod tab;
+mod text;
 mod values;
 
 use std::cell::RefCell;
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static TEXT: RefCell<Option<meshwork_crdt::PlainEditor>> = const { RefCell::new(None) };
     static TAB: RefCell<Option<tab::Tab>> = const { RefCell::new(None) };
 }
 
@@ -29,7 +31,10 @@ pub extern "C" fn meshwork_reserve(length: usize) -> *mut u8 {
 pub extern "C" fn meshwork_call(json_length: usize) -> *const u8 {
     let (call, mut bytes) = (BUFFER.take(), Vec::new());
     let (json, payload) = call.split_at(json_length);
-    let answer = TAB.with_borrow_mut(|tab| tab::call(tab, json, payload, &mut bytes));
+    let answer = match cfg!(feature = "text") {
+        true => TEXT.with_borrow_mut(|editor| text::call(editor, json, payload, &mut bytes)),
+        false => TAB.with_borrow_mut(|tab| tab::call(tab, json, payload, &mut bytes)),
+    };
     let json = answer.unwrap_or_else(|failure| failure.json());
     let lengths = [json.len(), bytes.len()].map(usize::to_le_bytes);
     drop(call);

@@ -1,6 +1,8 @@
 //! Operations in the form of the HTTP API, and the updates of records.
 
-use meshwork_crdt::{Container, Dot, FieldEdit, Kind, Op, RecordUpdate, ReplicaId, operations};
+use meshwork_crdt::{
+    CausalContext, Container, Dot, FieldEdit, Kind, Limits, Op, RecordUpdate, ReplicaId, operations,
+};
 use meshwork_leaf_core::json::refusal_code;
 use meshwork_leaf_core::{Refusal, RejectChange, update_of, wrap_update};
 
@@ -72,8 +74,17 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// Returns the operations for `ops`, or for the `paths` of an update.
+/// Returns the operations for `ops`, for the `chunk` of a text, or for the `paths` of an update.
 pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> {
+    if let Some(chunk) = change.get("chunk")? {
+        let packs = change.get::<Vec<u8>>("packs").unwrap_or_default();
+        return Ok(vec![
+            match CausalContext::decode(&packs, &Limits::DEFAULT) {
+                Ok(replaces) => Op::Pack { chunk, replaces },
+                Err(_) => Op::Chunk(chunk),
+            },
+        ]);
+    }
     if !change.0.contains_key("paths") {
         return change.each("ops").map(|it| read(it, 0)).collect();
     }
@@ -87,6 +98,9 @@ pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> 
 
 /// Returns the `ops` of a change. An update has a `put` of the whole record, and its `paths`.
 pub(crate) fn content_of(operations: &[Op]) -> String {
+    if let [Op::Chunk(chunk) | Op::Pack { chunk, .. }] = operations {
+        return object(&[("ops", "[]".into()), ("chunk", chunk.json())]);
+    }
     match update_of(operations) {
         Some(update) => object(&[
             ("ops", list(operations.last().into_iter().map(write))),

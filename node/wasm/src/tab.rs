@@ -11,6 +11,7 @@ use meshwork_sync::{Grant, Key, Prefix, Right};
 
 use crate::json::{Arguments, Failure, Json, list, object};
 use crate::operations::{content_of, operations_of};
+use crate::text::chunks_for;
 use crate::values::push_entry;
 
 pub(crate) struct Tab {
@@ -97,6 +98,8 @@ impl Tab {
             "list" => replica
                 .objects(&arguments.get("prefix")?)
                 .for_each(|(key, it)| push_entry(out, key, it, own)),
+            "replica" => return Ok(own.json()),
+            "chunks" => *out = chunks_for(replica.get(&arguments.get("key")?), payload),
             "news" => return Ok(self.news(arguments, out)),
             other => return Err(Failure::new("client", other)),
         }

@@ -4,21 +4,30 @@ import { bytesOf, entryOf, fromJson, registerEntry, storedJson, textOf, toJson }
 import { MeshworkError } from './errors.js';
 /** @import { Entry } from './types.js' */
 
-/** @type {Promise<WebAssembly.Module> | undefined} */
-let compiledCore;
+/** @type {Map<string, Promise<WebAssembly.Module>>} */
+const compiledModules = new Map();
 export const UTF8 = new TextDecoder('utf-8', { ignoreBOM: true });
 
-/** The WebAssembly is the text of a module, so that bundlers need no setup. */
-export function compileCore() {
-  return compiledCore ??= import('./meshwork-wasm.js').then(async ({ default: text }) => {
+/**
+ * The WebAssembly is the text of a module, so that bundlers need no setup.
+ * @param {string} name
+ * @param {() => Promise<{ default: string }>} load
+ */
+function compileModule(name, load) {
+  const compiled = compiledModules.get(name) ?? load().then(async ({ default: text }) => {
     const packed = new Response(/** @type {BodyInit} */ (bytesOf({ base64: text }))).body;
     return WebAssembly.compile(await new Response(packed?.pipeThrough(new DecompressionStream('gzip'))).arrayBuffer());
   }).catch(cause => {
-    compiledCore = undefined;
-    const message = `The core of the replica did not load: ${cause}. A service worker must cache meshwork-wasm.js, and a content security policy must allow 'wasm-unsafe-eval'.`;
+    compiledModules.delete(name);
+    const message = `A part of the replica did not load: ${cause}. A service worker must cache ${name}, and a content security policy must allow 'wasm-unsafe-eval'.`;
     throw new MeshworkError('no_wasm', message, { cause });
   });
+  compiledModules.set(name, compiled);
+  return compiled;
 }
+
+export const compileCore = () => compileModule('meshwork-wasm.js', () => import('./meshwork-wasm.js'));
+export const compileEditor = () => compileModule('meshwork-text-wasm.js', () => import('./meshwork-text-wasm.js'));
 
 /** @param {number} length */
 export const randomBytes = length => crypto.getRandomValues(new Uint8Array(length));

@@ -18,6 +18,7 @@ import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
 /** @import { WritePlan } from './pending.js' */
 /** @import { ReplicaState } from './replica.js' */
 /** @import { Store } from './store.js' */
+/** @import { SharedText } from './text.js' */
 /** @import { Transport } from './transport.js' */
 /** @import { Data } from './types.js' */
 
@@ -33,7 +34,7 @@ export class Engine {
   core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
   changes = new LocalChanges(this);
   pending = new PendingWrites(this);
-  /** @type {Set<LiveList<any>>} */
+  /** @type {Set<LiveList<any> | SharedText>} */
   lists = new Set();
   /** @type {LogFacts} */
   facts = { ...NO_FACTS };
@@ -43,7 +44,7 @@ export class Engine {
   ended;
   /** @type {Promise<unknown>} */
   #steps = Promise.resolve();
-  /** @type {{ change: LocalChange, replaces: LocalChange | undefined }[]} */
+  /** @type {{ change: LocalChange, replaces: LocalChange | undefined, fill: (() => Promise<boolean>) | undefined }[]} */
   #writes = [];
   #writesInTurn = 0;
   /** @type {any[]} The events of the core that are not published yet. */
@@ -291,13 +292,14 @@ export class Engine {
 
   /**
    * @param {LocalChange} change
-   * @param {{ plan?: WritePlan, replaces?: LocalChange }} [options] `replaces` is a refused change, which is dismissed in the same transaction.
+   * @param {{ plan?: WritePlan, replaces?: LocalChange, fill?: () => Promise<boolean> }} [options] `replaces` is a refused change, which is
+   * dismissed in the same transaction. `fill` gives the change its content when its turn has come, or returns `false` if there is none.
    */
-  write(change, { plan, replaces } = {}) {
+  write(change, { plan, replaces, fill } = {}) {
     if (this.ended) throw this.ended;
     this.core.call('check', { key: change.key });
     const shown = this.pending.add(change, plan);
-    this.#writes.push({ change, replaces });
+    this.#writes.push({ change, replaces, fill });
     // An earlier step may store this change together with its own.
     this.step(() => change.state === 'pending' ? this.#storeWrites() : undefined).catch(error => change.advance('refused', asFailure(error)));
     if (shown) this.#showWrite(shown);
@@ -319,7 +321,11 @@ export class Engine {
   async #storeWrites() {
     const keys = new Set();
     const count = this.#writes.findIndex(({ change }, at) => at === WRITES_AT_ONCE || keys.add(textOf(change.key)).size === at);
-    const writes = this.#writes.splice(0, count < 0 ? Infinity : count);
+    const taken = this.#writes.splice(0, count < 0 ? Infinity : count);
+    for (const { change, fill } of taken) {
+      if (fill) await fill().then(isFilled => isFilled || change.advance('saved'), error => change.advance('refused', asFailure(error)));
+    }
+    const writes = taken.filter(({ change }) => change.state === 'pending');
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {

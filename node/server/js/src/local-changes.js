@@ -23,6 +23,7 @@ import { isSameJson, ownField, withPaths } from './paths.js';
  * @property {Operation[] | undefined} [ops] Beside `paths`, a `put` of the whole record.
  * @property {PathWrite[]} [paths]
  * @property {boolean} [mustExist]
+ * @property {Data} [chunk] A commit of a text.
  * @property {string} [fields] The JSON of the fields of an update that is not stored, and so has no `ops`.
  */
 

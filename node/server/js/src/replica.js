@@ -10,6 +10,7 @@ import { LocalChange } from './local-changes.js';
 import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
 import { Store, deferred } from './store.js';
+import { SharedText } from './text.js';
 /** @import { Meshwork } from './client.js' */
 /** @import { Listed } from './core.js' */
 /** @import { ListOptions } from './live-list.js' */
@@ -109,6 +110,18 @@ export class Replica extends Store {
    */
   collection(prefix, { sets = [] } = {}) {
     return new Collection(this.#engine, this.#kept(prefix), sets);
+  }
+
+  /**
+   * Opens the text of a document. Further calls return the same object, until it is closed.
+   * @param {Input} key
+   * @returns {SharedText}
+   */
+  text(key) {
+    const kept = keptKey(this.#engine, key);
+    this.#engine.core.call('check', { key: kept });
+    for (const open of this.#engine.lists) if (open instanceof SharedText && textOf(open.key) === textOf(kept)) return open;
+    return new SharedText(this.#engine, kept);
   }
 
   /**

@@ -40,7 +40,7 @@ test('the node serves the client without a token', LIMIT, async () => {
   const served = await response.text();
   const module = await import(`data:text/javascript;base64,${Buffer.from(served).toString('base64')}`);
   assert.deepEqual(Object.keys(module), Object.keys(await import('../meshwork.js')));
-  for (const name of readdirSync(new URL('../src', import.meta.url)).filter(name => name !== 'meshwork-wasm.js')) {
+  for (const name of readdirSync(new URL('../src', import.meta.url)).filter(name => !name.endsWith('-wasm.js'))) {
     const source = readFileSync(new URL(`../src/${name}`, import.meta.url), 'utf8');
     assert.ok(served.includes(source.replace(/^import .*\n|^export /gm, '').trim()), `the program has another ${name}`);
   }
@@ -334,7 +334,7 @@ test('a request waits while its node answers probes', LIMIT, async t => {
 });
 
 test('the node serves its files compressed, and only once', LIMIT, async () => {
-  for (const path of ['/', '/meshwork.js', '/meshwork-wasm.js']) {
+  for (const path of ['/', '/meshwork.js', '/meshwork-wasm.js', '/meshwork-text-wasm.js']) {
     const load = headers => fetch(node.url + path, { headers });
     const [packed, plain] = [await load({ 'Accept-Encoding': 'br, gzip;q=0.5' }), await load({ 'Accept-Encoding': 'gzip; q=0' })];
     assert.equal(await packed.text(), await plain.text());

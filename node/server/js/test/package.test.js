@@ -59,7 +59,9 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
 
   await vite.build({ ...config, build: { rollupOptions: { input: join(root, 'size.html') } } });
   const assets = join(root, 'dist/assets');
-  const bytes = readdirSync(assets).reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0);
-  t.diagnostic(`${bytes} bytes with gzip`);
+  const [bytes, textBytes] = [false, true].map(isText => readdirSync(assets).filter(name => name.includes('text-wasm') === isText)
+    .reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0));
+  t.diagnostic(`${bytes} bytes with gzip, and ${textBytes} more for texts`);
+  assert.ok(textBytes <= 150_000, `the editor has grown to ${textBytes} bytes`);
   assert.ok(bytes <= 275_000, `the client has grown to ${bytes} bytes`);
 });

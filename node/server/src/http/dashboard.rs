@@ -55,7 +55,8 @@ macro_rules! modules {
 const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
     "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
-    "eviction" "engine" "live-list" "collection" "replica" "client" "sign-in"
+    "eviction" "engine" "live-list" "collection" "splices" "text-field" "text"
+    "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
@@ -86,6 +87,12 @@ pub(super) async fn client(request: HeaderMap) -> Response {
 pub(super) async fn wasm(request: HeaderMap) -> Response {
     static ASSET: LazyLock<Asset> =
         LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-wasm.js")));
+    ASSET.answer(&request)
+}
+
+pub(super) async fn text_wasm(request: HeaderMap) -> Response {
+    static ASSET: LazyLock<Asset> =
+        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-text-wasm.js")));
     ASSET.answer(&request)
 }
 

@@ -17,6 +17,9 @@ routes! {
     /// Load the WebAssembly of the JavaScript client
     GET "/meshwork-wasm.js" => dashboard::wasm, Page, AnyToken, About::default();
 
+    /// Load the WebAssembly with which the JavaScript client edits texts
+    GET "/meshwork-text-wasm.js" => dashboard::text_wasm, Page, AnyToken, About::default();
+
     /// Sync a replica of the JavaScript client
     GET "/replica" => replicas::open, Socket, AnyToken, About::default();
 

@@ -1,0 +1,266 @@
+// A text in a replica. An editor in its own WebAssembly instance reads and writes its chunks.
+
+import { Core, UTF8, compileEditor, randomBytes } from './core.js';
+import { bytesOf, dataOf, textOf } from './data.js';
+import { MeshworkError, asFailure } from './errors.js';
+import { LocalChange } from './local-changes.js';
+import { narrowLength, spliceBetween, splitsPair, wellFormed, widePosition } from './splices.js';
+import { Store } from './store.js';
+import { TextField } from './text-field.js';
+/** @import { Listed } from './core.js' */
+/** @import { Engine } from './engine.js' */
+/** @import { Data } from './types.js' */
+
+/** The estimated bytes after which a commit ends. With one more piece, it fits into a change. */
+const COMMIT_BYTES = 100_000;
+/** The code units that one piece of a splice inserts or removes, and the most bytes for each. */
+const [PIECE_UNITS, UNIT_BYTES] = [8_000, 12];
+
+/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
+export class SharedText {
+  #engine;
+  /** @type {Core | undefined} */
+  #editor;
+  #store = new Store({});
+  #text = '';
+  /** @type {Set<TextField>} */
+  #fields = new Set();
+  /** @type {(() => void)[]} The edits that wait for the editor to load. */
+  #early = [];
+  /** The estimated size of the edits since the last commit. */
+  #openBytes = 0;
+  /** @type {Uint8Array[]} The commits that no change has taken. */
+  #commits = [];
+  /** @type {LocalChange[]} The changes that wait for their turn, and then take a commit each. */
+  #empty = [];
+  /** @type {Map<LocalChange, Uint8Array>} The commits that are being stored. */
+  #storing = new Map();
+  /** Whether the editor has to read the whole document again. */
+  #isSpoiled = true;
+  /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
+  error;
+  /** @type {string | undefined} The text before the latest refusal or deletion took edits back. */
+  takenBack;
+
+  /**
+   * @internal
+   * @param {Engine} engine
+   * @param {Data} key
+   */
+  constructor(engine, key) {
+    this.#engine = engine;
+    this.key = key;
+    /** @internal */
+    this.prefix = UTF8.decode(bytesOf(key));
+    /** @internal */
+    this.needsListing = true;
+    engine.lists.add(this);
+    /** Resolves once `current` has the text of this replica. */
+    this.ready = this.#load();
+    this.ready.catch(error => {
+      this.error = asFailure(error);
+      if (!this.#editor) engine.lists.delete(this);
+      this.#show(this.#selections());
+    });
+  }
+
+  async #load() {
+    this.#editor = new Core((await WebAssembly.instantiate(await compileEditor())).exports);
+    this.announce();
+    if (this.error) throw this.error;
+    for (const edit of this.#early.splice(0)) edit();
+  }
+
+  /** The text, which is empty until it is `ready`. */
+  get current() {
+    return this.#text;
+  }
+
+  /**
+   * Calls the listener now and after each change. Returns a function that ends the subscription.
+   * @type {(listener: (text: string) => void) => () => void}
+   */
+  subscribe = listener => this.#store.subscribe(() => listener(this.#text));
+
+  /**
+   * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
+   * @param {number} at
+   * @param {number} remove
+   * @param {string} [insert]
+   * @returns {LocalChange}
+   */
+  splice(at, remove, insert = '') {
+    if (![at, remove].every(number => Number.isInteger(number) && number >= 0)) throw new RangeError('`splice` takes a position and a length that are not negative.');
+    return this.#edit(insert, inserted => [at, remove, inserted]);
+  }
+
+  /**
+   * Replaces the part of the text from its first to its last difference.
+   * @param {string} text
+   * @returns {LocalChange}
+   */
+  set(text) {
+    return this.#edit(text, whole => spliceBetween(this.#text, whole));
+  }
+
+  /**
+   * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
+   * @type {(element: HTMLTextAreaElement) => () => void}
+   */
+  bind = element => {
+    const field = new TextField(this, element);
+    this.#fields.add(field);
+    field.show([0, 0], { isEditable: Boolean(this.#editor) && !this.error });
+    return () => {
+      this.#fields.delete(field);
+      field.close();
+      this.announce();
+    };
+  };
+
+  /** Frees the memory of the text. Its edits are still stored. */
+  close() {
+    const end = () => {
+      this.error ??= new MeshworkError('closed', 'The text is closed: call `text(key)` again.');
+      this.#show(this.#selections());
+    };
+    this.#engine.lists.delete(this);
+    this.ready.then(end, end);
+  }
+
+  /**
+   * @param {string} text
+   * @param {(text: string) => [number, number, string]} spliceOf
+   */
+  #edit(text, spliceOf) {
+    if (typeof text !== 'string') throw new TypeError('A text is a string.');
+    if (this.error) throw this.error;
+    const edit = () => this.#splice(...spliceOf(wellFormed(text)));
+    if (this.#editor) edit();
+    else this.#early.push(edit);
+    return this.#reserve(this.#editor ? 1 : this.#empty.length + 1 + Math.floor(text.length / PIECE_UNITS));
+  }
+
+  /** @type {(at: number, remove: number, insert: string) => void} */
+  #splice(at, remove, insert) {
+    const [before, selections] = [this.#text, this.#selections()];
+    // An edit inside a surrogate pair applies to the whole character.
+    const [start, end] = [Math.min(at - Number(splitsPair(before, at)), before.length), at + remove + Number(remove > 0 && splitsPair(before, at + remove))];
+    const removed = remove ? before.slice(start, end) : '';
+    let position = narrowLength(before.slice(0, start));
+    // Insertions come first, so that an interruption loses no text.
+    for (let rest = insert; rest;) {
+      const piece = rest.slice(0, PIECE_UNITS - Number(splitsPair(rest, PIECE_UNITS)));
+      this.#splicePiece(position, 0, piece);
+      [position, rest] = [position + narrowLength(piece), rest.slice(piece.length)];
+    }
+    for (let left = narrowLength(removed); left > 0; left -= PIECE_UNITS) this.#splicePiece(position, Math.min(left, PIECE_UNITS), '');
+    this.#reserve(this.#commits.length + 1);
+    if (!removed && !insert) return;
+    this.#text = before.slice(0, start) + insert + before.slice(start + removed.length);
+    this.#show(selections.map(caret => caret <= start ? caret : Math.max(caret - removed.length, start) + insert.length));
+  }
+
+  /** @type {(at: number, remove: number, insert: string) => void} */
+  #splicePiece(at, remove, insert) {
+    if (this.#openBytes >= COMMIT_BYTES) this.#commit();
+    this.#editor?.call('splice', { at, remove }, [bytesOf(insert)]);
+    this.#openBytes += UNIT_BYTES * (1 + remove + insert.length);
+  }
+
+  #commit() {
+    if (this.#openBytes && this.#editor) this.#commits.push(this.#editor.call('commit').bytes);
+    this.#openBytes = 0;
+  }
+
+  /**
+   * Queues changes until this many wait for commits, and returns the last.
+   * @param {number} count
+   */
+  #reserve(count) {
+    while (this.#empty.length < count) {
+      const change = new LocalChange(this.#engine, this.key, {});
+      this.#empty.push(this.#engine.write(change, { fill: () => this.#fill(change) }));
+    }
+    return /** @type {LocalChange} */ (this.#empty.at(-1));
+  }
+
+  /**
+   * Gives a change its content, and returns whether it has any. The last commit goes to the last
+   * change, which the application awaits.
+   * @param {LocalChange} change
+   */
+  async #fill(change) {
+    await this.ready.catch(() => {});
+    this.#commit();
+    this.#reserve(this.#commits.length);
+    const commit = this.#empty.length === this.#commits.length ? this.#commits.shift() : undefined;
+    this.#empty.shift();
+    if (!commit && this.error && this.error.code !== 'closed') throw this.error;
+    if (!commit) return false;
+    change.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
+    this.#storing.set(change, commit);
+    return true;
+  }
+
+  /**
+   * @internal
+   * @param {Listed[]} changed
+   */
+  learn(changed) {
+    this.needsListing ||= changed.some(([name]) => name === textOf(this.key));
+  }
+
+  /** @internal */
+  learnStates() {}
+
+  /** @internal */
+  announce() {
+    const engine = this.#engine;
+    if (engine.ended) {
+      [this.error, this.#text] = [engine.ended, engine.isHidden ? '' : this.#text];
+      if (engine.isHidden) this.takenBack = undefined;
+      return this.#show(this.#selections());
+    }
+    if (!this.#editor || this.error?.code === 'closed' || [...this.#fields].some(field => field.isComposing)) return;
+    for (const change of this.#storing.keys()) {
+      this.#isSpoiled ||= change.state === 'refused';
+      if (change.state !== 'pending') this.#storing.delete(change);
+    }
+    if (this.needsListing || (this.#isSpoiled && !this.error)) this.#follow(this.#editor);
+  }
+
+  /**
+   * Passes the new chunks of the replica to the editor.
+   * @param {Core} editor
+   */
+  #follow(editor) {
+    const [{ core }, before, isAnew] = [this.#engine, this.#text, this.#isSpoiled];
+    const carets = this.#selections().map(at => narrowLength(before.slice(0, at)));
+    this.#commit();
+    this.needsListing = this.#isSpoiled = false;
+    try {
+      if (isAnew) editor.call('open', { run: randomBytes(8), replica: core.call('replica').answer }, [...this.#storing.values(), ...this.#commits]);
+      const { answer } = editor.call('follow', { carets }, [core.call('chunks', { key: this.key }, [editor.call('read').bytes]).bytes]);
+      if (!answer.hasChanged && !isAnew) return;
+      [this.#text, this.error] = [UTF8.decode(editor.call('text').bytes), undefined];
+      if (isAnew && before && before !== this.#text) this.takenBack = before;
+      this.#show(answer.carets.map((/** @type {number} */ at) => widePosition(this.#text, at)));
+    } catch (error) {
+      this.#isSpoiled = true;
+      if (!isAnew) return void this.#follow(editor);
+      this.error = asFailure(error);
+      this.#show(this.#selections());
+    }
+  }
+
+  #selections() {
+    return [...this.#fields].flatMap(field => field.selection);
+  }
+
+  /** @param {number[]} selections Two positions for each field. */
+  #show(selections) {
+    for (const field of this.#fields) field.show(selections.splice(0, 2), { isEditable: !this.error });
+    this.#store.update({});
+  }
+}

@@ -1,0 +1,150 @@
+// Shared texts: in Node.js with real nodes, and bound to a textarea in Chromium.
+
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { after, before, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { Meshwork } from '../meshwork.js';
+import { IN_BROWSER, Profile, serve } from './chromium.js';
+import { LIMIT, TestNode, cable, until } from './node.js';
+
+const backoff = { minMs: 10, maxMs: 50 };
+let node;
+before(async () => { node = await TestNode.start('--origin', '*'); });
+after(() => node.stop());
+
+async function open(t, key, options) {
+  const link = await cable(t, node);
+  const mesh = await Meshwork.open({ url: link.url, token: node.token, keep: [key], backoff, ...options });
+  t.after(() => mesh.close());
+  await mesh.synced();
+  await mesh.text(key).ready;
+  return { mesh, link, note: mesh.text(key) };
+}
+
+async function meet(...users) {
+  for (const { link, mesh } of [...users, ...users]) {
+    link.isCut = false;
+    await mesh.synced();
+  }
+}
+
+const onNode = async (t, key) => (await node.client(t).call('GET', `docs/${key}`)).text;
+
+test('edits of replicas and of the program merge by character', LIMIT, async t => {
+  const [ann, bob] = [await open(t, 'p/merge'), await open(t, 'p/merge')];
+  await ann.note.set('🍵 green tea').saved;
+  await until(() => bob.note.current === '🍵 green tea');
+  ann.link.cut();
+  const shown = [];
+  ann.note.subscribe(text => shown.push(text));
+  ann.note.splice(3, 5, 'black');
+  assert.deepEqual(shown, ['🍵 green tea', '🍵 black tea']);
+  await bob.note.set('🍶 green tea').saved;
+  await node.run('doc', 'edit', 'p/merge', '--append', ', hot');
+  await meet(ann, bob);
+  assert.deepEqual([ann.note.current.trim(), bob.note.current.trim(), await node.run('doc', 'cat', 'p/merge')], Array(3).fill('🍶 black tea, hot'));
+  await ann.note.set(ann.note.current).saved;
+  assert.throws(() => ann.note.splice(-1, 0), RangeError);
+});
+
+test('random edits with halves of emoji converge, and their chunks are packed', LIMIT, async t => {
+  const users = [await open(t, 'p/random'), await open(t, 'p/random')];
+  let seed = 1;
+  const below = end => (seed = seed * 48_271 % 2_147_483_647) % end;
+  for (let step = 0; step < 1_000; step += 1) {
+    const { note, link } = users[below(2)];
+    const change = note.splice(below(note.current.length + 2), below(3), ['a', 'ß€', '😀', '\ud83d', '\r\n', '\ufeff\0', ''][below(7)]);
+    if (below(3)) await change;
+    if (!below(50)) link.cut();
+    if (!below(100)) await meet(...users);
+  }
+  await meet(...users);
+  const late = await open(t, 'p/random');
+  assert.ok(late.note.current.length > 100 && late.link.bytes < 60_000, `${late.link.bytes} bytes`);
+  assert.deepEqual([...users, late].map(({ note }) => note.current), Array(3).fill(await onNode(t, 'p/random')));
+});
+
+test('a text of several megabytes is written before its editor has loaded, and arrives in pages', LIMIT, async t => {
+  const [{ mesh }, text] = [await open(t, 'p/long'), randomBytes(1_200_000).toString('hex')];
+  const change = mesh.text('p/long/1').set(text);
+  mesh.text('p/long/1').close();
+  await change.saved;
+  const { note } = await open(t, 'p/long/1');
+  assert.ok(note.current === text);
+  await note.set('short').saved;
+  assert.equal(await onNode(t, 'p/long/1'), 'short');
+});
+
+test('a refused edit is taken back, and a retry makes it again', LIMIT, async t => {
+  const writer = await open(t, 'p/rights');
+  await writer.note.set('tea').saved;
+  const reading = await node.run('token', 'create', 'reader', '--read', 'p/');
+  let token = node.token;
+  const ann = await open(t, 'p/rights', { token: () => token, user: 'ann' });
+  ann.link.cut();
+  const stored = ann.note.splice(3, 0, ' pot');
+  await stored;
+  token = reading;
+  await meet(ann);
+  assert.deepEqual([stored.error.code, ann.note.current, ann.note.takenBack], ['not_granted', 'tea', 'tea pot']);
+  await assert.rejects(async () => await ann.note.splice(0, 0, 'no '), { code: 'not_granted' });
+  assert.equal(ann.note.current, 'tea');
+  token = node.token;
+  ann.link.cut();
+  await meet(ann);
+  await stored.retry().saved;
+  await ann.note.splice(0, 0, 'a ').saved;
+  assert.equal(await onNode(t, 'p/rights'), 'a tea pot');
+});
+
+test('a deleted text begins anew, other content is named, and a sign-out hides the text', LIMIT, async t => {
+  const { mesh, note } = await open(t, 'p/other');
+  note.set('old');
+  await mesh.delete('p/other');
+  assert.equal(note.current, '');
+  await note.set('new').saved;
+  assert.equal(await onNode(t, 'p/other'), 'new');
+  mesh.put('p/other/plain', 'x');
+  await assert.rejects(async () => await mesh.text('p/other/plain').set('y'), { code: 'wrong_kind' });
+  await node.client(t).call('PATCH', 'docs/p/other', { title: 'x' });
+  await until(() => note.error);
+  assert.throws(() => note.set(''), { code: 'not_plain_text' });
+  await mesh.signOut({ discard: true });
+  assert.equal(note.current, '');
+});
+
+test('a textarea keeps its caret, its composition, and its edits in a killed browser', IN_BROWSER, async t => {
+  const [site, link, profile] = [await serve(t, fileURLToPath(new URL('..', import.meta.url))), await cable(t, node), new Profile(t)];
+  const bob = await open(t, 'p/area');
+  await bob.note.set('😀 one\r\ntwo').saved;
+  const tab = async () => {
+    const page = await profile.tab(`${site.url}/blank`);
+    await page.evaluate(async options => {
+      window.mesh = await (await import('/meshwork.js')).Meshwork.open(options);
+      window.area = document.body.appendChild(document.createElement('textarea'));
+      window.mesh.text('p/area').bind(window.area);
+    }, { url: link.url, token: node.token, keep: ['p/area'], backoff });
+    return Object.assign(page, { shows: text => page.waitForFunction(expected => window.area.value === expected, text, { polling: 20 }) });
+  };
+  const [other, page] = [await tab(), await tab()];
+  await page.shows('😀 one\ntwo');
+  await page.evaluate('area.focus(), area.setSelectionRange(8, 8)');
+  bob.note.splice(0, 0, '🍵');
+  bob.note.splice(99, 0, '!');
+  await page.shows('🍵😀 one\ntwo!');
+  await page.keyboard.type('tt');
+  await page.devtools.send('Input.imeSetComposition', { text: 'に', selectionStart: 1, selectionEnd: 1 });
+  await bob.note.splice(0, 4, '>').saved;
+  await page.evaluate('mesh.synced()');
+  await page.devtools.send('Input.imeSetComposition', { text: 'にほん', selectionStart: 3, selectionEnd: 3 });
+  await page.keyboard.insertText('日本');
+  await page.shows('> one\nttt日本wo!');
+  link.cut();
+  await page.keyboard.type('.');
+  await other.shows('> one\nttt日本.wo!');
+  await profile.kill();
+  await (await tab()).shows('> one\nttt日本.wo!');
+  link.isCut = false;
+  await until(() => bob.note.current === '> one\r\nttt日本.wo!');
+});

@@ -1,0 +1,79 @@
+//! The calls to the editor of one text, and the chunks that it gets from the replica.
+
+use meshwork_crdt::{CausalContext, Dot, Limits, Object, PlainEditor};
+use meshwork_leaf_core::encode;
+
+use crate::json::{Arguments, Failure, Json, list, object};
+
+/// Encodes the dots of all chunks of a document, and the chunks that an editor has not `read`.
+pub(crate) fn chunks_for(found: Option<&Object>, read: &[u8]) -> Vec<u8> {
+    let read = CausalContext::decode(read, &Limits::LOCAL).unwrap_or_default();
+    let (mut live, mut new) = (CausalContext::new(), Vec::new());
+    for (dot, chunk) in found
+        .and_then(Object::as_document)
+        .iter()
+        .flat_map(|it| it.chunks())
+    {
+        live.insert(dot);
+        new.extend((!read.contains(dot)).then_some((dot, chunk)));
+    }
+    encode(&(live, new))
+}
+
+pub(crate) fn call(
+    editor: &mut Option<PlainEditor>,
+    json: &[u8],
+    payload: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<String, Failure> {
+    answer(editor, &Arguments::parse(json)?, payload, out).ok_or_else(|| {
+        Failure::new(
+            "not_plain_text",
+            "the document has marks or other content than a text: use `remote`, or automerge-repo",
+        )
+    })
+}
+
+fn answer(
+    editor: &mut Option<PlainEditor>,
+    arguments: &Arguments<'_>,
+    payload: &[u8],
+    out: &mut Vec<u8>,
+) -> Option<String> {
+    let number = |name| arguments.raw(name).parse().ok();
+    match arguments.get::<String>("call").ok()?.as_str() {
+        "open" => {
+            let session: Vec<u8> = arguments.get("run").ok()?;
+            *editor = PlainEditor::new(arguments.get("replica").ok()?, &session, payload.into());
+        }
+        "read" => *out = editor.as_ref()?.chunks_read().encode(),
+        "follow" => {
+            let (live, new): (_, Vec<(Dot, &[u8])>) = postcard::from_bytes(payload).ok()?;
+            let mut carets =
+                Vec::from_iter(arguments.each("carets").filter_map(|it| it.parse().ok()));
+            let has_changed = editor.as_mut()?.follow(live, &new, &mut carets)?;
+            let carets = list(carets.iter().map(usize::to_string));
+            return Some(object(&[
+                ("hasChanged", has_changed.json()),
+                ("carets", carets),
+            ]));
+        }
+        "text" => *out = editor.as_ref()?.text().into(),
+        "splice" => editor.as_mut()?.splice(
+            number("at")?,
+            number("remove")?,
+            str::from_utf8(payload).ok()?,
+        )?,
+        "commit" => *out = editor.as_mut()?.commit()?,
+        "pack" => {
+            if let Some((chunk, packs)) = editor.as_ref()?.pack(payload.into()) {
+                return Some(object(&[
+                    ("chunk", chunk.json()),
+                    ("packs", packs.encode().json()),
+                ]));
+            }
+        }
+        _ => return None,
+    }
+    Some(String::new())
+}
