@@ -7,6 +7,7 @@ import { Core, compileCore, listedIn, randomBytes } from './core.js';
 import { randomId, textOf, toJson } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { lacksOwnChanges, mayRestoreLog, restoredFacts } from './eviction.js';
+import { FolderLog } from './folder-log.js';
 import { LocalChanges } from './local-changes.js';
 import { Log, erased } from './log.js';
 import { PendingWrites, writesRegister } from './pending.js';
@@ -66,11 +67,13 @@ export class Engine {
    * @param {Store<ReplicaState>} state
    * @param {Transport} transport
    * @param {string[]} urls
-   * @param {string} name
+   * @param {{ name: string, folder: string | undefined }} place
    */
-  constructor(state, transport, urls, name) {
+  constructor(state, transport, urls, { name, folder }) {
     this.state = state;
-    this.log = new Log(browserApi('indexedDB'), name, error => error ? this.end(error) : this.#catchUpSoon());
+    const onLost = (/** @type {MeshworkError | undefined} */ error) => error ? this.end(error) : this.#catchUpSoon();
+    /** @type {Log} */
+    this.log = folder === undefined ? new Log(browserApi('indexedDB'), name, onLost) : new FolderLog(folder, name, onLost);
     this.socket = new ReplicaSocket(transport, urls, {
       hello: token => this.step(() => this.#hello(token)),
       receive: message => {
@@ -144,8 +147,8 @@ export class Engine {
   async start(keep) {
     const [entries] = await Promise.all([this.log.read({ all: true }).catch(error => {
       // Some browsers forbid IndexedDB in private windows and in frames. Any other failure may hide stored changes.
-      if (!['SecurityError', 'InvalidStateError'].includes(error.cause?.name) && !/denied/.test(error.message)) throw error;
-      this.log.factory = undefined;
+      if (!this.log.factory || (!['SecurityError', 'InvalidStateError'].includes(error.cause?.name) && !/denied/.test(error.message))) throw error;
+      this.log.isDurable = false;
     }), compileCore()]);
     if (entries?.length && entries[0]?.start !== 'erased') {
       await this.#load(entries);
@@ -229,7 +232,7 @@ export class Engine {
       this.facts = restoredFacts(this.facts);
       this.#unsaved.needsSnapshot = true;
       if (mayRestoreLog(facts, this.facts)) return;
-      this.log.factory = undefined;
+      this.log.isDurable = false;
       this.state.update({ storage: 'memory' });
     } else if (entries[0]?.start) {
       if (lacksOwn) this.facts = facts;
@@ -329,7 +332,7 @@ export class Engine {
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {
-      if (!this.log.factory && this.state.current.evicted) {
+      if (!this.log.isDurable && this.state.current.evicted) {
         throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
       }
       const changes = writes.map(({ change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) }));

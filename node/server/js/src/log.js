@@ -43,7 +43,7 @@ export class Log {
   /** @type {Promise<IDBDatabase> | undefined} */
   #database;
   /** The id of the last entry that this tab has, or `undefined` before the first. */
-  #last = { number: 0, id: /** @type {string | undefined} */ (undefined) };
+  last = { number: 0, id: /** @type {string | undefined} */ (undefined) };
   /** Whether the connection is new, so that the database may be another one. */
   #isNew = true;
   /** @type {(error: unknown) => void} Fails the transaction in progress. */
@@ -58,6 +58,8 @@ export class Log {
    */
   constructor(factory, name, onLost) {
     this.factory = factory;
+    /** Whether the log stores anything. */
+    this.isDurable = Boolean(factory);
     this.name = name;
     this.onLost = onLost;
   }
@@ -153,26 +155,26 @@ export class Log {
    * @returns {Promise<LogEntry[] | undefined>}
    */
   async read({ all = false } = {}) {
-    if (!this.factory) return [];
+    if (!this.isDurable) return [];
     /** @type {LogEntry[]} */
-    let entries = await this.#ask(store => store.getAll(IDBKeyRange.lowerBound(all || this.#isNew ? 0 : this.#last.number, true))) ?? [];
+    let entries = await this.#ask(store => store.getAll(IDBKeyRange.lowerBound(all || this.#isNew ? 0 : this.last.number, true))) ?? [];
     const isWhole = all || this.#isNew;
     this.#isNew = false;
     if (isWhole && !entries.some(({ start }) => start)) {
-      this.#last = { number: entries.at(-1)?.number ?? 0, id: undefined };
+      this.last = { number: entries.at(-1)?.number ?? 0, id: undefined };
       return undefined;
     }
-    if (!all) entries = entries.slice(entries.findIndex(({ id }) => id === this.#last.id) + 1);
+    if (!all) entries = entries.slice(entries.findIndex(({ id }) => id === this.last.id) + 1);
     entries = entries.slice(Math.max(0, entries.map(({ start }) => Boolean(start)).lastIndexOf(true)));
-    const isKnown = !isWhole && entries[0]?.start === 'compacted' && entries[0].number === this.#last.number + 1;
-    for (const entry of entries) this.#count(entry);
+    const isKnown = !isWhole && entries[0]?.start === 'compacted' && entries[0].number === this.last.number + 1;
+    for (const entry of entries) this.count(entry);
     return isKnown ? entries.slice(1) : entries;
   }
 
   /** @param {LogEntry} entry */
-  #count({ number, id, records, start }) {
+  count({ number, id, records, start }) {
     const [bytes, sizes] = [records.reduce((sum, part) => sum + part.length, 0), this.#sizes];
-    this.#last = { number, id };
+    this.last = { number, id };
     this.#sizes = start ? { start: bytes, count: 0, bytes: 0 } : { ...sizes, count: sizes.count + 1, bytes: sizes.bytes + bytes };
   }
 
@@ -182,9 +184,9 @@ export class Log {
    * @param {IDBTransactionDurability} durability
    */
   async append(content, durability) {
-    if (!this.factory) return true;
+    if (!this.isDurable) return true;
     if (this.#isNew) return false;
-    const entry = { ...content, number: this.#last.number + 1, id: randomId() };
+    const entry = { ...content, number: this.last.number + 1, id: randomId() };
     const next = IDBKeyRange.lowerBound(entry.number);
     try {
       const newer = await this.#run(durability, store => {
@@ -207,7 +209,7 @@ export class Log {
         throw error;
       }
     }
-    this.#count(entry);
+    this.count(entry);
     // The next snapshot makes up for a failure, but none follows a sign-out.
     if (entry.start) await this.#trim(entry.number - 1).catch(error => { if (entry.start === 'erased') throw error; });
     return true;

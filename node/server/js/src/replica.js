@@ -23,6 +23,7 @@ import { SharedText } from './text.js';
  * @property {string | TokenSource} token
  * @property {string[]} keep The prefixes to replicate, such as `users/ann/`. They add to those that the replica has.
  * @property {string} [user] Each user has a replica. By default the subject of a JWT, or else the token itself.
+ * @property {string} [folder] In Node.js, keeps the replica in this folder instead of in memory.
  * @property {string} [name] Separates the replicas of several meshes in one origin.
  * @property {{ minMs: number, maxMs: number }} [backoff] The pauses between connections: 250 ms to 15 s by default.
  */
@@ -57,17 +58,16 @@ export class Replica extends Store {
    * @param {Meshwork} remote
    * @param {Transport} transport
    * @param {string[]} urls
-   * @param {string} name
-   * @param {string} user
+   * @param {{ name: string, user: string, folder: string | undefined }} place
    */
-  constructor(remote, transport, urls, name, user) {
+  constructor(remote, transport, urls, { name, user, folder }) {
     super({ connection: 'connecting', upToDate: false, hasSynced: false, changes: [], grants: [], oversized: [], storage: 'evictable', evicted: false });
     /** A client of the present node, for queries, strong keys, files and other prefixes. */
     this.remote = remote;
     /** The option `user` that opens this replica. */
     this.user = user;
     this.#lastUser = name;
-    this.#engine = new Engine(this, transport, urls, `${name} ${user}`);
+    this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, folder });
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     transport.closing.signal.addEventListener('abort', () => this.close());
   }
@@ -79,25 +79,25 @@ export class Replica extends Store {
    * @param {string[]} urls
    * @param {ReplicaOptions} options
    */
-  static async open(remote, transport, urls, { keep, name: mesh = '', user }) {
+  static async open(remote, transport, urls, { keep, name: mesh = '', user, folder }) {
     if (!Array.isArray(keep) || !keep.length || !keep.every(prefix => /^[\w.-]{1,64}\//.test(prefix))) {
       throw new TypeError('`keep` lists prefixes that begin with a namespace, such as ["notes/"].');
     }
     const [name, memory] = [`meshwork-replica ${encodeURIComponent(mesh)}`, browserApi('localStorage')];
     const last = jsonOr(memory?.getItem(name), undefined);
-    const replica = new Replica(remote, transport, urls, name, user ?? await userOf(transport, last?.user));
+    const replica = new Replica(remote, transport, urls, { name, folder, user: user ?? await userOf(transport, last?.user) });
     const engine = replica.#engine;
     if (user === undefined && transport.renewsToken && !replica.user.startsWith('token ')) engine.facts.subject = replica.user;
     await engine.step(() => engine.start(keep));
     const { store } = engine.facts;
-    replica.update(engine.log.factory ? { evicted: last?.user === replica.user && last.store !== store } : { storage: 'memory' });
+    replica.update(folder !== undefined ? { storage: 'persistent' } : engine.log.isDurable ? { evicted: last?.user === replica.user && last.store !== store } : { storage: 'memory' });
     try {
       memory?.setItem(name, toJson({ user: replica.user, store }));
     } catch {
       // Without room for this user, the next start must not take the one before.
       memory?.removeItem(name);
     }
-    const manager = engine.log.factory && globalThis.navigator?.storage;
+    const manager = engine.log.isDurable && globalThis.navigator?.storage;
     manager?.persist?.().then(isGranted => isGranted && replica.update({ storage: 'persistent' }), () => {});
     return replica;
   }

@@ -55,7 +55,7 @@ macro_rules! modules {
 const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
     "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
-    "eviction" "engine" "live-list" "collection" "splices" "text-field" "text"
+    "eviction" "folder-log" "engine" "live-list" "collection" "splices" "text-field" "text"
     "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.

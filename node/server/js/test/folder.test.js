@@ -1,0 +1,88 @@
+// Replicas of Node.js in a folder: killed and concurrent processes, and failing disks.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { open as openFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { after, before, test } from 'node:test';
+import { Meshwork } from '../meshwork.js';
+import { scratch } from './chromium.js';
+import { LIMIT, TestNode, cable, until } from './node.js';
+
+let node;
+before(async () => { node = await TestNode.start(); });
+after(() => node.stop());
+
+async function offline(t, prefix) {
+  const [link, folder] = [await cable(t, node), join(scratch(), 'my data', 'größe')];
+  link.cut();
+  const options = { url: link.url, token: node.token, keep: [prefix], folder, backoff: { minMs: 50, maxMs: 200 } };
+  const open = async more => {
+    const mesh = await Meshwork.open({ ...options, ...more });
+    t.after(() => mesh.close());
+    return mesh;
+  };
+  const files = () => readdirSync(folder, { recursive: true }).filter(name => name.includes('/')).map(name => join(folder, name));
+  return { link, options, open, files };
+}
+
+test('each stored change of killed processes with one folder takes effect once', LIMIT, async t => {
+  const { link, options, open, files } = await offline(t, 'killed/');
+  const stored = [0, 0, 0];
+  const children = stored.map((_, number) => {
+    const child = spawn(process.execPath, ['--no-warnings', '--experimental-websocket', '--input-type=module', '-e', `
+      const { Meshwork } = await import(${JSON.stringify(new URL('../meshwork.js', import.meta.url))});
+      const mesh = await Meshwork.open(${JSON.stringify(options)});
+      for (let count = 0; count < 5000; count += 1) {
+        await mesh.apply('killed/${number}', { op: 'add', amount: 1 });
+        process.stdout.write('.');
+        await new Promise(resolve => setTimeout(resolve, 30));
+      }
+      process.exit();`]);
+    t.after(() => child.kill());
+    child.stdout.on('data', dots => { stored[number] += dots.length; });
+    child.stderr.on('data', text => t.diagnostic(text));
+    return child;
+  });
+  // A snapshot has replaced the first entry.
+  await until(() => Math.min(...stored) > 20 && !files().some(path => path.endsWith('/1')));
+  await Promise.all(children.map(child => child.kill('SIGKILL') && once(child, 'close')));
+  link.isCut = false;
+  const mesh = await open();
+  await mesh.synced();
+  assert.equal(mesh.current.storage, 'persistent');
+  for (const [number, count] of stored.entries()) assert.ok([0, 1].includes(await node.run('get', `killed/${number}`) - count), `${stored}`);
+});
+
+test('users are apart, a deleted folder is written again, and a sign-out leaves no data', LIMIT, async t => {
+  const { options, open, files } = await offline(t, 'users/');
+  const ann = await open();
+  await ann.put('users/a', 'secret');
+  rmSync(options.folder, { recursive: true });
+  ann.text('users/note').set('secret note');
+  await ann.close();
+  const [again, bob] = [await open(), await open({ user: 'bob' })];
+  await again.text('users/note').ready;
+  assert.deepEqual([(await again.get('users/a')).value, again.text('users/note').current, await bob.get('users/a')], ['secret', 'secret note', undefined]);
+  await again.signOut({ discard: true });
+  assert.ok(files().every(path => !readFileSync(path).includes('secret')));
+});
+
+test('a full disk refuses a change, and damage fails the start without deleting a file', LIMIT, async t => {
+  const { open, files } = await offline(t, 'disk/');
+  const [mesh, handle] = [await open(), await openFile(process.execPath)];
+  await handle.close();
+  const full = t.mock.method(Object.getPrototypeOf(handle), 'sync', () => Promise.reject(Object.assign(new Error('no space'), { code: 'ENOSPC' })));
+  const change = mesh.put('disk/a', 'tea');
+  await assert.rejects(async () => await change, { code: 'storage_full' });
+  full.mock.restore();
+  await change.retry();
+  await mesh.close();
+  const all = files();
+  await assert.rejects(open({ folder: all[0] }), { code: 'storage' });
+  writeFileSync(all[1], readFileSync(all[1]).subarray(0, -1));
+  await assert.rejects(open(), { code: 'damaged' });
+  assert.deepEqual(files(), all);
+});
