@@ -7,7 +7,7 @@ import { gunzipSync } from 'node:zlib';
 import { Profile, modules, serve } from './test/chromium.js';
 import { TestNode } from './test/node.js';
 
-/** @typedef {{ read: () => string, splice: (at: number, remove: number, insert: string) => unknown, stored: () => unknown, synced?: () => unknown }} Editor */
+/** @typedef {{ read: () => string, edit: (splices: [number, number, string][]) => unknown, stored: () => unknown, synced?: () => unknown }} Editor */
 
 /** @type {Record<string, (library: any, options: object) => Promise<Editor>>} Each of these runs in the page. */
 const SIDES = {
@@ -15,28 +15,27 @@ const SIDES = {
     const mesh = await Meshwork.open({ ...options, keep: ['p/'] });
     const note = mesh.text('p/note');
     await note.ready;
-    return { read: () => note.current, splice: (...edit) => note.splice(...edit), stored: () => note.splice(0, 0), synced: () => mesh.synced() };
+    return { read: () => note.current, edit: splices => splices.forEach(splice => note.splice(...splice)), stored: () => note.splice(0, 0), synced: () => mesh.synced() };
   },
   yjs: async ({ Doc, IndexeddbPersistence }) => {
     const text = new Doc().getText();
     const store = await new IndexeddbPersistence('note', text.doc).whenSynced;
     return {
       read: () => text.toString(),
-      splice: (at, remove, insert) => text.doc.transact(() => [text.delete(at, remove), text.insert(at, insert)]),
+      edit: splices => text.doc.transact(() => splices.map(([at, remove, insert]) => [text.delete(at, remove), text.insert(at, insert)])),
       stored: () => new Promise(resolve => { store.db.transaction('updates').objectStore('updates').getKey(0).onsuccess = resolve; }),
     };
   },
 };
 
-/** Makes all edits of the history, and waits for the storage after each 20. */
+/** Makes all edits of the history, and stores each 100 as one change. */
 const replay = async (/** @type {Editor} */ editor) => {
   const { txns, endContent } = await (await fetch('/history.json')).json();
   const begun = performance.now();
-  for (const [number, { patches }] of txns.entries()) {
-    for (const [at, remove, insert] of patches) editor.splice(at, remove, insert);
-    if (number % 20 === 0) await editor.stored();
+  for (let at = 0; at < txns.length; at += 100) {
+    editor.edit(txns.slice(at, at + 100).flatMap((/** @type {any} */ { patches }) => patches));
+    await editor.stored();
   }
-  await editor.stored();
   return editor.read() === endContent && performance.now() - begun;
 };
 
@@ -45,7 +44,7 @@ const type = async (/** @type {Editor} */ editor) => {
   const times = [];
   for (let count = 0; count < 500; count += 1) {
     const begun = performance.now();
-    editor.splice(20_000 + count, 0, 'x');
+    editor.edit([[20_000 + count, 0, 'x']]);
     editor.read();
     times.push(performance.now() - begun);
     await editor.stored();
