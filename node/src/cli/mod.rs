@@ -20,6 +20,7 @@ pub(crate) mod confirm;
 pub(crate) mod connect;
 pub(crate) mod connection;
 mod csv_rows;
+pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod document;
 pub(crate) mod elect;

@@ -335,23 +335,26 @@ async fn open_doors(
     apps: Option<AppsConfig>,
 ) -> Result<(Http, Option<Http>), Failure> {
     let door = Http::start(mesh.clone(), config);
-    let door = door.map_err(|error| not_started(error, "--http, or with `http`"))?;
+    let door =
+        door.map_err(|error| not_started(error, "--http, or with `http` in settings.toml"))?;
     let apps = apps.map(|config| Http::start_for_apps(mesh, config));
     match apps.transpose() {
         Ok(apps) => Ok((door, apps)),
         Err(error) => {
             door.stop().await;
-            Err(not_started(error, "--apps, or with `listen` under [apps]"))
+            Err(not_started(
+                error,
+                "--apps, or with `listen` under [apps] in settings.toml",
+            ))
         }
     }
 }
 
 /// Adds the option that chooses the address of an API to the errors about this address.
-fn not_started(error: StartHttp, option: &str) -> Failure {
+pub(super) fn not_started(error: StartHttp, option: &str) -> Failure {
     match matches!(error, StartHttp::InUse { .. } | StartHttp::Listen { .. }) {
-        true => Failure::new(Exit::Failed, error.to_string()).hint(format!(
-            "choose another address with {option} in settings.toml"
-        )),
+        true => Failure::new(Exit::Failed, error.to_string())
+            .hint(format!("choose another address with {option}")),
         false => error.into(),
     }
 }
@@ -451,7 +454,7 @@ fn clock_behind(member: &Member, now: SystemTime) -> Option<String> {
 const CLOCKS_DIFFER_MAX: Duration = Duration::from_hours(1);
 
 /// Returns the result of the program after the node has ended.
-fn end(ended: &Ended) -> Result<(), Failure> {
+pub(super) fn end(ended: &Ended) -> Result<(), Failure> {
     if *ended == Ended::Stopped {
         return Ok(());
     }
@@ -466,7 +469,7 @@ fn end(ended: &Ended) -> Result<(), Failure> {
     clippy::wildcard_enum_match_arm,
     reason = "the others say themselves what to do"
 )]
-fn failure(folder: &Path, error: &StartMesh) -> Failure {
+pub(super) fn failure(folder: &Path, error: &StartMesh) -> Failure {
     let failure = Failure::from_error(Exit::Failed, error);
     match error {
         StartMesh::Folder(OpenDataDir::InUse { .. }) => failure.hint(format!(

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
-    backup, claim, collections, completions, connect, doctor, document, elect, erase, files,
+    backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
     open, query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
     synced_folder, token, txn, undelete, up, update, values, view, watch,
@@ -146,6 +146,8 @@ pub(crate) enum Command {
     Sim(sim::SimArgs),
     /// Measure the speed of a mesh on this machine
     Bench(Sub<bench::BenchCommand>),
+    /// Run a node for developing a web app, and print a first page
+    Dev(dev::DevArgs),
     /// Run a mesh of six nodes through a crash, a split, a join and a leave
     Demo(demo::DemoArgs),
 }

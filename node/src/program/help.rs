@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 6] = [
         "strong claim cas txn lock elect",
     ),
     ("Jobs", "queue schedule saga"),
-    ("Tools", "demo store completions laws sim bench"),
+    ("Tools", "dev demo store completions laws sim bench"),
 ];
 
 /// Returns the program's command with complete help texts.

@@ -16,7 +16,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
-    backup, claim, collections, completions, connect, doctor, document, elect, erase, files,
+    backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     folder, history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh,
     namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup, sim,
     status, store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
@@ -118,6 +118,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Laws(args) => laws::run(args),
         Command::Sim(args) => sim::run(args),
         Command::Bench(args) => bench::run(&args.command),
+        Command::Dev(args) => dev::run(cli.dir.as_deref(), args),
         Command::Demo(args) => demo::run(args),
     }?;
     Ok(ExitCode::SUCCESS)
