@@ -586,6 +586,55 @@ export class Collection<T extends object = Record<string, any>> {
     #private;
 }
 /**
+ * The value of one key. A change appears in it once it is stored.
+ */
+export class ValueHandle<T> {
+    protected constructor();
+    key: Data;
+    /** @returns {T} */
+    get current(): T;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (value: T) => void) => () => void;
+    #private;
+}
+/**
+ * A sum of concurrent additions.
+ */
+export class CounterHandle extends ValueHandle<Integer> {
+    protected constructor();
+    add(amount: Integer): LocalChange;
+}
+/**
+ * A set of texts. An insertion wins over a concurrent removal.
+ */
+export class SetHandle<T extends Data = string> extends ValueHandle<readonly T[]> {
+    protected constructor();
+    insert(element: T): LocalChange;
+    remove(element: T): LocalChange;
+}
+/**
+ * A list of JSON values. Each element has an id, which it keeps when it moves.
+ */
+export class SequenceHandle<T = any> extends ValueHandle<readonly {
+    id: string;
+    value: T;
+}[]> {
+    protected constructor();
+    push(item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    insertAfter(after: string | null, item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    moveAfter(id: string, after: string | null): LocalChange;
+    set(id: string, item: T): LocalChange;
+    remove(id: string): LocalChange;
+}
+/**
  * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
  */
 export class Replica extends Store<ReplicaState> {
@@ -600,6 +649,9 @@ export class Replica extends Store<ReplicaState> {
     collection<T extends object = Record<string, any>>(prefix: string, { sets }?: {
         sets?: readonly string[];
     }): Collection<T>;
+    counter(key: string): CounterHandle;
+    set<T extends Data = string>(key: string, mistaken?: never): SetHandle<T>;
+    sequence<T = any>(key: string): SequenceHandle<T>;
     /**
      * Opens the text of a document. Further calls return the same object, until it is closed.
      */
@@ -660,6 +712,10 @@ export type ReplicaOptions = {
      * Each user has a replica. By default the subject of a JWT, or else the token itself.
      */
     user?: string;
+    /**
+     * In Node.js, keeps the replica in this folder instead of in memory.
+     */
+    folder?: string;
     /**
      * Separates the replicas of several meshes in one origin.
      */

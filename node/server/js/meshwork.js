@@ -7,6 +7,7 @@ export { Meshwork } from './src/client.js';
 export { Collection } from './src/collection.js';
 export { bytesOf, fromJson, keyPath, percentEncoded, toJson } from './src/data.js';
 export { MeshworkError } from './src/errors.js';
+export { CounterHandle, SequenceHandle, SetHandle, ValueHandle } from './src/handles.js';
 export { LiveKeys } from './src/live-keys.js';
 export { LiveList } from './src/live-list.js';
 export { LocalChange } from './src/local-changes.js';

@@ -5,6 +5,7 @@ import { entryOfListed } from './core.js';
 import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
 import { Engine, browserApi } from './engine.js';
 import { MeshworkError, closed } from './errors.js';
+import { CounterHandle, SequenceHandle, SetHandle } from './handles.js';
 import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
 import { operationsOf } from './order.js';
@@ -52,6 +53,8 @@ const TOKEN_WAIT_MS = 2_000;
 export class Replica extends Store {
   #engine;
   #lastUser;
+  /** @type {Set<string>} */
+  #warned = new Set();
 
   /**
    * @internal
@@ -69,6 +72,7 @@ export class Replica extends Store {
     this.#lastUser = name;
     this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, folder });
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
+    this.subscribe(state => this.#warn(state));
     transport.closing.signal.addEventListener('abort', () => this.close());
   }
 
@@ -97,7 +101,7 @@ export class Replica extends Store {
       // Without room for this user, the next start must not take the one before.
       memory?.removeItem(name);
     }
-    const manager = engine.log.isDurable && globalThis.navigator?.storage;
+    const manager = engine.log.isDurable ? globalThis.navigator?.storage : undefined;
     manager?.persist?.().then(isGranted => isGranted && replica.update({ storage: 'persistent' }), () => {});
     return replica;
   }
@@ -110,6 +114,32 @@ export class Replica extends Store {
    */
   collection(prefix, { sets = [] } = {}) {
     return new Collection(this.#engine, this.#kept(prefix), sets);
+  }
+
+  /** @param {string} key */
+  counter(key) {
+    return new CounterHandle(this.#engine, keptKey(this.#engine, key));
+  }
+
+  /**
+   * @template {Data} [T=string]
+   * @param {string} key
+   * @param {never} [mistaken]
+   * @returns {SetHandle<T>}
+   */
+  set(key, mistaken) {
+    // Without this check, a call that means `put` would write nothing.
+    if (mistaken !== undefined) throw new TypeError('`set(key)` opens a set: write a value with `put(key, value)`.');
+    return new SetHandle(this.#engine, keptKey(this.#engine, key));
+  }
+
+  /**
+   * @template [T=any]
+   * @param {string} key
+   * @returns {SequenceHandle<T>}
+   */
+  sequence(key) {
+    return new SequenceHandle(this.#engine, keptKey(this.#engine, key));
   }
 
   /**
@@ -150,6 +180,22 @@ export class Replica extends Store {
    */
   live(prefix, options = {}) {
     return new LiveList(this.#engine, this.#kept(prefix), new ListQuery(presentEntry, options));
+  }
+
+  /**
+   * Names each mistake in the setup once, because a replica without access looks like an empty one.
+   * @param {ReplicaState} state
+   */
+  #warn({ error, upToDate, grants, changes }) {
+    const missing = upToDate ? this.#engine.facts.keep.filter(kept => !grants.some(({ prefix }) => textOf(prefix).startsWith(kept))) : [];
+    const problems = missing.map(kept => `the token has no grant for ${kept}, or its namespace is a strong one: create a token with --write ${kept}`);
+    if (error && ['token', 'origin'].includes(error.code)) problems.push(error.message);
+    const last = changes.at(-1);
+    if (last?.error?.code === 'not_granted') problems.push(`a change in ${textOf(last.key).replace(/\/.*/s, '/')} was refused: ${last.error.message}`);
+    for (const problem of problems.filter(text => !this.#warned.has(text))) {
+      this.#warned.add(problem);
+      console.warn(`Meshwork: ${problem}`);
+    }
   }
 
   /** @param {string} prefix */

@@ -3,10 +3,12 @@
 // MESHWORK_BROWSER_SEEDS  the seeds of the random test, with commas between them
 
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync } from 'node:fs';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { IN_BROWSER, Profile, serve } from './chromium.js';
+import { IN_BROWSER, Profile, scratch, serve } from './chromium.js';
 import { TestNode, cable, until } from './node.js';
 
 const path = relative => fileURLToPath(new URL(relative, import.meta.url));
@@ -397,3 +399,37 @@ for (const seed of (process.env.MESHWORK_BROWSER_SEEDS ?? '1').split(',')) {
     }
   });
 }
+
+test('a missing origin is named in the console', IN_BROWSER, async t => {
+  const [closed, site] = [await TestNode.start(), await serve(t, path('..'))];
+  t.after(() => closed.stop());
+  const page = await shared.tab(`${site.url}/blank`);
+  t.after(() => page.close());
+  const warned = page.waitForEvent('console', message => message.text().includes(`--origin ${site.url}`));
+  await page.evaluate(async options => void await (await import('/meshwork.js')).Meshwork.open(options), { url: closed.url, token: closed.token, keep: ['a/'] });
+  await warned;
+});
+
+test('the page that `meshwork dev` prints syncs two browsers, also after a restart', IN_BROWSER, async t => {
+  const folder = scratch();
+  const start = async port => {
+    const child = spawn(process.env.MESHWORK_PROGRAM ?? 'meshwork', ['dev', '--port', port, '--dir', `${folder}/dev`]);
+    t.after(() => child.kill('SIGKILL'));
+    let page = '';
+    child.stdout.on('data', text => { page += text; });
+    await until(() => page.includes('</script>'));
+    return { child, page };
+  };
+  const { child, page } = await start('0');
+  writeFileSync(`${folder}/index.html`, page);
+  const [one, two] = [await shared.tab(`file://${folder}/index.html`), await new Profile(t).tab((await serve(t, folder)).url)];
+  t.after(() => one.close());
+  await holds(one, 'performance.getEntries().some(({ name }) => name.includes("text-wasm"))');
+  await one.locator('textarea').fill('tea');
+  await holds(two, 'document.querySelector("textarea").value === "tea"');
+  child.kill();
+  assert.deepEqual(await once(child, 'exit'), [0, null]);
+  await two.locator('textarea').fill('green tea');
+  assert.equal((await start(page.match(/:(\d+)/)[1])).page, page);
+  await holds(one, 'document.querySelector("textarea").value === "green tea"');
+});

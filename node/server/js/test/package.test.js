@@ -27,14 +27,16 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
       <script type="module">import { open } from './notes.js';
       (await open()).collection('notes/').live().subscribe(notes => { document.body.textContent = notes[0]?.title; });</script>`,
     'index.html': '<main></main><script type="module" src="main.jsx"></script>',
-    'main.jsx': `import { StrictMode, useSyncExternalStore } from 'react';
+    'main.jsx': `import { StrictMode } from 'react';
+      import { useLive } from 'meshwork/react';
       import { createRoot } from 'react-dom/client';
       import { open } from './notes.js';
-      const notes = window.notes = (await open()).collection('notes/');
-      const live = notes.live();
-      const Notes = () => useSyncExternalStore(live.subscribe, () => live.current).map(({ id, title }) =>
+      const mesh = await open();
+      const notes = window.notes = mesh.collection('notes/');
+      const Text = () => <label>{useLive(() => mesh.text('notes/text')).length} letters<textarea ref={mesh.text('notes/text').bind} /></label>;
+      const Notes = () => useLive(() => notes.live()).map(({ id, title }) =>
         <p key={id}>{title}<input value={title} onChange={event => notes.update(id, { title: event.target.value })} /></p>);
-      createRoot(document.querySelector('main')).render(<StrictMode><Notes /></StrictMode>);`,
+      createRoot(document.querySelector('main')).render(<StrictMode><Notes /><Text /></StrictMode>);`,
     'size.html': '<script type="module">import * as all from "meshwork"; window.all = all;</script>',
   };
   for (const [name, text] of Object.entries(files)) writeFileSync(join(root, name), text);
@@ -56,6 +58,8 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
   await page.locator('input').press('Home');
   await page.keyboard.type('a large pot of ');
   assert.equal(await page.evaluate('notes.list().then(([note]) => note.title)'), 'a large pot of green tea');
+  await page.locator('textarea').fill('milk');
+  await page.getByText('4 letters').waitFor();
 
   await vite.build({ ...config, build: { rollupOptions: { input: join(root, 'size.html') } } });
   const assets = join(root, 'dist/assets');

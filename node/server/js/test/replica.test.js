@@ -233,3 +233,30 @@ test('the first sync with a distant node takes one request, and arrives compress
     await assert.rejects(unpacker()(new Uint8Array([127, ...length, ...deflateSync('123456789')])));
   }
 });
+
+test('counters, sets and lists merge through their handles', LIMIT, async t => {
+  const link = await cable(t, node);
+  const [[ann], [bob]] = [await open(t, 'handles/', { url: link.url }), await open(t, 'handles/')];
+  const [list, sums] = [ann.sequence('handles/l'), []];
+  ann.counter('handles/n').subscribe(sum => sums.push(sum));
+  await Promise.all(['a', { b: 1 }, '3'].map(item => list.push(item).saved));
+  await bob.synced();
+  link.cut();
+  const [a, b, c] = list.current.map(({ id }) => id);
+  for (const [mesh, name] of [[ann, 'ann'], [bob, 'bob']]) await Promise.all([mesh.counter('handles/n').add(2), mesh.set('handles/names').insert(name)]);
+  await Promise.all([list.moveAfter(b, null), list.insertAfter(c, 4), bob.sequence('handles/l').set(b, { b: 2 }), bob.sequence('handles/l').remove(a)]);
+  await bob.set('handles/names').remove('bob').saved;
+  link.isCut = false;
+  await ann.synced();
+  assert.deepEqual([list.current.map(({ value }) => value), [...new Set(sums)], ann.set('handles/names').current], [[{ b: 2 }, '3', 4], [0, 2, 4], ['ann']]);
+  assert.throws(() => list.push(NaN), TypeError);
+  assert.throws(() => ann.set('handles/a', 'tea'), TypeError);
+});
+
+test('a missing grant is named in the console, once', LIMIT, async t => {
+  const { mock } = t.mock.method(console, 'warn', () => {});
+  const named = text => mock.calls.filter(({ arguments: [message] }) => message.includes(text)).length;
+  const [mesh] = await open(t, 'warned/', { token: await node.run('token', 'create', 'warned', '--read', 'warned/'), keep: ['warned/', 'unlisted/'] });
+  await Promise.allSettled([mesh.put('warned/a', '1'), mesh.put('warned/b', '1'), mesh.synced()]);
+  assert.deepEqual([named('--write unlisted/'), named('warned/ was refused'), mock.callCount()], [1, 1, 2]);
+});
