@@ -454,10 +454,20 @@ impl LeafSession {
         version: &CausalContext,
         mut object: Object,
     ) -> Option<Fetched> {
-        if !object.version().is_superset(version) {
+        let (is_long, has_all) = (
+            object.encode().len() > OBJECT_BYTES_MAX / 2,
+            object.version().is_superset(version),
+        );
+        if has_all && is_long {
+            return Some(Fetched::Delta(self.next_part(key, &object, version)));
+        }
+        if !has_all {
             let deleted = self.hub.mesh.deleted_among(&key, version).await?;
             if !object.has_value() {
                 object.has_seen(&deleted);
+            } else if is_long {
+                // After the first page of a document, the leaf asks for the rest as usual.
+                object = self.next_part(key, &object, &CausalContext::new());
             } else if !object.version().is_superset(&deleted) {
                 // The leaf must end up with the version of the mesh, which lacks these dots.
                 let deletion = Update::new(key, &Object::deleted(deleted));
