@@ -47,7 +47,7 @@ impl AntiEntropy {
         if set.later {
             synced.retain(|partition| node.holdings.is_replica(partition));
         } else {
-            gc.told_all(peer, &synced, seen, node);
+            gc.told_all(peer, &synced, &set.counting, seen, node);
             let (io, holdings) = (&mut node.io, &node.holdings);
             is_settled &= node
                 .delivery

@@ -6,8 +6,8 @@
 //! 1. The leaf reports the writes that are *settled*: a majority has them, or they were refused. Its
 //!    member stores this under [`settled_register`].
 //! 2. A replica reads this key when a tombstone waits for the leaf.
-//! 3. The next round syncs with all replicas, after which each of them has the settled writes. They
-//!    count as [seen](crate::storage::seen) from then on.
+//! 3. The next round syncs with all replicas. If none of them is in backfill, each then has the
+//!    settled writes, which count as [seen](crate::storage::seen).
 //!
 //! A change that the leaf has not delivered is not settled, so it is never taken for a deleted one.
 
@@ -34,6 +34,8 @@ pub(super) struct SettledWrites {
     fetching: BTreeSet<ReplicaId>,
 }
 
+/// A leaf begins a further run each time that its queue overflows.
+const RUNS_MAX: usize = 32;
 const FETCHES_MAX: usize = 16;
 /// The number of leaves that are remembered or wait for a fetch. Others follow in later rounds.
 const WRITERS_MAX: usize = 65_536;
@@ -53,7 +55,13 @@ pub fn settled_writes(writer: ReplicaId, record: &Object) -> CausalContext {
         let runs = value.runs().filter(|it| it.0 == writer);
         runs.for_each(|(_, run)| settled.insert_run(writer, run));
     }
+    let outdated = settled.runs_len().saturating_sub(RUNS_MAX);
+    let mut latest = CausalContext::new();
     settled
+        .runs()
+        .skip(outdated)
+        .for_each(|(_, run)| latest.insert_run(writer, run));
+    latest
 }
 
 impl SettledWrites {
@@ -129,6 +137,10 @@ impl Tombstones {
             if known.replicas().len() >= WRITERS_MAX {
                 *known = CausalContext::new();
             }
+            // The record replaces the known runs, so that they stay few.
+            let mut earlier = CausalContext::new();
+            earlier.insert_run(writer, 1..=u64::MAX);
+            known.subtract(&earlier);
             known.join(&writes);
             self.collect_soon();
         }

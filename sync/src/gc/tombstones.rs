@@ -128,6 +128,8 @@ struct Round {
     told: Partitions,
     /// The writes of leaves that were settled before the syncs of this round began.
     settled: CausalContext,
+    /// The partitions of which a copy did not count. Their settled writes may be only on former replicas.
+    incomplete: Partitions,
     /// The last tombstone that was examined. The next round continues behind it. `None` if this
     /// round has reached the end of its scope.
     last: Option<Position>,
@@ -190,11 +192,13 @@ impl Tombstones {
         }
     }
 
-    /// Records that a peer has everything that this node has of a set of partitions.
+    /// Records that a peer has everything that this node has of a set of partitions. Its copies of
+    /// the `counting` ones count towards quorums.
     pub(crate) fn told_all(
         &mut self,
         peer: NodeId,
         set: &Partitions,
+        counting: &Partitions,
         seen: SeenByPeer,
         node: &mut LocalNode,
     ) {
@@ -209,6 +213,7 @@ impl Tombstones {
         if round.number == seen.round
             && let Some(waiting) = round.waiting.get_mut(&peer)
         {
+            round.incomplete.extend(&(&*waiting & set) - counting);
             waiting.retain(|partition| !set.contains(partition));
             self.collect_synced(node);
         }
@@ -341,7 +346,14 @@ impl Tombstones {
         for partition in settled {
             let graves = self.round.graves.remove(&partition);
             let graves = graves.unwrap_or_default();
-            let collected = self.forget(partition, &graves, &of_leaves, node);
+            let has_all =
+                node.holdings.is_whole(partition) && !self.round.incomplete.contains(partition);
+            let of_leaves = if has_all {
+                &of_leaves
+            } else {
+                &CausalContext::new()
+            };
+            let collected = self.forget(partition, &graves, of_leaves, node);
             tell_known_deleted(partition, collected, node);
         }
         self.round.settled = of_leaves;

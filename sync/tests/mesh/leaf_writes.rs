@@ -63,7 +63,7 @@ fn settle(sim: &mut Sim, run: std::ops::RangeInclusive<u64>) {
         settled_register(LEAF).unwrap().to_string(),
     );
     settled.insert_run(LEAF, run);
-    write(sim, 0, &name, Op::Put(settled.encode()), Level::Quorum);
+    write(sim, 0, &name, Op::Put(settled.encode()), Level::Local);
     sim.run_for(secs(120));
 }
 
@@ -100,6 +100,12 @@ fn of_one_partition() -> impl Iterator<Item = String> {
     (0..)
         .map(|n| format!("a/{n}"))
         .filter(move |it| partition(it) == partition("a/0"))
+}
+
+fn disconnect_all(sim: &mut Sim) {
+    for a in 0..sim.nodes.len() {
+        (0..a).for_each(|b| sim.disconnect(a, b));
+    }
 }
 
 fn set_members(sim: &mut Sim, members: &[usize]) {
@@ -153,7 +159,7 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     set_members(&mut sim, &[0, 1, 7]);
     sim.run_for(secs(60));
     // Over new connections, the other nodes learn that they have lost their partitions.
-    sim.cut();
+    disconnect_all(&mut sim);
     sim.connect_all();
     sim.keep(6, "a");
     (1..=60).for_each(|n| upload(&mut sim, 0, &name(n), put(n)));
@@ -168,7 +174,7 @@ fn old_copies_stay_deleted_after_all_replicas_were_replaced() {
     (1..=10).for_each(|n| upload(&mut sim, 0, &name(n), put(200 + n)));
     for members in [[3, 1, 2], [3, 4, 2], [3, 4, 5]] {
         set_members(&mut sim, &members);
-        sim.cut();
+        disconnect_all(&mut sim);
         sim.connect_all();
         sim.run_for(secs(60));
     }
@@ -231,4 +237,37 @@ fn a_read_since_a_version_repairs_no_replica_that_lacks_this_version() {
     sim.run_for(Duration::from_millis(300));
     let values = siblings(&crate::chaos::local(&mut sim, 2, &key("a/0")));
     assert!(values.iter().any(|it| it != b"3"), "{values:?}");
+}
+
+#[test]
+fn replicas_in_backfill_do_not_stand_for_the_majority_that_has_a_settled_write() {
+    let mut sim = with_leaves(5);
+    let moves = |name: &String| [0, 3, 4].iter().all(|n| sim.holds(*n, &key(name)));
+    let mut names = (0..).map(|n| format!("a/{n}")).filter(moves);
+    let (missed, partition) = (names.next().unwrap(), |name: &str| {
+        key(name).position().partition()
+    });
+    let deleted = names
+        .find(|it| partition(it) == partition(&missed))
+        .unwrap();
+    set_members(&mut sim, &[0, 1, 2]);
+    sim.run_for(secs(60));
+    disconnect_all(&mut sim);
+    sim.connect_all();
+    create_and_delete(&mut sim, &deleted, 2);
+    sim.run_for(secs(10));
+    disconnect_all(&mut sim);
+    sim.connect(1, 2);
+    upload(&mut sim, 1, &missed, put(1));
+    set_members(&mut sim, &[0, 1, 2, 3, 4]);
+    [(0, 3), (0, 4), (3, 4)]
+        .into_iter()
+        .for_each(|(a, b)| sim.connect(a, b));
+    settle(&mut sim, 1..=3);
+    sim.connect_all();
+    sim.run_for(secs(120));
+    assert_eq!(
+        (read(&mut sim, 0, &missed), tombstones(&sim)),
+        (vec![b"1".to_vec()], 0)
+    );
 }

@@ -41,8 +41,6 @@ pub(super) struct Uploader<'a> {
 /// The number of unknown dots that a change may remove while they cannot be looked up.
 const UNSEEN_MAX: u64 = 1_024;
 const KEYS_AT_ONCE: usize = 32;
-/// A leaf begins a further run each time that its queue overflows.
-const SETTLED_RUNS_MAX: usize = 32;
 
 impl Uploader<'_> {
     pub(super) async fn run(mut self, ticket: TicketId) -> Result<Vec<Outcome>, Denial> {
@@ -118,16 +116,8 @@ impl Uploader<'_> {
         );
         let work = WorkFunction::new(move |draft| {
             let known = settled_writes(replica, draft.object());
-            let mut settled = CausalContext::new();
-            let outdated = known.runs_len().saturating_sub(SETTLED_RUNS_MAX);
-            for run in known
-                .runs()
-                .skip(outdated)
-                .map(|it| it.1)
-                .chain([run.clone()])
-            {
-                settled.insert_run(replica, run);
-            }
+            let mut settled = known.clone();
+            settled.insert_run(replica, run.clone());
             match known.is_superset(&settled) {
                 true => Ok(()),
                 false => draft.apply(&Op::Put(settled.encode())).map(drop),
