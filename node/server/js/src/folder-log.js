@@ -16,6 +16,9 @@ const HASH_BYTES = 32;
 /** The age at which a temporary file counts as left over from a crash. */
 const LEFT_OVER_MS = 3_600_000;
 
+/** @param {any} error */
+const ignoreMissing = error => { if (error.code !== 'ENOENT') throw error; };
+
 export class FolderLog extends Log {
   /** @type {any} The functions of `fs/promises`, `path` and `crypto`. */
   #system;
@@ -78,7 +81,7 @@ export class FolderLog extends Log {
   async #entries(after) {
     const [newest = 0, entries] = [(await this.#numbers()).at(-1), /** @type {any[]} */ ([])];
     for (let number = newest; number > after && !entries.at(-1)?.start; number -= 1) {
-      const file = await this.#system.readFile(this.#path(number)).catch((/** @type {any} */ error) => { if (error.code !== 'ENOENT') throw error; });
+      const file = await this.#system.readFile(this.#path(number)).catch(ignoreMissing);
       // A snapshot of another process has replaced the file.
       if (!file && (await this.#numbers()).at(-1) !== newest) return this.#entries(after);
       const content = file?.subarray(HASH_BYTES);
@@ -89,6 +92,14 @@ export class FolderLog extends Log {
       entries.push({ ...fromJson(UTF8.decode(content.subarray(0, end))), number, records: [content.subarray(end + 1)] });
     }
     return entries.reverse();
+  }
+
+  /** Whether another entry has the number of the last one, because the folder was deleted and written anew. */
+  async #isReplaced() {
+    const file = await this.#system.open(this.#path(this.last.number)).catch(ignoreMissing);
+    // The id is the first field, so one read finds it.
+    const start = await file?.read().finally(() => file.close());
+    return Boolean(start) && !start.buffer.includes(this.last.id);
   }
 
   /** @param {any} cause */
@@ -110,10 +121,10 @@ export class FolderLog extends Log {
     if (!this.isDurable) return [];
     try {
       await this.#open();
-      if (((await this.#numbers()).at(-1) ?? 0) < this.last.number) this.last = { number: 0, id: undefined };
-      const [before, entries] = [this.last.number, await this.#entries(all ? 0 : this.last.number)];
+      if (((await this.#numbers()).at(-1) ?? 0) < this.last.number || await this.#isReplaced()) this.last = { number: 0, id: undefined };
+      const [before, entries] = [this.last.id, await this.#entries(all ? 0 : this.last.number)];
       for (const entry of entries) this.#note(entry);
-      const isKnown = !all && entries[0]?.start === 'compacted' && entries[0].number === before + 1;
+      const isKnown = !all && entries[0]?.start === 'compacted' && entries[0].earlier.at(-1) === before;
       return this.last.number ? entries.slice(Number(isKnown)) : undefined;
     } catch (error) {
       throw this.#failure(error);
@@ -123,7 +134,7 @@ export class FolderLog extends Log {
   /** @type {Log['append']} */
   async append({ records, ...content }) {
     if (!this.isDurable) return true;
-    const head = { ...content, number: this.last.number + 1, id: randomId(), earlier: this.#ids };
+    const head = { id: randomId(), ...content, number: this.last.number + 1, earlier: this.#ids };
     if (!await this.#link(head.number, [bytesOf(`${toJson(head)}\n`), ...records])) return false;
     try {
       await this.#flushFolder();
@@ -153,7 +164,7 @@ export class FolderLog extends Log {
     try {
       const file = await open(temporary, 'wx', 0o600);
       await file.writeFile([this.#hash(parts), ...parts]).then(() => file.sync()).finally(() => file.close());
-      if (((await this.#numbers()).at(-1) ?? 0) !== number - 1) return false;
+      if (((await this.#numbers()).at(-1) ?? 0) !== number - 1 || await this.#isReplaced()) return false;
       await link(temporary, this.#path(number));
       return true;
     } catch (error) {
