@@ -45,7 +45,7 @@ export class Engine {
   ended;
   /** @type {Promise<unknown>} */
   #steps = Promise.resolve();
-  /** @type {{ change: LocalChange, replaces: LocalChange | undefined, fill: (() => Promise<boolean>) | undefined }[]} */
+  /** @type {{ change: LocalChange, replaces: LocalChange | undefined, fill: (() => Promise<{ change: LocalChange } | undefined>) | undefined }[]} */
   #writes = [];
   #writesInTurn = 0;
   /** @type {any[]} The events of the core that are not published yet. */
@@ -295,8 +295,9 @@ export class Engine {
 
   /**
    * @param {LocalChange} change
-   * @param {{ plan?: WritePlan, replaces?: LocalChange, fill?: () => Promise<boolean> }} [options] `replaces` is a refused change, which is
-   * dismissed in the same transaction. `fill` gives the change its content when its turn has come, or returns `false` if there is none.
+   * @param {{ plan?: WritePlan, replaces?: LocalChange, fill?: () => Promise<{ change: LocalChange } | undefined> }} [options] `replaces` is a refused change, which is
+   * dismissed in the same transaction. `fill` gives the change its content when its turn has come, and returns it, unless it has none.
+   * If `fill` returns another change, that change is stored first, and `fill` is called again.
    */
   write(change, { plan, replaces, fill } = {}) {
     if (this.ended) throw this.ended;
@@ -304,7 +305,9 @@ export class Engine {
     const shown = this.pending.add(change, plan);
     this.#writes.push({ change, replaces, fill });
     // An earlier step may store this change together with its own.
-    this.step(() => change.state === 'pending' ? this.#storeWrites() : undefined).catch(error => change.advance('refused', asFailure(error)));
+    this.step(async () => {
+      while (change.state === 'pending' && this.#writes.length) await this.#storeWrites();
+    }).catch(error => change.advance('refused', asFailure(error)));
     if (shown) this.#showWrite(shown);
     return change;
   }
@@ -325,10 +328,14 @@ export class Engine {
     const keys = new Set();
     const count = this.#writes.findIndex(({ change }, at) => at === WRITES_AT_ONCE || keys.add(textOf(change.key)).size === at);
     const taken = this.#writes.splice(0, count < 0 ? Infinity : count);
-    for (const { change, fill } of taken) {
-      if (fill) await fill().then(isFilled => isFilled || change.advance('saved'), error => change.advance('refused', asFailure(error)));
+    const writes = /** @type {typeof taken} */ ([]);
+    for (const write of taken) {
+      const { change, fill } = write;
+      const next = fill ? await fill().then(filled => filled ?? change.advance('saved'), error => change.advance('refused', asFailure(error))) : write;
+      if (!next) continue;
+      writes.push({ ...write, change: next.change });
+      if (next.change !== change) this.#writes.unshift(write);
     }
-    const writes = taken.filter(({ change }) => change.state === 'pending');
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {

@@ -50,7 +50,7 @@ export class ValueHandle {
     const change = new LocalChange(this.#engine, this.key, {});
     const fill = async () => {
       change.content = { ops: [operation()] };
-      return true;
+      return { change };
     };
     return this.#engine.write(change, { fill });
   }

@@ -5,7 +5,7 @@ import { bytesOf, dataOf, textOf } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { LocalChange } from './local-changes.js';
 import { narrowLength, spliceBetween, splitsPair, wellFormed, widePosition } from './splices.js';
-import { Store } from './store.js';
+import { Store, deferred } from './store.js';
 import { TextField } from './text-field.js';
 /** @import { Listed } from './core.js' */
 /** @import { Engine } from './engine.js' */
@@ -31,8 +31,10 @@ export class SharedText {
   #openBytes = 0;
   /** @type {Uint8Array[]} The commits that no change has taken. */
   #commits = [];
-  /** @type {LocalChange[]} The changes that wait for their turn, and then take a commit each. */
-  #empty = [];
+  /** @type {LocalChange | undefined} The change that waits for its turn, and then takes all edits. */
+  #waiting;
+  /** Resolves once the replica has the writes of this key from before the text was opened. */
+  #turn = deferred();
   /** @type {Map<LocalChange, Uint8Array>} The commits that are being stored. */
   #storing = new Map();
   /** Whether the editor has to read the whole document again. */
@@ -65,10 +67,17 @@ export class SharedText {
   }
 
   async #load() {
-    this.#editor = new Core((await WebAssembly.instantiate(await compileEditor())).exports);
-    this.announce();
-    if (this.error) throw this.error;
-    for (const edit of this.#early.splice(0)) edit();
+    this.#engine.step(() => {}).then(this.#turn.resolve, this.#turn.resolve);
+    const { exports } = await WebAssembly.instantiate(await compileEditor());
+    await this.#turn.promise;
+    this.#editor = new Core(exports);
+    try {
+      this.announce();
+      if (this.error) throw this.error;
+      for (const edit of this.#early) edit();
+    } finally {
+      if (this.#early.splice(0).length) this.#store.update({});
+    }
   }
 
   /** The text, which is empty until it is `ready`. */
@@ -136,9 +145,10 @@ export class SharedText {
     if (typeof text !== 'string') throw new TypeError('A text is a string.');
     if (this.error) throw this.error;
     const edit = () => this.#splice(...spliceOf(wellFormed(text)));
+    const change = this.#waiting ??= this.#queue();
     if (this.#editor) edit();
     else this.#early.push(edit);
-    return this.#reserve(this.#editor ? 1 : this.#empty.length + 1 + Math.floor(text.length / PIECE_UNITS));
+    return change;
   }
 
   /** @type {(at: number, remove: number, insert: string) => void} */
@@ -155,7 +165,6 @@ export class SharedText {
       [position, rest] = [position + narrowLength(piece), rest.slice(piece.length)];
     }
     for (let left = narrowLength(removed); left > 0; left -= PIECE_UNITS) this.#splicePiece(position, Math.min(left, PIECE_UNITS), '');
-    this.#reserve(this.#commits.length + 1);
     if (!removed && !insert) return;
     this.#text = before.slice(0, start) + insert + before.slice(start + removed.length);
     this.#show(selections.map(caret => caret <= start ? caret : Math.max(caret - removed.length, start) + insert.length));
@@ -173,34 +182,38 @@ export class SharedText {
     this.#openBytes = 0;
   }
 
-  /**
-   * Queues changes until this many wait for commits, and returns the last.
-   * @param {number} count
-   */
-  #reserve(count) {
-    while (this.#empty.length < count) {
-      const change = new LocalChange(this.#engine, this.key, {});
-      this.#empty.push(this.#engine.write(change, { fill: () => this.#fill(change) }));
-    }
-    return /** @type {LocalChange} */ (this.#empty.at(-1));
+  /** Queues a change for the edits until its turn. It takes their last commit, after other changes have stored the rest. */
+  #queue() {
+    const last = new LocalChange(this.#engine, this.key, {});
+    /** @type {LocalChange[]} */
+    const parts = [];
+    let count = 0;
+    const fill = async () => {
+      if (!parts.length) count = await this.#endEdits();
+      const commit = count && this.#commits.shift();
+      if (!commit) return undefined;
+      const change = parts.length + 1 < count ? new LocalChange(this.#engine, this.key, {}) : last;
+      change.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
+      this.#storing.set(change, commit);
+      parts.push(change);
+      const refused = change === last && parts.find(({ state }) => state === 'refused');
+      if (!refused) return { change };
+      this.#engine.changes.unstored.add(last);
+      this.#engine.changes.touched.add(textOf(this.key));
+      throw refused.error;
+    };
+    return this.#engine.write(last, { fill });
   }
 
-  /**
-   * Gives a change its content, and returns whether it has any. The last commit goes to the last
-   * change, which the application awaits.
-   * @param {LocalChange} change
-   */
-  async #fill(change) {
+  /** Commits the edits of the waiting change, and returns the number of their commits. */
+  async #endEdits() {
+    // The step of an earlier write may have taken the change, and so blocks the step of `#load`.
+    this.#turn.resolve(undefined);
     await this.ready.catch(() => {});
+    this.#waiting = undefined;
     this.#commit();
-    this.#reserve(this.#commits.length);
-    const commit = this.#empty.length === this.#commits.length ? this.#commits.shift() : undefined;
-    this.#empty.shift();
-    if (!commit && this.error && this.error.code !== 'closed') throw this.error;
-    if (!commit) return false;
-    change.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
-    this.#storing.set(change, commit);
-    return true;
+    if (!this.#commits.length && this.error && this.error.code !== 'closed') throw this.error;
+    return this.#commits.length;
   }
 
   /**
@@ -261,6 +274,7 @@ export class SharedText {
   /** @param {number[]} selections Two positions for each field. */
   #show(selections) {
     for (const field of this.#fields) field.show(selections.splice(0, 2), { isEditable: !this.error });
-    this.#store.update({});
+    // The edit of a listener must not overtake the early ones.
+    if (!this.#editor || !this.#early.length) this.#store.update({});
   }
 }

@@ -86,3 +86,55 @@ test('a full disk refuses a change, and damage fails the start without deleting 
   await assert.rejects(open(), { code: 'damaged' });
   assert.deepEqual(files(), all);
 });
+
+test('closing stores all of a long removal from before the editor has loaded', LIMIT, async t => {
+  const { open } = await offline(t, 'long/');
+  for (const text of ['x'.repeat(50_000), 'short']) {
+    const mesh = await open();
+    mesh.text('long/note').set(text);
+    await mesh.close();
+  }
+  const note = (await open()).text('long/note');
+  await note.ready;
+  assert.equal(note.current.slice(0, 9), 'short');
+});
+
+test('a text opens after the earlier writes of its key', LIMIT, async t => {
+  const mesh = await (await offline(t, 'again/')).open();
+  const note = () => mesh.text('again/note');
+  await note().ready;
+  note().set('tea');
+  note().close();
+  await note().set('tea pot');
+  assert.equal(note().current, 'tea pot');
+  note().close();
+  mesh.delete('again/note');
+  await note().set('tea cup');
+  assert.equal(note().current, 'tea cup');
+  mesh.put('again/other', 'in the same transaction');
+  await mesh.text('again/new').set('tea');
+});
+
+test('a long edit fails if the disk refuses its first part, and retries complete it', LIMIT, async t => {
+  const [mesh, handle] = [await (await offline(t, 'part/')).open(), await openFile(process.execPath)];
+  const note = mesh.text('part/note');
+  await Promise.all([handle.close(), note.ready, mesh.get('part/note')]);
+  t.mock.method(Object.getPrototypeOf(handle), 'sync', () => Promise.reject(Object.assign(new Error('no space'), { code: 'ENOSPC' })), { times: 1 });
+  await assert.rejects(async () => await note.set('x'.repeat(50_000)), { code: 'storage_full' });
+  await Promise.all(mesh.current.changes.filter(({ state }) => state === 'refused').map(change => change.retry()));
+  assert.equal(note.current.length, 50_000);
+});
+
+test('a process does not append to another replica that has replaced its folder', LIMIT, async t => {
+  const { link, options, open } = await offline(t, 'replaced/');
+  const old = await open();
+  await old.put('replaced/a', 'old');
+  rmSync(options.folder, { recursive: true });
+  const fresh = await open();
+  await fresh.put('replaced/b', 'new');
+  await fresh.close();
+  await Promise.allSettled([old.put('replaced/c', 'late')]);
+  link.isCut = false;
+  for (const mesh of [old, await open()]) await mesh.synced();
+  assert.deepEqual([await node.run('get', 'replaced/a'), await node.run('get', 'replaced/b'), old.current.evicted], ['old', 'new', true]);
+});

@@ -76,6 +76,30 @@ test('a text of several megabytes is written before its editor has loaded, and a
   assert.equal(await onNode(t, 'p/long/1'), 'short');
 });
 
+test('edits before the editor has loaded are not saved while offline, and precede those of listeners', LIMIT, async t => {
+  const { mesh, link, note: first } = await open(t, 'p/early');
+  await first.set('tea');
+  first.close();
+  link.cut();
+  const note = mesh.text('p/early');
+  const changes = [note.set('green tea'), note.splice(0, 0, 'a ')];
+  let calls = 0;
+  note.subscribe(text => text && (calls += 1) === 1 && note.splice(text.length, 0, '!'));
+  await Promise.all(changes);
+  assert.deepEqual([...changes.map(({ state }) => state), note.current], ['stored', 'stored', 'a green tea!']);
+});
+
+test('an edit directly after a deletion leaves a text that converges', LIMIT, async t => {
+  const { mesh, note } = await open(t, 'p/deleted');
+  await note.set('old').saved;
+  mesh.delete('p/deleted');
+  await note.splice(3, 0, ' tea');
+  assert.deepEqual([note.current, note.takenBack, note.error], ['', 'old tea', undefined]);
+  for (let count = 0; count < 80; count += 1) await note.splice(0, 0, 'a');
+  await mesh.synced();
+  assert.deepEqual([note.current, (await open(t, 'p/deleted')).note.current, await onNode(t, 'p/deleted')], Array(3).fill('a'.repeat(80)));
+});
+
 test('a refused edit is taken back, and a retry makes it again', LIMIT, async t => {
   const writer = await open(t, 'p/rights');
   await writer.note.set('tea').saved;
