@@ -254,7 +254,11 @@ impl Mesh {
         let (file, mut data) = (found.latest(), Vec::new());
         let wanted = range.bytes.min(FILE_PIECE_BYTES_MAX) as usize;
         if wanted > 0 && range.offset < file.bytes {
-            let mut reader = entry.open_new(file).await.map_err(failed)?;
+            let previous = open.lock().take().filter(|it| it.info().hash == file.root);
+            let mut reader = match previous {
+                Some(reader) => reader,
+                None => entry.open_new(file).await.map_err(failed)?,
+            };
             reader.skip_to(range.offset);
             while data.len() < wanted
                 && let Some(bytes) = reader.next().await.map_err(failed)?

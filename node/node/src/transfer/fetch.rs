@@ -229,6 +229,8 @@ impl Fetch {
         }
         // Other fetches need the window.
         self.credits.shutdown().await;
+        // Parts that arrive during the last flush would be readable, but in no durable map.
+        self.tasks.shutdown().await;
         // Parts that are not flushed would be fetched again after a crash.
         let content = Arc::clone(&self.content);
         if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
