@@ -74,12 +74,19 @@ impl Leaf {
     ) -> Result<Downloaded, LeafError> {
         let path = path.as_ref();
         let failed = |error| LeafError::Io(path.into(), error);
-        let key = Key::parse(&Place::default().join(key).resolve(&self.shared.lock())?)?;
+        let resolve = || Place::default().join(key).resolve(&self.shared.lock());
         let turn = self.shared.downloading.lock();
         let _turn = turn.unwrap_or_else(PoisonError::into_inner);
         let (mut size, mut has_failed) = (PieceSize::default(), false);
         loop {
-            let file = self.piece(&key, 0, 0, patience)?;
+            let resolved = resolve()?;
+            let key = Key::parse(&resolved)?;
+            let file = self.piece(&key, 0, 0, patience);
+            // The first contact after a sleep brings the present labels.
+            if resolve()? != resolved {
+                continue;
+            }
+            let file = file?;
             let mut downloaded = Downloaded {
                 bytes: file.file_bytes,
                 hash: file.root,
