@@ -298,6 +298,13 @@ fn a_download_is_verified_and_continues_after_an_outage() {
     .unwrap();
     assert!(!leaf.download("firmware/2.bin", &target).unwrap().is_new);
     assert!(parts().is_empty());
+
+    does(&site, "leaves set a release=1");
+    leaf.sync(PATIENCE).unwrap();
+    drop(leaf);
+    does(&site, "leaves set a release=2");
+    let woken = reopen(&folder, &named("a"));
+    woken.download("firmware/{release}.bin", &target).unwrap();
 }
 
 #[test]
@@ -342,10 +349,14 @@ fn a_gateway_serves_its_site_without_the_uplink() {
 
     let (files, mut firmware) = (tempdir().unwrap(), vec![0; 3_000_000]);
     let [source, first, second] = ["0", "1", "2"].map(|it| files.path().join(it));
+    let lengths = [100_000, 1_000_000, 3_000_000];
     blake3::Hasher::new().finalize_xof().fill(&mut firmware);
-    fs::write(&source, &firmware).unwrap();
-    hub.ok(&["files", "put", "config/2.bin", source.to_str().unwrap()]);
-    one.download("config/2.bin", first).unwrap();
+    for length in lengths {
+        let key = format!("config/{length}");
+        fs::write(&source, &firmware[..length]).unwrap();
+        hub.ok(&["files", "put", &key, source.to_str().unwrap()]);
+        one.download(&key, &first).unwrap();
+    }
     for prefix in ["shop/3/", "config/"] {
         does(&shop, &format!("keep {prefix} --wait 1m"));
     }
@@ -362,7 +373,9 @@ fn a_gateway_serves_its_site_without_the_uplink() {
         (one.counter("shop/3/sold").get().unwrap() == 2).then_some(())
     });
     assert_eq!(two.get::<u32>("config/price").unwrap(), Some(3));
-    two.download("config/2.bin", second).unwrap();
+    for length in lengths {
+        two.download(&format!("config/{length}"), &second).unwrap();
+    }
     assert_eq!((two.status().held, two.status().readings_held), (1, 1));
 
     hub.up();
@@ -459,16 +472,18 @@ fn collected_keys_stay_deleted_when_an_old_store_returns_after_a_fire() {
     let (old, before) = (tempdir().unwrap(), objects(&site));
     copy(&folder, old.path());
 
-    // The device goes to sleep right after its sync.
     let leaf = reopen(&folder, &named("till"));
     (1..200).for_each(|it| _ = leaf.delete(&format!("state/till/{it}")).unwrap());
     leaf.sync(PATIENCE).unwrap();
     drop(leaf);
+    // A device that goes to sleep right after its sync reports on its next connection.
+    let leaf = reopen(&folder, &named("till"));
     within(
         Duration::from_secs(300),
         "the tombstones are collected",
         || (objects(&site) + 195 < before).then_some(()),
     );
+    drop(leaf);
 
     let (backup, key) = (safe.path().join("backup"), site.folder().join("mesh.key"));
     let (backup, key, mut restored) = (backup.display(), key.display(), Site::empty());
@@ -478,7 +493,9 @@ fn collected_keys_stay_deleted_when_an_old_store_returns_after_a_fire() {
         &restored,
         &format!("init --restore {backup} --mesh-key {key} {listen}"),
     );
-    let leaf = reopen(&old, &named("till"));
+    fs::remove_dir_all(&folder).unwrap();
+    copy(&old, folder.path());
+    let leaf = reopen(&folder, &named("till"));
     leaf.put("state/till/7", "new").unwrap();
     restored.up();
     leaf.sync(3 * PATIENCE).unwrap();
