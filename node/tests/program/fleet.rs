@@ -56,6 +56,19 @@ fn bytes_in(folder: &Path) -> Vec<u8> {
     contents.collect::<Vec<_>>().concat()
 }
 
+/// Stores files of several lengths, and returns their keys.
+fn publish_firmware(site: &Site) -> [String; 3] {
+    let folder = tempdir().unwrap();
+    let source = folder.path().join("firmware");
+    [100_000, 1_000_000, 3_000_000].map(|length| {
+        let (key, mut content) = (format!("config/{length}"), vec![0; length]);
+        blake3::Hasher::new().finalize_xof().fill(&mut content);
+        fs::write(&source, content).unwrap();
+        site.ok(&["files", "put", &key, source.to_str().unwrap()]);
+        key
+    })
+}
+
 fn copy(from: &TempDir, to: &Path) {
     let mut command = std::process::Command::new("cp");
     command.arg("-R").args([&from.path().join("."), to]);
@@ -347,15 +360,9 @@ fn a_gateway_serves_its_site_without_the_uplink() {
     });
     drop(stranger);
 
-    let (files, mut firmware) = (tempdir().unwrap(), vec![0; 3_000_000]);
-    let [source, first, second] = ["0", "1", "2"].map(|it| files.path().join(it));
-    let lengths = [100_000, 1_000_000, 3_000_000];
-    blake3::Hasher::new().finalize_xof().fill(&mut firmware);
-    for length in lengths {
-        let key = format!("config/{length}");
-        fs::write(&source, &firmware[..length]).unwrap();
-        hub.ok(&["files", "put", &key, source.to_str().unwrap()]);
-        one.download(&key, &first).unwrap();
+    let (files, firmware) = (tempdir().unwrap(), publish_firmware(&hub));
+    for key in &firmware {
+        one.download(key, files.path().join("one")).unwrap();
     }
     for prefix in ["shop/3/", "config/"] {
         does(&shop, &format!("keep {prefix} --wait 1m"));
@@ -373,8 +380,8 @@ fn a_gateway_serves_its_site_without_the_uplink() {
         (one.counter("shop/3/sold").get().unwrap() == 2).then_some(())
     });
     assert_eq!(two.get::<u32>("config/price").unwrap(), Some(3));
-    for length in lengths {
-        two.download(&format!("config/{length}"), &second).unwrap();
+    for key in &firmware {
+        two.download(key, files.path().join("two")).unwrap();
     }
     assert_eq!((two.status().held, two.status().readings_held), (1, 1));
 
