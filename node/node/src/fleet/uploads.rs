@@ -64,7 +64,8 @@ impl Uploader<'_> {
         {
             return Ok(vec![self.settle(report).await]);
         }
-        if let Some(key) = settled_register(replica).filter(|_| planted(NodeBug::LeafSettledEarly))
+        if planted(NodeBug::LeafSettledEarly)
+            && let Some(key) = settled_register(replica)
             && let Some(last) = self.upload.changes.last().cloned()
         {
             self.settle(&SentChange {
@@ -345,9 +346,11 @@ impl Uploader<'_> {
         if latest_ms(&delta) > latest_ms(object) + HybridClock::DRIFT_MS_MAX {
             return Ok(Err(Refusal::Invalid));
         }
+        if unseen_dots(&delta, object, replica) == 0 {
+            return Ok(Ok(delta));
+        }
         let mut is_whole = false;
-        if unseen_dots(&delta, object, replica) > 0
-            && self.hub.mesh.reaches(key, Level::All).await
+        if self.hub.mesh.reaches(key, Level::All).await
             && let Some(whole) = self.read(key, Level::All).await
         {
             object.join(&whole);
