@@ -6,13 +6,14 @@ import { fileURLToPath } from 'node:url';
 import { Profile, modules, serve } from './test/chromium.js';
 import { TestNode } from './test/node.js';
 
-const COUCHDB = new URL(process.env.COUCHDB);
-const Authorization = `Basic ${btoa(`${COUCHDB.username}:${COUCHDB.password}`)}`;
+const COUCHDB = process.env.COUCHDB && new URL(process.env.COUCHDB);
 const idOf = at => String(at).padStart(7, '0');
 const recordOf = at => ({ title: `Task ${at}: call the roofer about the gutter`, done: at % 3 === 0, due: at * 7919 % 10_000, owner: 'ann', tags: ['house', 'urgent'] });
 const median = times => times.sort((a, b) => a - b)[times.length >> 1];
 
 async function couch(method, path, body) {
+  if (!COUCHDB) return;
+  const Authorization = `Basic ${btoa(`${COUCHDB.username}:${COUCHDB.password}`)}`;
   const response = await fetch(`${COUCHDB.origin}/${path}`, { method, body: JSON.stringify(body), headers: { Authorization, 'Content-Type': 'application/json' } });
   assert.ok(response.ok, await response.text());
 }
@@ -29,6 +30,20 @@ const SIDES = {
       disconnect: () => (isOnline = false, mesh.reconnect()),
       list: () => tasks.list({ where: task => !task.done, orderBy: 'due' }),
       write: (id, record) => tasks.set(id, record),
+      /** Returns the times until a live list of all records has shown each write, and until the write is stored. */
+      async liveWrites() {
+        const [list, shown, stored] = [tasks.live({ orderBy: 'due' }), [], []];
+        list.subscribe(all => { document.body.textContent = all[0].due; });
+        for (let n = 1; n <= 200; n += 1) {
+          await new Promise(requestAnimationFrame);
+          const [begun, change] = [performance.now(), tasks.update(list.current.at(-1).id, { due: -n })];
+          if (document.body.innerText !== String(-n)) throw new Error('The list has not shown the write.');
+          shown.push(performance.now() - begun);
+          await change;
+          stored.push(performance.now() - begun);
+        }
+        return { shown, stored };
+      },
     };
   },
   async PouchDB({ remote }) {
@@ -69,6 +84,9 @@ async function measure(scope, site, start, insert, count) {
     'flushed write': await writes('strict'),
     'write, PouchDB unflushed': await writes('default'),
   };
+  for (const [name, all] of Object.entries(await page.evaluate('side.liveWrites?.() ?? {}'))) {
+    console.log(`a write under a live list is ${name} after (median, 99th percentile, maximum):`, [median(all), all.at(-3), all.at(-1)].map(ms => `${ms.toFixed(1)} ms`).join(', '));
+  }
   await profile.close();
   return times;
 }
@@ -78,7 +96,7 @@ for (const count of process.argv.slice(2).map(Number)) {
   const scope = { after: cleanup => cleanups.push(cleanup) };
   const site = await serve(scope, fileURLToPath(new URL('src', import.meta.url)), {
     '/meshwork.js': await (await fetch(`${node.url}/meshwork.js`)).text(),
-    '/pouchdb.js': readFileSync(modules.resolve('pouchdb/dist/pouchdb.min.js')),
+    '/pouchdb.js': COUCHDB && readFileSync(modules.resolve('pouchdb/dist/pouchdb.min.js')),
   });
   await couch('PUT', database);
   const range = (first, length) => Array.from({ length }, (_, at) => first + at);
@@ -86,12 +104,12 @@ for (const count of process.argv.slice(2).map(Number)) {
     Meshwork: (...ends) => node.client(scope).batch(range(...ends).map(at => ({ key: `tasks/${idOf(at)}`, put: JSON.stringify(recordOf(at)) }))),
     PouchDB: (...ends) => couch('POST', `${database}/_bulk_docs`, { docs: range(...ends).map(at => ({ _id: idOf(at), ...recordOf(at) })) }),
   };
-  const [settings, times] = [JSON.stringify({ url: node.url, token: node.token, remote: new URL(database, COUCHDB) }), []];
-  for (const [name, side] of Object.entries(SIDES)) {
+  const [settings, times] = [JSON.stringify({ url: node.url, token: node.token, remote: COUCHDB && new URL(database, COUCHDB) }), []];
+  for (const [name, side] of Object.entries(SIDES).slice(0, COUCHDB ? 2 : 1)) {
     console.log(`${name}, ${count} records`);
     times.push(await measure(scope, site, `window.side = await ({ ${side} }).${name}(${settings})`, inserts[name], count));
   }
-  console.table(Object.entries(times[0]).map(([step, ms]) =>
+  console.table(!COUCHDB ? times[0] : Object.entries(times[0]).map(([step, ms]) =>
     ({ step, 'Meshwork, ms': +ms.toFixed(1), 'PouchDB, ms': +times[1][step].toFixed(1), 'times as fast': +(times[1][step] / ms).toFixed(2) })));
   await Promise.all([couch('DELETE', database), node.stop(), ...cleanups.map(cleanup => cleanup())]);
 }

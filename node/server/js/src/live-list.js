@@ -65,7 +65,7 @@ export class ListQuery {
   }
 
   /**
-   * Inserts a row into sorted rows.
+   * Inserts a row into sorted rows, and returns its position.
    * @param {ListRow<T>[]} rows
    * @param {ListRow<T>} row
    */
@@ -77,6 +77,7 @@ export class ListQuery {
       else high = middle;
     }
     rows.splice(low, 0, row);
+    return low;
   }
 
   /** @param {ListRow<T>[]} rows */
@@ -103,6 +104,8 @@ export class LiveList {
   #query;
   /** @type {ListRow<T>[]} */
   #rows = [];
+  /** @type {T[]} The item of each row. Copying them is much faster than reading all rows. */
+  #rowItems = [];
   /** @type {Map<string, ListRow<T>>} */
   #byName = new Map();
   /** @type {Map<string, Listed[1]>} The changed keys that the rows lack. */
@@ -217,9 +220,14 @@ export class LiveList {
       // The sort merges the two sorted parts.
       this.#rows = this.#rows.filter(row => !removed.has(row)).concat(added).sort(query.compare);
     } else {
-      for (const row of removed) this.#rows.splice(this.#rows.indexOf(row), 1);
-      for (const row of added) query.insert(this.#rows, row);
+      for (const row of removed) {
+        const at = this.#rows.indexOf(row);
+        this.#rows.splice(at, 1);
+        this.#rowItems.splice(at, 1);
+      }
+      for (const row of added) this.#rowItems.splice(query.insert(this.#rows, row), 0, row.item);
     }
-    this.#items = query.items(this.#rows);
+    if (isWhole || keys.length > ROWS_MOVED_MAX) this.#rowItems = this.#rows.map(({ item }) => item);
+    this.#items = this.#rowItems.slice(0, query.options.limit);
   }
 }
