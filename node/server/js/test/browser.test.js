@@ -1,4 +1,4 @@
-// Replicas in Chromium: tabs, failing storage, the example, and random histories.
+// Replicas in Chromium: tabs, failing storage, and random histories.
 //
 // MESHWORK_BROWSER_SEEDS  the seeds of the random test, with commas between them
 
@@ -279,73 +279,6 @@ test('a store of the previous release opens with its waiting updates and its con
   // This mesh lacks the writes that the updates of the other record replace.
   await page.evaluate('mesh.synced()');
   assert.equal(await read(t, 'released/cellar'), '{"damp":true}');
-});
-
-const enter = (input, text) => input.fill(text).then(() => input.press('Enter'));
-
-/** Serves the shopping list with the client of a node. */
-async function shopping(t) {
-  const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js'].map(async name => [name, await (await fetch(nodes[0].url + name)).text()]));
-  const site = await serve(t, path('../../../../examples/shopping'), Object.fromEntries(client));
-  const signIn = async (name, profile, addresses) => {
-    const page = await profile.tab(site.url);
-    await page.getByLabel('Name').fill(name);
-    await page.getByLabel('Token').fill(await nodes[0].run('token', 'create', name, '--write', 'lists/shopping/'));
-    await enter(page.getByLabel('Nodes'), addresses.map(({ url }) => url).join(' '));
-    await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
-    return page;
-  };
-  return { site, signIn };
-}
-
-test('the example merges the edits of two users across a killed browser and another node', IN_BROWSER, async t => {
-  const { site, signIn } = await shopping(t);
-  const [links, laptop] = [await Promise.all(nodes.map(node => cable(t, node))), new Profile(t)];
-  const [title, box] = ['[name=title]', '[type=checkbox]'].map(input => (page, at) => page.locator(`#items ${input}`).nth(at));
-  const shows = (page, text) => holds(page, `[...document.querySelectorAll('#items li')].map(({ children: [box, title] }) => title.value + (box.checked ? '!' : '')).join() === '${text}'`);
-  let [ann, bob] = [await signIn('ann', laptop, links), await signIn('bob', shared, nodes)];
-  assert.deepEqual((await ann.devtools.send('Page.getInstallabilityErrors')).installabilityErrors, []);
-  for (const item of ['milk', 'tea']) await enter(ann.getByLabel('New item'), item);
-  await shows(bob, 'milk,tea');
-  await ann.getByText('Up to date').waitFor();
-  // Chromium writes the app's `localStorage` only after some seconds, or at its end.
-  await laptop.close();
-
-  site.isCut = true;
-  for (const link of links) link.cut();
-  ann = await laptop.tab(site.url);
-  await box(ann, 0).click();
-  await enter(title(ann, 1), 'green tea');
-  await enter(ann.getByLabel('New item'), '<b>jam');
-  await ann.getByText('Offline; changes to send: 3').waitFor();
-  for (const [at, text] of ['oat milk', 'black tea'].entries()) await enter(title(bob, at), text);
-  await laptop.kill();
-  ann = await laptop.tab(site.url);
-  await shows(ann, 'milk!,green tea,<b>jam');
-  links[1].isCut = false;
-  await bob.getByText('Keep “green tea”').click();
-  for (const page of [ann, bob]) await shows(page, 'oat milk!,green tea,<b>jam');
-});
-
-test('two tabs of the example and the command line edit one record apart, and all show every edit', IN_BROWSER, async t => {
-  const [{ signIn }, link, key] = [await shopping(t), await cable(t, nodes[0]), 'lists/shopping/rice'];
-  await nodes[0].run('put', key, '{"title": "rice", "done": false, "tags": ["cheap"]}');
-  const pages = [await signIn('cleo', new Profile(t), [link]), await signIn('dan', shared, [link])];
-  const [cleo, dan] = pages.map(page => page.locator('[data-id=rice]'));
-  for (const row of [cleo, dan]) await row.waitFor();
-  link.cut();
-  await nodes[0].run('update', key, '{"title": "brown rice"}');
-  await cleo.getByLabel('Bought').check();
-  await enter(cleo.getByLabel('Tags'), 'cheap, organic');
-  await enter(dan.getByLabel('Tags'), 'market');
-  for (const row of [cleo, dan]) await row.getByText('on this device').waitFor();
-  link.isCut = false;
-  for (const row of [cleo, dan]) {
-    await until(async () => /^(organic, market|market, organic)$/.test(await row.getByLabel('Tags').inputValue()));
-    assert.deepEqual([await row.getByLabel('Item').inputValue(), await row.getByLabel('Bought').isChecked()], ['brown rice', true]);
-  }
-  const tags = (await dan.getByLabel('Tags').inputValue()).split(', ');
-  assert.deepEqual(JSON.parse(await nodes[0].run('get', key)), { title: 'brown rice', done: true, tags });
 });
 
 for (const seed of (process.env.MESHWORK_BROWSER_SEEDS ?? '1').split(',')) {

@@ -12,7 +12,7 @@ import { delimiter, extname, join, resolve } from 'node:path';
 const MODULES = process.env.MESHWORK_BROWSER_MODULES;
 export const IN_BROWSER = { timeout: 300_000, skip: !MODULES && 'MESHWORK_BROWSER_MODULES is not set' };
 export const modules = createRequire(join(resolve(MODULES ?? '.'), 'from-here.js'));
-const TYPES = { '.js': 'text/javascript', '.json': 'application/json', '.svg': 'image/svg+xml' };
+const TYPES = { '.css': 'text/css', '.js': 'text/javascript', '.json': 'application/json', '.svg': 'image/svg+xml' };
 
 export function scratch() {
   const folder = mkdtempSync(join(tmpdir(), 'meshwork-browser-'));
