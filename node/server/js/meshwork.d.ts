@@ -450,6 +450,8 @@ export class LocalChange extends BaseChange<{
     key: Data;
     /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
     id: string;
+    /** @type {number | undefined} A number that the stored changes of one transaction share. */
+    transaction: number | undefined;
     /**
      * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
      */
@@ -462,11 +464,13 @@ export class LocalChange extends BaseChange<{
      * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
      */
     get fields(): Record<string, any> | undefined;
+    /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
+    file(): Promise<Blob | undefined>;
     /**
-     * Makes a refused change again, on the present value, and then dismisses it.
+     * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
      */
     retry(): LocalChange;
-    /** Removes a refused change from the replica's `changes`, and from the storage. */
+    /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
     dismiss(): Promise<void>;
     #private;
 }
@@ -482,11 +486,12 @@ export class SharedText {
     protected constructor();
     /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
     error: MeshworkError | undefined;
-    /** @type {string | undefined} The text before the latest refusal or deletion took edits back. */
-    takenBack: string | undefined;
     key: Data;
     /** Resolves once `current` has the text of this replica. */
     ready: Promise<void>;
+    set takenBack(text: string | undefined);
+    /** The text before the latest refusal or deletion took edits back. */
+    get takenBack(): string | undefined;
     /** The text, which is empty until it is `ready`. */
     get current(): string;
     /**
@@ -634,12 +639,83 @@ export class SequenceHandle<T = any> extends ValueHandle<readonly {
     set(id: string, item: T): LocalChange;
     remove(id: string): LocalChange;
 }
+export type ProjectRole = "owner" | "writer" | "reader";
+export type Project<T = Record<string, any>> = {
+    /**
+     * The beginning of its keys.
+     */
+    prefix: string;
+    /**
+     * The subject of the owner's token.
+     */
+    owner: string;
+    role: ProjectRole;
+    /**
+     * The record `project` below the prefix.
+     */
+    record: T;
+};
+export type Invitation = {
+    id: string;
+    role: ProjectRole;
+    expiresMs: number;
+};
+/**
+ * The projects of a user. `current`, `subscribe` and `create` work offline.
+ */
+export type Projects<T = Record<string, any>> = {
+    /**
+     * The own and the joined projects, oldest first.
+     */
+    current: readonly Project<T>[];
+    subscribe: (listener: (projects: readonly Project<T>[]) => void) => () => void;
+    /**
+     * Creates a project, and returns its prefix.
+     */
+    create: (record: T) => string;
+    /**
+     * The code admits one user within seven days.
+     */
+    invite: (prefix: string, role: "writer" | "reader") => Promise<Invitation & {
+        code: string;
+    }>;
+    /**
+     * The keys of the project arrive afterwards.
+     */
+    join: (code: string) => Promise<{
+        prefix: string;
+        role: ProjectRole;
+    }>;
+    members: (prefix: string) => Promise<{
+        members: {
+            user: string;
+            name: string;
+            role: ProjectRole;
+        }[];
+        invitations: Invitation[];
+    }>;
+    setRole: (prefix: string, user: string, role: "writer" | "reader") => Promise<{
+        confirmed: boolean;
+    }>;
+    remove: (prefix: string, user: string) => Promise<{
+        confirmed: boolean;
+    }>;
+    /**
+     * Withdraws an invitation.
+     */
+    withdraw: (prefix: string, id: string) => Promise<{
+        confirmed: boolean;
+    }>;
+    leave: (prefix: string) => Promise<{
+        confirmed: boolean;
+    }>;
+};
 /**
  * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
  */
 export class Replica extends Store<ReplicaState> {
     protected constructor();
-    /** A client of the present node, for queries, strong keys, files and other prefixes. */
+    /** A client of the present node, for queries, strong keys and other prefixes. */
     remote: Meshwork;
     /** The option `user` that opens this replica. */
     user: string;
@@ -657,6 +733,10 @@ export class Replica extends Store<ReplicaState> {
      */
     text(key: Input): SharedText;
     /**
+     * Opens the projects below the prefix of a grant `share`.
+     */
+    projects<T = Record<string, any>>(root: string): Promise<Projects<T>>;
+    /**
      * Reads a key of any kind, or returns `undefined` if it has no value.
      */
     get<T = any>(key: Input): Promise<Entry<T> | undefined>;
@@ -666,11 +746,25 @@ export class Replica extends Store<ReplicaState> {
      * Writes text or bytes to a register.
      */
     put(key: Input, value: Input): LocalChange;
+    /**
+     * Stores a file, and uploads it when a node is reachable. If the mesh has a version by then that
+     * this replica had not seen, the change is refused with `conflict`, and keeps its content.
+     */
+    putFile(key: Input, blob: Blob): LocalChange;
+    /**
+     * Reads a file, or returns `undefined` if there is none. A content that is not here needs a node.
+     */
+    file(key: Input): Promise<File | undefined>;
     delete(key: Input): LocalChange;
     /**
      * Changes a counter, set, list, map or other value by an operation, or by several as one change.
      */
     apply(key: Input, operations: Operation | Operation[]): LocalChange;
+    /**
+     * Makes the writes to a scope as one: they are stored, and later accepted or refused, together.
+     * Resolves with the result of the function once they are durable here. If it fails, nothing has changed.
+     */
+    transaction<T>(write: (scope: TransactionScope) => T): Promise<Awaited<T>>;
     /**
      * Returns `refused`, `pending` or `stored` if a key has such a change, and otherwise `saved`.
      */
@@ -716,6 +810,10 @@ export type ReplicaOptions = {
      * In Node.js, keeps the replica in this folder instead of in memory.
      */
     folder?: string;
+    /**
+     * The budget for downloaded files: 256 MiB by default.
+     */
+    fileCacheBytes?: number;
     /**
      * Separates the replicas of several meshes in one origin.
      */
@@ -767,6 +865,10 @@ export type ReplicaState = {
      */
     evicted: boolean;
 };
+/**
+ * The calls within a transaction. Its records and registers show its own writes.
+ */
+export type TransactionScope = Pick<Replica, "collection" | "counter" | "set" | "sequence" | "get" | "list" | "put" | "delete" | "apply">;
 /**
  * A client of one node. `current` has the state of the connection, and the changes that are
  * pending, refused or unknown.

@@ -4,17 +4,17 @@
 // and then stored; if they are lost, the tab only repeats a part of its sync.
 
 import { Core, compileCore, listedIn, randomBytes } from './core.js';
-import { randomId, textOf, toJson } from './data.js';
-import { MeshworkError, asFailure } from './errors.js';
+import { bytesOf, fromJson, hashOf, keyPath, randomId, textOf, toJson, withQuery } from './data.js';
+import { MeshworkError, asFailure, isPassing } from './errors.js';
 import { lacksOwnChanges, mayRestoreLog, restoredFacts } from './eviction.js';
-import { FolderLog } from './folder-log.js';
-import { LocalChanges } from './local-changes.js';
-import { Log, erased } from './log.js';
+import { LocalChange, LocalChanges } from './local-changes.js';
+import { Log, erased, storageFailure } from './log.js';
 import { PendingWrites, writesRegister } from './pending.js';
-import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
+import { ReplicaSocket, importUnbundled, isHeartbeat, subjectOf } from './socket.js';
+import { stageTransaction } from './transaction.js';
 /** @import { Listed } from './core.js' */
+/** @import { QueuedFile, ReplicaFiles } from './files.js' */
 /** @import { LiveList } from './live-list.js' */
-/** @import { LocalChange } from './local-changes.js' */
 /** @import { LogEntry, LogFacts } from './log.js' */
 /** @import { WritePlan } from './pending.js' */
 /** @import { ReplicaState } from './replica.js' */
@@ -23,13 +23,26 @@ import { ReplicaSocket, isHeartbeat, subjectOf } from './socket.js';
 /** @import { Transport } from './transport.js' */
 /** @import { Data } from './types.js' */
 
-/** The changes that share a transaction. */
+/**
+ * @internal
+ * @typedef {object} QueuedWrite
+ * @property {LocalChange} change
+ * @property {WritePlan} [plan]
+ * @property {LocalChange} [replaces] A refused change, which is dismissed in the same append.
+ * @property {() => { change: LocalChange } | Promise<{ change: LocalChange } | undefined>} [fill] Gives the change its content when its
+ * turn has come, and returns it, unless it has none. If it returns another change, that change is stored first, and `fill` is called again.
+ * @property {number} [together] The number of writes in its transaction.
+ */
+
+/** The single changes that share an append. */
 const WRITES_AT_ONCE = 256;
 /** The time after which a step lets the page render. */
 const STEP_MS = 40;
 /** The writes of one turn that each call the subscribers of lists. Further writes share one call. */
 const WRITES_ANNOUNCED = 32;
 const NO_FACTS = { store: '', keep: [], hasSynced: false, written: 0 };
+/** The parts of the client that are passed to the modules that load on demand. */
+export const MODULE_TOOLS = { Core, LocalChange, Log, MeshworkError, bytesOf, fromJson, hashOf, importUnbundled, isPassing, keyPath, randomId, storageFailure, textOf, toJson, withQuery };
 
 export class Engine {
   core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
@@ -45,7 +58,11 @@ export class Engine {
   ended;
   /** @type {Promise<unknown>} */
   #steps = Promise.resolve();
-  /** @type {{ change: LocalChange, replaces: LocalChange | undefined, fill: (() => Promise<{ change: LocalChange } | undefined>) | undefined }[]} */
+  /** Whether the function of a transaction is running. */
+  isCollecting = false;
+  /** The engine itself. Only its stand-in within a transaction is another object. */
+  outer = this;
+  /** @type {QueuedWrite[]} */
   #writes = [];
   #writesInTurn = 0;
   /** @type {any[]} The events of the core that are not published yet. */
@@ -62,18 +79,28 @@ export class Engine {
   #compaction;
   /** @type {BroadcastChannel | undefined} */
   tabs;
+  /** @type {ReplicaFiles | undefined} */
+  #files;
 
   /**
    * @param {Store<ReplicaState>} state
    * @param {Transport} transport
    * @param {string[]} urls
-   * @param {{ name: string, folder: string | undefined }} place
+   * @param {{ name: string, folder: string | undefined, fileCacheBytes: number | undefined }} place
    */
-  constructor(state, transport, urls, { name, folder }) {
+  constructor(state, transport, urls, { name, folder, fileCacheBytes }) {
     this.state = state;
+    this.loadFiles = async () => {
+      try {
+        const { ReplicaFiles } = await import('./files.js');
+        return this.#files ??= new ReplicaFiles(this, transport, MODULE_TOOLS, fileCacheBytes);
+      } catch (cause) {
+        throw new MeshworkError('no_module', `A part of the replica did not load: ${cause}. A service worker must cache files.js.`, { cause });
+      }
+    };
     const onLost = (/** @type {MeshworkError | undefined} */ error) => error ? this.end(error) : this.#catchUpSoon();
     /** @type {Log} */
-    this.log = folder === undefined ? new Log(browserApi('indexedDB'), name, onLost) : new FolderLog(folder, name, onLost);
+    this.log = new Log(folder === undefined ? browserApi('indexedDB') : undefined, name, onLost);
     this.socket = new ReplicaSocket(transport, urls, {
       hello: token => this.step(() => this.#hello(token)),
       receive: message => {
@@ -143,6 +170,12 @@ export class Engine {
     if (['outdated', 'signed_out', 'other_user'].includes(error?.code)) this.end(error);
   }
 
+  /** @param {string} folder */
+  async useFolder(folder) {
+    const { folderLogClass } = await import('./folder-log.js');
+    this.log = new (folderLogClass(MODULE_TOOLS))(folder, this.log.name, this.log.onLost);
+  }
+
   /** @param {string[]} keep */
   async start(keep) {
     const [entries] = await Promise.all([this.log.read({ all: true }).catch(error => {
@@ -159,6 +192,7 @@ export class Engine {
       const facts = { ...this.facts, store: randomId(), afterSignOut: Boolean(entries?.length) };
       if (!await this.#append([this.core.call('snapshot').bytes], { facts, start: 'rewritten' })) return void await this.start(keep);
     }
+    if (this.facts.files) await this.loadFiles();
     await this.keep(before => [...before, ...keep]);
     this.socket.run();
   }
@@ -219,6 +253,13 @@ export class Engine {
       throw error;
     });
     this.#showKeys();
+    if (this.facts.files && !this.#files) await this.loadFiles();
+  }
+
+  /** Shows the entries of other tabs. */
+  async readLog() {
+    await this.#catchUp();
+    this.#publish();
   }
 
   /** @param {LogEntry[] | undefined} entries */
@@ -269,10 +310,11 @@ export class Engine {
       if (!own && !records.length && !needsSnapshot) return;
       const all = [...needsSnapshot ? [this.core.call('snapshot').bytes] : records, ...own?.records ?? []];
       try {
-        const durability = own?.records.length || needsSnapshot ? 'strict' : 'relaxed';
+        const durability = own?.records.length || own?.facts?.files || needsSnapshot ? 'strict' : 'relaxed';
         if (!await this.#append(all, { facts: own?.facts, start: needsSnapshot ? 'rewritten' : undefined, durability })) continue;
       } catch (error) {
         if (asFailure(error).code === 'storage' && (failures += 1) < 3) continue;
+        if (asFailure(error).code === 'storage_full' && await this.#files?.dropCache()) continue;
         this.state.update({ storageError: asFailure(error) });
         throw error;
       }
@@ -295,27 +337,42 @@ export class Engine {
 
   /**
    * @param {LocalChange} change
-   * @param {{ plan?: WritePlan, replaces?: LocalChange, fill?: () => Promise<{ change: LocalChange } | undefined> }} [options] `replaces` is a refused change, which is
-   * dismissed in the same transaction. `fill` gives the change its content when its turn has come, and returns it, unless it has none.
-   * If `fill` returns another change, that change is stored first, and `fill` is called again.
+   * @param {Omit<QueuedWrite, 'change'>} [options]
    */
-  write(change, { plan, replaces, fill } = {}) {
-    if (this.ended) throw this.ended;
+  write(change, options) {
+    this.checkWritable();
     this.core.call('check', { key: change.key });
-    const shown = this.pending.add(change, plan);
-    this.#writes.push({ change, replaces, fill });
-    // An earlier step may store this change together with its own.
-    this.step(async () => {
-      while (change.state === 'pending' && this.#writes.length) await this.#storeWrites();
-    }).catch(error => change.advance('refused', asFailure(error)));
-    if (shown) this.#showWrite(shown);
+    this.#queue([{ change, ...options }]);
     return change;
   }
 
-  /** @param {Listed} shown */
-  #showWrite(shown) {
+  /** @param {QueuedWrite[]} writes */
+  writeTogether(writes) {
+    this.checkWritable();
+    return this.#queue(writes.map(write => ({ ...write, together: writes.length })));
+  }
+
+  checkWritable() {
+    if (this.ended) throw this.ended;
+    if (this.isCollecting) throw new TypeError('Within a transaction, write through its scope. Texts and files cannot be part of one.');
+  }
+
+  /** @param {QueuedWrite[]} writes */
+  #queue(writes) {
+    const shown = writes.map(({ change, plan }) => this.pending.add(change, plan)).filter(listed => listed !== undefined);
+    for (const write of writes) this.#writes.push(write);
+    // An earlier step may store these changes together with its own.
+    const stored = this.step(async () => {
+      while (writes[0]?.change.state === 'pending' && this.#writes.length) await this.#storeWrites();
+    }).catch(error => writes.forEach(({ change }) => change.advance('refused', asFailure(error))));
+    if (shown.length) this.#showWrites(shown);
+    return stored;
+  }
+
+  /** @param {Listed[]} shown */
+  #showWrites(shown) {
     this.revision += 1;
-    for (const list of this.lists) list.learn([shown]);
+    for (const list of this.lists) list.learn(shown);
     this.#writesInTurn += 1;
     if (this.#writesInTurn === 1) queueMicrotask(() => {
       this.#announce();
@@ -326,12 +383,13 @@ export class Engine {
 
   async #storeWrites() {
     const keys = new Set();
-    const count = this.#writes.findIndex(({ change }, at) => at === WRITES_AT_ONCE || keys.add(textOf(change.key)).size === at);
+    const together = this.#writes[0]?.together;
+    const count = together ?? this.#writes.findIndex((write, at) => write.together || at === WRITES_AT_ONCE || keys.add(textOf(write.change.key)).size === at);
     const taken = this.#writes.splice(0, count < 0 ? Infinity : count);
     const writes = /** @type {typeof taken} */ ([]);
     for (const write of taken) {
       const { change, fill } = write;
-      const next = fill ? await fill().then(filled => filled ?? change.advance('saved'), error => change.advance('refused', asFailure(error))) : write;
+      const next = fill && !together ? await (async () => fill())().then(filled => filled ?? change.advance('saved'), error => change.advance('refused', asFailure(error))) : write;
       if (!next) continue;
       writes.push({ ...write, change: next.change });
       if (next.change !== change) this.#writes.unshift(write);
@@ -339,13 +397,13 @@ export class Engine {
     /** @type {any[]} */
     let answers = [];
     await this.#commit(() => {
-      if (!this.log.isDurable && this.state.current.evicted) {
-        throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
-      }
-      const changes = writes.map(({ change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) }));
-      const { answer, bytes } = this.core.call('prepare', { changes, sent: this.facts.sent });
+      this.#checkStorage();
+      const request = (/** @type {QueuedWrite} */ { change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) });
+      const singly = (changes = writes.map(request)) => ({ changes, ...this.core.call('prepare', { changes, sent: this.facts.sent }) });
+      const { changes, answer, bytes } = together ? stageTransaction(this, writes, request) : singly();
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
+      if (this.#files) facts.files = this.#files.after(changes.filter((_, at) => !answer[at].code), together ? answer : undefined);
       return bytes.length ? { records: [bytes, ...records], facts: { ...facts, written: Math.max(...answer.filter(Number)) } } : undefined;
     }).catch(error => {
       answers = writes.map(() => asFailure(error));
@@ -359,12 +417,51 @@ export class Engine {
       const { code, message } = answers[at];
       if (code) change.advance('refused', new MeshworkError(code, message));
       else stored.set(answers[at], change);
-      if (code && !replaces) this.changes.unstored.add(change);
+      if (code && !replaces && !together) this.changes.unstored.add(change);
       if (!code && replaces) this.changes.unstored.delete(replaces);
       this.changes.touched.add(textOf(change.key));
     }
     this.#publish(stored);
     this.syncSoon();
+  }
+
+  #checkStorage() {
+    if (this.log.isDurable || !this.state.current.evicted) return;
+    throw new MeshworkError('evicted', 'The browser has cleared the storage of this tab: wait until its changes are saved, and reload the page.');
+  }
+
+  /**
+   * @param {Data} key
+   * @param {() => Promise<Blob>} file
+   * @param {LocalChange} [replaces]
+   */
+  putFile(key, file, replaces) {
+    const [change, [, found]] = [new LocalChange(this, key, { file }), this.get(key)];
+    const fill = async () => {
+      try {
+        this.#checkStorage();
+        await (await this.loadFiles()).store(change, found, replaces);
+      } catch (error) {
+        change.advance('refused', asFailure(error));
+        if (!replaces) this.changes.unstored.add(change);
+      }
+      return void this.changes.touched.add(textOf(key));
+    };
+    // An empty change holds the place of the file among the writes of its key.
+    this.write(new LocalChange(this, key, {}), { fill }).catch(error => change.advance('refused', error));
+    return change;
+  }
+
+  /**
+   * @param {(queue: QueuedFile[]) => QueuedFile[]} edit
+   * @param {string} [refused] An upload that leaves the queue without being saved.
+   */
+  async editFiles(edit, refused) {
+    await this.#commit(() => {
+      const { files = [], dismissed = [] } = this.facts;
+      return { records: [], facts: { ...this.facts, files: edit(files), dismissed: dismissed.concat(refused ?? []).slice(-256) } };
+    });
+    this.#publish();
   }
 
   /** @param {Data} key */
@@ -386,7 +483,9 @@ export class Engine {
   /** @param {LocalChange} change */
   dismiss(change) {
     return this.step(async () => {
-      if (change.number) await this.#commit(() => this.#dismissing([change.number]));
+      if (change.number) await this.#commit(() => this.#dismissing(this.changes.refusedWith(change).map(({ number }) => number)));
+      const { upload } = change.content;
+      if (upload) await this.editFiles(queue => queue.filter(({ id }) => id !== upload), upload);
       this.changes.unstored.delete(change);
       this.changes.touched.add(textOf(change.key));
       this.#publish();
@@ -515,13 +614,14 @@ export class Engine {
       if (event.saved) this.log.outdate(4 * (toJson(changes.byNumber.get(event.saved)?.content)?.length ?? 0));
       changes.hear(event);
     }
+    this.#files?.publish();
     const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.upToDate })
       .filter(([name, value]) => toJson(value) !== toJson(/** @type {any} */ (state.current)[name]));
     // Keys that the user may no longer read leave the disk, too.
     const prefixes = sync.grants.map((/** @type {any} */ { prefix }) => textOf(prefix));
     if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
     if (state.current.error?.code === 'busy' && events.some((/** @type {any} */ { saved }) => saved)) fields.push(['error', undefined]);
-    if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.unstored]]);
+    if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.files.values(), ...changes.unstored]]);
     const touched = [...changes.touched];
     changes.touched.clear();
     if (this.ended) return;
@@ -535,8 +635,7 @@ export class Engine {
   /** @param {{ discard: boolean }} options */
   async erase({ discard }) {
     do {
-      await this.#catchUp();
-      this.#publish();
+      await this.readLog();
       const { changes } = this.state.current;
       if (!discard && changes.length + this.#writes.length) {
         throw new MeshworkError('unsent_changes', `Changes that the mesh does not have: ${changes.length + this.#writes.length}. Sync first, or sign out with { discard: true }.`);
@@ -545,7 +644,8 @@ export class Engine {
       if (error.code !== 'storage_full') throw error;
       return this.log.delete();
     }));
-    this.end(erased());
+    // An application may leave the page as soon as the replica is closed.
+    await Promise.resolve(this.#files?.erase()).finally(() => this.end(erased()));
   }
 
   /** @param {MeshworkError} error */
@@ -556,7 +656,7 @@ export class Engine {
     for (const timer of [this.#timer, this.#compaction]) clearTimeout(timer);
     this.tabs?.close();
     this.log.close();
-    for (const change of this.changes.byNumber.values()) change.advance(change.state, error);
+    for (const change of [...this.changes.byNumber.values(), ...this.changes.files.values()]) change.advance(change.state, error);
     for (const list of this.lists) list.needsListing ||= this.isHidden || this.pending.byKey.size > 0;
     this.pending.byKey.clear();
     this.#announce();

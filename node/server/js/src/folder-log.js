@@ -3,12 +3,12 @@
 // Each entry is a file under its number. It is flushed under a temporary name, and then linked,
 // which fails if another process has taken the number. A crash thus leaves neither a torn entry
 // nor a lock. A file has a SHA-256 hash of the rest, one line of JSON, and the records.
+//
+// This module loads on demand, and so gets the rest of the client as `files.js` does.
 
-import { UTF8 } from './core.js';
-import { bytesOf, fromJson, randomId, toJson } from './data.js';
-import { MeshworkError } from './errors.js';
-import { Log } from './log.js';
-/** @import { LogEntry } from './log.js' */
+/** @import { MODULE_TOOLS } from './engine.js' */
+/** @import { MeshworkError } from './errors.js' */
+/** @import { Log, LogEntry } from './log.js' */
 
 /** The ids of earlier entries that each one repeats, so that they outlast a snapshot. */
 const EARLIER_IDS = 32;
@@ -19,7 +19,13 @@ const LEFT_OVER_MS = 3_600_000;
 /** @param {any} error */
 const ignoreMissing = error => { if (error.code !== 'ENOENT') throw error; };
 
-export class FolderLog extends Log {
+/**
+ * @internal
+ * @typedef {Log & { inFolder<T>(work: (system: any, path: (name: string) => string, flush: () => Promise<void>) => Promise<T>): Promise<T> }} FolderLog
+ */
+
+/** @type {(tools: typeof MODULE_TOOLS) => new (folder: string, name: string, onLost: Log['onLost']) => FolderLog} */
+export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUnbundled, randomId, toJson }) => class extends Log {
   /** @type {any} The functions of `fs/promises`, `path` and `crypto`. */
   #system;
   #folder;
@@ -39,8 +45,7 @@ export class FolderLog extends Log {
 
   async #open() {
     if (!this.#system) {
-      // The names are computed, so that bundlers leave these modules alone.
-      const modules = ['fs/promises', 'path', 'crypto'].map(name => import(/* @vite-ignore */ /* webpackIgnore: true */ `node:${name}`));
+      const modules = ['fs/promises', 'path', 'crypto'].map(name => importUnbundled(`node:${name}`));
       this.#system = Object.assign({}, ...await Promise.all(modules).catch(cause => {
         throw new MeshworkError('client', 'The option `folder` needs Node.js: omit it in a browser.', { cause });
       }));
@@ -67,29 +72,39 @@ export class FolderLog extends Log {
     await folder?.sync().finally(() => folder.close());
   }
 
-  async #numbers() {
+  /**
+   * Lets the contents of files share the folder.
+   * @type {FolderLog['inFolder']}
+   */
+  inFolder(work) {
+    return this.#open().then(() => work(this.#system, name => this.#path(name), () => this.#flushFolder())).catch(error => { throw this.#failure(error); });
+  }
+
+  async #newest() {
     /** @type {string[]} */
     const names = await this.#system.readdir(this.#folder);
-    return names.filter(name => /^\d+$/.test(name)).map(Number).sort((a, b) => a - b);
+    return names.filter(name => /^\d+$/.test(name)).reduce((newest, name) => Math.max(newest, Number(name)), 0);
   }
 
   /**
    * Returns the entries after a number, from the latest snapshot among them on.
    * @param {number} after
+   * @param {number} newest
    * @returns {Promise<(LogEntry & { earlier: string[] })[]>}
    */
-  async #entries(after) {
-    const [newest = 0, entries] = [(await this.#numbers()).at(-1), /** @type {any[]} */ ([])];
+  async #entries(after, newest) {
+    const entries = /** @type {any[]} */ ([]);
     for (let number = newest; number > after && !entries.at(-1)?.start; number -= 1) {
       const file = await this.#system.readFile(this.#path(number)).catch(ignoreMissing);
       // A snapshot of another process has replaced the file.
-      if (!file && (await this.#numbers()).at(-1) !== newest) return this.#entries(after);
+      const latest = file ? newest : await this.#newest();
+      if (latest !== newest) return this.#entries(after, latest);
       const content = file?.subarray(HASH_BYTES);
       if (!file || !this.#hash([content]).equals(file.subarray(0, HASH_BYTES))) {
         throw new MeshworkError('damaged', `${this.#path(number)} is damaged or missing: restore its folder, or move the folder away to sync anew without its unsent changes.`);
       }
       const end = content.indexOf('\n');
-      entries.push({ ...fromJson(UTF8.decode(content.subarray(0, end))), number, records: [content.subarray(end + 1)] });
+      entries.push({ ...fromJson(content.toString('utf8', 0, end)), number, records: [content.subarray(end + 1)] });
     }
     return entries.reverse();
   }
@@ -121,8 +136,9 @@ export class FolderLog extends Log {
     if (!this.isDurable) return [];
     try {
       await this.#open();
-      if (((await this.#numbers()).at(-1) ?? 0) < this.last.number || await this.#isReplaced()) this.last = { number: 0, id: undefined };
-      const [before, entries] = [this.last.id, await this.#entries(all ? 0 : this.last.number)];
+      const newest = await this.#newest();
+      if (newest < this.last.number || await this.#isReplaced()) this.last = { number: 0, id: undefined };
+      const [before, entries] = [this.last.id, await this.#entries(all ? 0 : this.last.number, newest)];
       for (const entry of entries) this.#note(entry);
       const isKnown = !all && entries[0]?.start === 'compacted' && entries[0].earlier.at(-1) === before;
       return this.last.number ? entries.slice(Number(isKnown)) : undefined;
@@ -139,7 +155,7 @@ export class FolderLog extends Log {
     try {
       await this.#flushFolder();
       // A snapshot may have freed the number. The later entries then do not follow this one.
-      const [later] = await this.#entries(head.number);
+      const [later] = await this.#entries(head.number, await this.#newest());
       if (later && later.number - head.number > EARLIER_IDS) throw new Error('other processes have overtaken this one');
       if (later && !later.earlier.includes(head.id)) return await this.#trim(head.number).then(() => false);
     } catch (cause) {
@@ -164,7 +180,7 @@ export class FolderLog extends Log {
     try {
       const file = await open(temporary, 'wx', 0o600);
       await file.writeFile([this.#hash(parts), ...parts]).then(() => file.sync()).finally(() => file.close());
-      if (((await this.#numbers()).at(-1) ?? 0) !== number - 1 || await this.#isReplaced()) return false;
+      if (await this.#newest() !== number - 1 || await this.#isReplaced()) return false;
       await link(temporary, this.#path(number));
       return true;
     } catch (error) {
@@ -191,4 +207,4 @@ export class FolderLog extends Log {
     await this.#trim(Infinity, -Infinity);
     return true;
   }
-}
+};

@@ -4,6 +4,7 @@ import { UTF8, entryOfListed } from './core.js';
 import { bytesOf, checkFields, storedJson, textOf, toJson } from './data.js';
 import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
+import { operationsOf } from './order.js';
 /** @import { Engine } from './engine.js' */
 /** @import { Data, Integer, Operation } from './types.js' */
 
@@ -48,8 +49,9 @@ export class ValueHandle {
    */
   write(operation) {
     const change = new LocalChange(this.#engine, this.key, {});
-    const fill = async () => {
-      change.content = { ops: [operation()] };
+    const fill = () => {
+      // An operation that JSON cannot hold fails here, and not in the batch that it shares with others.
+      change.content = { ops: operationsOf(toJson(operation())) };
       return { change };
     };
     return this.#engine.write(change, { fill });

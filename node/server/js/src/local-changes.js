@@ -23,6 +23,8 @@ import { isSameJson, ownField, withPaths } from './paths.js';
  * @property {Operation[] | undefined} [ops] Beside `paths`, a `put` of the whole record.
  * @property {PathWrite[]} [paths]
  * @property {boolean} [mustExist]
+ * @property {() => Promise<Blob>} [file]
+ * @property {string} [upload] The id of a stored change in the queue of files.
  * @property {Data} [chunk] A commit of a text.
  * @property {string} [fields] The JSON of the fields of an update that is not stored, and so has no `ops`.
  */
@@ -47,7 +49,7 @@ export class LocalChange extends BaseChange {
    */
   constructor(engine, key, content, id = textOf(key)) {
     super();
-    this.#engine = engine;
+    this.#engine = engine.outer;
     this.key = key;
     /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
     this.id = id;
@@ -55,6 +57,10 @@ export class LocalChange extends BaseChange {
     this.content = content;
     /** @internal */
     this.number = 0;
+    /** @type {number | undefined} A number that the stored changes of one transaction share. */
+    this.transaction = undefined;
+    /** @internal */
+    this.isCollected = false;
     Object.defineProperties(this, {
       current: { get: () => this.#outcome.root.current },
       subscribe: { value: this.#outcome.subscribe.bind(this.#outcome) },
@@ -65,7 +71,11 @@ export class LocalChange extends BaseChange {
    * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
    * @returns {Promise<void>}
    */
-  get saved() { return this.#outcome.root.saved.promise; }
+  get saved() {
+    if (this.isCollected) throw new TypeError('A transaction is sent after its function has ended: wait for `saved` outside it.');
+    return this.#outcome.root.saved.promise;
+  }
+
   /** Whether an earlier attempt of a refused change may have taken effect at another node. */
   get uncertain() { return this.#outcome.root.uncertain; }
   /** The operations on the key. Those of a stored update are a `put` of the whole record. */
@@ -81,23 +91,38 @@ export class LocalChange extends BaseChange {
     return paths && Object.fromEntries(paths.map(([, step = '']) => [step.slice(1), ownField(record, step.slice(1))]));
   }
 
+  /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
+  async file() {
+    return this.content.file?.();
+  }
+
   /**
-   * Makes a refused change again, on the present value, and then dismisses it.
+   * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
    * @returns {LocalChange}
    */
   retry() {
     if (this.state !== 'refused') throw new TypeError(`A change that is ${this.state} cannot be retried.`);
     const { absorber = this } = this.#outcome.root;
     if (absorber !== this) return absorber.retry();
-    if (this.#retry && (this.#retry.number || this.#retry.state !== 'refused')) return this.#retry;
+    if (this.#retry && (this.#retry.number || this.#retry.content.upload || this.#retry.state !== 'refused')) return this.#retry;
+    if (this.content.file) return this.#retry = this.#engine.putFile(this.key, this.content.file, this);
+    if (this.transaction === undefined) return this.#engine.write(this.#again(), { replaces: this });
+    if (!this.number) throw new TypeError('This transaction was not stored: call `transaction` again.');
+    const writes = this.#engine.changes.refusedWith(this).map(replaces => ({ change: Object.assign(replaces.#again(), { transaction: 0 }), replaces }));
+    this.#engine.writeTogether(writes);
+    return /** @type {LocalChange} */ (this.#retry);
+  }
+
+  #again() {
+    this.#engine.checkWritable();
     const { ops, paths } = this.content;
     // An update that has created its record stays an update, so that it merges with other creations.
     const hasCreated = this.number && paths && isSameJson(withPaths({}, paths), jsonOr(ops?.at(-1)?.value, undefined));
     const content = hasCreated ? { ...this.content, ops: undefined, fields: String(ops?.at(-1)?.value) } : this.content;
-    return this.#retry = this.#engine.write(new LocalChange(this.#engine, this.key, content, this.id), { replaces: this });
+    return this.#retry = new LocalChange(this.#engine, this.key, content, this.id);
   }
 
-  /** Removes a refused change from the replica's `changes`, and from the storage. */
+  /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
   async dismiss() {
     if (this.state === 'refused') await this.#engine.dismiss(this.#outcome.root.absorber ?? this);
   }
@@ -132,6 +157,8 @@ export class LocalChanges {
   byNumber = new Map();
   /** @type {Set<LocalChange>} The changes that were refused before they were stored. */
   unstored = new Set();
+  /** @type {Map<string, LocalChange>} The changes in the queue of files, by their ids. */
+  files = new Map();
   /** @type {Map<string, Set<LocalChange>>} */
   #byKey = new Map();
   /** @type {Set<string>} The keys that may have another state than before. */
@@ -143,8 +170,13 @@ export class LocalChanges {
   }
 
   /** @param {string} name */
+  ofCore(name) {
+    return [...this.#byKey.get(name) ?? []];
+  }
+
+  /** @param {string} name */
   stateOf(name) {
-    const states = [...this.#byKey.get(name) ?? []].map(({ state }) => state);
+    const states = this.ofCore(name).concat([...this.files.values()].filter(({ key }) => textOf(key) === name)).map(({ state }) => state);
     return states.includes('refused') ? 'refused' : this.engine.pending.byKey.has(name) ? 'pending' : states.length ? 'stored' : 'saved';
   }
 
@@ -157,6 +189,15 @@ export class LocalChanges {
     this.byNumber.set(change.number = number, change);
     this.#byKey.set(name, (this.#byKey.get(name) ?? new Set()).add(change));
     return change;
+  }
+
+  /**
+   * Returns a refused change with the others of its transaction, in their order.
+   * @param {LocalChange} change
+   */
+  refusedWith(change) {
+    const all = change.transaction ? [...this.byNumber.values()].filter(other => other.transaction === change.transaction) : [];
+    return all.includes(change) ? all.sort((a, b) => a.number - b.number) : [change];
   }
 
   /** @param {LocalChange} change */
@@ -196,12 +237,12 @@ export class LocalChanges {
   }
 
   /** @param {any} event */
-  hear({ all, saved, dismissed, number, key, content, folded = [], error, uncertain = false }) {
+  hear({ all, saved, dismissed, number, key, content, folded = [], error, uncertain = false, transaction }) {
     const known = this.byNumber.get(number ?? saved ?? dismissed);
     if (all) {
       this.#hearAll(all);
     } else if (number) {
-      const change = Object.assign(known ?? this.add(new LocalChange(this.engine, key, content), number), { content });
+      const change = Object.assign(known ?? this.add(new LocalChange(this.engine, key, content), number), { content, transaction: transaction ?? undefined });
       const absorbed = [...folded].sort((a, b) => a - b).flatMap(earlier => this.byNumber.get(earlier) ?? []);
       for (const earlier of absorbed) this.#unlist(earlier);
       if (absorbed.length) change.absorb(absorbed);

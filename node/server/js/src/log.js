@@ -27,11 +27,12 @@ import { MeshworkError } from './errors.js';
  * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.
  * @property {string | undefined} [subject] The user at the identity provider.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.
- * @property {number[]} [dismissed] The latest refused changes that have left the log.
+ * @property {import('./files.js').QueuedFile[] | undefined} [files] The queue of files, once the replica has stored a content.
+ * @property {(number | string)[]} [dismissed] The latest refused changes that have left the log.
  */
 
 /** @param {any} cause */
-function storageFailure(cause) {
+export function storageFailure(cause) {
   if (cause instanceof MeshworkError) return cause;
   const [code, message] = cause?.name === 'QuotaExceededError' ? ['storage_full', 'The storage of the browser is full: free some space, and write again.']
     : cause?.name === 'VersionError' ? ['outdated', 'A later release has opened the replica: reload the page.']
@@ -172,8 +173,8 @@ export class Log {
   }
 
   /** @param {LogEntry} entry */
-  count({ number, id, records, start }) {
-    const [bytes, sizes] = [records.reduce((sum, part) => sum + part.length, 0), this.#sizes];
+  count({ number, id, records, facts, start }) {
+    const [bytes, sizes] = [records.reduce((sum, part) => sum + part.length, 250 * (facts.files?.length ?? 0)), this.#sizes];
     this.last = { number, id };
     this.#sizes = start ? { start: bytes, count: 0, bytes: 0 } : { ...sizes, count: sizes.count + 1, bytes: sizes.bytes + bytes };
   }

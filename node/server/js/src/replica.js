@@ -12,9 +12,11 @@ import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
 import { Store, deferred } from './store.js';
 import { SharedText } from './text.js';
+import { SCOPE_CALLS, runTransaction } from './transaction.js';
 /** @import { Meshwork } from './client.js' */
 /** @import { Listed } from './core.js' */
 /** @import { ListOptions } from './live-list.js' */
+/** @import { Projects } from './sharing.js' */
 /** @import { Connection, Transport } from './transport.js' */
 /** @import { Data, Entry, Input, Operation, TokenSource } from './types.js' */
 
@@ -25,6 +27,7 @@ import { SharedText } from './text.js';
  * @property {string[]} keep The prefixes to replicate, such as `users/ann/`. They add to those that the replica has.
  * @property {string} [user] Each user has a replica. By default the subject of a JWT, or else the token itself.
  * @property {string} [folder] In Node.js, keeps the replica in this folder instead of in memory.
+ * @property {number} [fileCacheBytes] The budget for downloaded files: 256 MiB by default.
  * @property {string} [name] Separates the replicas of several meshes in one origin.
  * @property {{ minMs: number, maxMs: number }} [backoff] The pauses between connections: 250 ms to 15 s by default.
  */
@@ -41,6 +44,11 @@ import { SharedText } from './text.js';
  * @property {'persistent' | 'evictable' | 'memory'} storage
  * @property {MeshworkError | undefined} [storageError] The reason why the latest write to the storage has failed.
  * @property {boolean} evicted Whether the browser has cleared the storage since this user last had it.
+ */
+
+/**
+ * The calls within a transaction. Its records and registers show its own writes.
+ * @typedef {Pick<Replica, 'collection' | 'counter' | 'set' | 'sequence' | 'get' | 'list' | 'put' | 'delete' | 'apply'>} TransactionScope
  */
 
 /** The time that a start waits for a token, before it continues with the last user. */
@@ -61,16 +69,16 @@ export class Replica extends Store {
    * @param {Meshwork} remote
    * @param {Transport} transport
    * @param {string[]} urls
-   * @param {{ name: string, user: string, folder: string | undefined }} place
+   * @param {{ name: string, user: string, folder: string | undefined, fileCacheBytes: number | undefined }} place
    */
-  constructor(remote, transport, urls, { name, user, folder }) {
+  constructor(remote, transport, urls, { name, user, ...place }) {
     super({ connection: 'connecting', upToDate: false, hasSynced: false, changes: [], grants: [], oversized: [], storage: 'evictable', evicted: false });
-    /** A client of the present node, for queries, strong keys, files and other prefixes. */
+    /** A client of the present node, for queries, strong keys and other prefixes. */
     this.remote = remote;
     /** The option `user` that opens this replica. */
     this.user = user;
     this.#lastUser = name;
-    this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, folder });
+    this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, ...place });
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     this.subscribe(state => this.#warn(state));
     transport.closing.signal.addEventListener('abort', () => this.close());
@@ -83,15 +91,17 @@ export class Replica extends Store {
    * @param {string[]} urls
    * @param {ReplicaOptions} options
    */
-  static async open(remote, transport, urls, { keep, name: mesh = '', user, folder }) {
+  static async open(remote, transport, urls, { keep, name: mesh = '', user, folder, fileCacheBytes }) {
     if (!Array.isArray(keep) || !keep.length || !keep.every(prefix => /^[\w.-]{1,64}\//.test(prefix))) {
       throw new TypeError('`keep` lists prefixes that begin with a namespace, such as ["notes/"].');
     }
+    if (!((fileCacheBytes ?? 0) >= 0)) throw new TypeError('`fileCacheBytes` is a number of bytes.');
     const [name, memory] = [`meshwork-replica ${encodeURIComponent(mesh)}`, browserApi('localStorage')];
     const last = jsonOr(memory?.getItem(name), undefined);
-    const replica = new Replica(remote, transport, urls, { name, folder, user: user ?? await userOf(transport, last?.user) });
+    const replica = new Replica(remote, transport, urls, { name, folder, fileCacheBytes, user: user ?? await userOf(transport, last?.user) });
     const engine = replica.#engine;
-    if (user === undefined && transport.renewsToken && !replica.user.startsWith('token ')) engine.facts.subject = replica.user;
+    if (user === undefined && !replica.user.startsWith('token ')) engine.facts.subject = replica.user;
+    if (folder !== undefined) await engine.useFolder(folder);
     await engine.step(() => engine.start(keep));
     const { store } = engine.facts;
     replica.update(folder !== undefined ? { storage: 'persistent' } : engine.log.isDurable ? { evicted: last?.user === replica.user && last.store !== store } : { storage: 'memory' });
@@ -155,6 +165,16 @@ export class Replica extends Store {
   }
 
   /**
+   * Opens the projects below the prefix of a grant `share`.
+   * @template [T=Record<string, any>]
+   * @param {string} root
+   * @returns {Promise<Projects<T>>}
+   */
+  async projects(root) {
+    return (await import('./sharing.js')).openProjects(this, root, () => this.#engine.facts.subject);
+  }
+
+  /**
    * Reads a key of any kind, or returns `undefined` if it has no value.
    * @template [T=any]
    * @param {Input} key
@@ -212,6 +232,27 @@ export class Replica extends Store {
     return this.apply(key, { op: 'put', value });
   }
 
+  /**
+   * Stores a file, and uploads it when a node is reachable. If the mesh has a version by then that
+   * this replica had not seen, the change is refused with `conflict`, and keeps its content.
+   * @param {Input} key
+   * @param {Blob} blob
+   * @returns {LocalChange}
+   */
+  putFile(key, blob) {
+    if (!(blob instanceof Blob)) throw new TypeError('`putFile` takes a Blob or a File.');
+    return this.#engine.putFile(keptKey(this.#engine, key), async () => blob);
+  }
+
+  /**
+   * Reads a file, or returns `undefined` if there is none. A content that is not here needs a node.
+   * @param {Input} key
+   * @returns {Promise<File | undefined>}
+   */
+  async file(key) {
+    return (await this.#engine.loadFiles()).read(keptKey(this.#engine, key));
+  }
+
   /** @param {Input} key */
   delete(key) {
     return this.apply(key, { op: 'delete' });
@@ -225,6 +266,25 @@ export class Replica extends Store {
    */
   apply(key, operations) {
     return this.#engine.write(new LocalChange(this.#engine, keptKey(this.#engine, key), { ops: operationsOf(toJson(operations)) }));
+  }
+
+  /**
+   * Makes the writes to a scope as one: they are stored, and later accepted or refused, together.
+   * Resolves with the result of the function once they are durable here. If it fails, nothing has changed.
+   * @template T
+   * @param {(scope: TransactionScope) => T} write
+   * @returns {Promise<Awaited<T>>}
+   */
+  transaction(write) {
+    return runTransaction(this.#engine, collector => write(/** @type {any} */ (Object.fromEntries(SCOPE_CALLS.map(name => [name, (/** @type {any[]} */ ...values) => {
+      const engine = this.#engine;
+      this.#engine = collector;
+      try {
+        return Reflect.apply(this[name], this, values);
+      } finally {
+        this.#engine = engine;
+      }
+    }])))));
   }
 
   /**

@@ -42,10 +42,15 @@ export function unpacker() {
 /** @param {{ byteLength: number }} message */
 export const isHeartbeat = message => message.byteLength === 2;
 
+/**
+ * Imports a module of Node.js, which bundlers must leave alone.
+ * @param {string} name
+ */
+export const importUnbundled = name => import(/* @vite-ignore */ /* webpackIgnore: true */ name);
+
 /** @returns {Promise<typeof WebSocket>} */
 async function socketClass() {
-  // The name is computed, so that bundlers leave this fallback for Node.js 20 alone.
-  return globalThis.WebSocket ?? (await import(/* @vite-ignore */ /* webpackIgnore: true */ 'WS'.toLowerCase()).catch(cause => {
+  return globalThis.WebSocket ?? (await importUnbundled('ws').catch(cause => {
     throw new MeshworkError('client', 'This Node.js has no WebSocket: run `npm install ws`.', { cause });
   })).default;
 }
@@ -148,6 +153,7 @@ export class ReplicaSocket {
     socket.onmessage = ({ data }) => {
       if (typeof data === 'string') {
         const { code = 'unreachable', message = 'The answer is not from a node.' } = jsonOr(data, {}) ?? {};
+        if (code === 'rights_changed' && this.send) return this.end();
         const error = new MeshworkError(code, message);
         // The node postpones the uploads of this replica, and still sends changes.
         return code === 'busy' && this.send ? this.engine.show('online', error) : this.end(error);

@@ -41,8 +41,8 @@ export class SharedText {
   #isSpoiled = true;
   /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
   error;
-  /** @type {string | undefined} The text before the latest refusal or deletion took edits back. */
-  takenBack;
+  /** @type {string | undefined} */
+  #takenBack;
 
   /**
    * @internal
@@ -80,16 +80,25 @@ export class SharedText {
     }
   }
 
+  /** The text before the latest refusal or deletion took edits back. */
+  get takenBack() {
+    return this.#engine.isHidden ? undefined : this.#takenBack;
+  }
+
+  set takenBack(text) {
+    this.#takenBack = text;
+  }
+
   /** The text, which is empty until it is `ready`. */
   get current() {
-    return this.#text;
+    return this.#engine.isHidden ? '' : this.#text;
   }
 
   /**
    * Calls the listener now and after each change. Returns a function that ends the subscription.
    * @type {(listener: (text: string) => void) => () => void}
    */
-  subscribe = listener => this.#store.subscribe(() => listener(this.#text));
+  subscribe = listener => this.#store.subscribe(() => listener(this.current));
 
   /**
    * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
@@ -232,7 +241,6 @@ export class SharedText {
     const engine = this.#engine;
     if (engine.ended) {
       [this.error, this.#text] = [engine.ended, engine.isHidden ? '' : this.#text];
-      if (engine.isHidden) this.takenBack = undefined;
       return this.#show(this.#selections());
     }
     if (!this.#editor || this.error?.code === 'closed' || [...this.#fields].some(field => field.isComposing)) return;

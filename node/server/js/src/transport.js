@@ -174,7 +174,7 @@ export class Transport {
    * @param {string} method
    * @param {string} path
    * @param {SendOptions} options
-   * @param {(response: Response, texts: AsyncIterable<string>) => T | Promise<T>} read
+   * @param {(response: Response, texts: AsyncIterable<string>, inTime: <R>(step: Promise<R>) => Promise<R>) => T | Promise<T>} read
    * @returns {Promise<T>}
    */
   async send(method, path, options, read) {
@@ -206,7 +206,7 @@ export class Transport {
    * @param {string} path
    * @param {string} token
    * @param {SendOptions} options
-   * @param {(response: Response, texts: AsyncIterable<string>) => T | Promise<T>} read
+   * @param {(response: Response, texts: AsyncIterable<string>, inTime: <R>(step: Promise<R>) => Promise<R>) => T | Promise<T>} read
    * @returns {Promise<T>}
    */
   async #exchange(method, path, token, options, read) {
@@ -218,7 +218,7 @@ export class Transport {
     sending?.(token);
     const control = new AbortController();
     const abort = () => control.abort();
-    const probesUntil = performance.now() + PROLONGED_MS + 2 * (Object(body).length ?? 0);
+    const probesUntil = performance.now() + PROLONGED_MS + 2 * (Object(body).length ?? Object(body).size ?? 0);
     /** @type {<R>(step: Promise<R>, mayProbe?: boolean) => Promise<R>} */
     const inTime = async (step, mayProbe) => {
       let timer = silenceMs < 2 ** 31 ? setTimeout(abort, silenceMs) : undefined;
@@ -256,7 +256,7 @@ export class Transport {
       const refusal = response.ok ? undefined : refusalOf(response, await joined(texts));
       if (refusal?.status !== 401) this.note(refusal?.code === 'unreachable' ? 'offline' : 'online');
       if (refusal) throw refusal;
-      return await read(response, texts);
+      return await read(response, texts, inTime);
     } finally {
       signal?.removeEventListener('abort', abort);
       this.#requests.delete(control);

@@ -8,6 +8,8 @@ import { open as openFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { Meshwork } from '../meshwork.js';
+import { MODULE_TOOLS } from '../src/engine.js';
+import { folderLogClass } from '../src/folder-log.js';
 import { scratch } from './chromium.js';
 import { LIMIT, TestNode, cable, until } from './node.js';
 
@@ -35,10 +37,12 @@ test('each stored change of killed processes with one folder takes effect once',
     const child = spawn(process.execPath, ['--no-warnings', '--experimental-websocket', '--input-type=module', '-e', `
       const { Meshwork } = await import(${JSON.stringify(new URL('../meshwork.js', import.meta.url))});
       const mesh = await Meshwork.open(${JSON.stringify(options)});
+      // The long value makes a snapshot due, and the growing pauses let it win on a slow machine.
+      await mesh.put('killed/long${number}', 'x'.repeat(100_000));
       for (let count = 0; count < 5000; count += 1) {
         await mesh.apply('killed/${number}', { op: 'add', amount: 1 });
         process.stdout.write('.');
-        await new Promise(resolve => setTimeout(resolve, 30));
+        await new Promise(resolve => setTimeout(resolve, count > 20 ? 10 * count : 30));
       }
       process.exit();`]);
     t.after(() => child.kill());
@@ -46,8 +50,9 @@ test('each stored change of killed processes with one folder takes effect once',
     child.stderr.on('data', text => t.diagnostic(text));
     return child;
   });
+  for (const count of [0, 10, 20]) await until(() => Math.min(...stored) > count);
   // A snapshot has replaced the first entry.
-  await until(() => Math.min(...stored) > 20 && !files().some(path => path.endsWith('/1')));
+  await until(() => !files().some(path => path.endsWith('/1')));
   await Promise.all(children.map(child => child.kill('SIGKILL') && once(child, 'close')));
   link.isCut = false;
   const mesh = await open();
@@ -137,4 +142,28 @@ test('a process does not append to another replica that has replaced its folder'
   link.isCut = false;
   for (const mesh of [old, await open()]) await mesh.synced();
   assert.deepEqual([await node.run('get', 'replaced/a'), await node.run('get', 'replaced/b'), old.current.evicted], ['old', 'new', true]);
+});
+
+test('a read lists the folder once', LIMIT, async t => {
+  const log = new (folderLogClass(MODULE_TOOLS))(scratch(), 'listed', () => {});
+  const readdir = await log.inFolder(async system => t.mock.method(system, 'readdir'));
+  await log.read();
+  assert.equal(readdir.mock.callCount(), 1);
+});
+
+test('a closed text shows nothing after a sign-out', LIMIT, async t => {
+  const mesh = await (await offline(t, 'closed/')).open();
+  const note = mesh.text('closed/note');
+  await note.set('secret');
+  note.close();
+  await mesh.signOut({ discard: true });
+  assert.equal(note.current, '');
+});
+
+test('a circular element refuses only its own change', LIMIT, async t => {
+  const [mesh, circle] = [await (await offline(t, 'circle/')).open(), {}];
+  circle.next = circle;
+  const changes = [mesh.put('circle/a', 'tea'), mesh.set('circle/set').insert(circle), mesh.counter('circle/sum').add(1)];
+  await Promise.allSettled(changes);
+  assert.deepEqual(changes.map(({ state }) => state), ['stored', 'refused', 'stored']);
 });

@@ -32,12 +32,13 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
       import { createRoot } from 'react-dom/client';
       import { open } from './notes.js';
       const mesh = await open();
+      await mesh.file('notes/photo');
       const notes = window.notes = mesh.collection('notes/');
       const Text = () => <label>{useLive(() => mesh.text('notes/text')).length} letters<textarea ref={mesh.text('notes/text').bind} /></label>;
       const Notes = () => useLive(() => notes.live()).map(({ id, title }) =>
         <p key={id}>{title}<input value={title} onChange={event => notes.update(id, { title: event.target.value })} /></p>);
       createRoot(document.querySelector('main')).render(<StrictMode><Notes /><Text /></StrictMode>);`,
-    'size.html': '<script type="module">import * as all from "meshwork"; window.all = all;</script>',
+    'size.html': '<script type="module">import { open } from "./notes.js"; await (await open()).collection("notes/").add({}); document.body.append("added");</script>',
   };
   for (const [name, text] of Object.entries(files)) writeFileSync(join(root, name), text);
   const tarball = await run('npm', 'pack', '--silent', fileURLToPath(new URL('..', import.meta.url)));
@@ -62,8 +63,10 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
   await page.getByText('4 letters').waitFor();
 
   await vite.build({ ...config, build: { rollupOptions: { input: join(root, 'size.html') } } });
-  const assets = join(root, 'dist/assets');
-  const [bytes, textBytes] = [false, true].map(isText => readdirSync(assets).filter(name => name.includes('text-wasm') === isText)
+  await page.goto(`${(await serve(t, join(root, 'dist'))).url}/size.html`);
+  await page.getByText('added').waitFor();
+  const [assets, loaded] = [join(root, 'dist/assets'), await page.evaluate('performance.getEntriesByType("resource").map(({ name }) => name).join()')];
+  const [bytes, textBytes] = [name => loaded.includes(name), name => name.includes('text-wasm')].map(counts => readdirSync(assets).filter(counts)
     .reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0));
   t.diagnostic(`${bytes} bytes with gzip, and ${textBytes} more for texts`);
   assert.ok(textBytes <= 150_000, `the editor has grown to ${textBytes} bytes`);

@@ -25,6 +25,7 @@ notes.update('a', { title: 'tea' }, { create: false });
 mesh.updateJson('notes/a', { title: null }, { merge: true, create: false });
 await notes.update((await notes.add({ title: 'tea' })).id, { title: undefined }).saved;
 notes.live({ where: ({ title }) => title.length, orderBy: 'title' }).subscribe(all => all.map(({ id }) => notes.conflicts(id).title));
+await replica.putFile('notes/copy.jpg', await replica.file('notes/roof.jpg') ?? new Blob([])).saved;
 
 // @ts-expect-error: a note has no such field.
 notes.update('a', { done: true });
