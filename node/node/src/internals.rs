@@ -47,6 +47,10 @@ pub mod files {
 
 pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
+    pub use crate::fleet::projects::follow::JoinedProjects;
+    pub use crate::fleet::projects::record::ProjectInvitation;
+    pub use crate::fleet::projects::requests::{ProjectRequests, ShareProject};
+    pub use crate::fleet::projects::user::ProjectUser;
     pub use crate::fleet::quotas::ReplicaQuota;
     pub use crate::fleet::session::LeafSession;
     pub use meshwork_leaf::packing::pack;

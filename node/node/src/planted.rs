@@ -39,6 +39,8 @@ pub enum NodeBug {
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.
     RestoreAddsAgain,
+    /// The acceptance of an invitation to a project writes the invitation again.
+    JoinRenewsInvitation,
 }
 
 thread_local! {

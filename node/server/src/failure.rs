@@ -155,6 +155,7 @@ impl From<AccessDenied> for DoorFailure {
             AccessDenied::NoToken(message) => Self::new(FailureClass::NoToken, "token", message),
             AccessDenied::NotGranted(message) => Self::forbidden("not_granted", message),
             AccessDenied::MemberLimited(message) => Self::not_allowed(message),
+            AccessDenied::RightsChanged(message) => Self::unavailable("rights_changed", message),
         }
     }
 }

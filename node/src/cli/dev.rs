@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::Args;
 use meshwork::Mesh;
 use meshwork::internals::doors::answers::tokens::TokenAnswer;
-use meshwork::internals::doors::http::{AppsConfig, Http, HttpConfig};
+use meshwork::internals::doors::http::{AppsConfig, Http, HttpConfig, TrialIssuer};
 use meshwork::setup::{self, Member, SetupOptions};
 use serde_json::json;
 
@@ -25,11 +25,18 @@ the printed token, which may write all keys. Its data and its token stay for the
 
 Examples:
   meshwork dev                  prints a page with a shared text
-  meshwork dev > index.html     saves the page, to open it in two tabs")]
+  meshwork dev > index.html     saves the page, to open it in two tabs
+  meshwork dev --user ann --user bob    also prints tokens of two users, to try sharing")]
 pub(crate) struct DevArgs {
     /// The port for web pages, or 0 for any free one
     #[arg(long, default_value_t = 7119)]
     port: u16,
+    /// Print a token that signs this user in, without an identity provider; can be repeated
+    #[arg(long, value_name = "NAME")]
+    user: Vec<String>,
+    /// The rights of these users, as for `meshwork up`; can be repeated
+    #[arg(long, default_value = "share projects/", requires = "user")]
+    grant: Vec<String>,
 }
 
 /// The name of the mesh, and of its default folder.
@@ -64,15 +71,20 @@ pub(crate) fn run(named: Option<&Path>, args: &DevArgs) -> Result<(), Failure> {
         let signals = Signals::listen()?;
         let mesh = Mesh::builder(folder).listen(loopback(0)).start().await;
         let mesh = mesh.map_err(|error| up::failure(folder, &error))?;
-        let served = serve(folder, &mesh, args.port, signals).await;
+        let served = serve(folder, &mesh, args, signals).await;
         mesh.stop().await;
         served
     })
 }
 
-async fn serve(folder: &Path, mesh: &Mesh, port: u16, mut signals: Signals) -> Result<(), Failure> {
+async fn serve(
+    folder: &Path,
+    mesh: &Mesh,
+    args: &DevArgs,
+    mut signals: Signals,
+) -> Result<(), Failure> {
     let not_started = |error| up::not_started(error, "--port");
-    let mut config = AppsConfig::new(folder.into(), loopback(port));
+    let mut config = AppsConfig::new(folder.into(), loopback(args.port));
     config.origins = vec!["*".into()];
     let local = HttpConfig {
         folder: folder.into(),
@@ -81,7 +93,16 @@ async fn serve(folder: &Path, mesh: &Mesh, port: u16, mut signals: Signals) -> R
     };
     let local = Http::start(mesh.clone(), local).map_err(not_started)?;
     let served = async {
+        let issuer = TrialIssuer::new(&fs::read(folder.join("door.token"))?);
+        if !args.user.is_empty() {
+            let sign_in = issuer.config(&args.grant);
+            config.sign_in =
+                Some(sign_in.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?);
+        }
         let apps = Http::start_for_apps(mesh, config).map_err(not_started)?;
+        for user in &args.user {
+            output::note(format_args!("# {user}: {}", issuer.token(user)));
+        }
         introduce(folder, &apps.url())?;
         let ended = tokio::select! {
             () = signals.next() => Ok(()),

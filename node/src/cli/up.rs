@@ -89,8 +89,8 @@ pub(crate) struct UpArgs {
     /// The expected `aud` in the tokens of that provider, usually the client id; can be repeated
     #[arg(long, value_name = "NAME", requires = "sign_in_with")]
     audience: Vec<String>,
-    /// What signed-in users may do, such as 'write users/{sub}/' or 'write notes/ if groups=editors';
-    /// can be repeated
+    /// What signed-in users may do, such as 'write users/{sub}/', 'write notes/ if groups=editors'
+    /// or 'share projects/'; can be repeated
     #[arg(long, value_name = "GRANT", requires = "sign_in_with")]
     grant: Vec<String>,
     /// The log level, such as info, or levels by module, such as warn,meshwork=debug

@@ -18,6 +18,7 @@ fn the_javascript_client_passes_its_tests() {
             "text",
             "folder",
             "sign-in",
+            "sharing",
             "guide",
             "types",
         ],

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
+use meshwork::internals::doors::http::TrialIssuer;
 use meshwork_leaf::Leaf;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
@@ -222,6 +223,29 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "shared projects",
+        set_up: |w| {
+            for user in ["bob", "gone-0", "gone-1", "gone-2"] {
+                let terms = json!({"project": "p/@ann/roof/", "role": "reader"});
+                let invitation = w.user_sends("ann", "POST /invitations", &terms);
+                w.user_sends(user, "POST /members", &json!({"code": invitation["code"]}));
+            }
+            w.removes("gone-0");
+        },
+        after_backup: |w| {
+            w.removes(&format!("gone-{}", w.fires));
+            w.laptop.does("sync --wait 20s");
+        },
+        alone: |w| assert!(w.is_member("bob") && !w.is_member(&format!("gone-{}", w.fires - 1))),
+        together: |w| {
+            let gone = format!("gone-{}", w.fires);
+            eventually("the removal arrives", || {
+                (!w.is_member(&gone)).then_some(())
+            });
+        },
+        ..NOTHING
+    },
+    Feature {
         name: "tickets",
         set_up: |w| w.keep("ticket", "invite --leaf --uses 9 --write fleet/{id}/"),
         alone: |w| drop(leaves::joined(&w.kept("ticket"))),
@@ -308,7 +332,7 @@ fn every_feature_survives_two_fires() {
         let options = format!("--name server-{fires} --listen {}", world.address);
         let removed = world.safe.restore(&world.server, &options);
         assert_eq!(removed, [format!("server-{}", fires - 1)]);
-        world.server.up_with(&["--apps", &world.apps]);
+        serve_apps(&mut world.server, &world.apps);
         world.each(|it| it.alone);
         world.laptop.up();
         world.phone.up();
@@ -542,7 +566,7 @@ impl World {
         let [address, apps] = [(); 2].map(|()| free_address().to_string());
         let mut server = Site::empty();
         server.does(&format!("init --mesh home --name server-0 --server --voter --listen {address} --http 127.0.0.1:0"));
-        server.up_with(&["--apps", &apps]);
+        serve_apps(&mut server, &apps);
         server.until_led();
         // As behind a router, no node answers at the address that these members advertise.
         let [laptop, phone] = ["invite", "invite --write phone/"].map(|invite| {
@@ -627,6 +651,34 @@ impl World {
         request.call().unwrap().status().is_success()
     }
 
+    /// Sends a request below `/v1/projects` as a signed-in user.
+    fn user_sends(&self, user: &str, request: &str, body: &Json) -> Json {
+        let (method, path) = request.split_once(' ').unwrap();
+        let token = TrialIssuer::new(b"").token_from(&format!("http://{}", self.apps), user);
+        let request = ureq::http::Request::builder()
+            .method(method)
+            .uri(format!("http://{}/v1/projects{path}", self.apps))
+            .header("Authorization", format!("Bearer {token}"));
+        let body = body.as_object().map(|_| body.to_string());
+        let request = request.body(body.unwrap_or_default()).unwrap();
+        let mut answer = eventually("the replicas answer", || {
+            let answer = agent().run(request.clone()).unwrap();
+            (!answer.status().is_server_error()).then_some(answer)
+        });
+        let text = answer.body_mut().read_to_string().unwrap();
+        assert!(answer.status().is_success(), "{text}");
+        serde_json::from_str(&text).unwrap()
+    }
+
+    fn removes(&self, user: &str) {
+        let request = format!("DELETE /members?project=p/@ann/roof/&user={user}");
+        self.user_sends("ann", &request, &Json::Null);
+    }
+
+    fn is_member(&self, user: &str) -> bool {
+        self.user_sends(user, "GET ", &Json::Null)["joined"] != json!([])
+    }
+
     fn leaf_adds(&self, amount: i64) -> Leaf {
         let leaf = leaves::online(&self.leaf);
         leaf.own().counter("sold").add(amount).unwrap();
@@ -657,6 +709,19 @@ impl World {
             self.both("get web/points", sum);
         }
     }
+}
+
+/// Starts a server with sign-in. Its own address stands for a failed provider, so it uses stored keys.
+fn serve_apps(server: &mut Site, address: &str) {
+    let issuer = format!("http://{address}");
+    let keys = json!({
+        "issuer": issuer,
+        "fetched_ms": meshwork_base::wall_clock::now_ms(),
+        "keys": [TrialIssuer::new(b"").public_key()],
+    });
+    fs::write(server.folder().join("sign-in-keys.json"), keys.to_string()).unwrap();
+    let options = format!("--apps {address} --sign-in-with {issuer} --audience dev --grant");
+    server.up_with(&[words(&options), vec!["share p/"]].concat());
 }
 
 /// The folder with the mesh key and the backup, which no fire reaches.

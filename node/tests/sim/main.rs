@@ -22,6 +22,7 @@ mod offline;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;
+mod projects;
 mod quiet;
 mod rest;
 mod roles;

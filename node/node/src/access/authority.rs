@@ -12,7 +12,8 @@ use meshwork_base::wall_clock;
 use meshwork_sync::Right;
 
 use super::rights::{Access, AccessDenied, Need};
-use crate::Mesh;
+use crate::fleet::projects::follow::JoinedProjects;
+use crate::mesh::{Mesh, RequestError};
 
 /// The rights that an open stream depends on: those of its token, and those of this node.
 #[derive(Clone, Debug)]
@@ -21,6 +22,8 @@ pub struct Authority {
     /// The right that the stream requires, if it is known.
     need: Need,
     mesh: Mesh,
+    /// Whether a new right in a project also ends the stream.
+    follows_gains: bool,
 }
 
 /// The clock by which tokens expire: the clock of the machine, or that of a simulated machine.
@@ -48,13 +51,25 @@ impl DeadlineClock for SystemClock {
 /// How often the deadline is compared with the wall clock, which may be set while a stream is open.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
+/// How often the rights in projects are read although no change was reported.
+const PROJECTS_EVERY: Duration = Duration::from_secs(30);
+
 impl Authority {
     pub fn new(access: Access, need: Need, mesh: &Mesh) -> Self {
         Self {
             access,
             need,
             mesh: mesh.clone(),
+            follows_gains: false,
         }
+    }
+
+    /// Also ends a stream over all keys of a user when the user gains a right in a project, so that
+    /// the client reconnects with it.
+    #[must_use]
+    pub fn following_gains(mut self) -> Self {
+        self.follows_gains = self.need.is_none();
+        self
     }
 
     /// Whether the stream only reads.
@@ -64,8 +79,8 @@ impl Authority {
     }
 
     /// Completes with the reason as soon as a new request of the same kind would be refused: the
-    /// token was revoked or has expired, or this node was limited. It never completes because the
-    /// node stops.
+    /// token was revoked or has expired, its user has lost a right in a project, or this node was
+    /// limited. It never completes because the node stops.
     pub async fn ended(&self) -> AccessDenied {
         self.ended_by(&SystemClock).await
     }
@@ -91,6 +106,31 @@ impl Authority {
             biased;
             refusal = revoked => refusal,
             () = self.expired(clock) => over(),
+            why = Box::pin(self.projects_changed(clock)) => AccessDenied::RightsChanged(why),
+        }
+    }
+
+    /// Completes with the reason when the rights in projects have changed, or cannot be read.
+    async fn projects_changed(&self, clock: &impl DeadlineClock) -> String {
+        let before = self.access.projects();
+        let Some(before) = before.filter(|it| self.follows_gains || !it.rights.is_empty()) else {
+            return pending().await;
+        };
+        let (watch, mut pause) = (before.watch(&self.mesh).await, LOOK_EVERY);
+        loop {
+            match JoinedProjects::read(&self.mesh, &before.user, self.need.as_ref()).await {
+                Ok(now) if now.include(before) && (!self.follows_gains || before.include(&now)) => {
+                }
+                Ok(_) => return "the user's rights in projects have changed".into(),
+                Err(RequestError::Stopped) => return pending().await,
+                Err(error) => return format!("the user's projects cannot be read: {error}"),
+            }
+            pause = tokio::select! {
+                biased;
+                // One replica reports a change before a majority has it, so a second read follows.
+                () = watch.changed() => LOOK_EVERY,
+                () = clock.sleep(pause) => PROJECTS_EVERY,
+            };
         }
     }
 
@@ -118,7 +158,7 @@ impl Authority {
     /// Completes when the wall clock reaches the deadline of the token.
     async fn expired(&self, clock: &impl DeadlineClock) {
         let expires_ms = match &self.access {
-            Access::Granted(_, token) | Access::SignedIn(_, token) => token.expires_ms,
+            Access::Granted(_, token) | Access::SignedIn(_, token, _) => token.expires_ms,
             Access::Everything | Access::Nobody(_) => None,
         };
         let Some(expires_ms) = expires_ms else {

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use meshwork_sync::{Grant, Key, Prefix, Right, TokenRecord};
+use meshwork_sync::{Grant, Key, Prefix, ReadError, Right, TokenRecord};
+
+use crate::fleet::projects::follow::JoinedProjects;
+use crate::mesh::{Mesh, RequestError};
 
 /// The reason for which a client has no access, with the message for it.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +18,8 @@ pub enum AccessDenied {
     NotGranted(String),
     /// This node lacks the right.
     MemberLimited(String),
+    /// The user's rights in projects have changed or are unknown. A new request may succeed.
+    RightsChanged(String),
 }
 
 /// The access that a client has proved.
@@ -24,8 +29,9 @@ pub enum Access {
     Everything,
     /// A token for applications, with its id.
     Granted(String, Arc<TokenRecord>),
-    /// A token of an identity provider, with a name for its user that no other token has.
-    SignedIn(String, Arc<TokenRecord>),
+    /// A token of an identity provider, with a name for its user that no other token has, and the
+    /// projects of a user that may share.
+    SignedIn(String, Arc<TokenRecord>, Option<Arc<JoinedProjects>>),
     /// No access, with the reason.
     Nobody(String),
 }
@@ -43,15 +49,41 @@ impl Access {
     /// Identifies the client: clients with different tokens have different names.
     pub fn client(&self) -> &str {
         match self {
-            Self::Granted(id, _) | Self::SignedIn(id, _) => id,
+            Self::Granted(id, _) | Self::SignedIn(id, ..) => id,
             Self::Everything | Self::Nobody(_) => "",
         }
+    }
+
+    pub fn projects(&self) -> Option<&JoinedProjects> {
+        match self {
+            Self::SignedIn(_, _, projects) => projects.as_deref(),
+            Self::Everything | Self::Granted(..) | Self::Nobody(_) => None,
+        }
+    }
+
+    /// Adds the grants of the projects that a user has joined, unless the token meets the need alone.
+    pub async fn add_projects(
+        &mut self,
+        mesh: &Mesh,
+        need: &Need,
+    ) -> Result<(), RequestError<ReadError>> {
+        if let Self::SignedIn(_, token, Some(projects)) = self
+            && !need
+                .as_ref()
+                .is_some_and(|it| token.allows(it.right, it.within.as_ref()))
+        {
+            *projects = JoinedProjects::read(mesh, &projects.user, need.as_ref())
+                .await?
+                .into();
+            Arc::make_mut(token).grants.extend(projects.grants());
+        }
+        Ok(())
     }
 
     pub fn check(&self, need: &Need) -> Result<(), AccessDenied> {
         let token = match self {
             Self::Everything => return Ok(()),
-            Self::Granted(_, token) | Self::SignedIn(_, token) => token,
+            Self::Granted(_, token) | Self::SignedIn(_, token, _) => token,
             Self::Nobody(why) => return Err(AccessDenied::NoToken(why.clone())),
         };
         let Some(need) = need else {

@@ -5,13 +5,15 @@
 //! [`sockets`] uses the network and timers; the simulator drives the same sessions.
 //!
 //! A [`device`] also sends readings and reads files. The [`roster`] gives each name to one leaf, and
-//! [`gateways`] are limited members that serve the leaves of a site.
+//! [`gateways`] are limited members that serve the leaves of a site. Signed-in users share
+//! [`projects`].
 
 pub(crate) mod device;
 pub(crate) mod feeds;
 mod gateways;
 pub(crate) mod inventory;
 mod positions;
+pub(crate) mod projects;
 pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod roster;

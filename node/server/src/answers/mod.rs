@@ -20,6 +20,7 @@ pub mod logs;
 pub mod members;
 pub mod namespaces;
 pub mod node;
+pub mod projects;
 #[cfg(feature = "query")]
 pub mod queries;
 pub mod queues;

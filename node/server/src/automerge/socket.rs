@@ -96,7 +96,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         hang_up,
         open: BTreeMap::new(),
     };
-    let authority = Authority::new(client.access.clone(), None, &client.documents.mesh);
+    let authority =
+        Authority::new(client.access.clone(), None, &client.documents.mesh).following_gains();
     let talked = tokio::select! {
         talked = client.talk(&mut out, &mut heard, outbox) => Ok(talked),
         ended = authority.ended() => Err(ended),

@@ -96,6 +96,12 @@ pub(super) async fn text_wasm(request: HeaderMap) -> Response {
     ASSET.answer(&request)
 }
 
+pub(super) async fn sharing(request: HeaderMap) -> Response {
+    static ASSET: LazyLock<Asset> =
+        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/sharing.js")));
+    ASSET.answer(&request)
+}
+
 pub(super) async fn link(door: Door, headers: HeaderMap) -> JsonResult<DashboardLink> {
     let shown = shown_token(RouteClass::Node, &headers).unwrap_or_default();
     let token = door.tokens.for_dashboard(&shown)?;

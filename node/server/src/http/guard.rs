@@ -23,7 +23,7 @@ use super::request::patience;
 use super::rest::{Rest, Sent, throw_away};
 use super::routes::{self, ApiRoute};
 use super::tally::RouteClass;
-use super::{Door, DoorFailure, webdav};
+use super::{Door, DoorFailure, projects, webdav};
 use crate::failure::FailureClass;
 
 /// The client of a connection.
@@ -130,12 +130,16 @@ async fn admit<B>(
         return Ok(Admitted::In(Access::Nobody(why.into()), None));
     }
     let shown = shown_token(class, headers);
-    let access = match access(door, caller, uri, shown.as_deref()).await {
+    let mut access = match access(door, caller, uri, shown.as_deref()).await {
         // A WebSocket client is refused on the open socket. After a refused handshake it would
         // reconnect for ever.
         Err(refused) if class == RouteClass::Socket => Access::Nobody(refused.message),
         access => access?,
     };
+    // The routes of projects read the records themselves, and must outlast their own changes.
+    if access.projects().is_some() && !uri.path().starts_with(projects::PATH) {
+        Box::pin(access.add_projects(&door.mesh, &need(route, uri)?)).await?;
+    }
     // The owner of the node may do everything, and the handler parses the address anyway.
     if class != RouteClass::Socket && !matches!(access, Access::Everything) {
         access.check(&need(route, uri)?)?;

@@ -72,9 +72,9 @@ async fn bounded(
 ) -> Response {
     let content = response.headers().get(header::CONTENT_TYPE);
     let is_events = content.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"));
-    let last = match is_events {
-        true => LastFrame::Event,
-        false => LastFrame::Broken,
+    let (last, authority) = match is_events {
+        true => (LastFrame::Event, authority.following_gains()),
+        false => (LastFrame::Broken, authority),
     };
     let closed = CancellationToken::new();
     let (parts, body) = response.into_parts();

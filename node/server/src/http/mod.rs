@@ -58,6 +58,7 @@ mod once;
 mod openapi;
 mod ops;
 mod patch;
+mod projects;
 #[cfg(feature = "query")]
 mod query;
 mod queues;
@@ -100,4 +101,6 @@ pub use server::{AppsConfig, Http, HttpConfig, StartHttp};
 use state::Door;
 
 use super::failure::DoorFailure;
+#[doc(hidden)]
+pub use super::sign_in::TrialIssuer;
 pub use super::sign_in::{InvalidSignIn, SignInConfig};

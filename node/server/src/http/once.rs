@@ -201,7 +201,12 @@ impl RequestTurn {
 pub(super) const ONLY_READ: [&str; 2] = ["/v1/keys", "/v1/query"];
 
 /// The paths of answers with a secret. Records are in backups, so these answers stay in memory.
-const WITH_SECRET: [&str; 3] = ["/v1/tokens", "/v1/invites", "/v1/dashboard"];
+const WITH_SECRET: [&str; 4] = [
+    "/v1/projects/invitations",
+    "/v1/tokens",
+    "/v1/invites",
+    "/v1/dashboard",
+];
 
 /// Carries out a request once, however often it is sent with the same idempotency key.
 pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {

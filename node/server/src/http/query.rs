@@ -177,7 +177,7 @@ fn query(access: &Access, asked: AskedRows) -> Result<ViewQuery, DoorFailure> {
         access,
     ) {
         (Ok(()), _) => None,
-        (Err(refused), Access::Granted(_, token) | Access::SignedIn(_, token)) => {
+        (Err(refused), Access::Granted(_, token) | Access::SignedIn(_, token, _)) => {
             let keys = token
                 .grants
                 .iter()

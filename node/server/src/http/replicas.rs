@@ -53,7 +53,7 @@ pub(super) async fn open(door: Door, request: Request) -> Result<Response, DoorF
 }
 
 async fn serve(door: Door, mut socket: ClientSocket, access: Access) {
-    let authority = Authority::new(access.clone(), None, &door.mesh);
+    let authority = Authority::new(access.clone(), None, &door.mesh).following_gains();
     let failure = tokio::select! {
         () = door.stop.cancelled() => return,
         ended = authority.ended() => ended.into(),
@@ -156,7 +156,7 @@ async fn open_session(
 /// Returns the parts of the kept prefixes that a token may read or write.
 fn grants_within(access: &Access, keep: &[Prefix]) -> Vec<Grant> {
     let granted = match access {
-        Access::Granted(_, token) | Access::SignedIn(_, token) => token.grants.as_slice(),
+        Access::Granted(_, token) | Access::SignedIn(_, token, _) => token.grants.as_slice(),
         Access::Everything | Access::Nobody(_) => &[],
     };
     let is_kept = |inner: &&Prefix| {

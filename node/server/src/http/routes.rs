@@ -24,6 +24,7 @@ use super::tally::RouteClass;
 mod data;
 mod node;
 mod pages;
+mod projects;
 #[cfg(feature = "query")]
 mod query;
 mod strong;
@@ -91,6 +92,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static ApiRoute> {
         #[cfg(feature = "query")]
         query::ROUTES,
         node::ROUTES,
+        projects::ROUTES,
     ];
     parts.into_iter().flatten()
 }

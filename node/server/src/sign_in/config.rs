@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use axum::http::Uri;
+use jsonwebtoken::DecodingKey;
 
 use super::rule::SignInRule;
 
@@ -23,6 +24,8 @@ pub struct SignInConfig {
     pub(super) audiences: Vec<String>,
     pub(super) rules: Vec<SignInRule>,
     pub(super) discovery: Uri,
+    /// The key of an issuer within this program, which needs no discovery.
+    pub(super) fixed_key: Option<DecodingKey>,
 }
 
 /// The configuration of the sign-in is not valid.
@@ -64,6 +67,7 @@ impl SignInConfig {
     ///
     /// Each of the `grants` is written as `write notes/`. It may have a condition, as in
     /// `write notes/ if groups=editors`, and claims in its keys, as in `write users/{sub}/`.
+    /// `share projects/` lets users create projects below this prefix, and invite each other.
     ///
     /// # Errors
     /// [`InvalidSignIn`].
@@ -111,6 +115,7 @@ impl SignInConfig {
             audiences,
             rules: rules.collect::<Result<_, _>>()?,
             discovery,
+            fixed_key: None,
         })
     }
 }

@@ -10,6 +10,7 @@
 mod config;
 mod keys;
 mod rule;
+mod trial;
 
 use std::sync::Arc;
 
@@ -19,9 +20,11 @@ use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation, decode, decode_header};
 use keys::{FindKey, IssuerKeys};
 use meshwork_node::internals::access::Access;
+use meshwork_node::internals::fleet::{JoinedProjects, ProjectUser};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::TokenRecord;
 use serde_json::{Map, Value};
+pub use trial::TrialIssuer;
 
 use super::failure::{DoorFailure, FailureClass};
 
@@ -45,15 +48,7 @@ const SUBJECT_BYTES_MAX: usize = 255;
 
 impl SignIn {
     pub(super) fn new(config: SignInConfig, folder: Option<&DataFiles>) -> Self {
-        // `jsonwebtoken` needs a default provider if the program that embeds this node has enabled
-        // a second one and chosen neither.
-        if CryptoProvider::try_get_default().is_none() {
-            let chosen = aws_lc::DEFAULT_PROVIDER.install_default();
-            debug_assert!(
-                chosen.is_ok() || CryptoProvider::try_get_default().is_some(),
-                "another thread was faster"
-            );
-        }
+        choose_cryptography();
         let keys = IssuerKeys::new(&config, folder);
         Self { config, keys }
     }
@@ -68,7 +63,10 @@ impl SignIn {
         if !ACCEPTED.contains(&algorithm) {
             return Err(refused("it is not signed with RS256, ES256 or EdDSA"));
         }
-        let key = self.keys.find(header.kid.as_deref(), algorithm).await;
+        let key = match &self.config.fixed_key {
+            Some(key) => Ok(key.clone()),
+            None => self.keys.find(header.kid.as_deref(), algorithm).await,
+        };
         let key = key.map_err(|error| match error {
             FindKey::Unknown if header.kid.is_none() => {
                 refused("it does not name its key in `kid`")
@@ -131,12 +129,40 @@ impl SignIn {
             hash: [0; 32],
             created_ms: 0,
             expires_ms: Some(milliseconds(expires_s)),
-            grants: rules.flat_map(|rule| rule.grants(claims)).collect(),
+            grants: rules.clone().flat_map(|rule| rule.grants(claims)).collect(),
         };
+        let homes = Vec::from_iter(rules.flat_map(|rule| rule.homes(claims)));
+        let projects = (!homes.is_empty()).then(|| {
+            let name = text("name")
+                .or(text("preferred_username"))
+                .unwrap_or(subject);
+            let user = ProjectUser {
+                id: subject.into(),
+                name: name.into(),
+                homes,
+            };
+            Arc::new(JoinedProjects {
+                user,
+                rights: Vec::new(),
+            })
+        });
         Ok(Access::SignedIn(
             format!("user {subject}"),
             Arc::new(record),
+            projects,
         ))
+    }
+}
+
+fn choose_cryptography() {
+    // `jsonwebtoken` needs a default provider if the program that embeds this node has enabled
+    // a second one and chosen neither.
+    if CryptoProvider::try_get_default().is_none() {
+        let chosen = aws_lc::DEFAULT_PROVIDER.install_default();
+        debug_assert!(
+            chosen.is_ok() || CryptoProvider::try_get_default().is_some(),
+            "another thread was faster"
+        );
     }
 }
 

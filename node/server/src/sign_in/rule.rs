@@ -14,13 +14,17 @@ pub(super) struct SignInRule {
     within: Option<String>,
     /// A claim, and the value that it must be or contain.
     condition: Option<(String, String)>,
+    /// Whether the keys are the user's projects, which other users can join.
+    shares: bool,
 }
 
 /// A grant cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidRule {
     /// It begins with an unknown right.
-    #[error("write `read notes/`, `write notes/`, `invite` or `admin`; `*` means all keys")]
+    #[error(
+        "write `read notes/`, `write notes/`, `share projects/`, `invite` or `admin`; `*` means all keys"
+    )]
     Right,
     /// The keys are not valid.
     #[error("its keys must begin with a namespace and a slash, as in notes/")]
@@ -30,6 +34,9 @@ pub(super) enum InvalidRule {
         "a claim such as {{sub}} must follow the namespace, and a slash must follow the claim: users/{{sub}}/"
     )]
     Claim,
+    /// The prefix of projects is not valid.
+    #[error("the prefix of projects must end with a slash and have no @, as in `share projects/`")]
+    Root,
     /// The condition has no claim or no value.
     #[error("write a condition as in `if groups=editors`")]
     Condition,
@@ -65,7 +72,11 @@ impl SignInRule {
                 .ok_or(InvalidRule::Condition)
         });
         let (right, keys) = grant.trim().split_once(' ').unwrap_or((grant.trim(), ""));
+        // Claims are encoded without `@`, so no other rule has led a user to these keys.
+        let (shares, home) = (right == "share", format!("{}@{{sub}}/", keys.trim()));
         let (right, keys) = match (right, keys.trim()) {
+            ("share", root) if root.ends_with('/') && !root.contains('@') => (Right::Write, &*home),
+            ("share", _) => return Err(InvalidRule::Root),
             ("read", keys) if !keys.is_empty() => (Right::Read, keys),
             ("write", keys) if !keys.is_empty() => (Right::Write, keys),
             ("invite", "") => (Right::Invite, "*"),
@@ -82,7 +93,15 @@ impl SignInRule {
             right,
             within,
             condition: condition.transpose()?,
+            shares,
         })
+    }
+
+    /// Returns the prefixes below which this rule lets a user own projects.
+    pub(super) fn homes(&self, claims: &JwtClaims) -> impl Iterator<Item = String> {
+        let grants = self.shares.then(|| self.grants(claims));
+        let homes = grants.into_iter().flatten().filter_map(|it| it.within);
+        homes.map(|it| format!("{}/{}", it.namespace, String::from_utf8_lossy(&it.name)))
     }
 
     /// Returns the grants that this rule gives to a user with these claims.
@@ -234,6 +253,7 @@ mod tests {
             ("read a/ if https://example/plan=free", None),
             ("read a/ if https://ex.com/meta.role=ed", Some("read a/")),
             ("write users/{missing}/", None),
+            ("share p/{number}/", Some("write p/7/@auth0%7Cann/")),
         ] {
             assert_eq!(grant(rule, &claims).as_deref(), allowed, "{rule}");
         }
@@ -257,6 +277,8 @@ mod tests {
             ("write", InvalidRule::Right),
             ("admin notes/", InvalidRule::Right),
             ("write notes", InvalidRule::Keys),
+            ("share *", InvalidRule::Root),
+            ("share p/@a/", InvalidRule::Root),
             ("write users/{sub}", InvalidRule::Claim),
             ("write users/{sub}x/", InvalidRule::Claim),
             ("write {sub}/notes/", InvalidRule::Claim),

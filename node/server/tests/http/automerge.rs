@@ -21,7 +21,7 @@ const ID: &str = "4NMNnkMhL8jXrdJ9jamS58PAVdXu";
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A client with one document.
-struct Client {
+pub(crate) struct Client {
     socket: WebSocketStream<TcpStream>,
     name: &'static str,
     doc: Automerge,
@@ -31,7 +31,7 @@ struct Client {
 type Said = BTreeMap<String, Cbor>;
 
 impl Client {
-    async fn dial(apps: &Apps, name: &'static str, path: &str) -> Self {
+    pub(crate) async fn dial(apps: &Apps, name: &'static str, path: &str) -> Self {
         let address = apps.0.address();
         let stream = TcpStream::connect(address).await.unwrap();
         let uri = format!("ws://{address}{path}");
@@ -84,7 +84,7 @@ impl Client {
         }
     }
 
-    async fn hear_type(&mut self, kind: &str) -> Said {
+    pub(crate) async fn hear_type(&mut self, kind: &str) -> Said {
         loop {
             let said = self.hear().await.unwrap_or_else(|| panic!("no {kind}"));
             if said["type"].as_text() == Some(kind) {
@@ -118,6 +118,33 @@ impl Client {
             assert_eq!(said["targetId"].as_text(), Some(self.name));
             self.receive(&said).await;
         }
+    }
+
+    pub(crate) async fn writes(&mut self) {
+        self.edit().await;
+        let own = self.doc.get_heads()[0];
+        loop {
+            let said = self.hear_type("sync").await;
+            if self.receive(&said).await.contains(&own) {
+                return;
+            }
+        }
+    }
+
+    pub(crate) async fn cannot_write(&mut self) {
+        self.until(|doc| !doc.get_heads().is_empty()).await;
+        self.edit().await;
+        self.hear_type("error").await;
+    }
+
+    pub(crate) async fn is_refused(&mut self) {
+        self.sync("request").await;
+        self.hear_type("error").await;
+    }
+
+    async fn edit(&mut self) {
+        self.put(&self.doc.get_actor().to_string(), 1);
+        self.sync("sync").await;
     }
 
     /// Waits until the node reports that it has the whole document.

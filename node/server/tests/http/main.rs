@@ -29,6 +29,7 @@ mod large;
 mod logs;
 mod names;
 mod node;
+mod projects;
 mod query;
 mod query_users;
 mod queues;

@@ -1,0 +1,96 @@
+// Projects that users share. This module is loaded on demand, and so imports no other.
+
+/** @import { Replica } from './replica.js' */
+
+/** @typedef {'owner' | 'writer' | 'reader'} ProjectRole */
+
+/**
+ * @template [T=Record<string, any>]
+ * @typedef {object} Project
+ * @property {string} prefix The beginning of its keys.
+ * @property {string} owner The subject of the owner's token.
+ * @property {ProjectRole} role
+ * @property {T} record The record `project` below the prefix.
+ */
+
+/** @typedef {{ id: string, role: ProjectRole, expiresMs: number }} Invitation */
+
+/**
+ * The projects of a user. `current`, `subscribe` and `create` work offline.
+ * @template [T=Record<string, any>]
+ * @typedef {object} Projects
+ * @property {readonly Project<T>[]} current The own and the joined projects, oldest first.
+ * @property {(listener: (projects: readonly Project<T>[]) => void) => () => void} subscribe
+ * @property {(record: T) => string} create Creates a project, and returns its prefix.
+ * @property {(prefix: string, role: 'writer' | 'reader') => Promise<Invitation & { code: string }>} invite The code admits one user within seven days.
+ * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join The keys of the project arrive afterwards.
+ * @property {(prefix: string) => Promise<{ members: { user: string, name: string, role: ProjectRole }[], invitations: Invitation[] }>} members
+ * @property {(prefix: string, user: string, role: 'writer' | 'reader') => Promise<{ confirmed: boolean }>} setRole
+ * @property {(prefix: string, user: string) => Promise<{ confirmed: boolean }>} remove
+ * @property {(prefix: string, id: string) => Promise<{ confirmed: boolean }>} withdraw Withdraws an invitation.
+ * @property {(prefix: string) => Promise<{ confirmed: boolean }>} leave
+ */
+
+/** The key of a project's record, after the root. */
+const PROJECT_RECORD = /^@[^/]+\/[\w-]{1,64}\/project$/;
+
+/** @param {any} answer */
+const invitationOf = ({ expires_ms, ...fields }) => ({ ...fields, expiresMs: expires_ms });
+
+/**
+ * @param {Replica} mesh
+ * @param {string} root
+ * @param {() => string | undefined} subject Returns the user, once the replica has had a token.
+ * @returns {Projects<any>}
+ */
+export function openProjects(mesh, root, subject) {
+  if (!/^[^@]+\/$/.test(root)) throw new TypeError('Name the prefix of the grant `share`, such as "projects/".');
+  const records = mesh.collection(root).live({ where: ({ id }) => PROJECT_RECORD.test(id), orderBy: ({ id }) => id.split('/')[1] });
+  const home = () => mesh.current.grants.map(({ prefix }) => String(prefix))
+    .find(prefix => prefix.startsWith(root) && /^@[^/]+\/$/.test(prefix.slice(root.length))) ?? `${root}@${encodeURIComponent(subject() ?? '')}/`;
+  /** @type {(method: string, path: string, body?: object) => Promise<any>} */
+  const call = (method, path, body) => mesh.remote.call(method, `projects/${path}`, body);
+  /** @type {(method: string, path: string, query: Record<string, string>) => Promise<any>} */
+  const ask = (method, path, query) => call(method, `${path}?${new URLSearchParams(query)}`);
+
+  let shown = { items: /** @type {readonly object[]} */ ([]), rights: '', projects: /** @type {Project[]} */ ([]) };
+  const current = () => {
+    const [items, { grants }] = [records.current, mesh.current];
+    const rights = JSON.stringify(grants);
+    if (rights === shown.rights && items.length === shown.items.length && items.every((item, at) => item === shown.items[at])) return shown.projects;
+    const own = home();
+    const projects = items.map(({ id, ...record }) => {
+      const prefix = root + id.slice(0, -'project'.length);
+      const writes = grants.some(grant => grant.write && prefix.startsWith(String(grant.prefix)));
+      const role = /** @type {ProjectRole} */ (prefix.startsWith(own) ? 'owner' : writes ? 'writer' : 'reader');
+      return { prefix, owner: decodeURIComponent(id.slice(1, id.indexOf('/'))), role, record };
+    });
+    return (shown = { items, rights, projects }).projects;
+  };
+
+  let latestMs = 0;
+  return {
+    get current() { return current(); },
+    subscribe(listener) {
+      /** @type {Project[] | undefined} */
+      let last;
+      const show = () => { if (last !== current()) listener(last = current()); };
+      const ends = [records.subscribe(show), mesh.subscribe(show)];
+      return () => ends.forEach(end => end());
+    },
+    create(record) {
+      if (home() === `${root}@/`) throw new TypeError('The prefix of a project names its owner: create it after the first sign-in.');
+      latestMs = Math.max(latestMs + 1, Date.now());
+      const prefix = `${home()}${latestMs.toString(36).padStart(9, '0')}${crypto.getRandomValues(new Uint32Array(1))[0]?.toString(36)}/`;
+      mesh.collection(prefix).set('project', record);
+      return prefix;
+    },
+    invite: (project, role) => call('POST', 'invitations', { project, role }).then(invitationOf),
+    join: code => call('POST', 'members', { code }).then(({ project, role }) => ({ prefix: project, role })),
+    members: project => ask('GET', 'members', { project }).then(({ members, invitations }) => ({ members, invitations: invitations.map(invitationOf) })),
+    setRole: (project, user, role) => call('PUT', 'members', { project, user, role }),
+    remove: (project, user) => ask('DELETE', 'members', { project, user }),
+    withdraw: (project, invitation) => ask('DELETE', 'invitations', { project, invitation }),
+    leave: project => ask('DELETE', 'members', { project }),
+  };
+}

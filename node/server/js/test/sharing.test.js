@@ -1,0 +1,81 @@
+// Two users of `meshwork dev` share a project between their replicas.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { Meshwork } from '../meshwork.js';
+import { LIMIT, cable, until } from './node.js';
+
+async function users(t, ...names) {
+  const folder = mkdtempSync(join(tmpdir(), 'meshwork-js-'));
+  const child = spawn(process.env.MESHWORK_PROGRAM ?? 'meshwork', ['dev', '--port', '0', '--dir', folder, ...names.flatMap(name => ['--user', name])]);
+  t.after(async () => {
+    if (child.kill('SIGKILL')) await once(child, 'exit');
+    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  });
+  let notes = '';
+  child.stderr.on('data', text => { notes += text; });
+  const [, url] = await until(() => notes.match(/runs at (\S+) /));
+  assert.match(await (await fetch(`${url}/sharing.js`)).text(), /openProjects/);
+  return Promise.all(names.map(async name => {
+    const [link, token] = [await cable(t, { url }), notes.split(`# ${name}: `)[1].split('\n')[0]];
+    link.cut();
+    const mesh = await Meshwork.open({ url: link.url, token, keep: ['projects/'], backoff: { minMs: 10, maxMs: 50 } });
+    t.after(() => mesh.close());
+    return { link, mesh, projects: await mesh.projects('projects/') };
+  }));
+}
+
+test('replicas follow invitations, roles and removals', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const [ann, bob] = await users(t, 'auth0|ann', 'bob');
+  const prefix = ann.projects.create({ title: 'Roof' });
+  const project = { prefix, owner: 'auth0|ann', record: { title: 'Roof' } };
+  assert.deepEqual(ann.projects.current, [{ ...project, role: 'owner' }]);
+  ann.projects.create({ title: 'Private' });
+  ann.link.isCut = bob.link.isCut = false;
+  await Promise.all([ann.mesh.synced(), bob.mesh.synced()]);
+  let shown;
+  bob.projects.subscribe(projects => { shown = projects; });
+
+  const { code, ...invitation } = await ann.projects.invite(prefix, 'reader');
+  assert.deepEqual(await ann.projects.members(prefix), { members: [], invitations: [invitation] });
+  assert.deepEqual(await bob.projects.join(code), { prefix, role: 'reader' });
+  await until(() => shown.length);
+  assert.deepEqual(shown, [{ ...project, role: 'reader' }]);
+  await assert.rejects(bob.mesh.put(`${prefix}tiles`, '1').saved, { code: 'not_granted' });
+
+  await ann.projects.setRole(prefix, 'bob', 'writer');
+  await until(() => shown[0].role === 'writer');
+  await bob.mesh.put(`${prefix}tiles`, '2').saved;
+  await until(() => ann.mesh.get(`${prefix}tiles`));
+
+  bob.link.cut();
+  const late = bob.mesh.put(`${prefix}late`, '3');
+  await until(() => late.state === 'stored');
+  assert.deepEqual(await ann.projects.remove(prefix, 'bob'), { confirmed: true });
+  bob.link.isCut = false;
+  await assert.rejects(late.saved, { code: 'not_granted' });
+  await until(async () => !shown.length && !(await bob.mesh.list('projects/')).length);
+  assert.equal(await ann.mesh.remote.get(`${prefix}late`), undefined);
+  await assert.rejects(bob.projects.join(code), { code: 'no_invitation' });
+
+  for (const end of [id => ann.projects.withdraw(prefix, id), () => bob.projects.leave(prefix)]) {
+    const again = await ann.projects.invite(prefix, 'writer');
+    await bob.projects.join(again.code);
+    await until(() => shown.length);
+    await end(again.id);
+    await until(() => !shown.length);
+  }
+});
+
+test('a project needs a user that has signed in once', LIMIT, async t => {
+  const mesh = await Meshwork.open({ url: 'http://127.0.0.1', user: 'guest', token: () => new Promise(() => {}), keep: ['projects/'] });
+  t.after(() => mesh.close());
+  const projects = await mesh.projects('projects/');
+  assert.throws(() => projects.create({}), /after the first sign-in/);
+});

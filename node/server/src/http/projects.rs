@@ -1,0 +1,254 @@
+//! `/v1/projects`: signed-in users share prefixes with each other.
+
+use std::collections::BTreeMap;
+
+use axum::Extension;
+use data_encoding::BASE64URL_NOPAD;
+use meshwork_base::admission::random;
+use meshwork_node::internals::access::Access;
+use meshwork_node::internals::fleet::{JoinedProjects, ProjectRequests, ProjectUser, ShareProject};
+use meshwork_sync::{Level, Right};
+use serde::Deserialize;
+
+use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed};
+use crate::answers::projects::{
+    JoinedProject, OpenInvitation, ProjectChanged, ProjectList, ProjectMember, ProjectMembers,
+    ProjectRole,
+};
+
+/// The beginning of the paths of these routes.
+pub(super) const PATH: &str = "/v1/projects";
+/// A code consists of a secret of this length, and the prefix of its project.
+const SECRET_BYTES: usize = 18;
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct NamedProject {
+    /// The prefix of the project, such as `projects/@ann/roof/`.
+    project: String,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct NamedProjectMember {
+    /// The prefix of the project, such as `projects/@ann/roof/`.
+    project: String,
+    /// The subject of the member's token. By default the user of the request.
+    user: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct NamedInvitation {
+    /// The prefix of the project, such as `projects/@ann/roof/`.
+    project: String,
+    /// The id of the invitation.
+    invitation: String,
+}
+
+/// An invitation to create.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedInvitation {
+    /// The prefix of the project, such as `projects/@ann/roof/`.
+    project: String,
+    /// `reader` or `writer`.
+    role: ProjectRole,
+}
+
+/// A new role for a member.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedProjectRole {
+    /// The prefix of the project, such as `projects/@ann/roof/`.
+    project: String,
+    /// The subject of the member's token.
+    user: String,
+    /// `reader` or `writer`.
+    role: ProjectRole,
+}
+
+/// An invitation to accept.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct InvitationCode {
+    /// The code that the owner has passed on.
+    code: String,
+}
+
+pub(super) async fn list(
+    door: Door,
+    Extension(access): Extension<Access>,
+) -> JsonResult<ProjectList> {
+    let found = JoinedProjects::read(&door.mesh, user(&access)?, None).await?;
+    let joined = found
+        .rights
+        .into_iter()
+        .map(|(project, right)| JoinedProject {
+            project,
+            role: role_of(right),
+        });
+    Ok(Json(ProjectList {
+        own: found.user.homes,
+        joined: joined.collect(),
+    }))
+}
+
+pub(super) async fn members(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parameters(named): Parameters<NamedProject>,
+) -> JsonResult<ProjectMembers> {
+    let mut all = begin(&door, &access, &named.project).await?.list()?;
+    // A user with several invitations has the highest of their rights.
+    all.sort_by_key(|it| it.right());
+    let (mut members, mut invitations) = (BTreeMap::new(), Vec::new());
+    for it in &all {
+        for (user, name) in it.members() {
+            let member = ProjectMember {
+                user: user.into(),
+                name: name.into(),
+                role: role_of(it.right()),
+            };
+            members.insert(user, member);
+        }
+        if let Some(expires_ms) = it.expires_ms().filter(|_| !it.is_accepted()) {
+            invitations.push(OpenInvitation {
+                id: it.id.clone(),
+                role: role_of(it.right()),
+                expires_ms,
+                code: None,
+            });
+        }
+    }
+    Ok(Json(ProjectMembers {
+        members: members.into_values().collect(),
+        invitations,
+    }))
+}
+
+pub(super) async fn invite(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parsed(WantedInvitation { project, role }): Parsed<WantedInvitation>,
+) -> JsonResult<OpenInvitation> {
+    let secret = random::<SECRET_BYTES>().map_err(DoorFailure::internal)?;
+    let requests = begin(&door, &access, &project).await?;
+    let (id, expires_ms) = requests.invite(secret.as_slice(), right_of(&role)?).await?;
+    let code = Some(BASE64URL_NOPAD.encode(&[secret.as_slice(), project.as_bytes()].concat()));
+    Ok(Json(OpenInvitation {
+        id,
+        role,
+        expires_ms,
+        code,
+    }))
+}
+
+pub(super) async fn withdraw(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parameters(named): Parameters<NamedInvitation>,
+) -> JsonResult<ProjectChanged> {
+    let requests = begin(&door, &access, &named.project).await?;
+    Ok(changed(requests.withdraw(&named.invitation).await?))
+}
+
+pub(super) async fn join(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parsed(shown): Parsed<InvitationCode>,
+) -> JsonResult<JoinedProject> {
+    let code = BASE64URL_NOPAD
+        .decode(shown.code.trim().as_bytes())
+        .unwrap_or_default();
+    let (secret, project) = code.split_at_checked(SECRET_BYTES).unwrap_or_default();
+    let project = String::from_utf8_lossy(project).into_owned();
+    let requests = match ProjectRequests::begin(&door.mesh, user(&access)?, &project).await {
+        Err(ShareProject::NoProject) => Err(ShareProject::NoInvitation),
+        begun => begun,
+    };
+    let role = requests?
+        .join(secret)
+        .await?
+        .map_or(ProjectRole::Owner, role_of);
+    Ok(Json(JoinedProject { project, role }))
+}
+
+pub(super) async fn set_role(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parsed(wanted): Parsed<WantedProjectRole>,
+) -> JsonResult<ProjectChanged> {
+    let right = right_of(&wanted.role)?;
+    let requests = begin(&door, &access, &wanted.project).await?;
+    Ok(changed(requests.set_right(&wanted.user, right).await?))
+}
+
+pub(super) async fn remove(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parameters(named): Parameters<NamedProjectMember>,
+) -> JsonResult<ProjectChanged> {
+    let member = named.user.as_ref().unwrap_or(&user(&access)?.id);
+    let requests = begin(&door, &access, &named.project).await?;
+    Ok(changed(requests.remove(member).await?))
+}
+
+async fn begin<'a>(
+    door: &'a Door,
+    access: &'a Access,
+    project: &'a str,
+) -> Result<ProjectRequests<'a>, DoorFailure> {
+    Ok(ProjectRequests::begin(&door.mesh, user(access)?, project).await?)
+}
+
+fn user(access: &Access) -> Result<&ProjectUser, DoorFailure> {
+    let message = "this needs a signed-in user with a grant such as `share projects/`";
+    let user = access.projects().map(|it| &it.user);
+    user.ok_or_else(|| DoorFailure::forbidden("not_granted", message))
+}
+
+fn changed(level: Level) -> Json<ProjectChanged> {
+    let confirmed = level == Level::Quorum;
+    Json(ProjectChanged { confirmed })
+}
+
+fn role_of(right: Right) -> ProjectRole {
+    match right == Right::Write {
+        true => ProjectRole::Writer,
+        false => ProjectRole::Reader,
+    }
+}
+
+fn right_of(role: &ProjectRole) -> Result<Right, DoorFailure> {
+    match role {
+        ProjectRole::Reader => Ok(Right::Read),
+        ProjectRole::Writer => Ok(Right::Write),
+        ProjectRole::Owner => Err(DoorFailure::bad(
+            "bad_role",
+            "a project has one owner: choose `reader` or `writer`",
+        )),
+    }
+}
+
+impl From<ShareProject> for DoorFailure {
+    fn from(error: ShareProject) -> Self {
+        match error {
+            ShareProject::NoProject => Self::bad("bad_project", error),
+            ShareProject::NotOwner => Self::forbidden("not_granted", error),
+            ShareProject::NoMember => Self::missing("no_such_member", error),
+            ShareProject::NoInvitation => Self::missing("no_invitation", error),
+            ShareProject::TooManyMembers | ShareProject::TooManyProjects => {
+                Self::full("too_many", error)
+            }
+            ShareProject::Read(error) => error.into(),
+            ShareProject::Write(error) => error.into(),
+        }
+    }
+}

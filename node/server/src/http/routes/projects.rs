@@ -1,0 +1,62 @@
+//! The routes with which signed-in users share projects.
+
+use super::super::needs::RouteRight::AnyToken;
+use super::super::projects;
+#[cfg(test)]
+use super::About;
+use super::routes;
+#[cfg(test)]
+use crate::answers::projects::{
+    JoinedProject, OpenInvitation, ProjectChanged, ProjectList, ProjectMembers,
+};
+
+routes! {
+    /// List the projects of the signed-in user
+    ///
+    /// The routes of projects need a grant such as `share projects/`. A user creates a project by
+    /// writing keys below one of the `own` prefixes, an id and a slash.
+    GET "/v1/projects" => projects::list, Node, AnyToken, About::default()
+        .answer::<ProjectList>("The projects.").fails(&[503, 504]);
+
+    /// Invite a user to a project
+    ///
+    /// Only the owner may do this. The code admits one user within seven days.
+    POST "/v1/projects/invitations" => projects::invite, Node, AnyToken, About::default()
+        .body::<projects::WantedInvitation>()
+        .answer::<OpenInvitation>("The invitation with its code.").fails(&[503, 504, 507]);
+
+    /// Withdraw an invitation to a project
+    ///
+    /// Only the owner may do this. A user that has accepted it meanwhile is removed.
+    DELETE "/v1/projects/invitations" => projects::withdraw, Node, AnyToken, About::default()
+        .query::<projects::NamedInvitation>()
+        .answer::<ProjectChanged>("The invitation is withdrawn.").fails(&[404, 503, 504]);
+
+    /// List the members of a project
+    ///
+    /// The owner and the members may do this.
+    GET "/v1/projects/members" => projects::members, Node, AnyToken, About::default()
+        .query::<projects::NamedProject>()
+        .answer::<ProjectMembers>("The members and open invitations.").fails(&[404, 503, 504]);
+
+    /// Join a project with the code of an invitation
+    ///
+    /// The same user can repeat the request.
+    POST "/v1/projects/members" => projects::join, Node, AnyToken, About::default()
+        .body::<projects::InvitationCode>()
+        .answer::<JoinedProject>("The project.").fails(&[404, 503, 504, 507]);
+
+    /// Change the role of a member of a project
+    ///
+    /// Only the owner may do this.
+    PUT "/v1/projects/members" => projects::set_role, Node, AnyToken, About::default()
+        .body::<projects::WantedProjectRole>()
+        .answer::<ProjectChanged>("The member has the role.").fails(&[404, 503, 504]);
+
+    /// Remove a member from a project, or leave it
+    ///
+    /// Only the owner may remove others. Open streams of the member end with `rights_changed`.
+    DELETE "/v1/projects/members" => projects::remove, Node, AnyToken, About::default()
+        .query::<projects::NamedProjectMember>()
+        .answer::<ProjectChanged>("The member is removed.").fails(&[404, 503, 504]);
+}
