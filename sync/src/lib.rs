@@ -65,7 +65,7 @@ pub use delivery::outbox::Lag;
 pub use delivery::status::Undelivered;
 pub use entry_id::{EntryId, ParseEntryId};
 #[doc(hidden)]
-pub use gc::leaves::{SETTLED, settled_register, settled_writes};
+pub use gc::leaves::{settled_register, settled_writes};
 pub use identity::{Identity, Origin};
 pub use inspect::{
     dropped_in, forget_complete, forget_owner, says_complete, stored_complete, stored_copy,
@@ -101,6 +101,8 @@ pub use policy::erasures::{ErasureState, Erasures};
 pub use policy::members::LimitMember;
 pub use policy::namespaces::{KEPT_BY_NODES, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;
+#[doc(hidden)]
+pub use policy::rights::SETTLED;
 pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;
 pub use policy::tokens::{Grant, Right, TokenRecord};

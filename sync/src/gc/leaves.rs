@@ -20,11 +20,9 @@ use crate::gc::tombstones::Tombstones;
 use crate::io::tasks::{Fetch, FetchPurpose, Task};
 use crate::key::Key;
 use crate::local_node::LocalNode;
+use crate::policy::rights::SETTLED;
 use crate::storage::seen::with_removals;
 use crate::terms::Terms;
-
-/// The beginning of the names of [`settled_register`].
-pub const SETTLED: &str = "settled/";
 
 /// The settled writes of the leaves for which tombstones have waited.
 #[derive(Debug, Default)]

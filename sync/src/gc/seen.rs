@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
 
+use crate::gc::leaves::settled_register;
 use crate::gc::tombstones::Tombstones;
 use crate::local_node::LocalNode;
 use crate::message::deletions::SeenRecord;
 use crate::message::{Message, RejectMessage, Step};
 use crate::partitions::PartitionSet;
+use crate::policy::tokens::Right;
 use crate::storage::seen::ReportedSeen;
 
 /// The state of seen writes during the sync of one set of partitions.
@@ -18,6 +20,8 @@ pub(crate) struct SeenByPeer {
     pub(super) round: u64,
     /// The last dot of this store when the sync began.
     pub(crate) last_dot: u64,
+    /// The partitions of which this node's copy counted when the sync began.
+    intact: Partitions,
     /// The partitions for which the peer was asked for its seen writes.
     asked: Partitions,
     told: BTreeMap<Partition, ReportedSeen>,
@@ -37,9 +41,14 @@ impl Tombstones {
         node: &mut LocalNode,
     ) -> SeenByPeer {
         let last_dot = node.storage.last_dot();
+        let intact = set
+            .iter()
+            .filter(|it| node.holdings.is_whole(*it))
+            .collect();
         if !node.io.peers.is_grown(peer) {
             return SeenByPeer {
                 last_dot,
+                intact,
                 ..SeenByPeer::default()
             };
         }
@@ -70,6 +79,7 @@ impl Tombstones {
         SeenByPeer {
             round: self.round(),
             last_dot,
+            intact,
             is_told: asked.is_empty(),
             asked,
             told: BTreeMap::new(),
@@ -99,6 +109,9 @@ impl Tombstones {
             let Some(partition) = partition.filter(has_all) else {
                 continue;
             };
+            let Some(seen) = believed(from, partition, seen, node) else {
+                continue;
+            };
             let has_forgotten = node.storage.join_seen(partition, &seen, &mut node.io);
             // Another replica repeats this report, also with each round of tombstone collection. A
             // node that hands off its copy does not, so its report is stored.
@@ -112,6 +125,34 @@ impl Tombstones {
         }
         Ok(())
     }
+}
+
+/// Returns the part of a report that counts.
+///
+/// A limited member could have the writes of others dropped by calling them seen. Only a gateway,
+/// which is trusted with the settled writes of leaves anyway, counts, and only for its own store.
+fn believed(
+    from: NodeId,
+    partition: Partition,
+    report: ReportedSeen,
+    node: &LocalNode,
+) -> Option<ReportedSeen> {
+    let (rights, stores) = (&node.policies.rights, &node.io.peers.stores);
+    if !rights.are_limited(&from) {
+        return Some(report);
+    }
+    let store = *stores.get(&from)?;
+    let is_gateway = rights.allow(&from, Right::Write, &settled_register(store)?);
+    // Each member publishes the id of its store itself.
+    let is_own = stores.values().filter(|it| **it == store).count() == 1;
+    (is_gateway && is_own).then_some(())?;
+    let mut own = ReportedSeen::default();
+    for (_, run) in report.members.runs().filter(|it| it.0 == store) {
+        own.members.insert_run(store, run);
+    }
+    let known = node.storage.seen_in(partition, &node.holdings).context;
+    let fits = node.io.version_limits().admit([&known, &own.members]);
+    fits.then_some(own)
 }
 
 /// Reports the present seen writes of this node to a peer. The answers that follow on this
@@ -176,7 +217,10 @@ pub(crate) fn hear_seen(
 /// Handles the complete sync of a set. Adds the writes that the peer had seen, and returns the
 /// partitions for which the peer has not reported them.
 pub(crate) fn take_seen(set: &Partitions, seen: &SeenByPeer, node: &mut LocalNode) -> Partitions {
-    for (partition, told) in &seen.told {
+    // A sync that began before a damage has asked neither for the lost objects nor for the seen writes.
+    let mut damaged = &seen.intact & set;
+    damaged.retain(|it| node.holdings.is_doubted(it));
+    for (partition, told) in seen.told.iter().filter(|it| !damaged.contains(*it.0)) {
         if !set.contains(*partition) || !node.holdings.is_replica(*partition) {
             continue;
         }
@@ -185,7 +229,7 @@ pub(crate) fn take_seen(set: &Partitions, seen: &SeenByPeer, node: &mut LocalNod
         }
     }
     match seen.is_told {
-        true => Partitions::new(),
-        false => seen.asked.clone(),
+        true => damaged,
+        false => &seen.asked | &damaged,
     }
 }

@@ -110,6 +110,7 @@ impl Policies {
             | Message::AskNeighbors
             | Message::Forward { .. }
             | Message::Reconcile { .. }
+            | Message::Held { .. }
             | Message::Changed { .. }
             | Message::Expired { .. }
             | Message::DisplacementKnown
@@ -134,7 +135,6 @@ impl Policies {
             | Message::Neighbors(_)
             | Message::Forwarded { .. }
             | Message::NotForwarded { .. }
-            | Message::Held { .. }
             | Message::Forgotten { .. }
             | Message::Outdated { .. }
             | Message::AllKnowDeleted(_)

@@ -4,7 +4,8 @@
 //! of [tokens](crate::policy::tokens). The other members enforce the limits, whatever program the
 //! limited member runs. They merge no change that it may not write, and send it no data that it may
 //! not read. It holds no replicas. The others also ignore its statements about existing data,
-//! deletions, and the rights of members.
+//! deletions, and the rights of members. Only a gateway may report which of its writes it has
+//! handed off.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,9 @@ pub(crate) struct Rights {
     /// See [`Policies::access_revision`](crate::policy::Policies::access_revision).
     pub(super) revision: u64,
 }
+
+/// The beginning of the names of the registers with the settled writes of leaves.
+pub const SETTLED: &str = "settled/";
 
 /// The prefix of the records' names.
 const MEMBER_RECORD: &str = "meshwork.m.";
@@ -148,8 +152,9 @@ impl Rights {
         // grant for the records of its own leaves, and one for their settled writes.
         let is_guarded = right != Right::Read && key.namespace() == "meshwork.fleet";
         let is_open = |grant: &&Grant| {
-            let is_of_site =
-                |within: &Prefix| within.name.starts_with(b"site/") || within.name == b"settled/";
+            let is_of_site = |within: &Prefix| {
+                within.name.starts_with(b"site/") || within.name == SETTLED.as_bytes()
+            };
             !is_guarded || grant.within.as_ref().is_some_and(is_of_site)
         };
         grants.is_none_or(|grants| {

@@ -20,7 +20,8 @@ pub(crate) struct Index {
     key: [u8; 32],
     sketches: BTreeMap<Partition, Sketch>,
     pub(super) build: Build,
-    touched: BTreeMap<Partition, Time>,
+    /// The first and the last use of each partition since it has rested.
+    touched: BTreeMap<Partition, (Time, Time)>,
     /// Partitions placed elsewhere of which a part had to stay when the rest was dropped. This part
     /// may be a damaged record, which appears in no sketch.
     left_behind: Partitions,
@@ -154,7 +155,7 @@ impl Index {
 
     /// Records that a copy that is not placed on this node was written, or read for a write.
     pub(crate) fn touch(&mut self, partition: Partition, now: Time) {
-        self.touched.insert(partition, now);
+        self.touched.entry(partition).or_insert((now, now)).1 = now;
     }
 
     /// Records that a part of a partition had to stay when the rest was dropped.
@@ -166,7 +167,11 @@ impl Index {
     /// The partitions with data that were not in use for the time `idle`. Those that are not placed
     /// on this node are handed over.
     pub(crate) fn resting(&mut self, now: Time, idle: Duration) -> Partitions {
-        self.touched.retain(|_, at| *at + idle > now);
+        // Only a handoff reports this node's writes as seen, without which their tombstones stay.
+        // A partition that is in constant use therefore rests once an hour.
+        let busy_max = idle.max(Duration::from_hours(1));
+        self.touched
+            .retain(|_, (first, last)| *last + idle > now && *first + busy_max > now);
         let touched = &self.touched;
         let rests = |partition: &Partition| !touched.contains_key(partition);
         let mut resting = self.left_behind.clone();

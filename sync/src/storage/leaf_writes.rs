@@ -12,7 +12,8 @@ use meshwork_dht::Partition;
 use crate::io::Io;
 use crate::message::deletions::SeenRecord;
 use crate::records::meta;
-use crate::store::{ReadStore, Space, Store, scan_slots};
+use crate::storage::objects::damaged;
+use crate::store::{ReadStore, Space, Store, all_slots};
 
 /// The records that are not durable yet, each with its batch. A deleted record has no value.
 #[derive(Debug, Default)]
@@ -25,24 +26,35 @@ impl LeafWrites {
     ///
     /// An unreadable record has none, so that no write is taken for a deleted one.
     pub(super) fn of(&self, partition: Partition, writer: ReplicaId, io: &Io) -> CausalContext {
-        let key = record_key(partition, writer);
-        let bytes = match self.0.get(&key) {
+        self.read(&record_key(partition, writer), io)
+            .unwrap_or_default()
+    }
+
+    fn read(&self, key: &[u8], io: &Io) -> Result<CausalContext, ReadStore> {
+        let bytes = match self.0.get(key) {
             Some((bytes, _)) => bytes.clone(),
-            None => io.store().get(Space::Meta, &key).ok().flatten(),
+            None => io.store().get(Space::Meta, key)?,
         };
         let seen = bytes.and_then(|it| CausalContext::decode(&it, &Limits::LOCAL).ok());
-        seen.unwrap_or_default()
+        Ok(seen.unwrap_or_default())
     }
 
     pub(super) fn join(&mut self, partition: Partition, writes: &CausalContext, io: &mut Io) {
-        let mut records = BTreeMap::new();
+        let mut records: BTreeMap<Vec<u8>, CausalContext> = BTreeMap::new();
         for (writer, run) in writes.runs() {
-            records
-                .entry(record_key(partition, writer))
-                .or_insert_with(|| self.of(partition, writer, io))
-                .insert_run(writer, run);
+            let record = records.entry(record_key(partition, writer)).or_default();
+            record.insert_run(writer, run);
         }
-        for (key, seen) in records {
+        for (key, mut seen) in records {
+            match self.read(&key, io) {
+                Ok(known) => seen.join(&known),
+                // Without the known writes, the new record would let old copies revive their keys.
+                // As after any damage, the partition gets them back from the other replicas.
+                Err(ReadStore::Damaged { .. }) => {
+                    io.store_broke(damaged(&partition.first(), 0));
+                }
+                Err(error) => return drop(io.store_broke(error)),
+            }
             let bytes = seen.encode();
             let batch = io.put_meta(key.clone(), bytes.clone());
             self.0.insert(key, (Some(bytes), batch));
@@ -86,7 +98,7 @@ pub(super) fn stored_records(
 }
 
 fn stored_slots(store: &dyn Store, partition: Partition) -> Result<Slots, ReadStore> {
-    scan_slots(store, Space::Meta, &prefix_of(partition), None, 256).map(Slots::from_iter)
+    all_slots(store, Space::Meta, &prefix_of(partition), 256).collect()
 }
 
 fn records_of(partition: Partition, slots: Slots) -> Vec<SeenRecord> {

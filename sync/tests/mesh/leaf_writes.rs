@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_sync::{Expires, KeyChange, Level, Output, Space, Terms, Work, settled_register};
+use meshwork_sync::{
+    Expires, Grant, KeyChange, Level, Message, Output, Right, SeenRecord, Space, Terms, Work,
+    settled_register,
+};
 
 use crate::claims::{key, siblings, write};
 use crate::forgetting::{records, start};
-use crate::sim::{Sim, read_of, secs, view};
+use crate::sim::{Sim, id, read_of, replica, secs, view};
 
 const LEAF: ReplicaId = ReplicaId::from_bytes(*b"leaf-one");
 
@@ -270,4 +273,143 @@ fn replicas_in_backfill_do_not_stand_for_the_majority_that_has_a_settled_write()
         (read(&mut sim, 0, &missed), tombstones(&sim)),
         (vec![b"1".to_vec()], 0)
     );
+}
+
+const GATEWAY: usize = 3;
+
+fn limit(sim: &mut Sim, prefixes: &[&str]) {
+    let grants = prefixes.iter().map(|it| Grant {
+        right: Right::Write,
+        within: it.parse().ok(),
+    });
+    let reads = Grant {
+        right: Right::Read,
+        within: None,
+    };
+    let (grants, wall_ms) = (Vec::from_iter(grants.chain([reads])), sim.wall_ms(0));
+    sim.on(0, |core| {
+        core.administer()
+            .limit_member(wall_ms, id(GATEWAY), Some(&grants))
+            .unwrap()
+    });
+    sim.run_for(secs(1));
+}
+
+fn with_gateway() -> Sim {
+    let mut sim = with_leaves(4);
+    set_members(&mut sim, &[0, 1, 2]);
+    sim.run_for(secs(60));
+    limit(&mut sim, &["a/", "meshwork.fleet/settled/"]);
+    sim
+}
+
+fn on_replicas(sim: &Sim) -> usize {
+    (0..3).map(|n| records(sim, n).0).sum()
+}
+
+#[test]
+fn the_deleted_writes_of_a_gateway_leave_nothing() {
+    for mirrors in [false, true] {
+        let mut sim = with_gateway();
+        if mirrors {
+            sim.keep(GATEWAY, "a");
+        }
+        for name in (0..20).map(|n| format!("a/{n}")) {
+            write(&mut sim, GATEWAY, &name, Op::Put(vec![1]), Level::Local);
+            sim.run_for(secs(1));
+            write(&mut sim, 0, &name, Op::Delete, Level::Local);
+        }
+        sim.run_for(secs(300));
+        assert_eq!(on_replicas(&sim), 0, "mirrors: {mirrors}");
+    }
+}
+
+#[test]
+fn a_gateway_that_never_rests_reports_its_writes_each_hour() {
+    let (mut sim, names) = (with_gateway(), Vec::from_iter(of_one_partition().take(2)));
+    write(&mut sim, GATEWAY, &names[0], Op::Put(vec![1]), Level::Local);
+    write(&mut sim, GATEWAY, &names[0], Op::Delete, Level::Local);
+    for expected in [6, 3] {
+        for _ in 0..500 {
+            write(&mut sim, GATEWAY, &names[1], Op::Add(1), Level::Local);
+            sim.run_for(secs(4));
+        }
+        assert_eq!(on_replicas(&sim), expected);
+    }
+    let counter = crate::chaos::local(&mut sim, 0, &key(&names[1]));
+    assert_eq!(counter.as_counter().unwrap().value(), 1_000);
+}
+
+#[test]
+fn a_gateway_cannot_call_the_writes_of_others_seen() {
+    let (mut sim, mut forged) = (with_gateway(), CausalContext::new());
+    [LEAF, replica(1)]
+        .into_iter()
+        .for_each(|it| forged.insert_run(it, 1..=1_000));
+    let record = SeenRecord {
+        partition: key("a/0").position().partition().number(),
+        context: forged.encode().into(),
+        has_forgotten: true,
+    };
+    let report = Message::Held {
+        records: vec![record],
+    }
+    .encode();
+    for n in 0..3 {
+        let (now, wall_ms) = (sim.now, sim.wall_ms(n));
+        sim.on(n, |core| {
+            core.handle_message(now, wall_ms, id(GATEWAY), &report)
+                .unwrap()
+        });
+    }
+    write(&mut sim, 1, "a/0", Op::Put(vec![1]), Level::Local);
+    upload(&mut sim, 0, "a/0", put(1));
+    sim.run_for(secs(60));
+    assert_eq!(read(&mut sim, 2, "a/0").len(), 2);
+}
+
+#[test]
+fn a_refused_write_of_a_gateway_is_not_taken_for_a_deleted_one() {
+    let (mut sim, names) = (with_gateway(), Vec::from_iter(of_one_partition().take(2)));
+    (0..3).for_each(|n| sim.disconnect(n, GATEWAY));
+    for name in &names {
+        write(&mut sim, GATEWAY, name, Op::Put(vec![1]), Level::Local);
+    }
+    limit(&mut sim, &[&names[1], "meshwork.fleet/settled/"]);
+    sim.connect_all();
+    sim.run_for(secs(60));
+    write(&mut sim, 0, &names[1], Op::Delete, Level::Local);
+    sim.run_for(secs(300));
+    limit(&mut sim, &["a/", "meshwork.fleet/settled/"]);
+    sim.run_for(secs(600));
+    assert_eq!(
+        (read(&mut sim, 0, &names[0]), on_replicas(&sim)),
+        (vec![vec![1]], 3)
+    );
+}
+
+#[test]
+fn a_damaged_record_of_leaves_returns_from_the_other_replicas() {
+    let (mut sim, names) = (with_leaves(3), Vec::from_iter(of_one_partition().take(2)));
+    create_and_delete(&mut sim, &names[0], 1);
+    settle(&mut sim, 1..=2);
+    let record = |sim: &Sim, n: usize| {
+        let keys = sim.nodes[n].disk.keys(Space::Meta).into_iter();
+        keys.enumerate()
+            .find(|it| it.1.starts_with(b"leaf-writes/"))
+            .unwrap()
+    };
+    sim.nodes[1].disk.damage(Space::Meta, record(&sim, 1).0);
+    write(
+        &mut sim,
+        0,
+        &settled_register(LEAF).unwrap().to_string(),
+        Op::Delete,
+        Level::Local,
+    );
+    create_and_delete(&mut sim, &names[1], 4);
+    settle(&mut sim, 4..=5);
+    disconnect_all(&mut sim);
+    upload(&mut sim, 1, &names[0], put(1));
+    assert!(!crate::chaos::local(&mut sim, 1, &key(&names[0])).has_value());
 }
