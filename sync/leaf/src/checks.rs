@@ -88,9 +88,14 @@ impl Usage {
             // The further second lets the next upload have several changes.
             return Err(excess_ms.saturating_add(1_000));
         }
+        self.add(bytes);
+        Ok(())
+    }
+
+    /// Accounts for a change that cannot wait, because its transaction has begun.
+    pub const fn add(&mut self, bytes: usize) {
         let [changes, sent] = self.levels;
         self.levels = [changes + 1_000, sent.saturating_add(DAY_MS * bytes as u64)];
-        Ok(())
     }
 }
 

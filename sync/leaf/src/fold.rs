@@ -21,12 +21,20 @@ const PATHS_MAX: usize = 128;
 impl Replica {
     /// Returns a change that also stands for the latest changes of its key, if it overwrites any.
     pub(crate) fn fold(&self, change: &QueuedChange, entry: &Entry) -> Option<QueuedChange> {
+        // A transaction is refused as a whole, which must neither spare nor cost another write.
+        let is_single = |number: &u64| self.transaction_of(*number).is_none();
+        is_single(&change.first).then_some(())?;
         let (mut folded, mut requeued, mut earlier) =
             (change.clone(), Requeued::default(), Vec::new());
         // The folded change has to be made again on one base.
         let after = entry.bases.last().map_or(0, |it| it.0).max(self.sent);
         let mut claim_after = change.claim_after;
-        for number in entry.pending.range(after + 1..).rev() {
+        for number in entry
+            .pending
+            .range(after + 1..)
+            .rev()
+            .take_while(|it| is_single(it))
+        {
             let before = self.queue.get(number)?;
             let is_adjacent = before.writer == change.writer && claim_after == Some(before.last);
             let is_unsent =
@@ -94,8 +102,12 @@ impl Replica {
 
     /// Dots never change their run, because another tab or a copy of the store may claim them, too.
     fn unite_with_previous(&mut self, number: u64) -> Option<()> {
-        let is_spare =
-            |it: &&QueuedChange| it.operations.is_empty() && !it.is_held && it.first > self.sent;
+        let is_spare = |it: &&QueuedChange| {
+            it.operations.is_empty()
+                && !it.is_held
+                && it.first > self.sent
+                && self.transaction_of(it.first).is_none()
+        };
         let mut spare = self
             .queue
             .range(..=number)
@@ -163,4 +175,4 @@ fn overwrites(later: &Op, earlier: &Op) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -17,6 +17,7 @@
 mod checks;
 mod claims;
 mod device;
+mod documents;
 mod fold;
 mod identity;
 pub mod json;
@@ -31,6 +32,7 @@ mod rescue;
 mod revocations;
 mod settling;
 mod summary;
+mod transaction;
 mod updates;
 
 pub use checks::{Allowance, Usage, unseen_dots};
@@ -60,4 +62,8 @@ pub use record::{QueuedChange, Record, RefusedChange};
 pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};
 pub use revocations::Revocations;
 pub use summary::{Summary, version_id};
+pub use transaction::{
+    StagedTransaction, TAKES_TRANSACTIONS, TRANSACTION_BYTES_MAX, TRANSACTION_CHANGES_MAX,
+    transactions_in,
+};
 pub use updates::{update_of, wrap_update};

@@ -30,6 +30,8 @@ pub struct LeafCore {
     /// The time for which the leaf stays with a member that reaches too few replicas.
     patience_ms: u64,
     oversized: BTreeSet<Key>,
+    /// The documents that had queued edits at a welcome, until the leaf is current.
+    edited_offline: BTreeSet<Key>,
 }
 
 /// The state of one connection.
@@ -63,6 +65,7 @@ struct Link {
     leave_at_ms: Option<u64>,
     /// Whether the leaf stays with this member while it reaches too few replicas.
     is_gateway: bool,
+    takes_transactions: bool,
 }
 
 #[derive(Debug)]
@@ -83,7 +86,7 @@ pub enum LinkEnd {
     Denied(Denial),
     #[error("the member sent an invalid message")]
     Malformed,
-    #[error("the member reaches too few replicas")]
+    #[error("the member reaches too few replicas, or needs an upgrade for transactions")]
     Degraded,
     #[error("this store is a clone, and has become a new leaf")]
     NewIdentity,
@@ -91,6 +94,8 @@ pub enum LinkEnd {
 
 /// A request ends after it has reached this size.
 const REQUEST_BYTES: usize = 64 << 10;
+/// A member merges the transactions of an upload in turn, and the leaf hears nothing meanwhile.
+const UPLOAD_TRANSACTIONS_MAX: usize = 16;
 /// How far a timestamp may be ahead of the member.
 const AHEAD_MS_MAX: u64 = HybridClock::DRIFT_MS_MAX / 2;
 const COMPARE_MS_MIN: u64 = 2_000;
@@ -108,6 +113,7 @@ impl LeafCore {
             unanswered: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
+            edited_offline: BTreeSet::new(),
         }
     }
 
@@ -181,6 +187,8 @@ impl LeafCore {
             (ToLeaf::Denied(denial), _) => return Err(LinkEnd::Denied(denial)),
             (ToLeaf::Welcome(welcome), _) => self.welcome(now_ms, welcome),
             (ToLeaf::Updates(updates), _) => {
+                // See `TAKES_TRANSACTIONS`.
+                self.link.takes_transactions |= updates.is_empty();
                 updates.into_iter().try_for_each(|it| self.update(it))?
             }
             (ToLeaf::Position(position), _) => self.link.position = Some(position),
@@ -241,6 +249,9 @@ impl LeafCore {
     }
 
     fn reach_position(&mut self) {
+        if self.is_current() {
+            self.edited_offline.clear();
+        }
         let has_all = self.is_current() && self.oversized.is_empty();
         if let Some(position) = self.link.position.take_if(|_| has_all)
             && self.replica.position.as_ref() != Some(&position)
@@ -268,6 +279,7 @@ impl LeafCore {
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
+        self.edited_offline.extend(self.replica.edited_documents());
         let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);
         if self
             .replica
@@ -341,7 +353,8 @@ impl LeafCore {
                 deletes || !version.is_superset(delta.version()) || !version.is_superset(&removed)
             });
         if is_news {
-            self.replica.record(Record::Joined(key.clone(), delta));
+            self.replica
+                .join_confirmed(key, delta, &self.edited_offline);
         }
     }
 
@@ -458,18 +471,20 @@ impl LeafCore {
         change.run == self.replica.setup.run && change.first > self.unanswered
     }
 
-    /// Rolls back a change and the later ones of its key, because their deltas build on it.
+    /// Rolls back a change and all that depend on it.
     fn refuse(&mut self, number: u64, reason: Refusal, outcomes: &BTreeMap<u64, Outcome>) {
-        let queue = &self.replica.queue;
-        let change = queue.get(&number).filter(|it| !it.operations.is_empty());
-        let entry = change.and_then(|it| self.replica.entries.get(&it.key));
-        let later = entry.into_iter().flat_map(|it| it.pending.range(number..));
-        let refused = later.filter_map(|it| queue.get(it)).map(|change| {
-            let is_same = change.first == number || reason == Refusal::NotAllowed;
-            let mut refused = change.refused(if is_same {
-                reason
-            } else {
-                Refusal::EarlierRefused
+        let together = self
+            .replica
+            .transaction_of(number)
+            .unwrap_or(number..=number);
+        let key = self.replica.queue.get(&number).map(QueuedChange::key);
+        let refused = self.replica.dependents(number).into_iter().map(|change| {
+            let is_forbidden = reason == Refusal::NotAllowed && key == Some(&change.key);
+            let mut refused = change.refused(match outcomes.get(&change.first) {
+                _ if is_forbidden => reason,
+                _ if !together.contains(&change.first) => Refusal::EarlierRefused,
+                Some(Outcome::Refused(own)) => *own,
+                _ => reason,
             });
             let is_merged = matches!(
                 outcomes.get(&change.first),
@@ -486,6 +501,9 @@ impl LeafCore {
     pub fn poll_message(&mut self, now_ms: u64) -> Result<Option<ToMember>, LinkEnd> {
         if !self.link.is_welcome || self.link.asked.is_some() {
             return Ok(None);
+        }
+        if self.waits_for_upgrade() {
+            self.degrade(now_ms);
         }
         if self.link.leave_at_ms.is_some_and(|at| at <= now_ms) {
             self.patience_ms = (2 * self.patience_ms).min(PATIENCE_MS_MAX);
@@ -526,6 +544,14 @@ impl LeafCore {
             .last()
     }
 
+    /// Whether the next changes are a transaction, which this member would merge in parts.
+    pub fn waits_for_upgrade(&self) -> bool {
+        let next = self.replica.queue.range(self.link.answered + 1..).next();
+        self.link.is_complete
+            && !self.link.takes_transactions
+            && next.is_some_and(|it| self.replica.changes_under(it.1).next().is_some())
+    }
+
     fn unsent(&self) -> impl Iterator<Item = &QueuedChange> {
         let later = self
             .replica
@@ -541,7 +567,10 @@ impl LeafCore {
                 .is_none_or(|own| allows(own) || !allows(self.replica.grants()))
         };
         later
-            .take_while(is_ours)
+            .take_while(move |change| {
+                let mut together = self.replica.changes_under(change);
+                is_ours(change) && together.all(|it| self.link.takes_transactions && is_ours(&it))
+            })
             .filter(|it| self.link.has_majority || !it.is_held)
     }
 
@@ -552,10 +581,22 @@ impl LeafCore {
             .filter(|_| self.link.upload_at_ms <= now_ms)?
             .writer;
         let (mut changes, mut runs, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-        for change in self.unsent().take(CHANGES_MAX) {
+        // The number of changes that the present transaction still has.
+        let (mut left, mut transactions) = (0, 0);
+        for change in self.unsent().take_while(|it| it.writer == writer) {
             runs.insert(change.run);
-            if change.writer != writer || runs.len() > UPLOAD_RUNS_MAX || bytes >= REQUEST_BYTES {
-                break;
+            if left > 0 {
+                left -= 1;
+            } else {
+                left = self.replica.changes_under(change).count();
+                transactions += usize::from(left > 0);
+                let has_room = changes.len() + left < CHANGES_MAX
+                    && bytes < REQUEST_BYTES
+                    && runs.len() <= UPLOAD_RUNS_MAX
+                    && transactions <= UPLOAD_TRANSACTIONS_MAX;
+                if !has_room {
+                    break;
+                }
             }
             let delta = if change.delta.is_empty() {
                 Vec::new()

@@ -162,7 +162,9 @@ pub enum Refusal {
     Invalid,
     #[error("the change replaces a write that the mesh does not have")]
     UnknownWrite,
-    #[error("the change builds on an earlier change of its key that was refused")]
+    #[error(
+        "the change depends on a refused change: an earlier one of its key, or one of its transaction"
+    )]
     EarlierRefused,
     #[error(
         "the change was found in a restored or cloned store, and its original may have sent it"

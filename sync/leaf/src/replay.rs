@@ -122,6 +122,7 @@ impl Replica {
             self.apply(Record::Queued(change));
             refused.into_iter().for_each(|it| self.apply(it));
         }
+        self.refuse_broken();
     }
 
     /// Computes the delta of a change that has got a new writer, like all dots from `fork` on.

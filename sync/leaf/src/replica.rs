@@ -1,6 +1,7 @@
 //! The data of a leaf: confirmed objects, the queue of local changes, and their join.
 
 use core::mem::take;
+use core::ops::RangeInclusive;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Requeued, Stamp};
@@ -39,7 +40,9 @@ pub struct Replica {
     pub(crate) position: Option<Vec<u8>>,
     pub(crate) entries: BTreeMap<Key, Entry>,
     pub(crate) queue: BTreeMap<u64, QueuedChange>,
-    refused: BTreeMap<u64, RefusedChange>,
+    pub(crate) refused: BTreeMap<u64, RefusedChange>,
+    /// The counters of each transaction with queued or refused changes, in their order.
+    pub(crate) transactions: VecDeque<RangeInclusive<u64>>,
     /// The weight of the queued and the refused changes.
     pub(crate) bytes: usize,
     /// The changes up to this number may have been sent in this run, and are not folded.
@@ -102,7 +105,7 @@ impl Entry {
         }
     }
 
-    fn join_pending(&mut self, queue: &BTreeMap<u64, QueuedChange>) {
+    pub(crate) fn join_pending(&mut self, queue: &BTreeMap<u64, QueuedChange>) {
         self.joined = None;
         for change in self.pending.iter().filter_map(|it| queue.get(it)) {
             self.joined
@@ -129,6 +132,7 @@ impl Replica {
             entries: BTreeMap::new(),
             queue: BTreeMap::new(),
             refused: BTreeMap::new(),
+            transactions: VecDeque::new(),
             bytes: 0,
             sent: 0,
             tombstones: VecDeque::new(),
@@ -250,19 +254,7 @@ impl Replica {
         if operations.iter().map(Op::bytes).sum::<usize>() > CHANGE_BYTES_MAX {
             return Err(RejectChange::TooLarge);
         }
-        let mut change = QueuedChange {
-            key,
-            first: self.last + 1,
-            last: self.last + operations.len() as u64,
-            operations: operations.into_iter().map(StoredOp).collect(),
-            delta: Object::new(),
-            writer: self.writer,
-            run: self.setup.run,
-            claim_after: None,
-            hlc,
-            is_held: false,
-            folded_from: None,
-        };
+        let mut change = self.next_change(key, operations, hlc);
         let new = Entry::default();
         let entry = self.entries.get(&change.key).unwrap_or(&new);
         self.choose_dots(&mut change, entry.shown(), entry.written);
@@ -287,10 +279,31 @@ impl Replica {
         while self.bytes > room.ok_or(RejectChange::QueueFull)? {
             let held = self.queue.values().next().filter(|it| it.is_held);
             let &QueuedChange { first, last, .. } = held.ok_or(RejectChange::QueueFull)?;
-            self.record(Record::Saved(first));
+            // The rest of a transaction must not be sent again alone.
+            let last = self.transaction_of(first).map_or(last, |it| *it.end());
+            while let Some((&next, _)) = self.queue.range(..=last).next().filter(|it| it.1.is_held)
+            {
+                self.record(Record::Saved(next));
+            }
             self.record(Record::Held(last));
         }
         Ok(change)
+    }
+
+    pub(crate) fn next_change(&self, key: Key, operations: Vec<Op>, hlc: Hlc) -> QueuedChange {
+        QueuedChange {
+            key,
+            first: self.last + 1,
+            last: self.last + operations.len() as u64,
+            operations: operations.into_iter().map(StoredOp).collect(),
+            delta: Object::new(),
+            writer: self.writer,
+            run: self.setup.run,
+            claim_after: None,
+            hlc,
+            is_held: false,
+            folded_from: None,
+        }
     }
 
     /// Lets a change of another key be prepared before this one is applied, so that both are stored
@@ -422,6 +435,7 @@ impl Replica {
             Record::Dismissed(number) => {
                 let refused = self.refused.remove(&number);
                 self.bytes -= refused.map_or(0, |it| weight(&it.key, &it.operations));
+                self.drop_finished(number);
             }
         }
     }
@@ -442,6 +456,7 @@ impl Replica {
     }
 
     fn enqueue(&mut self, mut change: QueuedChange) {
+        self.note_header(&change);
         if !change.operations.is_empty() {
             self.empty_folded(&mut change);
             let entry = self.entries.entry(change.key.clone()).or_default();
@@ -466,6 +481,7 @@ impl Replica {
             return;
         };
         self.bytes -= change.weight();
+        self.drop_finished(number);
         let Some(entry) = self.entries.get_mut(&change.key) else {
             return;
         };
@@ -565,6 +581,7 @@ impl Replica {
             .chain(self.position.clone().map(Record::Position))
             .chain(self.refused.values().cloned().map(Record::Refused))
             .chain(self.queue.values().cloned().map(Record::Queued))
+            .chain(self.refused_headers())
             .chain([Record::Writer {
                 writer: self.writer,
                 last: self.last,

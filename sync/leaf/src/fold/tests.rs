@@ -14,18 +14,18 @@ struct Hub {
     bytes: usize,
 }
 
-fn grants() -> Vec<Grant> {
+pub(crate) fn grants() -> Vec<Grant> {
     vec![Grant {
         right: Right::Write,
         within: "k/".parse().ok(),
     }]
 }
 
-fn key(name: &str) -> Key {
+pub(crate) fn key(name: &str) -> Key {
     Key::new("k", name.as_bytes()).unwrap()
 }
 
-fn open(run: u128, log: impl IntoIterator<Item = Record>) -> LeafCore {
+pub(crate) fn open(run: u128, log: impl IntoIterator<Item = Record>) -> LeafCore {
     let setup = ReplicaSetup {
         run: run.to_le_bytes(),
         merges: Merges::default(),
@@ -39,7 +39,7 @@ fn open(run: u128, log: impl IntoIterator<Item = Record>) -> LeafCore {
     ))
 }
 
-fn write(leaf: &mut LeafCore, name: &str, wall_ms: u64, operation: Op) -> u64 {
+pub(crate) fn write(leaf: &mut LeafCore, name: &str, wall_ms: u64, operation: Op) -> u64 {
     let hlc = leaf.timestamp(&key(name), 0, wall_ms);
     let change = leaf
         .replica
@@ -54,7 +54,7 @@ fn patch(json: &str) -> Op {
     wrap_update(&RecordUpdate::of_merge_patch(json.as_bytes()).unwrap())
 }
 
-fn put(value: impl ToString) -> Op {
+pub(crate) fn put(value: impl ToString) -> Op {
     Op::Put(value.to_string().into())
 }
 
