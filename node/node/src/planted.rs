@@ -35,6 +35,8 @@ pub enum NodeBug {
     LeafNameShared,
     /// A member takes the changes of a leaf for settled as soon as it has claimed their dots.
     LeafSettledEarly,
+    /// A member merges the changes of a transaction singly.
+    LeafTransactionSplit,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.

@@ -75,6 +75,20 @@ impl Coordinator {
         }
     }
 
+    /// Runs the checks for merging a delta into an object, and changes nothing.
+    pub(crate) fn check_merge(
+        &self,
+        write: &KeyChange,
+        object: &Object,
+        node: &LocalNode,
+    ) -> Result<(), WriteError> {
+        self.admit(write, node)?;
+        let Work::Merge(delta) = &write.work else {
+            return Ok(());
+        };
+        check_fits(object, delta, node)
+    }
+
     fn admit(&self, write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
         if !node.io.takes_writes {
             return Err(WriteError::Leaving);
@@ -352,12 +366,16 @@ fn take_in(
     let (object, _) = cache
         .shown(&position, node)
         .map_err(|error| write_error(error, node))?;
-    check_size(&object, &delta, node)?;
-    node.io.version_limits().check(&object, &delta)?;
-    node.io.check_room(delta.encode().len())?;
+    check_fits(&object, &delta, node)?;
     drop(object);
     node.merge(key, &delta, None).map_err(not_merged)?;
     Ok((nothing_drawn, hand_on(key, &delta, node, cache)))
+}
+
+fn check_fits(object: &Object, delta: &Object, node: &LocalNode) -> Result<(), WriteError> {
+    check_size(object, delta, node)?;
+    node.io.version_limits().check(object, delta)?;
+    Ok(node.io.check_room(delta.encode().len())?)
 }
 
 /// Queues a delta for the other replicas. Returns its number in the outbox, if there are any.

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::Time;
 
 use crate::key::Key;
@@ -33,6 +33,12 @@ impl Replication {
         let position = key.position();
         self.node.reachable(&position)
             >= level.needed(self.node.holdings.replicas(&position).len().max(1))
+    }
+
+    /// Runs the checks for merging a delta into an object, and changes nothing.
+    #[doc(hidden)]
+    pub fn check_merge(&self, write: &KeyChange, object: &Object) -> Result<(), crate::WriteError> {
+        self.coordinator.check_merge(write, object, &self.node)
     }
 
     /// Whether a replica of a key on another node is connected.

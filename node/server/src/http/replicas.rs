@@ -8,7 +8,9 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{SinkExt, StreamExt};
-use meshwork_leaf_core::{Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, decode, encode};
+use meshwork_leaf_core::{
+    Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, ToMember, decode, encode,
+};
 use meshwork_node::internals::access::{Access, AccessDenied, Authority};
 use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota, pack};
 use meshwork_sync::{Grant, Prefix, Right};
@@ -111,6 +113,13 @@ async fn sync(
             () = session.news() => session.handle_news().await,
             _ = heartbeat.tick() => session.handle_heartbeat().await,
             message = receive(socket) => match decode(&message?) {
+                // The end of a token must not stop a transaction between two of its writes.
+                Some(upload @ ToMember::Upload(_)) => {
+                    let merging = tokio::spawn(async move { (session.handle_message(upload).await, session) });
+                    let (handled, returned) = merging.await.map_err(|_stopped| broken())?;
+                    session = returned;
+                    handled
+                }
                 Some(message) => Box::pin(session.handle_message(message)).await,
                 None => Err(Denial::Malformed),
             },

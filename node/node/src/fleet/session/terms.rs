@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use meshwork_base::admission::{TicketId, TicketSecret};
 use meshwork_leaf_core::{
-    Denial, DeviceReport, DeviceTerms, Greeting, Hello, Labels, LeafId, ToLeaf, Welcome, bind,
-    encode, expand, prefixes_of, printable,
+    Denial, DeviceReport, DeviceTerms, Greeting, Hello, Labels, LeafId, TAKES_TRANSACTIONS, ToLeaf,
+    Welcome, bind, encode, expand, prefixes_of, printable,
 };
 use meshwork_sync::{Grant, Key, Level};
 
@@ -318,6 +318,7 @@ impl LeafSession {
                     .ok_or(Denial::Unavailable)?;
             }
             self.answers.push_back(ToLeaf::Welcome(welcome.clone()));
+            self.answers.push_back(TAKES_TRANSACTIONS);
         }
         Ok(reviewed)
     }

@@ -1,26 +1,26 @@
 //! The changes of a leaf: the member claims their dots, checks them, and merges them.
 
-use std::collections::BTreeMap;
+mod merging;
+
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures::future::join_all;
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
 use meshwork_leaf_core::{
     Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal,
-    SentChange, Update, Upload, may_write, unseen_dots, version_id,
+    SentChange, Update, Upload, may_write, transactions_in, unseen_dots, version_id,
 };
 use meshwork_membership::NodeId;
 use meshwork_sync::{
-    EntryId, Grant, Key, Level, Right, Work, WorkFunction, WriteError, settled_register,
-    settled_writes,
+    EntryId, Grant, Key, Level, Right, WorkFunction, settled_register, settled_writes,
 };
 
+use self::merging::{CheckedKey, Transactions, header_of};
 use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
 use super::records::{LeafRecord, unwritten};
-use crate::mesh::{Options, RequestError};
+use crate::mesh::Options;
 use crate::planted::{NodeBug, planted};
 
 pub(super) struct Uploader<'a> {
@@ -40,7 +40,6 @@ pub(super) struct Uploader<'a> {
 
 /// The number of unknown dots that a change may remove while they cannot be looked up.
 const UNSEEN_MAX: u64 = 1_024;
-const KEYS_AT_ONCE: usize = 32;
 
 impl Uploader<'_> {
     pub(super) async fn run(mut self, ticket: TicketId) -> Result<Vec<Outcome>, Denial> {
@@ -57,7 +56,9 @@ impl Uploader<'_> {
         {
             return Ok(vec![Outcome::Refused(Refusal::NotAllowed); changes.len()]);
         }
-        let (stop, level) = self.claim(ticket).await?;
+        let mut transactions = transactions_in(changes);
+        transactions.retain(|_| !planted(NodeBug::LeafTransactionSplit));
+        let (stop, level) = self.claim(ticket, &transactions).await?;
         let replica = self.id.replica(self.upload.writer);
         if let [report] = &*self.upload.changes
             && settled_register(replica).is_some_and(|it| it == report.key)
@@ -75,27 +76,18 @@ impl Uploader<'_> {
             })
             .await;
         }
-        let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
-        for change in self.upload.changes.iter().filter(|it| !it.delta.is_empty()) {
-            by_key.entry(&change.key).or_default().push(change);
-        }
-        let mut merged = BTreeMap::new();
-        for keys in Vec::from_iter(by_key).chunks(KEYS_AT_ONCE) {
-            for outcomes in
-                join_all(keys.iter().map(|(key, changes)| self.merge(key, changes))).await
-            {
-                merged.extend(outcomes?);
-            }
-        }
-        let outcomes = self
-            .upload
-            .changes
-            .iter()
-            .map(|it| match merged.remove(&it.first) {
-                // The claim has to reach a majority as well.
-                None | Some(Outcome::Saved) if level < Level::Quorum => Outcome::Held,
-                outcome => outcome.unwrap_or(Outcome::Saved),
-            });
+        let (count, mut merged) = self.merge_all(&transactions).await?;
+        let stop = stop.filter(|_| count == self.upload.changes.len());
+        let outcomes =
+            self.upload
+                .changes
+                .iter()
+                .take(count)
+                .map(|it| match merged.remove(&it.first) {
+                    // The claim has to reach a majority as well.
+                    None | Some(Outcome::Saved) if level < Level::Quorum => Outcome::Held,
+                    outcome => outcome.unwrap_or(Outcome::Saved),
+                });
         let counts = &self.hub.counts;
         let counted = outcomes.chain(stop).inspect(|outcome| {
             let count = match outcome {
@@ -131,7 +123,11 @@ impl Uploader<'_> {
 
     /// Keeps the first changes, as far as their dots could be claimed. Returns the outcome of the
     /// next one, and the level of the claim.
-    async fn claim(&mut self, ticket: TicketId) -> Result<(Option<Outcome>, Level), Denial> {
+    async fn claim(
+        &mut self,
+        ticket: TicketId,
+        transactions: &Transactions,
+    ) -> Result<(Option<Outcome>, Level), Denial> {
         let (mesh, allowance) = (&self.hub.mesh, self.allowance);
         let (record, read) = mesh.read_leaf(&self.record).await?;
         let (ticket, contact_ms, link) = (*ticket.as_bytes(), self.wall_ms, Some(self.link));
@@ -153,7 +149,7 @@ impl Uploader<'_> {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
-        let stop = self.keep_until(|change| {
+        let stop = self.keep_until(transactions, |change| {
             let claim = record.claims.judge(writer, change);
             if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
                 return Err(Outcome::Forked);
@@ -166,10 +162,12 @@ impl Uploader<'_> {
             // A retry is cheap, but not free, because a leaf could fill claimed dots later.
             let bytes = (change.delta.len() + change.key.name().len())
                 / if claim == Claim::Own { 4 } else { 1 };
-            record
-                .usage
-                .take(allowance, contact_ms, bytes)
-                .map_err(|wait_ms| Outcome::Later { wait_ms })?;
+            if header_of(transactions, change).is_some_and(|it| it < change.first) {
+                record.usage.add(bytes);
+            } else {
+                let taken = record.usage.take(allowance, contact_ms, bytes);
+                taken.map_err(|wait_ms| Outcome::Later { wait_ms })?;
+            }
             record.claims.claim(writer, change);
             Ok(())
         });
@@ -184,7 +182,7 @@ impl Uploader<'_> {
             .unwrap_or(record)
             .claims;
         Ok((
-            self.keep_until(|change| usable(claims.judge(writer, change)))
+            self.keep_until(transactions, |change| usable(claims.judge(writer, change)))
                 .or(stop),
             level,
         ))
@@ -192,21 +190,24 @@ impl Uploader<'_> {
 
     fn keep_until(
         &mut self,
+        transactions: &Transactions,
         mut check: impl FnMut(&SentChange) -> Result<(), Outcome>,
     ) -> Option<Outcome> {
-        let mut changes = self.upload.changes.iter().enumerate();
-        let (count, outcome) = changes.find_map(|(at, it)| Some((at, check(it).err()?)))?;
-        self.upload.changes.truncate(count);
+        let mut changes = self.upload.changes.iter();
+        let (failed, outcome) = changes.find_map(|it| Some((it, check(it).err()?)))?;
+        let first = header_of(transactions, failed).unwrap_or(failed.first);
+        self.upload.changes.retain(|it| it.first < first);
         Some(outcome)
     }
 
-    /// Merges the changes of one key up to the first that is refused.
-    async fn merge(
+    /// Checks the changes of one key, and joins them up to the first that is refused. Also returns
+    /// the present object.
+    async fn check_key<'a>(
         &self,
-        key: &Key,
+        key: &'a Key,
         changes: &[&SentChange],
-    ) -> Result<Vec<(u64, Outcome)>, Denial> {
-        let (mesh, mut merged, mut refusal) = (&self.hub.mesh, Object::new(), None);
+    ) -> Result<(CheckedKey<'a>, Object), Denial> {
+        let (mut merged, mut refusal) = (Object::new(), None);
         let mut object = self.read(key, Level::Any).await.unwrap_or_default();
         if object.is_empty() && may_write(&self.grants, self.id, key) {
             object = self.delete_if_expired(key).await.unwrap_or_default();
@@ -233,35 +234,14 @@ impl Uploader<'_> {
             }
             merged.join(&kept);
         }
-        let written = match merged.is_empty() {
-            true => Ok(Level::Quorum),
-            false => mesh.write_best(key, Work::Merge(merged)).await,
-        };
-        let outcome = match written {
-            Ok(Level::Quorum) => Outcome::Saved,
-            Ok(_) => Outcome::Held,
-            Err(RequestError::Refused(
-                WriteError::ObjectTooLarge { .. }
-                | WriteError::VersionTooLarge
-                | WriteError::NeedsUpgrade,
-            )) => Outcome::Refused(Refusal::TooLarge),
-            Err(RequestError::Refused(WriteError::Strong { .. } | WriteError::Claims { .. })) => {
-                Outcome::Refused(Refusal::Invalid)
-            }
-            Err(RequestError::Refused(WriteError::Erased { .. })) => {
-                Outcome::Refused(Refusal::NotAllowed)
-            }
-            Err(error) => return Err(unwritten(error)),
-        };
-        if outcomes.first().is_some_and(|it| it.1.is_none())
-            && !matches!(outcome, Outcome::Refused(_))
-        {
-            self.set_deadline(key).await?;
-        }
-        Ok(outcomes
-            .into_iter()
-            .map(|(number, it)| (number, it.map_or(outcome, Outcome::Refused)))
-            .collect())
+        Ok((
+            CheckedKey {
+                key,
+                merged,
+                outcomes,
+            },
+            object,
+        ))
     }
 
     fn correct(&self, key: &Key, object: &Object) {

@@ -1,0 +1,199 @@
+//! The order in which a member merges the changes of an upload: singly, or as transactions.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use futures::future::join_all;
+use meshwork_crdt::Object;
+use meshwork_leaf_core::{Denial, Outcome, Refusal, SentChange};
+use meshwork_sync::{Expires, Key, KeyChange, Level, Work, WriteError};
+
+use super::Uploader;
+use crate::fleet::records::unwritten;
+use crate::mesh::{Options, RequestError};
+
+/// The counters of each transaction in an upload.
+pub(super) type Transactions = [RangeInclusive<u64>];
+/// The outcomes of changes, by their numbers.
+type Outcomes = BTreeMap<u64, Outcome>;
+
+pub(super) struct CheckedKey<'a> {
+    pub(super) key: &'a Key,
+    pub(super) merged: Object,
+    pub(super) outcomes: Vec<(u64, Option<Refusal>)>,
+}
+
+const KEYS_AT_ONCE: usize = 32;
+
+/// Returns the number of the transaction of a change.
+pub(super) fn header_of(transactions: &Transactions, change: &SentChange) -> Option<u64> {
+    let found = transactions.iter().find(|it| it.contains(&change.first));
+    found.map(|it| *it.start())
+}
+
+impl Uploader<'_> {
+    /// Merges each transaction, and the single changes between them, in turn. A refusal ends the
+    /// upload, because later transactions may depend on it. Returns the number of handled changes.
+    pub(super) async fn merge_all(
+        &self,
+        transactions: &Transactions,
+    ) -> Result<(usize, Outcomes), Denial> {
+        let (mut count, mut outcomes) = (0, Outcomes::new());
+        let header = |it: &SentChange| header_of(transactions, it);
+        for changes in Vec::from_iter(
+            self.upload
+                .changes
+                .chunk_by(|one, next| header(one) == header(next)),
+        ) {
+            count += changes.len();
+            outcomes.extend(match changes.first().and_then(header) {
+                Some(_) => Box::pin(self.merge_together(changes)).await?,
+                None => self.merge_singly(changes).await?,
+            });
+            if has_refusal(&outcomes) {
+                break;
+            }
+        }
+        Ok((count, outcomes))
+    }
+
+    async fn merge_singly(&self, changes: &[SentChange]) -> Result<Outcomes, Denial> {
+        let mut outcomes = Outcomes::new();
+        for keys in by_key(changes).chunks(KEYS_AT_ONCE) {
+            for merged in join_all(keys.iter().map(|(key, it)| self.merge_key(key, it))).await {
+                outcomes.extend(merged?);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn merge_key(&self, key: &Key, changes: &[&SentChange]) -> Result<Outcomes, Denial> {
+        let (checked, _) = self.check_key(key, changes).await?;
+        self.write(checked).await
+    }
+
+    /// Checks all changes before it writes any. Removals come last, so that a move that is
+    /// interrupted leaves two copies rather than none.
+    async fn merge_together(&self, changes: &[SentChange]) -> Result<Outcomes, Denial> {
+        let (mut outcomes, mut values, mut removals) = (Outcomes::new(), Vec::new(), Vec::new());
+        for keys in by_key(changes).chunks(KEYS_AT_ONCE) {
+            for checked in join_all(keys.iter().map(|(key, it)| self.rehearse(key, it))).await {
+                let checked = checked?;
+                let refused = checked.outcomes.iter();
+                outcomes.extend(refused.filter_map(|it| Some((it.0, Outcome::Refused(it.1?)))));
+                match checked.merged.has_value() {
+                    true => values.push(checked),
+                    false => removals.push(checked),
+                }
+            }
+        }
+        for mut keys in [values, removals] {
+            while !keys.is_empty() && !has_refusal(&outcomes) {
+                let next = keys.drain(..keys.len().min(KEYS_AT_ONCE));
+                for written in join_all(next.map(|it| self.write(it))).await {
+                    outcomes.extend(written?);
+                }
+            }
+        }
+        let numbers = changes.iter().map(|it| it.first);
+        if has_refusal(&outcomes) {
+            let others = numbers.map(|it| (it, Outcome::Refused(Refusal::EarlierRefused)));
+            return Ok(others
+                .map(|(at, other)| (at, outcomes.remove(&at).unwrap_or(other)))
+                .collect());
+        }
+        // The leaf has to keep the whole transaction until a majority has each change.
+        if outcomes.values().any(|it| *it == Outcome::Held) {
+            outcomes.extend(numbers.map(|it| (it, Outcome::Held)));
+        }
+        Ok(outcomes)
+    }
+
+    /// Adds the checks that the write itself would make.
+    async fn rehearse<'a>(
+        &self,
+        key: &'a Key,
+        changes: &[&SentChange],
+    ) -> Result<CheckedKey<'a>, Denial> {
+        let (mut checked, object) = self.check_key(key, changes).await?;
+        if checked.merged.is_empty() {
+            return Ok(checked);
+        }
+        let write = KeyChange {
+            key: key.clone(),
+            work: Work::Merge(checked.merged.clone()),
+            expires: Expires::Never,
+            level: Level::Any,
+            timeout: Options::default().timeout,
+        };
+        let tried = self
+            .hub
+            .mesh
+            .call(move |node, _| node.replication().check_merge(&write, &object));
+        if let Err(error) = tried.await.ok_or(Denial::Unavailable)? {
+            let refusal = refusal_of(RequestError::Refused(error))?;
+            checked
+                .outcomes
+                .iter_mut()
+                .for_each(|it| it.1 = Some(refusal));
+        }
+        Ok(checked)
+    }
+
+    async fn write(&self, checked: CheckedKey<'_>) -> Result<Outcomes, Denial> {
+        let CheckedKey {
+            key,
+            merged,
+            outcomes,
+        } = checked;
+        let written = match merged.is_empty() {
+            true => Ok(Level::Quorum),
+            false => self.hub.mesh.write_best(key, Work::Merge(merged)).await,
+        };
+        let outcome = match written {
+            Ok(Level::Quorum) => Outcome::Saved,
+            Ok(_) => Outcome::Held,
+            Err(error) => Outcome::Refused(refusal_of(error)?),
+        };
+        if outcomes.first().is_some_and(|it| it.1.is_none())
+            && !matches!(outcome, Outcome::Refused(_))
+        {
+            self.set_deadline(key).await?;
+        }
+        Ok(outcomes
+            .into_iter()
+            .map(|(number, it)| (number, it.map_or(outcome, Outcome::Refused)))
+            .collect())
+    }
+}
+
+fn by_key(changes: &[SentChange]) -> Vec<(&Key, Vec<&SentChange>)> {
+    let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
+    for change in changes.iter().filter(|it| !it.delta.is_empty()) {
+        by_key.entry(&change.key).or_default().push(change);
+    }
+    Vec::from_iter(by_key)
+}
+
+fn has_refusal(outcomes: &Outcomes) -> bool {
+    outcomes
+        .values()
+        .any(|it| matches!(it, Outcome::Refused(_)))
+}
+
+/// Returns the refusal for a write that would fail at any member.
+#[expect(clippy::wildcard_enum_match_arm, reason = "other failures may pass")]
+fn refusal_of(error: RequestError<WriteError>) -> Result<Refusal, Denial> {
+    match error {
+        RequestError::Refused(
+            WriteError::ObjectTooLarge { .. }
+            | WriteError::VersionTooLarge
+            | WriteError::NeedsUpgrade,
+        ) => Ok(Refusal::TooLarge),
+        RequestError::Refused(WriteError::Strong { .. } | WriteError::Claims { .. }) => {
+            Ok(Refusal::Invalid)
+        }
+        RequestError::Refused(WriteError::Erased { .. }) => Ok(Refusal::NotAllowed),
+        error => Err(unwritten(error)),
+    }
+}
