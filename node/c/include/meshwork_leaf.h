@@ -93,6 +93,16 @@ int meshwork_leaf_list_each(meshwork_leaf *leaf, const char *key, meshwork_each 
 /* Visits the whole keys with a prefix, in order. */
 int meshwork_leaf_keys(meshwork_leaf *leaf, const char *prefix, meshwork_each each, void *context);
 
+/*
+ * Calls a function, and makes its writes to the scope as one: they are stored, and later accepted or
+ * refused, together. If the function returns another result than MESHWORK_OK, this call returns it,
+ * and nothing has changed. The function reads a key only before it writes it, and neither keeps nor
+ * closes the scope.
+ */
+int meshwork_leaf_transaction(meshwork_leaf *leaf, int (*write)(meshwork_leaf *scope, void *context), void *context);
+/* Sets a number that the refused changes of one transaction share, or 0 for a single change. */
+int meshwork_leaf_transaction_of(meshwork_leaf *leaf, uint64_t number, uint64_t *transaction);
+
 /* Appends a reading to a log. It waits on the disk, and leaves the device once it is confirmed. */
 int meshwork_leaf_append(meshwork_leaf *leaf, const char *log, const char *json);
 /* Visits the logs with readings that the members refuse, as after the device was renamed. */

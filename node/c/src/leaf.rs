@@ -17,6 +17,7 @@ impl From<LeafError> for Failure {
             LeafError::Ticket
             | LeafError::Key(_)
             | LeafError::TooLarge
+            | LeafError::TransactionTooLarge
             | LeafError::ReadingTooLarge => {
                 return Self::invalid(error);
             }
@@ -31,6 +32,8 @@ impl From<LeafError> for Failure {
         }
     }
 }
+
+type Writes = unsafe extern "C" fn(*const Leaf, *mut c_void) -> c_int;
 
 /// Defines functions that take an open leaf and return a result.
 macro_rules! methods {
@@ -112,6 +115,23 @@ methods! {
     fn meshwork_leaf_keys(leaf, prefix: *const c_char, each: Option<Each>, context: *mut c_void) {
         let visit = visitor(each, context)?;
         leaf.keys(text("prefix", prefix)?)?.iter().for_each(|it| visit(it.as_bytes()));
+    }
+
+    fn meshwork_leaf_transaction(leaf, write: Option<Writes>, context: *mut c_void) {
+        let write = write.ok_or_else(|| Failure::invalid("there is no function"))?;
+        let mut result = OK;
+        let committed = leaf.transaction(|scope| {
+            result = write(scope, context);
+            (result == OK).then_some(()).ok_or(LeafError::TransactionEnded)
+        });
+        if result != OK {
+            return Ok(result);
+        }
+        committed?;
+    }
+
+    fn meshwork_leaf_transaction_of(leaf, number: u64, transaction: *mut u64) {
+        set(transaction, leaf.transaction_of(number).unwrap_or(0))?;
     }
 
     fn meshwork_leaf_append(leaf, log: *const c_char, json: *const c_char) {

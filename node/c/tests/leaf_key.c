@@ -10,6 +10,11 @@ static void append(void *context, const void *element, size_t size) {
     strcat(context, element);
 }
 
+static int deletes_and_returns(meshwork_leaf *scope, void *result) {
+    assert(meshwork_leaf_delete(scope, "config/tags") == MESHWORK_OK);
+    return *(int *)result;
+}
+
 /* The first leaf has lost its right to write. A new one has the rights in the text of its ticket. */
 static void keeps_a_record(const char *beside, const unsigned char *key, const char *ticket) {
     char folder[4096];
@@ -32,6 +37,7 @@ static void keeps_a_record(const char *beside, const unsigned char *key, const c
     assert(meshwork_leaf_set_add(leaf, "config/tags", "\xff", 1) == MESHWORK_OK);
     assert(meshwork_leaf_set_remove(leaf, "config/tags", "a", 1) == MESHWORK_OK);
     assert(meshwork_leaf_list_push(leaf, "config/todo", "oil", 3) == MESHWORK_OK);
+    assert(meshwork_leaf_transaction(leaf, deletes_and_returns, &(int){42}) == 42);
     assert(meshwork_leaf_set_each(leaf, "config/tags", append, seen) == MESHWORK_OK);
     assert(meshwork_leaf_list_each(leaf, "config/todo", append, seen) == MESHWORK_OK);
     assert(meshwork_leaf_keys(leaf, "config/t", append, seen) == MESHWORK_OK);

@@ -4,7 +4,10 @@ use std::io;
 use std::path::PathBuf;
 
 use meshwork_crdt::ApplyOp;
-use meshwork_leaf_core::{CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX};
+use meshwork_leaf_core::{
+    CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX, TRANSACTION_BYTES_MAX,
+    TRANSACTION_CHANGES_MAX,
+};
 use meshwork_sync::InvalidKey;
 
 /// A call has failed. A write that fails has changed nothing.
@@ -115,4 +118,15 @@ pub enum LeafError {
     /// The download of this key has stopped for this reason. The next call continues it.
     #[error("the download of {0} is incomplete, and continues with the next call: {1}")]
     NotDownloaded(String, String),
+    /// The transaction has more than 255 changes, or more than 1 MiB.
+    #[error(
+        "a transaction can have at most {TRANSACTION_CHANGES_MAX} changes and {TRANSACTION_BYTES_MAX} bytes: split it"
+    )]
+    TransactionTooLarge,
+    /// The transaction reads a key that it has written.
+    #[error("this transaction has written {0}, which shows only after its end: read the key first")]
+    ReadAfterWrite(String),
+    /// The handle belongs to a transaction that has ended.
+    #[error("the transaction has ended: write through the leaf itself")]
+    TransactionEnded,
 }

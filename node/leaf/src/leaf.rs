@@ -20,10 +20,13 @@ use crate::values::Keys;
 /// Clones are the same leaf, and any thread may use them. Dropping the last one closes the leaf at
 /// once; its waiting changes are sent after the next start.
 #[derive(Clone, Debug)]
-pub struct Leaf(Arc<Opened>);
+pub struct Leaf {
+    pub(crate) keys: Keys,
+    _opened: Arc<Opened>,
+}
 
 #[derive(Debug)]
-struct Opened(Keys);
+struct Opened(Arc<Shared>);
 
 /// The state of the sync of a leaf.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +64,10 @@ pub struct LeafStatus {
 
 impl Leaf {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self(Arc::new(Opened(Keys::new(shared, Place::default()))))
+        Self {
+            keys: Keys::new(Arc::clone(&shared), Place::default()),
+            _opened: Arc::new(Opened(shared)),
+        }
     }
 
     /// Opens the leaf in a folder, or creates it. It works at once, and joins in the background.
@@ -108,13 +114,9 @@ impl Leaf {
 
     /// Returns the keys under the first writable prefix with `{id}`, or else with `{name}`.
     pub fn own(&self) -> Keys {
-        Keys::new(
-            Arc::clone(&self.shared),
-            Place {
-                is_own: true,
-                text: String::new(),
-            },
-        )
+        let mut own = self.keys.clone();
+        own.place.is_own = true;
+        own
     }
 
     /// Waits until a member has all earlier changes and readings of this leaf, and the leaf has the
@@ -225,6 +227,7 @@ fn delay_of(State { core, contact, .. }: &State) -> String {
     contact.problem.clone().unwrap_or_else(|| {
         match (core.is_connected(), core.is_current()) {
             (false, _) => "no member has answered so far",
+            _ if core.waits_for_upgrade() => "its member takes no transactions: upgrade the members",
             (true, true) => "its changes wait for the network, or for the rate or quota of its ticket",
             (true, false) => "the connection is slow or has just failed, or the member cannot list all of its keys",
         }
@@ -236,13 +239,13 @@ impl Deref for Leaf {
     type Target = Keys;
 
     fn deref(&self) -> &Keys {
-        &self.0.0
+        &self.keys
     }
 }
 
 impl Drop for Opened {
     fn drop(&mut self) {
-        self.0.shared.lock().store = None;
-        self.0.shared.wake();
+        self.0.lock().store = None;
+        self.0.wake();
     }
 }

@@ -44,6 +44,7 @@ mod terms;
 mod ticket;
 #[cfg(feature = "tls")]
 mod tls;
+mod transaction;
 mod values;
 mod watch;
 

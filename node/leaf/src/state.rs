@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use meshwork_crdt::Op;
 use meshwork_leaf_core::{
     Denial, DeviceClocks, DeviceReport, ID_PLACEHOLDER, KEYS_MAX, LeafCore, LeafLimit, NAME_LABEL,
-    Record, RejectChange, fill, prefixes_of, segment,
+    QueuedChange, Record, RejectChange, fill, prefixes_of, segment,
 };
 use meshwork_sync::{Key, Right};
 
@@ -192,14 +192,23 @@ impl State {
     }
 
     pub(crate) fn write(&mut self, key: &Key, operations: Vec<Op>) -> Result<u64, LeafError> {
+        let change = self.prepare(key, operations)?;
+        let number = change.number();
+        self.append(vec![Record::Queued(change)]).map(|()| number)
+    }
+
+    pub(crate) fn prepare(
+        &mut self,
+        key: &Key,
+        operations: Vec<Op>,
+    ) -> Result<QueuedChange, LeafError> {
         let replica = &self.core.replica;
         if replica.keys_len() >= KEYS_MAX && replica.get(key).is_none() {
             return Err(LeafError::TooManyKeys);
         }
         let DeviceClocks { now_ms, wall_ms } = self.clocks();
         let hlc = self.core.timestamp(key, now_ms, wall_ms);
-        let change = self
-            .core
+        self.core
             .replica
             .prepare(key.clone(), operations, hlc)
             .map_err(|error| match error {
@@ -208,16 +217,21 @@ impl State {
                 RejectChange::TooLarge => LeafError::TooLarge,
                 RejectChange::Unsupported => LeafError::Unsupported,
                 RejectChange::Apply(error) => error.into(),
-            })?;
-        let (number, record) = (change.number(), Record::Queued(change));
+            })
+    }
+
+    /// Stores records, all or none, and then applies them.
+    pub(crate) fn append(&mut self, records: Vec<Record>) -> Result<(), LeafError> {
         self.save()?;
         let store = self.store.as_mut().ok_or(LeafError::Closed)?;
         store
-            .append(std::slice::from_ref(&record))
+            .append(&records)
             .map_err(|it| LeafError::Io(store.folder.clone(), it))?;
-        self.core.replica.apply(record);
+        records
+            .into_iter()
+            .for_each(|it| self.core.replica.apply(it));
         self.report_changes();
-        Ok(number)
+        Ok(())
     }
 
     pub(crate) fn save(&mut self) -> Result<(), LeafError> {

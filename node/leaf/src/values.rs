@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use meshwork_crdt::{ApplyOp, Kind, Object, Op, RecordUpdate, Value};
 use meshwork_leaf_core::wrap_update;
+use meshwork_sync::Key;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::LeafError;
 use crate::log::Log;
 use crate::state::{Place, Shared, State, text_of};
+use crate::transaction::Scope;
 use crate::watch::Watch;
 
 /// The keys under a prefix, or the fields of a map. `{id}` in a key stands for the id of the leaf.
@@ -29,9 +31,11 @@ use crate::watch::Watch;
 #[derive(Clone, Debug)]
 pub struct Keys {
     pub(crate) shared: Arc<Shared>,
-    place: Place,
+    pub(crate) place: Place,
     /// The names of the maps below the key, or `None` if `place` is a prefix.
     fields: Option<Vec<String>>,
+    /// The transactions that collect the writes, the innermost last.
+    pub(crate) scopes: Vec<Scope>,
 }
 
 macro_rules! kinds {
@@ -68,6 +72,7 @@ impl Keys {
             shared,
             place,
             fields: None,
+            scopes: Vec::new(),
         }
     }
 
@@ -187,13 +192,21 @@ impl Keys {
     /// Returns the whole state of a key, with its version.
     pub fn object(&self, name: &str) -> Result<Object, LeafError> {
         let state = self.shared.lock();
-        let key = state.key(&self.map(name).place)?;
+        let key = self.map(name).key_to_read(&state)?;
         Ok(state.core.replica.get(&key).cloned().unwrap_or_default())
+    }
+
+    fn key_to_read(&self, state: &State) -> Result<Key, LeafError> {
+        let key = state.key(&self.place)?;
+        self.scopes
+            .iter()
+            .try_for_each(|it| it.check_read(&key, state))?;
+        Ok(key)
     }
 
     /// Returns the values here, of which there are several after a concurrent creation.
     fn values<'a>(&self, state: &'a State) -> Result<Vec<&'a Value>, LeafError> {
-        let object = state.core.replica.get(&state.key(&self.place)?);
+        let object = state.core.replica.get(&self.key_to_read(state)?);
         let mut values: Vec<&Value> = object.into_iter().flat_map(Object::shown_values).collect();
         for name in self.fields.iter().flatten() {
             let maps = values.into_iter().filter_map(|it| {
@@ -225,9 +238,37 @@ impl Keys {
         }
     }
 
-    fn write(&self, operations: impl FnOnce(&[&Value]) -> Vec<Op>) -> Result<u64, LeafError> {
+    fn write(
+        &self,
+        operations: impl FnOnce(&[&Value]) -> Vec<Op> + Send + 'static,
+    ) -> Result<u64, LeafError> {
+        if let Some(scope) = self.scopes.last() {
+            let keys = Self {
+                scopes: Vec::new(),
+                ..self.clone()
+            };
+            let later = Box::new(move |state: &State| keys.on_key(state, operations));
+            return scope.add(self.place.clone(), later).map(|()| 0);
+        }
         let mut state = self.shared.lock();
-        let values = self.values(&state)?;
+        let (key, operations) = (state.key(&self.place)?, self.on_key(&state, operations)?);
+        let number = state.write(&key, operations);
+        drop(state);
+        self.shared.wake();
+        number
+    }
+
+    fn write_one(&self, operation: Op) -> Result<u64, LeafError> {
+        self.write(|_| vec![operation])
+    }
+
+    /// Turns operations on the values here into operations on their key.
+    fn on_key(
+        &self,
+        state: &State,
+        operations: impl FnOnce(&[&Value]) -> Vec<Op>,
+    ) -> Result<Vec<Op>, LeafError> {
+        let values = self.values(state)?;
         let mut operations = operations(&values);
         // A deletion in a map needs the kinds of the field.
         let kinds: BTreeSet<Kind> = values
@@ -252,18 +293,14 @@ impl Keys {
             };
             operations = operations.into_iter().flat_map(nested).collect();
         }
-        let key = state.key(&self.place)?;
-        let number = state.write(&key, operations);
-        drop(state);
-        self.shared.wake();
-        number
+        Ok(operations)
     }
 }
 
 impl Counter {
     /// Adds an amount, which may be negative.
     pub fn add(&self, amount: i64) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Add(amount)])
+        self.0.write_one(Op::Add(amount))
     }
 
     /// Returns the sum.
@@ -285,12 +322,12 @@ impl Flag {
 
     /// Turns the flag on.
     pub fn enable(&self) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Enable])
+        self.0.write_one(Op::Enable)
     }
 
     /// Turns the flag off.
     pub fn disable(&self) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Disable])
+        self.0.write_one(Op::Disable)
     }
 
     /// Returns whether the flag is on.
@@ -302,6 +339,7 @@ impl Flag {
 impl List {
     /// Appends an element. [`Keys::apply`] inserts, moves and removes elements.
     pub fn push(&self, value: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        let value = value.into();
         self.0.write(|values| {
             let last = values.iter().find_map(|it| {
                 if let Value::Sequence(it) = it {
@@ -312,7 +350,7 @@ impl List {
             });
             vec![Op::InsertAfter {
                 after: last.map(|(id, _)| id),
-                value: value.into(),
+                value,
             }]
         })
     }
@@ -356,7 +394,7 @@ impl List {
 impl Register {
     /// Replaces the values that this leaf has seen.
     pub fn put(&self, value: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Put(value.into())])
+        self.0.write_one(Op::Put(value.into()))
     }
 
     /// Returns the latest value as text.
@@ -389,7 +427,7 @@ impl Register {
     /// Reads the key as a record. Returns `None` for a field of a map.
     fn merged<T>(&self, show: impl FnOnce(&Object) -> Option<T>) -> Result<Option<T>, LeafError> {
         let state = self.0.shared.lock();
-        let object = state.core.replica.get(&state.key(&self.0.place)?);
+        let object = state.core.replica.get(&self.0.key_to_read(&state)?);
         let is_key = self.0.fields.as_ref().is_none_or(Vec::is_empty);
         Ok(object.filter(|_| is_key).and_then(show))
     }
@@ -398,12 +436,12 @@ impl Register {
 impl Set {
     /// Inserts an element.
     pub fn insert(&self, element: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Insert(element.into())])
+        self.0.write_one(Op::Insert(element.into()))
     }
 
     /// Removes an element.
     pub fn remove(&self, element: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
-        self.0.write(|_| vec![Op::Remove(element.into())])
+        self.0.write_one(Op::Remove(element.into()))
     }
 
     /// Returns the elements, in their order.
