@@ -4,8 +4,8 @@ use std::mem::take;
 
 use meshwork_crdt::{Merges, Object};
 use meshwork_leaf_core::{
-    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, Replica, ReplicaSetup, decode,
-    encode,
+    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, Replica, ReplicaSetup,
+    StagedTransaction, decode, encode,
 };
 use meshwork_sync::{Grant, Key, Prefix, Right};
 
@@ -18,6 +18,9 @@ pub(crate) struct Tab {
     core: LeafCore,
     /// The new states of changes, in JSON.
     events: Vec<String>,
+    staged: Option<StagedTransaction>,
+    /// The hash of a file, for which the client opens an empty replica.
+    hasher: blake3::Hasher,
 }
 
 const QUEUE_BYTES_MAX: usize = 128 << 20;
@@ -46,6 +49,8 @@ pub(crate) fn call(
     tab.insert(Tab {
         core,
         events: Vec::new(),
+        staged: None,
+        hasher: blake3::Hasher::new(),
     })
     .report_all();
     rest.is_empty().then(String::new).ok_or_else(unreadable)
@@ -69,6 +74,19 @@ impl Tab {
                 replica.mark_sent(arguments.get("sent").unwrap_or(0));
                 return Ok(self.prepare_all(arguments, out));
             }
+            "begin" => {
+                let keys = Vec::from_iter(arguments.each("keys").filter_map(Key::read));
+                self.staged = Some(StagedTransaction::begin(replica, &keys));
+            }
+            "stage" => return self.stage(arguments),
+            "end" => {
+                let staged = self.staged.take().ok_or_else(unreadable)?;
+                staged
+                    .end(replica)
+                    .iter()
+                    .for_each(|it| out.extend(encode(it)));
+            }
+            "hash" => out.extend(self.hasher.update(payload).finalize().as_bytes()),
             "foreign" => return Ok(self.core.next_foreign_change().json()),
             "unsaved" => return Ok(self.unsaved(out)),
             "snapshot" => replica.snapshot().for_each(|it| out.extend(encode(&it))),
@@ -163,6 +181,22 @@ impl Tab {
         answers
     }
 
+    /// Adds a change to the transaction, and returns its number.
+    fn stage(&mut self, arguments: &Arguments<'_>) -> Result<String, Failure> {
+        let change = self.prepare(arguments, arguments.raw("change"))?;
+        let (number, staged) = (
+            change.number(),
+            self.staged.as_mut().ok_or_else(unreadable)?,
+        );
+        match staged.add(&mut self.core.replica, change) {
+            Ok(()) => Ok(number.json()),
+            Err(_) => Err(Failure::new(
+                "too_large",
+                "a transaction can have at most 255 changes and 1 MiB: split it",
+            )),
+        }
+    }
+
     fn prepare(&mut self, clocks: &Arguments<'_>, json: &str) -> Result<QueuedChange, Failure> {
         let change = Arguments::parse(json.as_bytes())?;
         let retried: Option<u64> = change.get("replaces")?;
@@ -206,9 +240,13 @@ impl Tab {
         self.events.extend(match record {
             Record::Queued(change) => {
                 let folded = self.core.replica.folded_by(change);
-                queued(change, list(folded.map(|it| it.number().json())))
+                queued(
+                    change,
+                    &self.core.replica,
+                    list(folded.map(|it| it.number().json())),
+                )
             }
-            Record::Refused(change) => Some(refused(change)),
+            Record::Refused(change) => Some(refused(change, &self.core.replica)),
             Record::Saved(number) => Some(object(&[("saved", number.json())])),
             Record::Dismissed(number) => Some(object(&[("dismissed", number.json())])),
             _ => None,
@@ -219,8 +257,8 @@ impl Tab {
         let replica = &self.core.replica;
         let all = replica
             .queued()
-            .filter_map(|it| queued(it, "[]".into()))
-            .chain(replica.refused().map(refused));
+            .filter_map(|it| queued(it, replica, "[]".into()))
+            .chain(replica.refused().map(|it| refused(it, replica)));
         self.events.push(object(&[("all", list(all))]));
     }
 
@@ -253,21 +291,27 @@ impl Tab {
     }
 }
 
-fn queued(change: &QueuedChange, folded: String) -> Option<String> {
+fn transaction_of(number: u64, replica: &Replica) -> String {
+    replica.transaction_of(number).map(|it| *it.start()).json()
+}
+
+fn queued(change: &QueuedChange, replica: &Replica, folded: String) -> Option<String> {
     let operations = Some(change.operations()).filter(|it| !it.is_empty())?;
     Some(object(&[
         ("number", change.number().json()),
         ("key", change.key().json()),
         ("content", content_of(&operations)),
         ("folded", folded),
+        ("transaction", transaction_of(change.number(), replica)),
     ]))
 }
 
-fn refused(change: &RefusedChange) -> String {
+fn refused(change: &RefusedChange, replica: &Replica) -> String {
     object(&[
         ("number", change.number.json()),
         ("key", change.key.json()),
         ("content", content_of(&change.operations())),
+        ("transaction", transaction_of(change.number, replica)),
         ("uncertain", change.is_uncertain.json()),
         ("error", Failure::from(change.reason).json()),
     ])

@@ -175,7 +175,7 @@ export class ReplicaFiles {
   after(changes, numbers) {
     const deleted = changes.map(({ key, ops }) => ops?.some(({ op }) => op === 'delete') && this.#entryOf(key));
     if (!deleted.some(Boolean)) return this.#engine.facts.files;
-    return this.#queue.map(entry => !entry.version || !deleted.includes(entry) ? entry
+    return this.#queue.map(entry => !entry.version || !deleted.includes(entry) || (numbers && this.#isWithdrawn(entry)) ? entry
       : numbers ? { ...entry, deletedBy: numbers[deleted.indexOf(entry)] ?? 0 } : this.#deletionOf(entry));
   }
 
@@ -183,6 +183,11 @@ export class ReplicaFiles {
   #stateOfDeletion(entry) {
     const [{ changes, facts }, number] = [this.#engine, entry?.deletedBy];
     return number && (changes.byNumber.get(number)?.state ?? (facts.dismissed?.includes(number) ? 'refused' : 'saved'));
+  }
+
+  /** @param {QueuedFile} entry */
+  #isWithdrawn(entry) {
+    return entry.deletedBy && this.#stateOfDeletion(entry) !== 'refused';
   }
 
   /**
@@ -395,7 +400,7 @@ export class ReplicaFiles {
     const engine = this.#engine;
     const [entry, stored] = await engine.step(() => {
       const found = this.#entryOf(key);
-      const queued = found?.deletedBy && this.#stateOfDeletion(found) !== 'refused' ? this.#deletionOf(found) : found;
+      const queued = found && this.#isWithdrawn(found) ? this.#deletionOf(found) : found;
       return /** @type {const} */ ([queued, queued?.version ?? this.#versionsOf(key).find(({ hash }) => queued?.isDone || !queued?.folded.includes(hash))]);
     });
     try {

@@ -95,6 +95,7 @@ test('files and deletions of one key keep their order, and only the last content
   for (const key of ['order/a', 'order/b']) await onNode(key, 'PUT', 'old');
   const [mesh, uploads] = [await open(t, 'order/'), intercept(t, realFetch)];
   mesh.link.cut();
+  await until(() => mesh.current.connection === 'offline');
   const changes = [...'abc'].flatMap(name => [mesh.putFile(`order/${name}`, photo('draft')), mesh.delete(`order/${name}`)]);
   changes.push(mesh.putFile('order/a', photo('next')), mesh.putFile('order/a', photo('last')));
   assert.deepEqual([await textIn(mesh.file('order/a')), await mesh.file('order/b'), await mesh.file('order/c')], ['last', undefined, undefined]);

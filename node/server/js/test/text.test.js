@@ -100,6 +100,39 @@ test('an edit directly after a deletion leaves a text that converges', LIMIT, as
   assert.deepEqual([note.current, (await open(t, 'p/deleted')).note.current, await onNode(t, 'p/deleted')], Array(3).fill('a'.repeat(80)));
 });
 
+test('an edit wins over a deletion that has not seen it, and a pack is no deletion', LIMIT, async t => {
+  const [ann, bob] = [await open(t, 'p/unseen'), await open(t, 'p/unseen')];
+  await bob.note.set('tea').saved;
+  await meet(ann);
+  let most = 0;
+  bob.mesh.subscribe(({ changes }) => { most = Math.max(most, changes.length); });
+  for (let count = 0; count < 140; count += 1) {
+    await ann.note.splice(3, count % 2, count % 2 ? '' : '!');
+    if (count === 100) await meet(ann, bob);
+  }
+  await meet(ann, bob);
+  assert.equal(most, 0);
+
+  bob.link.cut();
+  await bob.note.splice(3, 0, ' pot');
+  bob.note.close();
+  await ann.mesh.delete('p/unseen').saved;
+  await meet(bob, ann);
+  assert.deepEqual([ann.note.current, await onNode(t, 'p/unseen')], ['tea pot', 'tea pot']);
+  await ann.mesh.delete('p/unseen').saved;
+  await meet(bob, ann);
+  assert.equal(await bob.mesh.get('p/unseen'), undefined);
+
+  await ann.note.set('cup').saved;
+  await meet(bob);
+  bob.link.cut();
+  await bob.mesh.text('p/unseen').splice(3, 0, 'board');
+  await ann.mesh.delete('p/unseen');
+  for (let count = 0; count < 140; count += 1) await ann.note.set(count % 2 ? '' : '!');
+  await meet(ann, bob, ann);
+  assert.equal(ann.note.current, 'cupboard');
+});
+
 test('a refused edit is taken back, and a retry makes it again', LIMIT, async t => {
   const writer = await open(t, 'p/rights');
   await writer.note.set('tea').saved;

@@ -56,7 +56,8 @@ const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
     "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
     "eviction" "folder-log" "engine" "live-list" "collection" "splices" "text-field" "text"
-    "handles" "replica" "client" "sign-in"
+    "blobs" "files"
+    "handles" "transaction" "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
@@ -75,6 +76,8 @@ pub(super) async fn page(request: HeaderMap) -> Response {
 pub(super) async fn client(request: HeaderMap) -> Response {
     static JOINED: LazyLock<Asset> = LazyLock::new(|| {
         let own = MODULES.lines().filter(|it| !it.starts_with("import "));
+        // The modules that bundles load on demand are part of this file, too.
+        let own = own.filter(|it| !it.contains("} = await import('./"));
         let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
         let exports = include_str!("../../js/meshwork.js")
             .lines()
