@@ -15,8 +15,10 @@ fn the_javascript_client_passes_its_tests() {
             "last-seen",
             "replica",
             "records",
+            "transaction",
             "text",
             "folder",
+            "files",
             "sign-in",
             "sharing",
             "guide",
@@ -37,7 +39,7 @@ fn the_javascript_client_passes_its_tests_behind_nginx() {
 
 #[test]
 fn replicas_work_in_browsers_and_from_the_package() {
-    run_tests(&["browser", "package"], None);
+    run_tests(&["browser", "shopping", "firefox", "package"], None);
 }
 
 fn run_tests(names: &[&str], nginx: Option<&str>) {

@@ -512,3 +512,67 @@ fn the_fleet_of_the_benchmark_loses_no_change() {
         "Meshwork",
     );
 }
+
+#[test]
+fn a_transaction_is_stored_accepted_and_refused_as_a_whole() {
+    let site = Site::founded("hub");
+    let (leaf, folder) = joined(&invite(&site, &["--rate", "1"]));
+    leaf.put("shared/open", 7).unwrap();
+    let move_to = |leaf: &Leaf, target: &str| {
+        leaf.transaction(|scope| {
+            let order = scope.get::<u8>("shared/open")?;
+            scope.delete("shared/open")?;
+            assert!(matches!(
+                scope.get::<u8>("shared/open"),
+                Err(LeafError::ReadAfterWrite(_))
+            ));
+            scope.put(target, order)
+        })
+    };
+    assert!(matches!(
+        move_to(&leaf, "config/paid"),
+        Err(LeafError::NotAllowed(_))
+    ));
+    let push = |leaf: &Leaf, count| {
+        leaf.transaction(|it| {
+            (0..count).try_for_each(|n| it.list("shared/lines").push_json(n).map(drop))
+        })
+    };
+    assert!(matches!(
+        push(&leaf, 256),
+        Err(LeafError::TransactionTooLarge)
+    ));
+    drop(leaf);
+
+    // The grants allow this target, and only its write would fail.
+    move_to(&offline(&folder), "shared/gone/paid").unwrap();
+    site.ok(&["erase", "shared/gone/", "--yes"]);
+    let leaf = online(&folder);
+    assert!(matches!(leaf.sync(PATIENCE), Err(LeafError::Refused(2))));
+    let [deletion, put] = &*leaf.refused() else {
+        panic!()
+    };
+    assert_eq!(
+        [deletion.reason, put.reason],
+        [Refusal::EarlierRefused, Refusal::NotAllowed]
+    );
+    assert_eq!(
+        leaf.transaction_of(deletion.number).unwrap(),
+        leaf.transaction_of(put.number).unwrap()
+    );
+    assert_eq!(value(&site, "shared/open"), "7");
+    [deletion, put]
+        .iter()
+        .for_each(|it| leaf.dismiss(it.number).unwrap());
+
+    // The transaction is longer than the burst of the ticket.
+    leaf.transaction(|it| move_to(it, "shared/paid").and(push(it, 200)))
+        .unwrap();
+    leaf.sync(PATIENCE).unwrap();
+    assert_eq!(
+        leaf.list("shared/lines").get_json::<i32>().unwrap(),
+        Vec::from_iter(0..200)
+    );
+    assert_eq!(value(&site, "shared/paid"), "7");
+    assert!(!site.ok(&["ls", "shared/"]).contains("open"));
+}

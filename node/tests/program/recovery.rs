@@ -266,14 +266,19 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
-        name: "leaves",
+        name: "leaves and their transactions",
         set_up: |w| w.leaf_adds(100).sync(PATIENCE).unwrap(),
         after_backup: |w| w.leaf_adds(10).sync(PATIENCE).unwrap(),
         offline: |w| drop(w.leaf_adds(1)),
         together: |w| {
             let leaf = leaves::online(&w.leaf);
             leaf.sync(PATIENCE).unwrap();
-            w.both(&format!("get fleet/{}/sold", leaf.id()), 100 + 11 * w.fires);
+            for name in ["sold", "billed", "shipped"] {
+                w.both(
+                    &format!("get fleet/{}/{name}", leaf.id()),
+                    100 + 11 * w.fires,
+                );
+            }
         },
         ..NOTHING
     },
@@ -682,6 +687,9 @@ impl World {
     fn leaf_adds(&self, amount: i64) -> Leaf {
         let leaf = leaves::online(&self.leaf);
         leaf.own().counter("sold").add(amount).unwrap();
+        let add = |scope: &Leaf, name| scope.own().counter(name).add(amount);
+        leaf.transaction(|it| add(it, "billed").and(add(it, "shipped")))
+            .unwrap();
         leaf
     }
 

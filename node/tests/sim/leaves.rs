@@ -37,6 +37,7 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafBatchDoubled,
         NodeBug::LeafNameShared,
         NodeBug::LeafSettledEarly,
+        NodeBug::LeafTransactionSplit,
     ] {
         let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
         assert!(

@@ -17,6 +17,12 @@ static void say(void *unused, const void *word, size_t size) {
     fwrite(word, 1, size, stdout);
 }
 
+static int add_to_both(meshwork_leaf *scope, void *context) {
+    const char **keys = context;
+    int result = meshwork_leaf_counter_add(scope, keys[0], 1);
+    return result ? result : meshwork_leaf_counter_add(scope, keys[1], 1);
+}
+
 static int run(const char *call, const char *key, const char *word, size_t size) {
     void *value = NULL;
     int64_t sum;
@@ -34,6 +40,7 @@ static int run(const char *call, const char *key, const char *word, size_t size)
     if (IS(get_list)) return CALL(list_each, key, say, NULL);
     if (IS(get_keys)) return CALL(keys, key, say, NULL);
     if (IS(log_append) && leaf) return meshwork_leaf_append(leaf, key, word);
+    if (IS(add_together) && leaf) return meshwork_leaf_transaction(leaf, add_to_both, (const char *[]){key, word});
     if (IS(synced)) return node ? meshwork_synced(node, 20000) : meshwork_leaf_sync(leaf, 20000);
     if (IS(list_take) && node) {
         result = meshwork_list_take(node, key, &value, NULL);

@@ -48,6 +48,7 @@ const calls = {
     synced: async prefix => (await mesh.synced(prefix, { timeoutMs: 20_000 })).synced || refuse('timeout'),
   } : {
     update: (key, json) => mesh.collection('replica/').update(key.replace('replica/', ''), fromJson(`${json}`)),
+    add_together: (...keys) => mesh.transaction(scope => keys.map(key => scope.counter(`${key}`).add(1))),
     synced: () => mesh.synced(),
   },
 };

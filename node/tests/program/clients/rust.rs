@@ -104,6 +104,9 @@ fn ask_leaf(leaf: &Leaf, [call, key, text]: [&str; 3], bytes: &[u8]) -> Result<W
         "flag_set" => done(leaf.flag(key).set(text.parse()?))?,
         "map_put" => done(leaf.map(key).register(text).put(bytes))?,
         "log_append" => done(leaf.log(key).append(json?))?,
+        "add_together" => {
+            done(leaf.transaction(|it| it.counter(key).add(1).and(it.counter(text).add(1))))?
+        }
         "synced" => done(leaf.sync(PATIENCE))?,
         "get" => found(leaf.register(key).latest()?)?,
         "get_string" => found(leaf.get::<String>(key)?)?,

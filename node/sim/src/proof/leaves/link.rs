@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
 use meshwork_leaf_core::{
-    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, Readings, Record, Replica,
-    ReplicaSetup, ToDevice, WhenFull, decode, encode,
+    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, QueuedChange, Readings,
+    Record, Replica, ReplicaSetup, ToDevice, WhenFull, decode, encode,
 };
 use meshwork_node::internals::fleet::{LeafHub, LeafSession};
 use meshwork_sync::Key;
@@ -120,15 +120,24 @@ impl SimLeaf {
 
     /// Makes a durable change by a clock that shows any time.
     pub(super) fn write(&mut self, world: &World, key: Key, operation: Op) -> Option<()> {
+        let change = self.prepare(world, key, operation)?;
+        self.core.replica.record(Record::Queued(change));
+        self.save();
+        Some(())
+    }
+
+    pub(super) fn prepare(
+        &mut self,
+        world: &World,
+        key: Key,
+        operation: Op,
+    ) -> Option<QueuedChange> {
         let hlc = self.core.timestamp(
             &key,
             world.true_ms(),
             self.rng.random_range(0..2 * world.true_ms()),
         );
-        let change = self.core.replica.prepare(key, vec![operation], hlc).ok()?;
-        self.core.replica.record(Record::Queued(change));
-        self.save();
-        Some(())
+        self.core.replica.prepare(key, vec![operation], hlc).ok()
     }
 
     /// Exchanges the next messages with a member.

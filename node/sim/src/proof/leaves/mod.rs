@@ -10,6 +10,7 @@ mod link;
 mod names;
 mod readings;
 mod records;
+mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,7 @@ struct LeafBook {
     copied: RefCell<BTreeSet<(Key, i64)>>,
     records: RecordWrites,
     readings: AppendedReadings,
+    transactions: RefCell<Vec<transactions::Additions>>,
 }
 
 struct LeafDevice {
@@ -131,6 +133,7 @@ impl World {
             copied: RefCell::default(),
             records: RefCell::default(),
             readings: RefCell::default(),
+            transactions: RefCell::default(),
         });
         let (done, devices) = oneshot::channel();
         let run = LeafRun {
@@ -164,6 +167,7 @@ impl LeafRun {
         book.settle(&mut devices).await?;
         Box::pin(book.check_names(namesakes)).await?;
         book.check_records().await?;
+        book.check_transactions().await?;
         for round in 0..4 {
             let mut clones = Vec::new();
             for device in &mut devices {
@@ -240,7 +244,8 @@ impl LeafBook {
                 )),
                 3 => drop(leaf.write(&self.world, key("0/shared"), Op::Put(vec![2; 2_000]))),
                 4 => drop(leaf.write(&self.world, key("0/shared"), Op::Delete)),
-                5..12 => drop(self.add(device)),
+                5..11 => drop(self.add(device)),
+                11 => drop(self.transact(device)),
                 12 | 13 => self.write_records(device),
                 14..18 => drop(self.append(device)),
                 _ => leaf.sync(&self.world, &self.hubs).await,
@@ -249,12 +254,16 @@ impl LeafBook {
         }
     }
 
-    fn add(&self, device: &mut LeafDevice) -> Option<()> {
+    fn next_addition(&self) -> (Key, i64) {
         let count = self.written.replace(self.written.get() + 1);
-        let change = (
+        (
             key(format_args!("{}/{}", count % 2, count / DIGITS)),
             4_i64.pow(count % DIGITS),
-        );
+        )
+    }
+
+    fn add(&self, device: &mut LeafDevice) -> Option<()> {
+        let change = self.next_addition();
         device
             .leaf
             .write(&self.world, change.0.clone(), Op::Add(change.1))?;
