@@ -680,7 +680,7 @@ export type Projects<T = Record<string, any>> = {
         code: string;
     }>;
     /**
-     * The keys of the project arrive afterwards.
+     * Waits until the replica has the project, or its connection fails.
      */
     join: (code: string) => Promise<{
         prefix: string;

@@ -108,7 +108,7 @@ export function base64(bytes) {
 export function bytesOf(data) {
   if (typeof data === 'string') return new TextEncoder().encode(data);
   if (data instanceof Uint8Array) return data;
-  if (typeof data?.base64 !== 'string') throw new TypeError('Expected a string or bytes. `putJson` writes other values.');
+  if (typeof data?.base64 !== 'string') throw new TypeError('Expected a string or bytes. `putJson` writes other values, as does `collection` in a replica.');
   const binary = atob(data.base64);
   const bytes = new Uint8Array(binary.length);
   for (let at = 0; at < bytes.length; at += 1) bytes[at] = binary.charCodeAt(at);

@@ -117,7 +117,7 @@ export class ReplicaFiles {
   /** @param {Data} key */
   #checkWritable(key) {
     if (this.#grantsFor(key).some(({ write }) => write)) return;
-    throw new this.#tools.MeshworkError('not_granted', `The replica may not write ${this.#tools.textOf(key)}: check \`keep\` and the grants of the token.`);
+    throw new this.#tools.MeshworkError('not_granted', `The replica may not write ${this.#tools.textOf(key)}: check \`keep\`, the grants of the token, and the role in a project.`);
   }
 
   /**

@@ -23,7 +23,7 @@
  * @property {(listener: (projects: readonly Project<T>[]) => void) => () => void} subscribe
  * @property {(record: T) => string} create Creates a project, and returns its prefix.
  * @property {(prefix: string, role: 'writer' | 'reader') => Promise<Invitation & { code: string }>} invite The code admits one user within seven days.
- * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join The keys of the project arrive afterwards.
+ * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join Waits until the replica has the project, or its connection fails.
  * @property {(prefix: string) => Promise<{ members: { user: string, name: string, role: ProjectRole }[], invitations: Invitation[] }>} members
  * @property {(prefix: string, user: string, role: 'writer' | 'reader') => Promise<{ confirmed: boolean }>} setRole
  * @property {(prefix: string, user: string) => Promise<{ confirmed: boolean }>} remove
@@ -86,7 +86,19 @@ export function openProjects(mesh, root, subject) {
       return prefix;
     },
     invite: (project, role) => call('POST', 'invitations', { project, role }).then(invitationOf),
-    join: code => call('POST', 'members', { code }).then(({ project, role }) => ({ prefix: project, role })),
+    async join(code) {
+      const { project, role } = await call('POST', 'members', { code });
+      // Without the new grant, the replica would refuse writes.
+      mesh.reconnect();
+      const earlier = mesh.current.error;
+      let unsubscribe = () => {};
+      await new Promise(resolve => {
+        unsubscribe = mesh.subscribe(({ upToDate, connection, error }) =>
+          (upToDate || connection === 'closed' || (error && error !== earlier && error.code !== 'rights_changed')) && resolve(undefined));
+      });
+      unsubscribe();
+      return { prefix: project, role };
+    },
     members: project => ask('GET', 'members', { project }).then(({ members, invitations }) => ({ members, invitations: invitations.map(invitationOf) })),
     setRole: (project, user, role) => call('PUT', 'members', { project, user, role }),
     remove: (project, user) => ask('DELETE', 'members', { project, user }),

@@ -45,7 +45,6 @@ test('replicas follow invitations, roles and removals', LIMIT, async t => {
   const { code, ...invitation } = await ann.projects.invite(prefix, 'reader');
   assert.deepEqual(await ann.projects.members(prefix), { members: [], invitations: [invitation] });
   assert.deepEqual(await bob.projects.join(code), { prefix, role: 'reader' });
-  await until(() => shown.length);
   assert.deepEqual(shown, [{ ...project, role: 'reader' }]);
   await assert.rejects(bob.mesh.put(`${prefix}tiles`, '1').saved, { code: 'not_granted' });
 
