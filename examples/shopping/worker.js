@@ -1,6 +1,6 @@
 // Keeps the files of the app, so that it starts without a network. Change the name with each release.
 const CACHE = 'shopping-3';
-const FILES = ['./', 'app.js', 'style.css', 'meshwork.js', 'meshwork-wasm.js', 'meshwork-text-wasm.js', 'sharing.js', 'manifest.json', 'icon.svg'];
+const FILES = ['./', 'app.js', 'style.css', 'meshwork.js', 'meshwork-wasm.js', 'meshwork-text-wasm.js', 'manifest.json', 'icon.svg'];
 
 addEventListener('install', event => event.waitUntil(
   caches.open(CACHE).then(cache => cache.addAll(FILES.map(file => new Request(file, { cache: 'reload' }))))));

@@ -171,7 +171,8 @@ export class Replica extends Store {
    * @returns {Promise<Projects<T>>}
    */
   async projects(root) {
-    return (await import('./sharing.js')).openProjects(this, root, () => this.#engine.facts.subject);
+    const { openProjects } = await import('./sharing.js');
+    return openProjects(this, root, () => this.#engine.facts.subject);
   }
 
   /**

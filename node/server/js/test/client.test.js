@@ -42,7 +42,7 @@ test('the node serves the client without a token', LIMIT, async () => {
   assert.deepEqual(Object.keys(module), Object.keys(await import('../meshwork.js')));
   for (const name of readdirSync(new URL('../src', import.meta.url)).filter(name => !name.endsWith('-wasm.js'))) {
     const source = readFileSync(new URL(`../src/${name}`, import.meta.url), 'utf8');
-    assert.ok(served.includes(source.replace(/^import .*\n|^export /gm, '').trim()), `the program has another ${name}`);
+    assert.ok(served.includes(source.replace(/^import .*\n|^.*\} = await import\('\.\/.*\n|^export /gm, '').trim()), `the program has another ${name}`);
   }
 });
 

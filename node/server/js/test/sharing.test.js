@@ -20,7 +20,6 @@ async function users(t, ...names) {
   let notes = '';
   child.stderr.on('data', text => { notes += text; });
   const [, url] = await until(() => notes.match(/runs at (\S+) /));
-  assert.match(await (await fetch(`${url}/sharing.js`)).text(), /openProjects/);
   return Promise.all(names.map(async name => {
     const [link, token] = [await cable(t, { url }), notes.split(`# ${name}: `)[1].split('\n')[0]];
     link.cut();

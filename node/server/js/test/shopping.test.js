@@ -24,7 +24,7 @@ async function startApp(t) {
   for (const stream of [child.stdout, child.stderr]) stream.on('data', text => { printed += text; });
   await until(() => printed.includes('</script>') && /# bob: \S+\n/.test(printed));
   const url = `http://127.0.0.1:${printed.match(/:(\d+)\/meshwork.js/)[1]}`;
-  const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js', '/meshwork-text-wasm.js', '/sharing.js'].map(async name => [name, await (await fetch(url + name)).text()]));
+  const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js', '/meshwork-text-wasm.js'].map(async name => [name, await (await fetch(url + name)).text()]));
   const site = await serve(t, fileURLToPath(new URL('../../../../examples/shopping', import.meta.url)), Object.fromEntries(client));
   const signIn = async (page, name, nodes = url) => {
     await page.getByLabel('Token').fill(printed.match(`# ${name}: (\\S+)`)[1]);

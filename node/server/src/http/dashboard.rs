@@ -56,7 +56,7 @@ const MODULES: &str = modules!(
     "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
     "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
     "eviction" "folder-log" "engine" "live-list" "collection" "splices" "text-field" "text"
-    "blobs" "files"
+    "blobs" "files" "sharing"
     "handles" "transaction" "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
@@ -96,12 +96,6 @@ pub(super) async fn wasm(request: HeaderMap) -> Response {
 pub(super) async fn text_wasm(request: HeaderMap) -> Response {
     static ASSET: LazyLock<Asset> =
         LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-text-wasm.js")));
-    ASSET.answer(&request)
-}
-
-pub(super) async fn sharing(request: HeaderMap) -> Response {
-    static ASSET: LazyLock<Asset> =
-        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/sharing.js")));
     ASSET.answer(&request)
 }
 

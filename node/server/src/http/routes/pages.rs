@@ -20,9 +20,6 @@ routes! {
     /// Load the WebAssembly with which the JavaScript client edits texts
     GET "/meshwork-text-wasm.js" => dashboard::text_wasm, Page, AnyToken, About::default();
 
-    /// Load the part of the JavaScript client that shares projects
-    GET "/sharing.js" => dashboard::sharing, Page, AnyToken, About::default();
-
     /// Sync a replica of the JavaScript client
     GET "/replica" => replicas::open, Socket, AnyToken, About::default();
 
