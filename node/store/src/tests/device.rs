@@ -110,6 +110,8 @@ impl Device {
             ("fsync" | "fdatasync", 0) => self.sync(number(0)),
             ("fsync" | "fdatasync", _) => self.fail_sync(number(0)),
             (_, ..0) => {}
+            // `strace` can give an interrupted call the number of `exit_group` as its result.
+            ("write" | "pwrite64", length @ 231) if length.unsigned_abs() > number(2) => {}
             ("openat", fd) => self.open(below(0), call.arguments[2], fd.unsigned_abs()),
             ("close", _) => drop(self.open.remove(&number(0))),
             ("lseek", place) => {
