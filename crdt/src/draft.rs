@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 
-use crate::{ApplyOp, CausalContext, Dot, Merges, Object, Op, Stamp};
+use crate::{ApplyOp, Causal, CausalContext, Dot, DotMap, Merges, Object, Op, Stamp, Value};
 #[cfg(feature = "records")]
 use crate::{RecordUpdate, Requeued};
 
@@ -187,6 +187,33 @@ impl<'a> Draft<'a> {
     pub fn apply_over(&mut self, op: &Op, seen: &CausalContext) -> Result<Dot, ApplyOp> {
         self.carry_out(op, |object, stamp, op, merges| {
             object.apply_over(stamp, op, seen, merges)
+        })
+    }
+
+    /// Applies an [`Op::Merge`], and replaces the payloads that the writer has joined into it.
+    ///
+    /// The bytes identify a payload: a join is idempotent, so it also contains an equal payload of
+    /// a concurrent write.
+    ///
+    /// # Errors
+    /// The errors of [`Draft::apply`].
+    #[doc(hidden)]
+    pub fn merge_over(
+        &mut self,
+        op: &Op,
+        is_merged: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Dot, ApplyOp> {
+        self.carry_out(op, |object, stamp, op, merges| {
+            let mut delta = object.apply(stamp, op, merges)?;
+            if let (Some(Value::Custom(_, custom)), _) = object.target(op) {
+                let mut replaced = CausalContext::new();
+                for (dot, _) in custom.payloads().filter(|it| is_merged(it.1)) {
+                    replaced.insert(dot);
+                }
+                let removal = Causal::new(DotMap::default(), CausalContext::new(), replaced);
+                delta.join(&Object(removal));
+            }
+            Ok(delta)
         })
     }
 

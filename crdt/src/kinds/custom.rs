@@ -145,6 +145,12 @@ impl Merges {
         self.0.insert(tag, Arc::new(merge));
     }
 
+    /// Returns whether a function is registered under a tag.
+    #[must_use]
+    pub fn contains(&self, tag: u16) -> bool {
+        self.0.contains_key(&tag)
+    }
+
     pub(crate) fn get(&self, tag: u16) -> Option<&MergeFn> {
         self.0.get(&tag).map(|merge| &**merge)
     }
