@@ -63,6 +63,15 @@ impl Watch {
         (settled >= heard_since).then(|| self.recent.at(settled))
     }
 
+    /// The keys under a prefix with changes that are not durable yet.
+    pub(super) fn unsettled_keys(&self, prefix: &Prefix) -> Vec<Key> {
+        let log = self.recent.logs.get(&prefix.namespace).into_iter();
+        log.flat_map(|log| log.since(self.recent.settled()))
+            .filter(|(_, name)| name.starts_with(&prefix.name))
+            .filter_map(|(_, name)| Key::new(&prefix.namespace, name).ok())
+            .collect()
+    }
+
     /// The keys under a prefix that have changed since a cursor. Other nodes report all of their
     /// changes since the place `heard_since`.
     pub(crate) fn changed_since(
@@ -111,7 +120,23 @@ mod tests {
     use meshwork_crdt::Op;
 
     use super::*;
+    use crate::output::Output;
     use crate::tests::{TestNode, key};
+
+    #[test]
+    fn a_new_watch_reports_the_changes_that_are_not_durable_yet() {
+        let (mut here, put) = (TestNode::new(1, 1..=1), Op::Put(b"1".to_vec()));
+        here.merge("a/x/durable", (2, 1), &put);
+        here.outputs();
+        here.merge("a/x/waiting", (2, 2), &put);
+        here.merge("a/y", (2, 3), &put);
+        let (node, prefix) = (&mut here.node, Prefix::from(&key("a/x/")));
+        node.watch.watch(prefix, &mut node.io, &mut node.storage);
+        let digest = here.object("a/x/waiting").digest();
+        let (mut changes, key) = (here.outputs(), key("a/x/waiting"));
+        changes.retain(|it| matches!(it, Output::Changed { .. }));
+        assert_eq!(changes, [Output::Changed { key, digest }]);
+    }
 
     #[test]
     fn a_cursor_skips_no_change_and_is_refused_where_some_may_be_missing() {

@@ -43,6 +43,14 @@ impl Watch {
     }
 
     pub(crate) fn watch(&mut self, prefix: Prefix, io: &mut Io, storage: &mut Storage) {
+        // A listing shows only durable keys. A client that watches and then lists would miss the
+        // changes that are still on their way to the disk.
+        for key in self.unsettled_keys(&prefix) {
+            if let Some(entry) = storage.entry(&key.position(), io) {
+                let digest = entry.mark.digest;
+                io.journal.hold(Output::Changed { key, digest });
+            }
+        }
         // Other nodes do not report the changes that they made before this subscription reaches
         // them.
         let since = self.recent.pass(&mut io.journal);
