@@ -42,6 +42,8 @@ pub(crate) struct LocalNode {
     pub(crate) superseded: Displaced,
     /// The heirs of this node's copies, as they were last recorded.
     heirs: Vec<u8>,
+    /// The damaged objects of doubted partitions, each with the count of damages at its discovery.
+    damages: BTreeMap<Position, u64>,
     pub(crate) delivery: Delivery,
     pub(crate) watch: Watch,
     pub(crate) history: History,
@@ -268,6 +270,13 @@ impl LocalNode {
         let Some((position, _)) = records::parse_object_key(key) else {
             return;
         };
+        if !self.holdings.is_doubted(position.partition()) {
+            self.damages
+                .retain(|it, _| self.holdings.is_doubted(it.partition()));
+        }
+        // The sync that repairs an object finds its damage again.
+        let count = self.io.counts.damaged;
+        self.damages.entry(position).or_insert(count);
         // If the partition is not placed on this node, only its intact records can be handed over
         // before it is dropped.
         self.holdings.leave_at_rest(position.partition());
@@ -275,6 +284,15 @@ impl LocalNode {
         self.storage
             .unsee(position.partition(), &mut self.io, &self.holdings);
         self.record_complete();
+    }
+
+    /// The doubted partitions in which a further object was found damaged after this many damages.
+    pub(crate) fn damaged_after(&self, count: u64) -> Partitions {
+        let later = self.damages.iter().filter(|(_, found)| **found > count);
+        later
+            .map(|(position, _)| position.partition())
+            .filter(|it| self.holdings.is_doubted(*it))
+            .collect()
     }
 
     /// Starts to build the index. The index of a store without objects is complete at once, so that
@@ -430,6 +448,7 @@ impl LocalNode {
             holdings: Holdings::restore(identity, io.config.replication_factor, io.store())?,
             superseded: Displaced::restore(io.store())?,
             heirs: Vec::new(),
+            damages: BTreeMap::new(),
             delivery: Delivery::open(identity, &mut io)?,
             watch: Watch::open(identity, &storage, &io)?,
             history: History::default(),

@@ -20,8 +20,8 @@ pub(crate) struct SeenByPeer {
     pub(super) round: u64,
     /// The last dot of this store when the sync began.
     pub(crate) last_dot: u64,
-    /// The partitions of which this node's copy counted when the sync began.
-    intact: Partitions,
+    /// The count of damages when the sync began.
+    damages: u64,
     /// The partitions for which the peer was asked for its seen writes.
     asked: Partitions,
     told: BTreeMap<Partition, ReportedSeen>,
@@ -41,14 +41,11 @@ impl Tombstones {
         node: &mut LocalNode,
     ) -> SeenByPeer {
         let last_dot = node.storage.last_dot();
-        let intact = set
-            .iter()
-            .filter(|it| node.holdings.is_whole(*it))
-            .collect();
+        let damages = node.io.counts.damaged;
         if !node.io.peers.is_grown(peer) {
             return SeenByPeer {
                 last_dot,
-                intact,
+                damages,
                 ..SeenByPeer::default()
             };
         }
@@ -79,7 +76,7 @@ impl Tombstones {
         SeenByPeer {
             round: self.round(),
             last_dot,
-            intact,
+            damages,
             is_told: asked.is_empty(),
             asked,
             told: BTreeMap::new(),
@@ -218,8 +215,7 @@ pub(crate) fn hear_seen(
 /// partitions for which the peer has not reported them.
 pub(crate) fn take_seen(set: &Partitions, seen: &SeenByPeer, node: &mut LocalNode) -> Partitions {
     // A sync that began before a damage has asked neither for the lost objects nor for the seen writes.
-    let mut damaged = &seen.intact & set;
-    damaged.retain(|it| node.holdings.is_doubted(it));
+    let damaged = &node.damaged_after(seen.damages) & set;
     for (partition, told) in seen.told.iter().filter(|it| !damaged.contains(*it.0)) {
         if !set.contains(*partition) || !node.holdings.is_replica(*partition) {
             continue;
@@ -231,5 +227,30 @@ pub(crate) fn take_seen(set: &Partitions, seen: &SeenByPeer, node: &mut LocalNod
     match seen.is_told {
         true => damaged,
         false => &seen.asked | &damaged,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::object_key;
+    use crate::tests::{TestNode, key};
+
+    #[test]
+    fn a_sync_repairs_only_the_damages_from_before_its_start() {
+        let mut node = TestNode::new(1, 1..=3).node;
+        let mut positions = (0..u32::MAX).map(|it| key(&format!("a/{it}")).position());
+        let first = positions.next().unwrap();
+        let second = positions.find(|it| it.partition() == first.partition());
+        let set = Partitions::from_iter([first.partition()]);
+        node.found_damaged(&object_key(&first, 0));
+        let seen = SeenByPeer {
+            damages: node.io.counts.damaged,
+            ..SeenByPeer::default()
+        };
+        node.found_damaged(&object_key(&first, 0));
+        assert!(take_seen(&set, &seen, &mut node).is_empty());
+        node.found_damaged(&object_key(&second.unwrap(), 0));
+        assert_eq!(take_seen(&set, &seen, &mut node), set);
     }
 }
