@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
 use meshwork_leaf_core::{
-    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, QueuedChange, Readings,
-    Record, Replica, ReplicaSetup, ToDevice, WhenFull, decode, encode,
+    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, Outcome, QueuedChange,
+    Readings, Record, Replica, ReplicaSetup, RunPositions, ToDevice, WhenFull, decode, encode,
 };
 use meshwork_node::internals::fleet::{LeafHub, LeafSession};
-use meshwork_sync::Key;
+use meshwork_sync::{EntryId, Key};
 use rand::RngExt;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand_chacha::ChaCha8Rng;
@@ -40,6 +40,18 @@ pub(super) struct SimLeaf {
     ahead_ms: u64,
     /// Whether a member has told it a wrong time, after which its readings may be out of order.
     pub(super) was_misled: bool,
+    /// How often its store was restored or cloned.
+    pub(super) copies: u32,
+    pub(super) batches: Vec<SentBatch>,
+}
+
+pub(super) struct SentBatch {
+    pub(super) ids: Vec<EntryId>,
+    /// The [`SimLeaf::copies`] of its sender.
+    pub(super) copies: u32,
+    pub(super) sent_at: Duration,
+    /// When the leaf learned that a majority has it.
+    pub(super) saved_at: Option<Duration>,
 }
 
 /// The budget is small, so that segments are begun and removed.
@@ -69,6 +81,8 @@ impl SimLeaf {
             name: String::new(),
             ahead_ms: 0,
             was_misled: false,
+            copies: 0,
+            batches: Vec::new(),
             log,
             rng,
             ticket,
@@ -195,11 +209,20 @@ impl SimLeaf {
                     self.was_misled |= terms.day_ms.abs_diff(clocks.now_ms) > 600_000;
                     self.readings.handle_terms(clocks, terms.day_ms);
                 }
-                ToDevice::Stored(it) => self.readings.handle_outcome(clocks.now_ms, it).ok()?,
+                ToDevice::Stored(it) => {
+                    self.batches.last_mut()?.saved_at = (it == Outcome::Saved).then(|| world.now());
+                    self.readings.handle_outcome(clocks.now_ms, it).ok()?;
+                }
                 ToDevice::Piece(_) => return None,
             }
         }
         if let Some(batch) = self.readings.poll_batch(clocks.now_ms) {
+            self.batches.push(SentBatch {
+                ids: Vec::from_iter(batch.entries_after(&RunPositions::default()).map(|it| it.0)),
+                copies: self.copies,
+                sent_at: world.now(),
+                saved_at: None,
+            });
             let bytes = damaged(encode(&batch), self.garbage, &mut self.rng);
             session.handle_readings(decode(&bytes)?).await.ok()?;
         }
