@@ -722,7 +722,7 @@ export class Replica extends Store<ReplicaState> {
     /**
      * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
      */
-    collection<T extends object = Record<string, any>>(prefix: string, { sets }?: {
+    collection<T extends object = Record<string, any>>(prefix: string, options?: {
         sets?: readonly string[];
     }): Collection<T>;
     counter(key: string): CounterHandle;

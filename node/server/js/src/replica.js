@@ -12,7 +12,7 @@ import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
 import { Store, deferred } from './store.js';
 import { SharedText } from './text.js';
-import { SCOPE_CALLS, runTransaction } from './transaction.js';
+import { runTransaction } from './transaction.js';
 /** @import { Meshwork } from './client.js' */
 /** @import { Listed } from './core.js' */
 /** @import { ListOptions } from './live-list.js' */
@@ -60,6 +60,7 @@ const TOKEN_WAIT_MS = 2_000;
  */
 export class Replica extends Store {
   #engine;
+  #keys;
   #lastUser;
   /** @type {Set<string>} */
   #warned = new Set();
@@ -79,6 +80,7 @@ export class Replica extends Store {
     this.user = user;
     this.#lastUser = name;
     this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, ...place });
+    this.#keys = keyCallsOf(this.#engine);
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     this.subscribe(state => this.#warn(state));
     transport.closing.signal.addEventListener('abort', () => this.close());
@@ -122,13 +124,16 @@ export class Replica extends Store {
    * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
    * @returns {Collection<T>}
    */
-  collection(prefix, { sets = [] } = {}) {
-    return new Collection(this.#engine, this.#kept(prefix), sets);
+  collection(prefix, options) {
+    return this.#keys.collection(prefix, options);
   }
 
-  /** @param {string} key */
+  /**
+   * @param {string} key
+   * @returns {CounterHandle}
+   */
   counter(key) {
-    return new CounterHandle(this.#engine, keptKey(this.#engine, key));
+    return this.#keys.counter(key);
   }
 
   /**
@@ -138,9 +143,7 @@ export class Replica extends Store {
    * @returns {SetHandle<T>}
    */
   set(key, mistaken) {
-    // Without this check, a call that means `put` would write nothing.
-    if (mistaken !== undefined) throw new TypeError('`set(key)` opens a set: write a value with `put(key, value)`.');
-    return new SetHandle(this.#engine, keptKey(this.#engine, key));
+    return this.#keys.set(key, mistaken);
   }
 
   /**
@@ -149,7 +152,7 @@ export class Replica extends Store {
    * @returns {SequenceHandle<T>}
    */
   sequence(key) {
-    return new SequenceHandle(this.#engine, keptKey(this.#engine, key));
+    return this.#keys.sequence(key);
   }
 
   /**
@@ -182,7 +185,7 @@ export class Replica extends Store {
    * @returns {Promise<Entry<T> | undefined>}
    */
   get(key) {
-    return this.#engine.step(() => presentEntry(this.#engine.get(keptKey(this.#engine, key))));
+    return this.#keys.get(key);
   }
 
   /**
@@ -190,8 +193,8 @@ export class Replica extends Store {
    * @param {ListOptions<Entry>} [options]
    * @returns {Promise<Entry[]>}
    */
-  async list(prefix, options = {}) {
-    return new ListQuery(presentEntry, options).run(this.#engine, this.#kept(prefix));
+  list(prefix, options) {
+    return this.#keys.list(prefix, options);
   }
 
   /**
@@ -200,7 +203,7 @@ export class Replica extends Store {
    * @returns {LiveList<Entry>}
    */
   live(prefix, options = {}) {
-    return new LiveList(this.#engine, this.#kept(prefix), new ListQuery(presentEntry, options));
+    return new LiveList(this.#engine, textOf(keptKey(this.#engine, prefix)), new ListQuery(presentEntry, options));
   }
 
   /**
@@ -217,11 +220,6 @@ export class Replica extends Store {
       this.#warned.add(problem);
       console.warn(`Meshwork: ${problem}`);
     }
-  }
-
-  /** @param {string} prefix */
-  #kept(prefix) {
-    return textOf(keptKey(this.#engine, prefix));
   }
 
   /**
@@ -266,7 +264,7 @@ export class Replica extends Store {
    * @returns {LocalChange}
    */
   apply(key, operations) {
-    return this.#engine.write(new LocalChange(this.#engine, keptKey(this.#engine, key), { ops: operationsOf(toJson(operations)) }));
+    return this.#keys.apply(key, operations);
   }
 
   /**
@@ -277,15 +275,7 @@ export class Replica extends Store {
    * @returns {Promise<Awaited<T>>}
    */
   transaction(write) {
-    return runTransaction(this.#engine, collector => write(/** @type {any} */ (Object.fromEntries(SCOPE_CALLS.map(name => [name, (/** @type {any[]} */ ...values) => {
-      const engine = this.#engine;
-      this.#engine = collector;
-      try {
-        return Reflect.apply(this[name], this, values);
-      } finally {
-        this.#engine = engine;
-      }
-    }])))));
+    return runTransaction(this.#engine, collector => write(keyCallsOf(collector)));
   }
 
   /**
@@ -346,6 +336,32 @@ export class Replica extends Store {
   async close() {
     await this.#engine.step(() => this.#engine.end(closed())).catch(() => {});
   }
+}
+
+/**
+ * Returns the calls that a replica shares with the scope of a transaction.
+ * @param {Engine} engine
+ * @returns {TransactionScope}
+ */
+function keyCallsOf(engine) {
+  const kept = (/** @type {Input} */ key) => keptKey(engine, key);
+  /** @type {Replica['apply']} */
+  const apply = (key, operations) => engine.write(new LocalChange(engine, kept(key), { ops: operationsOf(toJson(operations)) }));
+  return {
+    collection: (prefix, { sets = [] } = {}) => new Collection(engine, textOf(kept(prefix)), sets),
+    counter: key => new CounterHandle(engine, kept(key)),
+    set(key, mistaken) {
+      // Without this check, a call that means `put` would write nothing.
+      if (mistaken !== undefined) throw new TypeError('`set(key)` opens a set: write a value with `put(key, value)`.');
+      return new SetHandle(engine, kept(key));
+    },
+    sequence: key => new SequenceHandle(engine, kept(key)),
+    get: key => engine.step(() => presentEntry(engine.get(kept(key)))),
+    list: async (prefix, options = {}) => new ListQuery(presentEntry, options).run(engine, textOf(kept(prefix))),
+    put: (key, value) => apply(key, { op: 'put', value }),
+    delete: key => apply(key, { op: 'delete' }),
+    apply,
+  };
 }
 
 /** @param {Listed} listed */

@@ -7,7 +7,6 @@ import { PendingWrites } from './pending.js';
 /** @import { Data } from './types.js' */
 
 const FILE_IN_BASE64 = '/213ZmlsZQ';
-export const SCOPE_CALLS = /** @type {const} */ (['collection', 'counter', 'set', 'sequence', 'get', 'list', 'put', 'delete', 'apply']);
 
 /**
  * Calls a function with a stand-in for the engine, and then stores the writes to it as one.
