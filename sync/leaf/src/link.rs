@@ -473,10 +473,7 @@ impl LeafCore {
 
     /// Rolls back a change and all that depend on it.
     fn refuse(&mut self, number: u64, reason: Refusal, outcomes: &BTreeMap<u64, Outcome>) {
-        let together = self
-            .replica
-            .transaction_of(number)
-            .unwrap_or(number..=number);
+        let together = self.replica.unit_of(number);
         let key = self.replica.queue.get(&number).map(QueuedChange::key);
         let refused = self.replica.dependents(number).into_iter().map(|change| {
             let is_forbidden = reason == Refusal::NotAllowed && key == Some(&change.key);

@@ -131,6 +131,11 @@ impl Replica {
         found.contains(&number).then(|| found.clone())
     }
 
+    /// Returns the numbers of the changes that are accepted or refused together with a change.
+    pub(crate) fn unit_of(&self, number: u64) -> RangeInclusive<u64> {
+        self.transaction_of(number).unwrap_or(number..=number)
+    }
+
     fn transactions_before(&self, number: u64) -> usize {
         self.transactions.partition_point(|it| *it.end() < number)
     }
@@ -182,11 +187,10 @@ impl Replica {
     /// transaction, and the later changes of a key, because their deltas build on it.
     pub(crate) fn dependents(&self, number: u64) -> Vec<&QueuedChange> {
         let mut found = Vec::new();
-        let unit_of = |number| self.transaction_of(number).unwrap_or(number..=number);
         // The next pending change of each key that has failed.
         let mut due = BTreeSet::from([number]);
         while let Some(&next) = due.first() {
-            let unit = unit_of(next);
+            let unit = self.unit_of(next);
             due.remove(&next);
             for (at, change) in self.queue.range(unit.clone()) {
                 due.remove(at);
