@@ -129,7 +129,10 @@ export class SharedText {
     const field = new TextField(this, element);
     this.#fields.add(field);
     field.show([0, 0], { isEditable: Boolean(this.#editor) && !this.error });
+    // The engine no longer calls a closed text.
+    const unsubscribe = this.#engine.state.subscribe(() => this.#engine.isHidden && this.announce());
     return () => {
+      unsubscribe();
       this.#fields.delete(field);
       field.close();
       this.announce();

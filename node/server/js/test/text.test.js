@@ -171,7 +171,7 @@ test('a deleted text begins anew, other content is named, and a sign-out hides t
   assert.equal(note.current, '');
 });
 
-test('a textarea keeps its caret, its composition, and its edits in a killed browser', IN_BROWSER, async t => {
+test('a textarea keeps its caret, its composition, and its edits in a killed browser, but no text after a sign-out', IN_BROWSER, async t => {
   const [site, link, profile] = [await serve(t, fileURLToPath(new URL('..', import.meta.url))), await cable(t, node), new Profile(t)];
   const bob = await open(t, 'p/area');
   await bob.note.set('😀 one\r\ntwo').saved;
@@ -201,7 +201,10 @@ test('a textarea keeps its caret, its composition, and its edits in a killed bro
   await page.keyboard.type('.');
   await other.shows('> one\nttt日本.wo!');
   await profile.kill();
-  await (await tab()).shows('> one\nttt日本.wo!');
+  const last = await tab();
+  await last.shows('> one\nttt日本.wo!');
   link.isCut = false;
   await until(() => bob.note.current === '> one\r\nttt日本.wo!');
+  await last.evaluate('mesh.text("p/area").close()');
+  assert.equal(await last.evaluate('mesh.signOut({ discard: true }).then(() => area.value)'), '');
 });
