@@ -403,6 +403,7 @@ export class Engine {
       const { changes, answer, bytes } = together ? stageTransaction(this, writes, request) : singly();
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
+      if (together || writes.some(({ change }) => change.content.chunk)) facts.isFenced = true;
       if (this.#files) facts.files = this.#files.after(changes.filter((_, at) => !answer[at].code), together ? answer : undefined);
       return bytes.length ? { records: [bytes, ...records], facts: { ...facts, written: Math.max(...answer.filter(Number)) } } : undefined;
     }).catch(error => {

@@ -28,8 +28,15 @@ import { MeshworkError } from './errors.js';
  * @property {string | undefined} [subject] The user at the identity provider.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.
  * @property {import('./files.js').QueuedFile[] | undefined} [files] The queue of files, once the replica has stored a content.
+ * @property {boolean} [isFenced] Whether the replica has stored a transaction or the edit of a text.
  * @property {(number | string)[]} [dismissed] The latest refused changes that have left the log.
  */
+
+/**
+ * A byte that is no record. Clients before 0.2.0 would damage files, transactions and texts, and close
+ * with `outdated` when they read it. A new version of the database would have to wait for frozen tabs.
+ */
+const LOG_FENCE = 127;
 
 /** @param {any} cause */
 export function storageFailure(cause) {
@@ -168,7 +175,10 @@ export class Log {
     if (!all) entries = entries.slice(entries.findIndex(({ id }) => id === this.last.id) + 1);
     entries = entries.slice(Math.max(0, entries.map(({ start }) => Boolean(start)).lastIndexOf(true)));
     const isKnown = !isWhole && entries[0]?.start === 'compacted' && entries[0].number === this.last.number + 1;
-    for (const entry of entries) this.count(entry);
+    for (const entry of entries) {
+      entry.records = entry.records.filter(part => part.length !== 1 || part[0] !== LOG_FENCE);
+      this.count(entry);
+    }
     return isKnown ? entries.slice(1) : entries;
   }
 
@@ -188,6 +198,7 @@ export class Log {
     if (!this.isDurable) return true;
     if (this.#isNew) return false;
     const entry = { ...content, number: this.last.number + 1, id: randomId() };
+    if (entry.facts.files || entry.facts.isFenced) entry.records = [Uint8Array.of(LOG_FENCE), ...entry.records];
     const next = IDBKeyRange.lowerBound(entry.number);
     try {
       const newer = await this.#run(durability, store => {

@@ -3,9 +3,9 @@
 // MESHWORK_BROWSER_SEEDS  the seeds of the random test, with commas between them
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { IN_BROWSER, Profile, scratch, serve } from './chromium.js';
@@ -23,8 +23,8 @@ before(async () => {
 after(() => Promise.all([...cleanups.map(cleanup => cleanup()), ...nodes?.map(node => node.stop()) ?? []]));
 
 /** Returns a cut cable, and a function that opens a tab with `mesh`, its `items` and their `ids`. */
-async function app(t, prefix) {
-  const [site, link] = [await serve(t, path('..')), await cable(t, nodes[0])];
+async function app(t, prefix, texts) {
+  const [site, link] = [await serve(t, path('..'), texts), await cable(t, nodes[0])];
   link.cut();
   const open = async ({ profile = shared, prepare = () => {}, ...more } = {}) => {
     const page = await profile.tab(`${site.url}/blank`);
@@ -35,7 +35,7 @@ async function app(t, prefix) {
       delete window.SharedWorker;
       delete Navigator.prototype.locks;
       delete StorageManager.prototype.getDirectory;
-      const { Meshwork } = await import('/meshwork.js');
+      const { Meshwork } = await import(options.client ?? '/meshwork.js');
       window.mesh = await Meshwork.open({ ...options, token: options.token ?? (() => undefined) });
       window.items = mesh.collection(options.keep[0]);
       items.live().subscribe(all => { window.ids = all.map(({ id }) => id).join(); });
@@ -279,6 +279,31 @@ test('a store of the previous release opens with its waiting updates and its con
   // This mesh lacks the writes that the updates of the other record replace.
   await page.evaluate('mesh.synced()');
   assert.equal(await read(t, 'released/cellar'), '{"damp":true}');
+});
+
+test('a tab of 0.1.3 shares a store until the first file, transaction or text, even if it is frozen', IN_BROWSER, async t => {
+  const [archive, folder] = [spawnSync('git', ['archive', '63929f4b:node/server/js'], { cwd: path('../../../..'), maxBuffer: 2 ** 24 }), scratch()];
+  if (archive.status !== 0) return t.skip('the released client needs the history of the repository');
+  execFileSync('tar', ['-xC', folder], { input: archive.stdout });
+  const names = readdirSync(folder, { recursive: true }).filter(name => name.endsWith('.js'));
+  const { open } = await app(t, 'mixed/', Object.fromEntries(names.map(name => [`/old/${name}`, readFileSync(`${folder}/${name}`)])));
+  for (const call of ['putFile("mixed/new", new Blob(["x"]))', 'transaction(scope => void scope.put("mixed/new", "x"))', 'text("mixed/new").set("x")']) {
+    const openOld = () => open({ user: call, client: '/old/meshwork.js' });
+    const old = await openOld();
+    await old.evaluate('write("a")');
+    const page = await open({ user: call });
+    await page.evaluate('write("b")');
+    await holds(old, 'ids === "a,b"');
+    await old.devtools.send('Debugger.enable');
+    const paused = new Promise(resolve => old.devtools.once('Debugger.paused', resolve));
+    const signOut = old.evaluate('debugger; mesh.signOut({ discard: true }).catch(({ code }) => code)');
+    await paused;
+    await page.evaluate(`mesh.${call}.then(() => mesh.close())`);
+    await old.devtools.send('Debugger.resume');
+    assert.equal(await signOut, 'outdated');
+    await assert.rejects(openOld(), /later release/);
+    await is(await open({ user: call }), 'mesh.current.changes.map(({ key }) => key)', ['mixed/a', 'mixed/b', 'mixed/new']);
+  }
 });
 
 for (const seed of (process.env.MESHWORK_BROWSER_SEEDS ?? '1').split(',')) {
