@@ -467,6 +467,10 @@ export class LocalChange extends BaseChange<{
     /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
     file(): Promise<Blob | undefined>;
     /**
+     * Returns the text of the key with all its refused edits, and `undefined` for other kinds of changes.
+     */
+    text(): Promise<string | undefined>;
+    /**
      * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
      */
     retry(): LocalChange;

@@ -52,7 +52,8 @@ macro_rules! json_form {
                     ("kind", kind.json()),
                     ("then", write(op)),
                 ]),
-                Op::Chunk(_) | Op::Pack { .. } | Op::Expire { .. } => "null".into(),
+                Op::Chunk(chunk) | Op::Pack { chunk, .. } => chunk.json(),
+                Op::Expire { .. } => "null".into(),
             }
         }
     };
@@ -74,7 +75,7 @@ fn snake_case(name: &str) -> String {
     snake
 }
 
-/// Returns the operations for `ops`, for the `chunk` of a text, or for the `paths` of an update.
+/// Returns the operations for `ops`, for the `chunk` or `chunks` of a text, or for the `paths` of an update.
 pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> {
     if let Some(chunk) = change.get("chunk")? {
         let packs = change.get::<Vec<u8>>("packs").unwrap_or_default();
@@ -84,6 +85,13 @@ pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> 
                 Err(_) => Op::Chunk(chunk),
             },
         ]);
+    }
+    if change.0.contains_key("chunks") {
+        return Ok(change
+            .each("chunks")
+            .filter_map(Json::read)
+            .map(Op::Chunk)
+            .collect());
     }
     if !change.0.contains_key("paths") {
         return change.each("ops").map(|it| read(it, 0)).collect();
@@ -98,8 +106,11 @@ pub(crate) fn operations_of(change: &Arguments<'_>) -> Result<Vec<Op>, Failure> 
 
 /// Returns the `ops` of a change. An update has a `put` of the whole record, and its `paths`.
 pub(crate) fn content_of(operations: &[Op]) -> String {
-    if let [Op::Chunk(chunk) | Op::Pack { chunk, .. }] = operations {
-        return object(&[("ops", "[]".into()), ("chunk", chunk.json())]);
+    if let [Op::Chunk(_) | Op::Pack { .. }, ..] = operations {
+        return object(&[
+            ("ops", "[]".into()),
+            ("chunks", list(operations.iter().map(write))),
+        ]);
     }
     match update_of(operations) {
         Some(update) => object(&[

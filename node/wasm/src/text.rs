@@ -1,6 +1,6 @@
 //! The calls to the editor of one text, and the chunks that it gets from the replica.
 
-use meshwork_crdt::{CausalContext, Dot, Limits, Object, PlainEditor};
+use meshwork_crdt::{CausalContext, Dot, Limits, Object, PlainEditor, ReplicaId};
 use meshwork_leaf_core::encode;
 
 use crate::json::{Arguments, Failure, Json, list, object};
@@ -34,6 +34,23 @@ pub(crate) fn call(
     })
 }
 
+/// Returns the text of refused `chunks`, together with the present document if that is a plain text.
+fn recover(arguments: &Arguments<'_>, payload: &[u8]) -> Option<String> {
+    let (_, present): (CausalContext, Vec<(Dot, &[u8])>) = postcard::from_bytes(payload).ok()?;
+    let refused: Vec<Vec<u8>> = arguments.each("chunks").filter_map(Json::read).collect();
+    let reader = ReplicaId::from_bytes([0; 8]);
+    [present, Vec::new()].into_iter().find_map(|mut chunks| {
+        chunks.extend(
+            (1..)
+                .zip(&refused)
+                .map(|(at, it)| (Dot::new(reader, at), it.as_slice())),
+        );
+        let mut editor = PlainEditor::new(reader, &[0; 8], Vec::new())?;
+        editor.follow(CausalContext::new(), &chunks, &mut [])?;
+        Some(editor.text())
+    })
+}
+
 fn answer(
     editor: &mut Option<PlainEditor>,
     arguments: &Arguments<'_>,
@@ -58,6 +75,7 @@ fn answer(
                 ("carets", carets),
             ]));
         }
+        "recover" => *out = recover(arguments, payload)?.into(),
         "text" => *out = editor.as_ref()?.text().into(),
         "splice" => editor.as_mut()?.splice(
             number("at")?,

@@ -30,8 +30,6 @@ pub struct LeafCore {
     /// The time for which the leaf stays with a member that reaches too few replicas.
     patience_ms: u64,
     oversized: BTreeSet<Key>,
-    /// The documents that had queued edits at a welcome, until the leaf is current.
-    edited_offline: BTreeSet<Key>,
 }
 
 /// The state of one connection.
@@ -113,7 +111,6 @@ impl LeafCore {
             unanswered: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
-            edited_offline: BTreeSet::new(),
         }
     }
 
@@ -249,9 +246,6 @@ impl LeafCore {
     }
 
     fn reach_position(&mut self) {
-        if self.is_current() {
-            self.edited_offline.clear();
-        }
         let has_all = self.is_current() && self.oversized.is_empty();
         if let Some(position) = self.link.position.take_if(|_| has_all)
             && self.replica.position.as_ref() != Some(&position)
@@ -279,7 +273,6 @@ impl LeafCore {
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
-        self.edited_offline.extend(self.replica.edited_documents());
         let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);
         if self
             .replica
@@ -353,8 +346,7 @@ impl LeafCore {
                 deletes || !version.is_superset(delta.version()) || !version.is_superset(&removed)
             });
         if is_news {
-            self.replica
-                .join_confirmed(key, delta, &self.edited_offline);
+            self.replica.join_confirmed(key, delta);
         }
     }
 
@@ -375,7 +367,7 @@ impl LeafCore {
                 let wall_ms = self.offset_ms.unwrap_or_default().wrapping_add(now_ms);
                 let lost = self.replica.lost_writes(&key, &object, wall_ms);
                 if lost.is_empty() || !self.link.rescued.insert(key.clone()) {
-                    self.replica.record(Record::Replaced(key, object));
+                    self.replica.replace_confirmed(&key, object);
                 } else {
                     self.link.lost.extend(lost);
                     self.link.wanted.insert(key);

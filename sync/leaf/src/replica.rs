@@ -38,6 +38,9 @@ pub struct Replica {
     grants: Vec<Grant>,
     addresses: Vec<String>,
     pub(crate) position: Option<Vec<u8>>,
+    /// The changes up to this counter had left the queue when the leaf reached its last position,
+    /// so the leaf knows the deletions that its member had before them.
+    pub(crate) compared_upto: u64,
     pub(crate) entries: BTreeMap<Key, Entry>,
     pub(crate) queue: BTreeMap<u64, QueuedChange>,
     pub(crate) refused: BTreeMap<u64, RefusedChange>,
@@ -129,6 +132,7 @@ impl Replica {
             grants: Vec::new(),
             addresses: Vec::new(),
             position: None,
+            compared_upto: 0,
             entries: BTreeMap::new(),
             queue: BTreeMap::new(),
             refused: BTreeMap::new(),
@@ -388,7 +392,10 @@ impl Replica {
             Record::Identity(identity) => self.identity = identity,
             Record::Writer { writer, last } => (self.writer, self.last) = (writer, last),
             Record::Doubted(writer) => self.doubted = Some(writer),
-            Record::Position(position) => self.position = Some(position),
+            Record::Position(position) => {
+                self.position = Some(position);
+                self.compared_upto = self.queue.keys().next().map_or(self.last, |it| it - 1);
+            }
             Record::Grants(grants) => self.set_grants(grants),
             Record::Addresses(addresses) => self.addresses = addresses,
             Record::Entry {
@@ -568,6 +575,11 @@ impl Replica {
             Record::Identity(self.identity),
             Record::Grants(self.grants.clone()),
             Record::Addresses(self.addresses.clone()),
+            // The replay of the position reads this counter. The true one follows the queue.
+            Record::Writer {
+                writer: self.writer,
+                last: self.compared_upto,
+            },
         ];
         let entries = self.entries.iter().map(|(key, entry)| Record::Entry {
             key: key.clone(),

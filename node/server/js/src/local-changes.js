@@ -1,6 +1,7 @@
 // The changes of a replica, from this tab and from others.
 
 import { BaseChange } from './change.js';
+import { Core, UTF8, compileEditor } from './core.js';
 import { jsonOr, textOf } from './data.js';
 import { MeshworkError } from './errors.js';
 import { Outcome } from './outcome.js';
@@ -25,7 +26,8 @@ import { isSameJson, ownField, withPaths } from './paths.js';
  * @property {boolean} [mustExist]
  * @property {() => Promise<Blob>} [file]
  * @property {string} [upload] The id of a stored change in the queue of files.
- * @property {Data} [chunk] A commit of a text.
+ * @property {Data} [chunk] A commit of a text, until it is stored.
+ * @property {Data[]} [chunks] A stored commit of a text, or the whole history of a deleted text.
  * @property {string} [fields] The JSON of the fields of an update that is not stored, and so has no `ops`.
  */
 
@@ -94,6 +96,20 @@ export class LocalChange extends BaseChange {
   /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
   async file() {
     return this.content.file?.();
+  }
+
+  /**
+   * Returns the text of the key with all its refused edits, and `undefined` for other kinds of changes.
+   * @returns {Promise<string | undefined>}
+   */
+  async text() {
+    if (!this.content.chunks && !this.content.chunk) return undefined;
+    const [{ core, changes }, { key }] = [this.#engine, this];
+    const refused = [...new Set([...changes.ofCore(textOf(key)), ...changes.unstored, this])].filter(other => other.state === 'refused' && textOf(other.key) === textOf(key));
+    const [chunks, present] = [refused.flatMap(({ content }) => content.chunks ?? content.chunk ?? []), core.call('chunks', { key }).bytes];
+    const editor = new Core((await WebAssembly.instantiate(await compileEditor())).exports);
+    if (this.#engine.isHidden) throw this.#engine.ended;
+    return UTF8.decode(editor.call('recover', { chunks }, [present]).bytes);
   }
 
   /**

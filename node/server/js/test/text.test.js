@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { Meshwork } from '../meshwork.js';
-import { IN_BROWSER, Profile, serve } from './chromium.js';
+import { IN_BROWSER, Profile, scratch, serve } from './chromium.js';
 import { LIMIT, TestNode, cable, until } from './node.js';
 
 const backoff = { minMs: 10, maxMs: 50 };
@@ -131,6 +131,45 @@ test('an edit wins over a deletion that has not seen it, and a pack is no deleti
   for (let count = 0; count < 140; count += 1) await ann.note.set(count % 2 ? '' : '!');
   await meet(ann, bob, ann);
   assert.equal(ann.note.current, 'cupboard');
+});
+
+test('an edit of a deleted history that is too large to write again is refused, with its text', LIMIT, async t => {
+  const [text, folder] = [randomBytes(300_000).toString('hex'), scratch()];
+  await node.client(t).editDocument('p/large', { splices: [{ at: 0, insert: text }] });
+  const ann = await open(t, 'p/large', { folder });
+  ann.link.cut();
+  await ann.note.splice(0, 0, 'mine ');
+  await node.run('del', 'p/large');
+  await meet(ann);
+  await ann.mesh.close();
+  const { mesh, note } = await open(t, 'p/large', { folder });
+  assert.deepEqual([note.current, mesh.current.changes.map(({ error }) => error.code)], ['', ['too_large']]);
+  const [refused] = mesh.current.changes;
+  await assert.rejects(refused.retry().saved, { code: 'too_large' });
+  await note.set(await refused.text()).saved;
+  await refused.dismiss();
+  assert.ok((await open(t, 'p/large')).note.current === `mine ${text}` && !mesh.current.changes.length);
+});
+
+test('a refused edit stays readable after a deletion, and a retry restores the text', LIMIT, async t => {
+  const bob = await open(t, 'p/kept');
+  await bob.note.set('tea').saved;
+  let token = node.token;
+  const ann = await open(t, 'p/kept', { token: () => token, user: 'ann' });
+  ann.link.cut();
+  await ann.note.splice(3, 0, ' pot');
+  token = await node.run('token', 'create', 'demoted', '--read', 'p/');
+  await meet(ann);
+  await bob.mesh.delete('p/kept').saved;
+  await meet(ann);
+  const { changes } = ann.mesh.current;
+  assert.deepEqual(changes.map(({ error }) => error.code), ['not_granted', 'earlier_refused']);
+  assert.equal(await changes[0].text(), 'tea pot');
+  token = node.token;
+  ann.link.cut();
+  await meet(ann);
+  for (const change of changes) await change.retry().saved;
+  assert.deepEqual([ann.note.current, await onNode(t, 'p/kept')], ['tea pot', 'tea pot']);
 });
 
 test('a refused edit is taken back, and a retry makes it again', LIMIT, async t => {
