@@ -301,7 +301,7 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
-        name: "browser replicas",
+        name: "browser replicas, with transactions, texts and files",
         set_up: |w| {
             w.browser_adds(100);
             w.browser_has_sent(100);
@@ -562,8 +562,13 @@ const { Meshwork } = await import('./server/js/meshwork.js');
 const { createInterface } = await import('node:readline');
 const [, url, token] = process.argv;
 const mesh = await Meshwork.open({ url, token, keep: ['web/'], backoff: { minMs: 100, maxMs: 300 } });
-for await (const line of createInterface({ input: process.stdin }))
+let sum = 0;
+for await (const line of createInterface({ input: process.stdin })) {
   await mesh.apply('web/points', { op: 'add', amount: Number(line) });
+  await mesh.transaction(scope => ['web/billed', 'web/shipped'].map(key => scope.counter(key).add(Number(line))));
+  await mesh.text('web/note').splice(0, 0, 'x'.repeat(line));
+  await mesh.putFile(`web/photo-${sum += Number(line)}`, new Blob([String(sum).repeat(40_000)]));
+}
 process.exit();";
 
 impl World {
@@ -714,7 +719,14 @@ impl World {
 
     fn browser_has_sent(&self, sum: usize) {
         if self.browser.is_some() {
-            self.both("get web/points", sum);
+            for name in ["points", "billed", "shipped"] {
+                self.both(&format!("get web/{name}"), sum);
+            }
+            self.both("doc cat web/note", "x".repeat(sum));
+            // The first file is in each backup.
+            for photo in ["100", &sum.to_string()] {
+                self.both(&format!("files get web/photo-{photo} -o -"), long(photo));
+            }
         }
     }
 }

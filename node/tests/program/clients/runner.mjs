@@ -49,6 +49,10 @@ const calls = {
   } : {
     update: (key, json) => mesh.collection('replica/').update(key.replace('replica/', ''), fromJson(`${json}`)),
     add_together: (...keys) => mesh.transaction(scope => keys.map(key => scope.counter(`${key}`).add(1))),
+    text_append: async (key, text) => mesh.text(key).set(await calls.get_text(key) + text),
+    get_text: key => mesh.text(key).ready.then(() => mesh.text(key).current),
+    put_file: (key, content) => mesh.putFile(key, new Blob([content])),
+    get_file: async key => Buffer.from(await (await mesh.file(key) ?? refuse('not_found')).arrayBuffer()),
     synced: () => mesh.synced(),
   },
 };

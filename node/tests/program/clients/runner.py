@@ -117,6 +117,8 @@ def http() -> Calls:
             key, op="field", name=name, kind="register", then={"op": "put", "value": it}
         ),
         "text_append": append,
+        "put_file": lambda key, content: send("PUT", key, content, "files/{}"),
+        "get_file": lambda key: send("GET", key, route="files/{}"),
         "log_append": lambda key, entry: send("POST", key, entry, "logs/{}"),
         "get_log": lambda key: logged(get(key, "logs/{}")),
         "synced": synced,
