@@ -336,6 +336,53 @@ export type DocumentHandle = {
     } | undefined;
 };
 /**
+ * A change of a replica. Awaiting it waits until it is durable in this browser, and needs no network.
+ * A later write of its key may absorb an unsent change, which then shares the state of that write.
+ */
+export class LocalChange extends BaseChange<{
+    key: Data;
+    id: string;
+}, LocalState> {
+    protected constructor();
+    key: Data;
+    /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
+    id: string;
+    /** @type {number | undefined} A number that the stored changes of one transaction share. */
+    transaction: number | undefined;
+    /**
+     * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
+     */
+    get saved(): Promise<void>;
+    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
+    get uncertain(): boolean;
+    /** The operations on the key. Those of a stored update are a `put` of the whole record. */
+    get operations(): Operation[];
+    /**
+     * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
+     */
+    get fields(): Record<string, any> | undefined;
+    /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
+    file(): Promise<Blob | undefined>;
+    /**
+     * Returns the text of the key with all its refused edits, and `undefined` for other kinds of changes.
+     */
+    text(): Promise<string | undefined>;
+    /**
+     * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
+     */
+    retry(): LocalChange;
+    /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
+    dismiss(): Promise<void>;
+    #private;
+}
+/**
+ * - `pending`: the change waits for the storage of this browser.
+ * - `stored`: the change is durable here, and waits for the mesh.
+ * - `saved`: a majority of the replicas in the mesh has the change.
+ * - `refused`: the change was not made, or was rolled back.
+ */
+export type LocalState = "pending" | "stored" | "saved" | "refused";
+/**
  * An event stream that reconnects until it is closed, or until the node refuses it for good.
  */
 export class Stream<T = {}> extends Store<StreamState & T> {
@@ -411,138 +458,6 @@ export type Rows<Row = Record<string, any>> = {
     missing?: number;
 };
 /**
- * The keys below a prefix, with the pending writes and deletions of this client applied to them.
- * `ready` is `true` once the node has sent all keys, or if it is unreachable and the storage has them.
- */
-export class LiveKeys<T = any> extends Stream<{
-    entries: ReadonlyMap<string, LiveEntry<T>>;
-    ready: boolean;
-    missing: number;
-}> {
-    protected constructor();
-    /**
-     * Returns the state of a key, including one that is not in `entries`, or `undefined` before the
-     * node has reported it.
-     */
-    stateOf(key: string): KeyState | undefined;
-    #private;
-}
-/**
- * `deleted`: the key has no value.
- */
-export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
-/**
- * A key as the user should see it. `change` is its latest change that is not saved.
- */
-export type LiveEntry<T = any> = Entry<T> & {
-    state: KeyState;
-    change?: Change<any>;
-};
-/**
- * A change of a replica. Awaiting it waits until it is durable in this browser, and needs no network.
- * A later write of its key may absorb an unsent change, which then shares the state of that write.
- */
-export class LocalChange extends BaseChange<{
-    key: Data;
-    id: string;
-}, LocalState> {
-    protected constructor();
-    key: Data;
-    /** The id of the record, if a collection of this tab has made the change, and otherwise the key. */
-    id: string;
-    /** @type {number | undefined} A number that the stored changes of one transaction share. */
-    transaction: number | undefined;
-    /**
-     * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
-     */
-    get saved(): Promise<void>;
-    /** Whether an earlier attempt of a refused change may have taken effect at another node. */
-    get uncertain(): boolean;
-    /** The operations on the key. Those of a stored update are a `put` of the whole record. */
-    get operations(): Operation[];
-    /**
-     * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
-     */
-    get fields(): Record<string, any> | undefined;
-    /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
-    file(): Promise<Blob | undefined>;
-    /**
-     * Returns the text of the key with all its refused edits, and `undefined` for other kinds of changes.
-     */
-    text(): Promise<string | undefined>;
-    /**
-     * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
-     */
-    retry(): LocalChange;
-    /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
-    dismiss(): Promise<void>;
-    #private;
-}
-/**
- * - `pending`: the change waits for the storage of this browser.
- * - `stored`: the change is durable here, and waits for the mesh.
- * - `saved`: a majority of the replicas in the mesh has the change.
- * - `refused`: the change was not made, or was rolled back.
- */
-export type LocalState = "pending" | "stored" | "saved" | "refused";
-/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
-export class SharedText {
-    protected constructor();
-    /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
-    error: MeshworkError | undefined;
-    key: Data;
-    /** Resolves once `current` has the text of this replica. */
-    ready: Promise<void>;
-    set takenBack(text: string | undefined);
-    /** The text before the latest refusal or deletion took edits back. */
-    get takenBack(): string | undefined;
-    /** The text, which is empty until it is `ready`. */
-    get current(): string;
-    /**
-     * Calls the listener now and after each change. Returns a function that ends the subscription.
-     */
-    subscribe: (listener: (text: string) => void) => () => void;
-    /**
-     * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
-     */
-    splice(at: number, remove: number, insert?: string): LocalChange;
-    /**
-     * Replaces the part of the text from its first to its last difference.
-     */
-    set(text: string): LocalChange;
-    /**
-     * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
-     */
-    bind: (element: HTMLTextAreaElement) => () => void;
-    /** Frees the memory of the text. Its edits are still stored. */
-    close(): void;
-    #private;
-}
-/**
- * An array that follows a replica, and shows the writes of this tab at once. Unchanged items keep
- * their identity. Subscribers are also called when the state of a key changes.
- */
-export class LiveList<T> {
-    protected constructor();
-    prefix: string;
-    /** The items, which are there from the start. */
-    get current(): readonly T[];
-    /**
-     * Calls the listener now and after each change. Returns a function that ends the subscription.
-     */
-    subscribe: (listener: (items: readonly T[]) => void) => () => void;
-    #private;
-}
-export type ListOptions<T> = {
-    where?: (item: T) => unknown;
-    /**
-     * By default the key. Items without a value come last.
-     */
-    orderBy?: (keyof T & string) | ((item: T) => unknown);
-    descending?: boolean;
-    limit?: number;
-};
-/**
  * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
  * rest of its key, and is not stored among its fields.
  */
@@ -594,54 +509,38 @@ export class Collection<T extends object = Record<string, any>> {
     stateOf(id: string): "pending" | "saved" | "refused" | "stored";
     #private;
 }
-/**
- * The value of one key. A change appears in it once it is stored.
- */
-export class ValueHandle<T> {
+/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
+export class SharedText {
     protected constructor();
+    /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
+    error: MeshworkError | undefined;
     key: Data;
-    /** @returns {T} */
-    get current(): T;
+    /** Resolves once `current` has the text of this replica. */
+    ready: Promise<void>;
+    set takenBack(text: string | undefined);
+    /** The text before the latest refusal or deletion took edits back. */
+    get takenBack(): string | undefined;
+    /** The text, which is empty until it is `ready`. */
+    get current(): string;
     /**
      * Calls the listener now and after each change. Returns a function that ends the subscription.
      */
-    subscribe: (listener: (value: T) => void) => () => void;
+    subscribe: (listener: (text: string) => void) => () => void;
+    /**
+     * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
+     */
+    splice(at: number, remove: number, insert?: string): LocalChange;
+    /**
+     * Replaces the part of the text from its first to its last difference.
+     */
+    set(text: string): LocalChange;
+    /**
+     * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
+     */
+    bind: (element: HTMLTextAreaElement) => () => void;
+    /** Frees the memory of the text. Its edits are still stored. */
+    close(): void;
     #private;
-}
-/**
- * A sum of concurrent additions.
- */
-export class CounterHandle extends ValueHandle<Integer> {
-    protected constructor();
-    add(amount: Integer): LocalChange;
-}
-/**
- * A set of texts. An insertion wins over a concurrent removal.
- */
-export class SetHandle<T extends Data = string> extends ValueHandle<readonly T[]> {
-    protected constructor();
-    insert(element: T): LocalChange;
-    remove(element: T): LocalChange;
-}
-/**
- * A list of JSON values. Each element has an id, which it keeps when it moves.
- */
-export class SequenceHandle<T = any> extends ValueHandle<readonly {
-    id: string;
-    value: T;
-}[]> {
-    protected constructor();
-    push(item: T): LocalChange;
-    /**
-     * @param {string | null} after An id, or `null` for the beginning.
-     */
-    insertAfter(after: string | null, item: T): LocalChange;
-    /**
-     * @param {string | null} after An id, or `null` for the beginning.
-     */
-    moveAfter(id: string, after: string | null): LocalChange;
-    set(id: string, item: T): LocalChange;
-    remove(id: string): LocalChange;
 }
 export type ProjectRole = "owner" | "writer" | "reader";
 export type Project<T = Record<string, any>> = {
@@ -732,6 +631,11 @@ export class Replica extends Store<ReplicaState> {
     counter(key: string): CounterHandle;
     set<T extends Data = string>(key: string, mistaken?: never): SetHandle<T>;
     sequence<T = any>(key: string): SequenceHandle<T>;
+    /**
+     * Opens a JSON value that a commutative, associative and idempotent function merges.
+     * @param {number} tag The number of the type, from 0 to 65535.
+     */
+    custom<T>(key: string, tag: number, merge: (a: T, b: T) => T): CustomHandle<T>;
     /**
      * Opens the text of a document. Further calls return the same object, until it is closed.
      */
@@ -872,7 +776,132 @@ export type ReplicaState = {
 /**
  * The calls within a transaction. Its records and registers show its own writes.
  */
-export type TransactionScope = Pick<Replica, "collection" | "counter" | "set" | "sequence" | "get" | "list" | "put" | "delete" | "apply">;
+export type TransactionScope = Pick<Replica, "collection" | "counter" | "set" | "sequence" | "custom" | "get" | "list" | "put" | "delete" | "apply">;
+/**
+ * An array that follows a replica, and shows the writes of this tab at once. Unchanged items keep
+ * their identity. Subscribers are also called when the state of a key changes.
+ */
+export class LiveList<T> {
+    protected constructor();
+    prefix: string;
+    /** The items, which are there from the start. */
+    get current(): readonly T[];
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (items: readonly T[]) => void) => () => void;
+    #private;
+}
+export type ListOptions<T> = {
+    where?: (item: T) => unknown;
+    /**
+     * By default the key. Items without a value come last.
+     */
+    orderBy?: (keyof T & string) | ((item: T) => unknown);
+    descending?: boolean;
+    limit?: number;
+};
+/**
+ * The value of one key. A change appears in it once it is stored.
+ */
+export class ValueHandle<T> {
+    protected constructor();
+    key: Data;
+    /** @returns {T} */
+    get current(): T;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (value: T) => void) => () => void;
+    #private;
+}
+/**
+ * A sum of concurrent additions.
+ */
+export class CounterHandle extends ValueHandle<Integer> {
+    protected constructor();
+    add(amount: Integer): LocalChange;
+}
+/**
+ * A set of texts. An insertion wins over a concurrent removal.
+ */
+export class SetHandle<T extends Data = string> extends ValueHandle<readonly T[]> {
+    protected constructor();
+    insert(element: T): LocalChange;
+    remove(element: T): LocalChange;
+}
+/**
+ * A list of JSON values. Each element has an id, which it keeps when it moves.
+ */
+export class SequenceHandle<T = any> extends ValueHandle<readonly {
+    id: string;
+    value: T;
+}[]> {
+    protected constructor();
+    push(item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    insertAfter(after: string | null, item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    moveAfter(id: string, after: string | null): LocalChange;
+    set(id: string, item: T): LocalChange;
+    remove(id: string): LocalChange;
+}
+/**
+ * A custom value in a replica. `current` is the merge of its payloads.
+ */
+export class CustomHandle<T> extends ValueHandle<T | undefined> {
+    protected constructor();
+    /**
+     * Merges a value with the payloads in this replica, and replaces them by the result.
+     */
+    merge(value: T): LocalChange;
+    #private;
+}
+/**
+ * A custom value on a node.
+ */
+export type CustomValue<T> = {
+    /**
+     * Merges a value with the stored payloads, and replaces them.
+     */
+    merge: (value: T, options?: ChangeOptions) => Change;
+    /**
+     * Returns the merge of the stored payloads.
+     */
+    get: (options?: ReadOptions) => Promise<T | undefined>;
+};
+/**
+ * The keys below a prefix, with the pending writes and deletions of this client applied to them.
+ * `ready` is `true` once the node has sent all keys, or if it is unreachable and the storage has them.
+ */
+export class LiveKeys<T = any> extends Stream<{
+    entries: ReadonlyMap<string, LiveEntry<T>>;
+    ready: boolean;
+    missing: number;
+}> {
+    protected constructor();
+    /**
+     * Returns the state of a key, including one that is not in `entries`, or `undefined` before the
+     * node has reported it.
+     */
+    stateOf(key: string): KeyState | undefined;
+    #private;
+}
+/**
+ * `deleted`: the key has no value.
+ */
+export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
+/**
+ * A key as the user should see it. `change` is its latest change that is not saved.
+ */
+export type LiveEntry<T = any> = Entry<T> & {
+    state: KeyState;
+    change?: Change<any>;
+};
 /**
  * A client of one node. `current` has the state of the connection, and the changes that are
  * pending, refused or unknown.
@@ -937,6 +966,11 @@ export class Meshwork extends Store<ClientState> {
      * Changes a counter, set, list, map or other value by an operation, or by several as one change.
      */
     apply(key: Input, operations: Operation | Operation[], options?: ChangeOptions): Change;
+    /**
+     * Opens a JSON value that a commutative, associative and idempotent function merges.
+     * @param {number} tag The number of the type, from 0 to 65535.
+     */
+    custom<T>(key: string, tag: number, merge: (a: T, b: T) => T): CustomValue<T>;
     /**
      * Changes up to 1,000 keys. The node may refuse some and make the others, so each of the `answers`
      * can have an `error`. Deletions and removals are sent only after the writes are made. A batch with

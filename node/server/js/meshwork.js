@@ -5,6 +5,7 @@ export { AutomergeLink } from './src/automerge.js';
 export { BaseChange, Change } from './src/change.js';
 export { Meshwork } from './src/client.js';
 export { Collection } from './src/collection.js';
+export { CustomHandle } from './src/custom.js';
 export { bytesOf, fromJson, keyPath, percentEncoded, toJson } from './src/data.js';
 export { MeshworkError } from './src/errors.js';
 export { CounterHandle, SequenceHandle, SetHandle, ValueHandle } from './src/handles.js';

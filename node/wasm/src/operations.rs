@@ -4,7 +4,7 @@ use meshwork_crdt::{
     CausalContext, Container, Dot, FieldEdit, Kind, Limits, Op, RecordUpdate, ReplicaId, operations,
 };
 use meshwork_leaf_core::json::refusal_code;
-use meshwork_leaf_core::{Refusal, RejectChange, update_of, wrap_update};
+use meshwork_leaf_core::{Refusal, RejectChange, unwrap_merge, update_of, wrap_merge, wrap_update};
 
 use crate::json::{Arguments, Failure, Json, data, items, list, object};
 
@@ -30,6 +30,11 @@ macro_rules! json_form {
                     $((fields.get::<$of>(stringify!($value))?))?
                     $({$($field: fields.get::<$of_field>(stringify!($field))?,)+})?);
             })+
+            if name == "merge_over" && depth == 0 {
+                fields.only(&["op", "tag", "payload", "replaces"])?;
+                let merge = Op::Merge { tag: fields.get("tag")?, payload: fields.get("payload")? };
+                return Ok(wrap_merge(merge, fields.each("replaces").filter_map(Json::read)));
+            }
             if name != "field" || depth > DEPTH_MAX {
                 let message = format!("a replica cannot apply `{name}`: use `remote.apply`");
                 return Err(Failure::new("bad_json", message));
@@ -40,7 +45,7 @@ macro_rules! json_form {
         }
 
         fn write(operation: &Op) -> String {
-            match operation {
+            match unwrap_merge(operation).map_or(operation, |it| it.0) {
                 $(Op::$op $(($value))? $({$($field),+})? => object(&[
                     ("op", snake_case(stringify!($op)).json()),
                     $((stringify!($value), $value.json()),)?

@@ -71,9 +71,19 @@ impl Viewer for ReplicaId {
         self
     }
 
-    fn computed(self, _: &Value, _: &Object) -> Option<impl Serialize> {
-        None::<()>
+    fn computed(self, value: &Value, _: &Object) -> Option<impl Serialize> {
+        single_payload(value)
     }
+}
+
+/// Returns the payload of a custom value that has no other, and so needs no merge function.
+pub fn single_payload(value: &Value) -> Option<JsonBytes<'_>> {
+    let Value::Custom(_, custom) = value else {
+        return None;
+    };
+    let mut payloads = custom.payloads();
+    let (_, first) = payloads.next()?;
+    payloads.next().is_none().then_some(JsonBytes(first))
 }
 
 /// A value in the form of the HTTP API.

@@ -23,6 +23,7 @@ mod identity;
 pub mod json;
 mod labels;
 mod link;
+mod merged;
 mod message;
 mod readings;
 mod record;
@@ -49,6 +50,7 @@ pub use labels::{
     segment,
 };
 pub use link::{LeafCore, LinkEnd};
+pub use merged::{unwrap_merge, wrap_merge};
 pub use message::{
     CHANGE_BYTES_MAX, CHANGES_MAX, Denial, FIRST_SYMBOLS, Fetched, Hello, KEYS_MAX,
     MESSAGE_BYTES_MAX, OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember, Update,

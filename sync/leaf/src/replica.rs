@@ -159,6 +159,10 @@ impl Replica {
         self.writer
     }
 
+    pub const fn merges(&self) -> &Merges {
+        &self.setup.merges
+    }
+
     pub fn grants(&self) -> &[Grant] {
         &self.grants
     }
@@ -375,7 +379,7 @@ impl Replica {
         stamp.dot.counter = change.last + 1 - change.operations.len() as u64;
         let mut draft = Draft::new(seen, stamp, &self.setup.merges);
         for StoredOp(operation) in &change.operations {
-            draft.apply(operation)?;
+            crate::merged::apply(&mut draft, operation)?;
         }
         Ok(draft.into_delta())
     }

@@ -25,6 +25,7 @@ import { Store, deferred } from './store.js';
  * @property {Data | undefined} [key]
  * @property {Operation[] | undefined} [ops] The effect on the key, for live keys and for an undo.
  * @property {string | undefined} [seen] The parameter that names the values which the change replaces.
+ * @property {string | undefined} [merged] The body to send instead, with the result of `mergeWith`.
  * @property {boolean} [undoable]
  * @property {Entry | undefined} [before] The key as it was before the change.
  * @property {{ id: string, ops: Operation[], before: Entry | undefined }} [undoes]
@@ -92,6 +93,12 @@ export class Change extends BaseChange {
   #undo;
   /** @type {Change<T> | undefined} */
   #retry;
+  /**
+   * Returns an operation to send instead, which replaces the payloads of a custom value.
+   * @internal
+   * @type {((entry: Entry | undefined) => Operation) | undefined}
+   */
+  mergeWith;
 
   /**
    * @internal

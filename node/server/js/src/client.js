@@ -1,6 +1,7 @@
 // The client of the HTTP API.
 
 import { AutomergeLink } from './automerge.js';
+import { customKind } from './custom.js';
 import { bytesOf, checkFields, dataOf, entryOf, fromJson, keyPath, textOf, toJson, withQuery } from './data.js';
 import { MeshworkError, asFailure, isOffline } from './errors.js';
 import { LiveKeys } from './live-keys.js';
@@ -12,6 +13,7 @@ import { Stream, Watch } from './streams.js';
 import { SILENCE_MS, Transport, nodeAddress } from './transport.js';
 import { isReversible } from './undo.js';
 /** @import { Change, ChangeRequest } from './change.js' */
+/** @import { CustomValue } from './custom.js' */
 /** @import { ReplicaOptions } from './replica.js' */
 /** @import { Rows, WatchEvent, WatchOptions } from './streams.js' */
 /** @import { ClientState } from './transport.js' */
@@ -224,6 +226,27 @@ export class Meshwork extends Store {
   apply(key, operations, options) {
     const ops = operationsOf(toJson(operations));
     return this.#change(jsonRequest('POST', `keys/${keyPath(key)}`, operations), options, key, ops);
+  }
+
+  /**
+   * Opens a JSON value that a commutative, associative and idempotent function merges.
+   * @template T
+   * @param {string} key
+   * @param {number} tag The number of the type, from 0 to 65535.
+   * @param {(a: T, b: T) => T} merge
+   * @returns {CustomValue<T>}
+   */
+  custom(key, tag, merge) {
+    const kind = customKind(key, tag, merge);
+    return {
+      get: options => this.get(key, options).then(kind.read),
+      merge: (value, options) => {
+        const payload = kind.payloadOf(value);
+        const change = this.apply(key, { op: 'merge', tag, payload }, options);
+        change.mergeWith = entry => kind.over(entry, payload);
+        return change;
+      },
+    };
   }
 
   /**

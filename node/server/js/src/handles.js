@@ -6,7 +6,7 @@ import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
 import { operationsOf } from './order.js';
 /** @import { Engine } from './engine.js' */
-/** @import { Data, Integer, Operation } from './types.js' */
+/** @import { Data, Entry, Integer, Operation } from './types.js' */
 
 /**
  * The value of one key. A change appears in it once it is stored.
@@ -22,14 +22,14 @@ export class ValueHandle {
    * @param {Engine} engine
    * @param {Data} key
    * @param {string} kind
-   * @param {(value: any) => T} read Gets `undefined` if the key has no value of this kind.
+   * @param {(value: any, entry?: Entry) => T} read Gets `undefined` if the key has no value of this kind.
    */
   constructor(engine, key, kind, read) {
     this.#engine = engine;
     this.key = key;
     this.#empty = read(undefined);
     this.#live = new LiveList(engine, UTF8.decode(bytesOf(key)), new ListQuery(listed => listed[0] === textOf(key)
-      ? { value: read(entryOfListed(listed).values?.find(found => found.kind === kind)?.value) } : undefined, {}));
+      ? { value: read(entryOfListed(listed).values?.find(found => found.kind === kind)?.value, entryOfListed(listed)) } : undefined, {}));
   }
 
   /** @returns {T} */

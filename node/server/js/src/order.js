@@ -76,7 +76,7 @@ const knownTargets = new WeakMap();
 
 /**
  * Returns the keys (or else the route) of a change, each with the fields or elements that the change
- * sets. `*` is the whole value. An addition sets nothing, because additions commute.
+ * sets. `*` is the whole value. Additions and merges set nothing, because they commute.
  * @param {ChangeRecord} record
  */
 export function targetsOf(record) {
@@ -88,7 +88,7 @@ export function targetsOf(record) {
   /** @type {(name: string, fields?: string[]) => void} */
   const note = (name, fields = ['*']) => { targets.set(name, [...targets.get(name) ?? [], ...fields]); };
   const setBy = (/** @type {BatchPart['ops']} */ all) => [all].flat().flatMap(one =>
-    one?.op === 'add' ? [] : ['insert', 'remove'].includes(one?.op ?? '') ? toJson(one?.element) : '*');
+    ['add', 'merge'].includes(one?.op ?? '') ? [] : ['insert', 'remove'].includes(one?.op ?? '') ? toJson(one?.element) : '*');
   const [route = ''] = request?.path.split('?') ?? [];
   const json = () => jsonOr(request?.body, undefined) ?? {};
   const [, place] = route.match(/^(?:strong\/)?(?:keys|docs|files|undelete)\/(.+)/) ?? [];

@@ -258,7 +258,7 @@ export class Outbox {
     }
     const { key, request, undoes, sent, failure } = record;
     const whole = { ...record, ...key && request?.body !== undefined && !undoes && { ops: undefined } };
-    const brief = { ...whole, before: undefined, failure: failure && { ...failure, message: failure.code } };
+    const brief = { ...whole, before: undefined, merged: undefined, failure: failure && { ...failure, message: failure.code } };
     const reserve = ' '.repeat(failure ? (record.superseded ? 0 : 20) : RESERVED - (sent ? 50 : 0));
     for (const [form, padding] of [[whole, reserve], [brief, reserve], ...change.stored ? [[brief, '']] : []]) {
       try {
@@ -431,9 +431,10 @@ export class Outbox {
         // The lost answer of a batch may have refused some parts.
         return partsOf(record.request) ? this.#settle(change, 'unknown', error) : this.#settle(change, 'saved', undefined, {});
       }
-      if (error.code === 'bad_query' && record.seen) {
-        // A node of an earlier release does not know the parameter. The next round has another idempotency key.
-        Object.assign(record, { seen: undefined, sent: undefined, progress: { round: 1, answers: [] } });
+      if (needsPlainRetry(record, error)) {
+        // The next round has another idempotency key.
+        change.mergeWith = undefined;
+        Object.assign(record, { merged: undefined, seen: undefined, sent: undefined, progress: { round: 1, answers: [] } });
         return this.#store(change);
       }
       const isInDoubt = isDoubtful(error, attempt);
@@ -480,7 +481,7 @@ export class Outbox {
       if (failure) this.#settle(change, failure.state, new MeshworkError(failure.code, failure.message, failure));
     } else if (stored) {
       const lead = (stored.progress?.round ?? 0) - (record.progress?.round ?? 0);
-      if (lead > 0 || (lead === 0 && stored.sent && !record.sent)) Object.assign(record, { sent: undefined, before: undefined, seen: undefined }, stored);
+      if (lead > 0 || (lead === 0 && stored.sent && !record.sent)) Object.assign(record, { sent: undefined, before: undefined, merged: undefined, seen: undefined }, stored);
       record.superseded ||= stored.superseded;
     } else if (this.#restored.has(change)) {
       this.#settle(change, 'withdrawn', new MeshworkError('withdrawn', 'Another tab has handled the change.'));
@@ -514,6 +515,7 @@ export class Outbox {
     if (this.#next() !== change) return;
     if (record.undoes) record.request ??= await reverting(transport, record, record.undoes, signal);
     if (record.undoable && !record.sent) record.before = await readBefore(transport, record.key ?? '', signal);
+    if (!record.sent) record.merged = change.mergeWith && toJson(change.mergeWith(await readBefore(transport, record.key ?? '', signal)));
     if (change.stored) await this.#catchUp(change);
     if (signal.aborted) return;
     attempt.wasInDoubt = Boolean(record.sent);
@@ -570,7 +572,7 @@ export class Outbox {
   #send(change, { method, path, body, type, timeoutMs = 5000 }, attempt) {
     const { transport } = this;
     const { record, control: { signal } } = change;
-    const bytes = body === undefined ? undefined : /** @type {Uint8Array<ArrayBuffer>} */ (bytesOf(body));
+    const bytes = body === undefined ? undefined : /** @type {Uint8Array<ArrayBuffer>} */ (bytesOf(record.merged ?? body));
     return transport.json(method, withQuery(path, { seen: record.seen }), {
       ...bytes && { body: bytes },
       headers: { ...this.#identity(record), ...type && { 'Content-Type': type } },
@@ -592,6 +594,17 @@ export class Outbox {
       },
     });
   }
+}
+
+/**
+ * Whether a refused change may succeed without `seen` and `merged`, which earlier releases lack.
+ * @param {ChangeRecord} record
+ * @param {MeshworkError} error
+ */
+function needsPlainRetry({ seen, merged, ops, progress }, { code }) {
+  // Another tab, or a full storage, can give the retry of a merge another body. Merges are idempotent.
+  if (code === 'idempotency_key_reused') return !progress && ops?.every(({ op }) => op === 'merge');
+  return merged ? ['bad_json', 'too_large'].includes(code) : code === 'bad_query' && seen;
 }
 
 /**

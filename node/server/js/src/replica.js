@@ -2,6 +2,7 @@
 
 import { Collection, keptKey } from './collection.js';
 import { entryOfListed } from './core.js';
+import { CustomHandle } from './custom.js';
 import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
 import { Engine, browserApi } from './engine.js';
 import { MeshworkError, closed } from './errors.js';
@@ -48,7 +49,7 @@ import { runTransaction } from './transaction.js';
 
 /**
  * The calls within a transaction. Its records and registers show its own writes.
- * @typedef {Pick<Replica, 'collection' | 'counter' | 'set' | 'sequence' | 'get' | 'list' | 'put' | 'delete' | 'apply'>} TransactionScope
+ * @typedef {Pick<Replica, 'collection' | 'counter' | 'set' | 'sequence' | 'custom' | 'get' | 'list' | 'put' | 'delete' | 'apply'>} TransactionScope
  */
 
 /** The time that a start waits for a token, before it continues with the last user. */
@@ -153,6 +154,18 @@ export class Replica extends Store {
    */
   sequence(key) {
     return this.#keys.sequence(key);
+  }
+
+  /**
+   * Opens a JSON value that a commutative, associative and idempotent function merges.
+   * @template T
+   * @param {string} key
+   * @param {number} tag The number of the type, from 0 to 65535.
+   * @param {(a: T, b: T) => T} merge
+   * @returns {CustomHandle<T>}
+   */
+  custom(key, tag, merge) {
+    return this.#keys.custom(key, tag, merge);
   }
 
   /**
@@ -356,6 +369,7 @@ function keyCallsOf(engine) {
       return new SetHandle(engine, kept(key));
     },
     sequence: key => new SequenceHandle(engine, kept(key)),
+    custom: (key, tag, merge) => new CustomHandle(engine, kept(key), tag, merge),
     get: key => engine.step(() => presentEntry(engine.get(kept(key)))),
     list: async (prefix, options = {}) => new ListQuery(presentEntry, options).run(engine, textOf(kept(prefix))),
     put: (key, value) => apply(key, { op: 'put', value }),

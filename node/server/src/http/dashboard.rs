@@ -57,7 +57,7 @@ const MODULES: &str = modules!(
     "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
     "eviction" "folder-log" "engine" "live-list" "collection" "splices" "text-field" "text"
     "blobs" "files" "sharing"
-    "handles" "transaction" "replica" "client" "sign-in"
+    "handles" "custom" "transaction" "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
