@@ -44,6 +44,7 @@ The first operation on a key decides its type. `meshwork get` shows the value. B
   map              {\"op\":\"field\",\"name\":\"n\",\"kind\":\"max\",\"then\":{\"op\":\"max\",\"number\":3}}
                    {\"op\":\"remove_field\",\"name\":\"n\",\"kind\":\"max\"}
   custom:7         {\"op\":\"merge\",\"tag\":7,\"payload\":{\"base64\":\"AQI=\"}}
+                   {\"op\":\"merge_over\",\"tag\":7,\"payload\":\"9\",\"replaces\":[{\"base64\":\"AQI=\"}]}
   any              {\"op\":\"delete\"}
 
 Write binary values, elements and names as {\"base64\":\"/w==\"}. To insert at the front of a \

@@ -16,6 +16,7 @@ fn the_javascript_client_passes_its_tests() {
             "replica",
             "records",
             "transaction",
+            "custom",
             "text",
             "folder",
             "files",

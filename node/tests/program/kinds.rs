@@ -89,7 +89,7 @@ fn every_operation_that_the_help_lists_does_what_it_says() {
     }
     let shown: BTreeMap<&str, &str> = [
         ("bounded-counter", "99\n"),
-        ("custom:7", "\u{1}\u{2}"),
+        ("custom:7", "9"),
         ("dw-flag", "on\n"),
         ("fenced", "tea"),
         ("g-set", "red\n"),

@@ -1,6 +1,8 @@
 //! Operations with answers, such as the removed element, or the sum of a counter after an addition.
 #![doc(hidden)]
 
+use std::collections::BTreeSet;
+
 use meshwork_crdt::{ApplyOp, Content, Dot, Draft, Kind, Object, Op, Value};
 
 /// An operation on a value, which may depend on the present value.
@@ -11,6 +13,8 @@ pub enum Question {
     /// Apply an operation without the context of the present values, which therefore stay as
     /// concurrent ones.
     Beside(Op),
+    /// Apply a merge in place of these payloads, which the client has joined into it.
+    MergeOver(Op, BTreeSet<Vec<u8>>),
     /// Remove and return an element: the first one of a list, or any one of a set.
     Take(FieldPath),
     /// Continue only if this is the latest value of a register. `None` means that there must be no
@@ -75,7 +79,7 @@ impl Question {
     /// Returns the operation, unless the present value determines it.
     pub const fn op_mut(&mut self) -> Option<&mut Op> {
         match self {
-            Self::Do(op) | Self::Beside(op) => Some(op),
+            Self::Do(op) | Self::Beside(op) | Self::MergeOver(op, _) => Some(op),
             Self::Take(_) | Self::Expect(..) => None,
         }
     }
@@ -95,6 +99,10 @@ impl Question {
                 let op = Box::new(op);
                 Self::Beside(Op::Field { name, kind, op })
             }
+            Self::MergeOver(op, merged) => {
+                let op = Box::new(op);
+                Self::MergeOver(Op::Field { name, kind, op }, merged)
+            }
             Self::Take(path) => Self::Take(below(path)),
             Self::Expect(path, value) => Self::Expect(below(path), value),
         }
@@ -104,6 +112,10 @@ impl Question {
         match self {
             Self::Do(op) => Ok(carry_out(op, draft)?),
             Self::Beside(op) => Ok(draft.apply_beside(op).map(|_dot| Answer::Done)?),
+            Self::MergeOver(op, merged) => {
+                draft.merge_over(op, &|it| merged.contains(it))?;
+                Ok(Answer::Done)
+            }
             Self::Take(path) => Ok(Answer::Taken(take(path, draft)?)),
             Self::Expect(path, expected) => {
                 let there = match value_at(draft.object(), path) {

@@ -49,6 +49,16 @@ macro_rules! json_ops {
                 #[cfg_attr(test, schemars(with = "crate::forms::InnerOpForm"))]
                 then: Box<JsonOp>,
             },
+            /// Writes a payload of a custom value in place of others, which the client has merged
+            /// into it.
+            MergeOver {
+                /// Tag of the kind.
+                tag: u16,
+                /// The result of the merge.
+                payload: OpBytes,
+                /// The merged payloads, as a read has returned them. All others stay.
+                replaces: Vec<OpBytes>,
+            },
             /// Removes an element and returns it: the first one of a list, or any one of a set.
             Take {},
             /// Applies an operation as a concurrent writer would: a register keeps its other
@@ -97,8 +107,15 @@ macro_rules! json_ops {
                     JsonOp::Beside { then } => {
                         return match Self::from(*then) {
                             Self::Do(op) => Self::Beside(op),
-                            other @ (Self::Beside(_) | Self::Take(_) | Self::Expect(..)) => other,
+                            other @ (Self::Beside(_)
+                            | Self::MergeOver(..)
+                            | Self::Take(_)
+                            | Self::Expect(..)) => other,
                         };
+                    }
+                    JsonOp::MergeOver { tag, payload, replaces } => {
+                        let merged = replaces.into_iter().map(Form::value).collect();
+                        return Self::MergeOver(Op::Merge { tag, payload: payload.value() }, merged);
                     }
                     JsonOp::Take {} => return Self::Take(Vec::new()),
                     JsonOp::Expect { value } => {
@@ -237,6 +254,7 @@ mod tests {
         r#"{"op":"merge","tag":7,"payload":"p"}"#,
         r#"{"op":"field","name":"f","kind":"map","then":{"op":"field","name":"f","kind":"custom:7","then":{"op":"merge","tag":7,"payload":"p"}}}"#,
         r#"{"op":"remove_field","name":"f","kind":"bounded-counter"}"#,
+        r#"{"op":"merge_over","tag":7,"payload":"p","replaces":["o"]}"#,
         r#"{"op":"delete"}"#,
         r#"{"op":"take"}"#,
         r#"{"op":"beside","then":{"op":"put","value":"v"}}"#,

@@ -61,7 +61,7 @@ pub(super) async fn transact(
     let writes = std::mem::take(&mut asked.write);
     let writes = writes.into_iter().map(|write| match write.op.into() {
         Question::Do(op) => Ok((parse(&write.key)?, op)),
-        Question::Beside(_) | Question::Take(_) | Question::Expect(..) => Err(DoorFailure::bad(
+        Question::Beside(_) | Question::MergeOver(..) | Question::Take(_) | Question::Expect(..) => Err(DoorFailure::bad(
             "bad_step",
             "a transaction can change ordinary keys only by operations that do not depend on their values: set conditions on strong keys instead",
         )),

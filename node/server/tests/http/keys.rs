@@ -85,7 +85,7 @@ async fn every_operation_has_its_effect() {
     home.change("/v1/keys/ops/x", r#"{"op":"merge","tag":7,"payload":"p"}"#)
         .await;
     let custom = home.read("/v1/keys/ops/x").await;
-    let wanted = json!([{"kind": "custom:7", "payloads": ["p"]}]);
+    let wanted = json!([{"kind": "custom:7", "value": "p", "payloads": ["p"]}]);
     assert_eq!(custom["values"], wanted);
     home.change("/v1/keys/ops/c", r#"{"op":"delete"}"#).await;
     assert_eq!(home.get("/v1/keys/ops/c").await.status, 404);

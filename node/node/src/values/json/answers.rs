@@ -41,9 +41,9 @@ pub struct KeyValue<'a, V = Json> {
     /// show the value.
     pub kind: String,
     /// Depends on the kind. Registers and fenced values: the value. Custom kinds: the value, if the
-    /// node knows the merge function. Counters: a number. Flags: a boolean. Sets: an array of
-    /// elements. Lists: an array of `{element, value}`. Maps: an object of fields. Documents: the
-    /// text, or an object of all fields if there are others.
+    /// node knows the merge function or there is one payload. Counters: a number. Flags: a boolean.
+    /// Sets: an array of elements. Lists: an array of `{element, value}`. Maps: an object of
+    /// fields. Documents: the text, or an object of all fields if there are others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<V>,
     /// Registers: all concurrent values.

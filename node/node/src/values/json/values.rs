@@ -3,7 +3,7 @@
 
 use meshwork_crdt::{ActorSeed, Kind, Merges, Object, ReplicaId, Text, Value};
 pub use meshwork_leaf_core::json::shown_values;
-use meshwork_leaf_core::json::{JsonBytes, JsonValue, Viewer};
+use meshwork_leaf_core::json::{JsonBytes, JsonValue, Viewer, single_payload};
 use meshwork_sync::Found;
 use serde::Serialize;
 
@@ -86,6 +86,9 @@ impl Viewer for ValueReader<'_> {
         let Value::Custom(tag, custom) = value else {
             return None;
         };
+        if !self.merges.contains(*tag) {
+            return serde_json::to_value(single_payload(value)?).ok();
+        }
         serde_json::to_value(JsonBytes(&custom.joined(*tag, self.merges)?)).ok()
     }
 }
@@ -199,7 +202,7 @@ mod tests {
             ),
             (
                 vec![merge(8, "a")],
-                r#"{"kind":"custom:8","payloads":["a"]}"#,
+                r#"{"kind":"custom:8","value":"a","payloads":["a"]}"#,
             ),
         ];
         for (ops, value) in cases {
