@@ -57,7 +57,7 @@ pub use meshwork_leaf_core::{Denial, LeafId, LeafLimit, Refusal, RefusedChange, 
 pub use options::LeafOptions;
 #[doc(hidden)]
 pub use ticket::LeafTicket;
-pub use values::{Counter, Flag, Keys, List, Register, Set};
+pub use values::{Counter, CustomValue, Flag, Keys, List, Register, Set};
 pub use watch::{Change, Watch};
 
 #[cfg(test)]

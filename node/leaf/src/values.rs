@@ -66,6 +66,13 @@ kinds! {
     Set set;
 }
 
+/// A value that a [merge function](crate::LeafOptions::merges) of the application joins.
+#[derive(Clone, Debug)]
+pub struct CustomValue {
+    keys: Keys,
+    tag: u16,
+}
+
 impl Keys {
     pub(crate) const fn new(shared: Arc<Shared>, place: Place) -> Self {
         Self {
@@ -85,6 +92,13 @@ impl Keys {
             None => (inner.place, inner.fields) = (self.place.join(name), Some(Vec::new())),
         }
         inner
+    }
+
+    /// A value that the [merge function](crate::LeafOptions::merges) with this tag joins.
+    #[must_use]
+    pub fn custom(&self, name: &str, tag: u16) -> CustomValue {
+        let keys = self.map(name);
+        CustomValue { keys, tag }
     }
 
     /// A stream of readings, which needs the right to append or to write.
@@ -310,6 +324,24 @@ impl Counter {
         } else {
             0
         })
+    }
+}
+
+impl CustomValue {
+    /// Joins a payload with the payloads on this leaf, and replaces them by the result.
+    pub fn merge(&self, payload: impl Into<Vec<u8>>) -> Result<u64, LeafError> {
+        let (tag, payload) = (self.tag, payload.into());
+        self.keys.write_one(Op::Merge { tag, payload })
+    }
+
+    /// Returns the join of the payloads that the merge function accepts, or `None` if there is no
+    /// such payload or no function.
+    pub fn get(&self) -> Result<Option<Vec<u8>>, LeafError> {
+        let Value::Custom(tag, value) = self.keys.read(Kind::Custom(self.tag))? else {
+            return Ok(None);
+        };
+        let merges = self.keys.shared.lock().core.replica.merges().clone();
+        Ok(value.joined(tag, &merges))
     }
 }
 
