@@ -16,7 +16,7 @@ affect the node. Open a node in each worker, in a folder of its own.
 """
 
 from os import PathLike
-from typing import Any, Iterator, Optional, Union
+from typing import Any, Callable, Iterator, Optional, Union
 
 class MeshworkError(RuntimeError):
     """The call was not carried out, or not as requested.
@@ -70,6 +70,11 @@ class Node:
         Two nodes may take the same element, and so may one node after a failure of its disk.
         """
     def list_get(self, key: str) -> list[bytes]: ...
+    def custom(self, key: str, tag: int, merge: Callable[[Any, Any], Any]) -> CustomValue:
+        """Opens a JSON value that `merge(a, b)` joins. The tag, from 0 to 65535, names its type.
+
+        The function must be commutative, associative and idempotent. It may change its arguments.
+        """
     def keys(self, prefix: str) -> list[str]:
         """Returns the whole keys with a prefix, such as "sensors/", in order.
 
@@ -109,6 +114,18 @@ class Node:
         """Stops the node. Its data stays in the folder."""
     def __enter__(self) -> Node: ...
     def __exit__(self, *why: object) -> None: ...
+
+class CustomValue:
+    """A JSON value with a merge function of the application.
+
+    A stored payload that is not JSON, or for which the function raises, stays beside the result and
+    causes a RuntimeWarning.
+    """
+
+    def merge(self, value: Any) -> None:
+        """Merges a value with the stored payloads, and replaces them by the result."""
+    def get(self) -> Any:
+        """Returns the merge of the stored payloads, or None if there is none."""
 
 class Watch(Iterator[Optional[str]]):
     """Iterates over the keys that change, until the node stops or no key has changed for `timeout` seconds.

@@ -1,5 +1,7 @@
 //! Meshwork for programs in Python. `meshwork.pyi` documents each function.
 
+mod custom;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -16,6 +18,8 @@ use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PySet};
 use serde_json::value::RawValue;
+
+use crate::custom::CustomValue;
 
 pyo3::create_exception!(
     meshwork,
@@ -253,6 +257,19 @@ impl Node {
         Ok(elements.into_iter().map(|(_, it)| it).collect())
     }
 
+    fn custom(&self, key: &str, tag: u16, merge: Bound<'_, PyAny>) -> PyResult<CustomValue> {
+        self.place(key)?;
+        if !merge.is_callable() {
+            return Err(invalid("`merge` must be a function of two values"));
+        }
+        Ok(CustomValue {
+            node: Self(Arc::clone(&self.0)),
+            key: key.into(),
+            tag,
+            function: merge.unbind(),
+        })
+    }
+
     fn keys(&self, py: Python<'_>, prefix: &str) -> PyResult<Vec<String>> {
         let Prefix { namespace, name } = Prefix::parse(prefix).map_err(invalid)?;
         let namespace = self.0.mesh().namespace(&namespace).map_err(invalid)?;
@@ -429,6 +446,7 @@ impl Watch {
 fn fill(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Node>()?;
     module.add_class::<Watch>()?;
+    module.add_class::<CustomValue>()?;
     module.add("MeshworkError", module.py().get_type::<MeshworkError>())?;
     module.add_function(wrap_pyfunction!(open, module)?)?;
     module.add_function(wrap_pyfunction!(join, module)?)?;

@@ -6,6 +6,7 @@ import sys
 import tempfile
 import threading
 import time
+import warnings
 from pathlib import Path
 
 import meshwork
@@ -128,4 +129,25 @@ with tempfile.TemporaryDirectory() as folder:
         assert "encrypted" in str(error), error
     with meshwork.open(folder, "greenhouse", listen=LOOPBACK, key=bytes(32)) as a:
         assert a.get("sensors/door") == b"open"
+
+
+def unite(mine: dict[str, int], theirs: dict[str, int]) -> dict[str, int]:
+    mine.update(theirs.items())
+    theirs.clear()
+    return mine
+
+
+with tempfile.TemporaryDirectory() as folder, meshwork.open(folder, "greenhouse", listen=LOOPBACK) as a:
+    beds, highest = a.custom("plan/beds", 1, unite), a.custom("plan/beds", 1, max)
+    highest.merge(7)
+    with warnings.catch_warnings(record=True) as warned:
+        beds.merge({"kale": 1})
+        beds.merge({"leek": 2**70})
+        assert (beds.get(), highest.get()) == ({"kale": 1, "leek": 2**70}, 7)
+    assert "plan/beds stays unmerged" in str(warned[0].message)
+    try:
+        a.custom("plan/beds", 1, dict.update).merge({})
+        sys.exit("a merge without a result has erased the value")
+    except ValueError:
+        pass
 print("well")
