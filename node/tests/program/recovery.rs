@@ -83,6 +83,20 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "custom values",
+        set_up: |w| {
+            w.server
+                .does(r#"op app/best {"op":"merge","tag":1,"payload":"0"}"#)
+        },
+        offline: |w| {
+            let [old, new] = [w.fires - 1, w.fires].map(|it| it.to_string());
+            let op = json!({"op": "merge_over", "tag": 1, "payload": new, "replaces": [old]});
+            w.laptop.does(&format!("op app/best {op}"));
+        },
+        together: |w| w.both("get app/best", w.fires),
+        ..NOTHING
+    },
+    Feature {
         name: "documents",
         set_up: |w| w.server.does("doc edit app/paper --append Hello"),
         offline: |w| w.laptop.does("doc edit app/paper --append !"),

@@ -25,6 +25,11 @@ const calls = {
   list_push: async (key, value) => mesh.apply(key, { op: 'insert_after', after: (await mesh.get(key))?.value.at?.(-1).element, value }),
   flag_set: (key, on) => mesh.apply(key, { op: `${on}` === 'true' ? 'enable' : 'disable' }),
   map_put: (key, name, value) => mesh.apply(key, { op: 'field', name, kind: 'register', then: { op: 'put', value } }), // oxlint-disable-line no-thenable
+  highest: (key, digit) => mesh.custom(key, 1, Math.max).merge(Number(digit)),
+  get_highest: async key => {
+    const highest = mesh.custom(key, 1, Math.max);
+    return String((client === 'js' ? await highest.get() : highest.current) ?? refuse('not_found'));
+  },
   get: key => read(key, 'register'),
   get_counter: key => read(key, 'counter').then(String),
   get_flag: key => read(key, 'flag').then(String),

@@ -146,6 +146,8 @@ def python() -> Calls:
         "log_append": lambda key, entry: node.log_append(key, json.loads(entry)),
         "get_log": lambda key: logged(node.log_read(key)),
         "synced": lambda _prefix: node.synced(),
+        "highest": lambda key, digit: node.custom(key, 1, max).merge(int(digit)),
+        "get_highest": lambda key: node.custom(key, 1, max).get(),
         "get_counter": node.counter_get,
         "get_set": lambda key: sorted(node.set_get(key)),
         "get_list": node.list_get,

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use meshwork::setup::SetupOptions;
 use meshwork::{BlockingMesh, RequestError, ValueError};
-use meshwork_crdt::{Object, Op, ReplicaId};
+use meshwork_crdt::{Merges, Object, Op, ReplicaId};
 use meshwork_leaf::{Leaf, LeafError};
 use meshwork_leaf_core::json::{refusal_code, shown_values};
 use meshwork_node::internals::values::bytes::Bytes;
@@ -26,7 +26,15 @@ pub(super) fn member(folder: &str, ticket: &str) -> Runner {
 }
 
 pub(super) fn leaf(folder: &str, ticket: &str) -> Runner {
-    let leaf = Leaf::open_or_join(folder, ticket).unwrap();
+    let mut merges = Merges::default();
+    merges.register_fn(1, |a, b| match (a, b) {
+        ([b'0'..=b'9'], [b'0'..=b'9']) => Ok(a.max(b).into()),
+        _ => Err(meshwork_crdt::MergeRefused),
+    });
+    let leaf = Leaf::options()
+        .merges(merges)
+        .open_or_join(folder, ticket)
+        .unwrap();
     runner(move |call, bytes| ask_leaf(&leaf, call, bytes))
 }
 
@@ -104,6 +112,8 @@ fn ask_leaf(leaf: &Leaf, [call, key, text]: [&str; 3], bytes: &[u8]) -> Result<W
         "flag_set" => done(leaf.flag(key).set(text.parse()?))?,
         "map_put" => done(leaf.map(key).register(text).put(bytes))?,
         "log_append" => done(leaf.log(key).append(json?))?,
+        "highest" => done(leaf.custom(key, 1).merge(bytes))?,
+        "get_highest" => found(leaf.custom(key, 1).get()?)?,
         "add_together" => {
             done(leaf.transaction(|it| it.counter(key).add(1).and(it.counter(text).add(1))))?
         }
