@@ -75,7 +75,7 @@ impl TextDocument {
             return Ok(None);
         };
         let written = self.0.write(op).await?;
-        held.written();
+        held.written(written.dot);
         Ok(Some(written))
     }
 

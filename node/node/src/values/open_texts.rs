@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
-use meshwork_crdt::{CausalContext, Document, EditText, Kind, Object, Op, OrMap, Text, Value};
+use meshwork_crdt::{CausalContext, Document, Dot, EditText, Kind, Object, Op, OrMap, Text, Value};
 use meshwork_sync::Key;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
@@ -54,6 +54,8 @@ struct OpenText {
     text: Text,
     /// The latest changes that were read.
     heads: Vec<[u8; 32]>,
+    /// The write of the last commit, until a read has it.
+    unread: Option<Dot>,
     /// The time at which the key may have expired, in milliseconds since 1970. A read of the changes
     /// would not show this.
     expires_ms: u64,
@@ -153,6 +155,14 @@ impl HeldText {
         let Ok(document) = document else {
             return TextState::Outdated;
         };
+        // A text notices the deletion only of chunks that it has read.
+        let is_known =
+            |dot: &mut Dot| found.version().contains(*dot) || found.removed().contains(*dot);
+        if let Some(dot) = open.unread.take_if(is_known)
+            && document.is_none_or(|it| it.chunks_of(dot.replica, 1..=dot.counter).next().is_none())
+        {
+            return TextState::Outdated;
+        }
         open.text.follow(found, document);
         if open.text.chunks_len() == 0 {
             return TextState::Outdated;
@@ -174,6 +184,7 @@ impl HeldText {
         let mut text = Text::open(document, object.version(), self.running.next_actor());
         self.open = Some(OpenText {
             heads: text.heads(),
+            unread: None,
             text,
             expires_ms: self.deadline_ms(object).unwrap_or(u64::MAX),
         });
@@ -212,7 +223,10 @@ impl HeldText {
     }
 
     /// Records that the last commit was written.
-    pub const fn written(&mut self) {
+    pub const fn written(&mut self, dot: Dot) {
+        if let Some(open) = &mut self.open {
+            open.unread = Some(dot);
+        }
         self.is_unwritten = false;
     }
 
@@ -373,6 +387,7 @@ mod tests {
         let open = OpenText {
             text: Text::open(&document, &version, seed),
             heads: Vec::new(),
+            unread: None,
             expires_ms: u64::MAX,
         };
         let text = texts.share(&place(name));

@@ -194,6 +194,14 @@ test('a refused edit is taken back, and a retry makes it again', LIMIT, async t 
   assert.equal(await onNode(t, 'p/rights'), 'a tea pot');
 });
 
+test('a node forgets a deleted commit that it has written and never read', LIMIT, async t => {
+  await node.run('doc', 'edit', 'p/unread', '--append', 'old');
+  await node.run('del', 'p/unread');
+  const { note } = await open(t, 'p/unread');
+  await note.set('new').saved;
+  assert.equal(await node.run('doc', 'cat', 'p/unread'), 'new');
+});
+
 test('a deleted text begins anew, other content is named, and a sign-out hides the text', LIMIT, async t => {
   const { mesh, note } = await open(t, 'p/other');
   note.set('old');

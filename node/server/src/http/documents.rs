@@ -167,8 +167,10 @@ async fn edit_text(asked: &KeyRequest, edit: Edit) -> Result<Response, DoorFailu
         })
         .into_response());
     };
-    let Written { acknowledged, .. } = asked.write(op).await?;
-    held.written();
+    let Written {
+        acknowledged, dot, ..
+    } = asked.write(op).await?;
+    held.written(dot);
     Ok(Json(DocumentEdited {
         acknowledged,
         heads,
