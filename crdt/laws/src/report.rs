@@ -1,0 +1,314 @@
+//! The result of a search, for programs and for people.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::history::{Hazard, History, letter};
+use crate::law::{Law, shortened};
+use crate::protocol::AdapterFault;
+use crate::run::{Row, Trace};
+
+/// The result of a search or a replay. `Display` explains it.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The different failures, the simplest first.
+    pub failures: Vec<Failure>,
+    /// The fault of the adapter that has ended the search.
+    pub fault: Option<AdapterFault>,
+    /// The history up to the fault.
+    pub history: Option<History>,
+    /// The steps up to the fault, or those of a replay that has passed.
+    pub steps: Vec<ShownStep>,
+    /// The number of steps of a replay that the adapter no longer allows.
+    pub skipped_steps: usize,
+    /// The extent of the search.
+    pub exercised: Exercised,
+}
+
+/// A broken law, with the smallest history that was found for it.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The law.
+    pub law: Law,
+    /// The reads or the error that break the law.
+    pub detail: String,
+    /// The hazards in the history.
+    pub hazards: Vec<Hazard>,
+    /// The steps, of which the last one fails.
+    pub steps: Vec<ShownStep>,
+    /// The content of the replay file.
+    pub history: History,
+    /// The number of histories that it took to find the failure.
+    pub found_in: u64,
+}
+
+/// A line of a diagram.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ShownStep {
+    /// The replica that acts.
+    pub replica: u8,
+    /// The replica from which the data comes.
+    pub sender: Option<u8>,
+    /// The description of the step.
+    pub name: String,
+    /// The read after the step, unless a call has failed.
+    pub read: Option<Value>,
+}
+
+/// The counts of a search, without the runs that shrink or repeat a history.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Exercised {
+    /// The histories.
+    pub histories: u64,
+    /// The most replicas in a history.
+    pub replicas: u8,
+    /// All histories of two replicas up to this length have run, with two values of each choice.
+    pub complete_steps: usize,
+    /// The accepted writes.
+    pub writes: u64,
+    /// The writes that have changed the read of their writer.
+    pub visible_writes: u64,
+    /// The writes without a message.
+    pub refused_writes: u64,
+    /// The accepted writes by the first word of their names.
+    pub operations: BTreeMap<String, u64>,
+    /// The steps with each hazard.
+    pub hazards: BTreeMap<Hazard, u64>,
+    /// The reads that were compared with that of another replica.
+    pub comparisons: u64,
+    /// The tags that have appeared in a read.
+    pub tags: usize,
+}
+
+const OPERATIONS_MAX: usize = 64;
+
+impl Report {
+    /// Whether all laws have held, on a sound adapter.
+    #[must_use]
+    pub const fn has_passed(&self) -> bool {
+        self.failures.is_empty() && self.fault.is_none()
+    }
+}
+
+impl From<AdapterFault> for Report {
+    fn from(fault: AdapterFault) -> Self {
+        Self {
+            fault: Some(fault),
+            ..Self::default()
+        }
+    }
+}
+
+impl Failure {
+    pub(crate) fn of(trace: &Trace, found_in: u64) -> Option<Self> {
+        let violation = trace.violation()?;
+        Some(Self {
+            law: violation.law,
+            detail: violation.detail.clone(),
+            hazards: Vec::from_iter(trace.hazards()),
+            steps: shown_steps(trace),
+            history: History::new(trace.steps()),
+            found_in,
+        })
+    }
+}
+
+impl Exercised {
+    pub(crate) fn add(&mut self, trace: &Trace) {
+        self.histories += 1;
+        self.visible_writes += trace.visible_writes;
+        self.comparisons += trace.comparisons;
+        self.tags += trace.tags;
+        for row in &trace.rows {
+            self.replicas = self.replicas.max(row.step.replica + 1);
+            // Each write is offered a text, and its name shows whether it has taken it.
+            let is_used = |it: &&Hazard| {
+                **it != Hazard::AwkwardText
+                    || row
+                        .step
+                        .write()
+                        .is_some_and(|it| row.name.contains(&json!(it.text).to_string()))
+            };
+            row.hazards
+                .iter()
+                .filter(is_used)
+                .for_each(|it| *self.hazards.entry(*it).or_default() += 1);
+            if row.step.write().is_none() {
+                continue;
+            }
+            let accepted = u64::from(!row.gained.is_empty());
+            self.writes += accepted;
+            self.refused_writes += 1 - accepted;
+            let name = row
+                .name
+                .split_once(" writes ")
+                .and_then(|it| it.1.split([' ', '(', ',']).next());
+            if let Some(name) = name.filter(|it| {
+                self.operations.len() < OPERATIONS_MAX || self.operations.contains_key(*it)
+            }) {
+                *self.operations.entry(name.into()).or_default() += accepted;
+            }
+        }
+    }
+}
+
+pub(crate) fn shown_steps(trace: &Trace) -> Vec<ShownStep> {
+    let has_bad_clock = trace.hazards().contains(&Hazard::BadClock);
+    let show = |(row, number): (&Row, i32)| {
+        let note = match row.step.write() {
+            Some(write) if has_bad_clock => format!(" at {} s", write.clock.unwrap_or(number)),
+            _ if row.hazards.contains(&Hazard::Repeat) => " again".into(),
+            _ if row.hazards.contains(&Hazard::Gap) => " early".into(),
+            _ => String::new(),
+        };
+        ShownStep {
+            replica: row.step.replica,
+            sender: row.sender,
+            name: format!("{}{note}", row.name),
+            read: row.read.as_deref().cloned(),
+        }
+    };
+    trace.rows.iter().zip(1..).map(show).collect()
+}
+
+fn write_diagram(f: &mut fmt::Formatter<'_>, steps: &[ShownStep]) -> fmt::Result {
+    let Some(last) = steps
+        .iter()
+        .map(|it| it.replica.max(it.sender.unwrap_or(0)))
+        .max()
+    else {
+        return Ok(());
+    };
+    let names = Vec::from_iter(steps.iter().map(|it| shortened(&it.name, 80)));
+    let width = names.iter().map(|it| it.chars().count()).max().unwrap_or(0);
+    let header = String::from_iter((0..=last).flat_map(|it| [letter(it), ' ', ' ']));
+    writeln!(f, "     {header}{:width$}  read afterwards", "step")?;
+    for ((step, name), number) in steps.iter().zip(names).zip(1..) {
+        let (to, from) = (3 * step.replica, 3 * step.sender.unwrap_or(step.replica));
+        let lanes = String::from_iter((0..3 * last + 3).map(|at| match at {
+            _ if at == to => 'o',
+            _ if at == from => '+',
+            _ if at + 1 == to && from < to => '>',
+            _ if at == to + 1 && from > to => '<',
+            _ if (from.min(to)..from.max(to)).contains(&at) => '-',
+            _ if at % 3 == 0 => '|',
+            _ => ' ',
+        }));
+        let read = step
+            .read
+            .as_ref()
+            .map_or_else(|| "(fails)".into(), |it| shortened(&it.to_string(), 100));
+        writeln!(f, "{number:>3}  {lanes}{name:width$}  {read}")?;
+    }
+    writeln!(f)
+}
+
+fn write_lines(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    text.lines()
+        .take(30)
+        .try_for_each(|it| writeln!(f, "{}", shortened(it, 400)))
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "FAILED: {}\n", self.law)?;
+        write_diagram(f, &self.steps)?;
+        write_lines(f, &self.detail)?;
+        let is_optional = |it: &&Hazard| {
+            matches!(
+                it,
+                Hazard::Gap | Hazard::Repeat | Hazard::RestartInGap | Hazard::BadClock
+            )
+        };
+        if let Some(hazard) = self.hazards.iter().rfind(is_optional) {
+            writeln!(
+                f,
+                "If your system rules out {}, add {} to `without`.",
+                hazard.plural(),
+                json!(hazard)
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Exercised {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let operations = self
+            .operations
+            .iter()
+            .map(|(name, count)| format!("{count} {}, ", shortened(name, 40)));
+        writeln!(
+            f,
+            "  writes:    {}{} in all; {} refused",
+            String::from_iter(operations),
+            self.writes,
+            self.refused_writes
+        )?;
+        let hazards = self
+            .hazards
+            .iter()
+            .map(|(it, count)| format!("{count} {}", it.plural()));
+        writeln!(f, "  hazards:   {}", Vec::from_iter(hazards).join(", "))?;
+        writeln!(
+            f,
+            "  checked:   {} pairs of reads, {} tags",
+            self.comparisons, self.tags
+        )?;
+        if self.complete_steps > 1 {
+            writeln!(
+                f,
+                "  complete:  2 replicas, {} steps, 2 values of each choice",
+                self.complete_steps
+            )?;
+        }
+        if self.tags == 0 {
+            writeln!(
+                f,
+                "  unchecked: the loss of concurrent writes, because no read has shown a `tag`"
+            )?;
+        }
+        if !self.hazards.contains_key(&Hazard::Restart) {
+            writeln!(f, "  unchecked: restarts, which need `save`")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.failures
+            .iter()
+            .try_for_each(|it| writeln!(f, "{it}"))?;
+        write_diagram(f, &self.steps)?;
+        if self.skipped_steps > 0 {
+            writeln!(
+                f,
+                "Steps that the adapter no longer allows: {}.",
+                self.skipped_steps
+            )?;
+        }
+        let Exercised {
+            histories,
+            replicas,
+            ..
+        } = self.exercised;
+        match &self.fault {
+            Some(fault) => write_lines(f, &fault.to_string()),
+            None if !self.failures.is_empty() => Ok(()),
+            None if histories == 1 => writeln!(f, "PASSED: All laws hold in this history."),
+            None => write!(
+                f,
+                "PASSED: All laws hold in {histories} histories of up to {replicas} replicas.\n{}",
+                self.exercised
+            ),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The subject under test: one or two versions of an adapter, and the hazards that they allow.
+
+use crate::history::{Hazard, Hazards};
+use crate::protocol::{AdapterFault, Answer, Delivery, Endpoint, Request, Verb};
+use crate::records::RecordStores;
+
+pub(crate) struct Target<'a> {
+    new: Box<dyn Endpoint + 'a>,
+    old: Option<Box<dyn Endpoint + 'a>>,
+    pub(crate) delivery: Delivery,
+    /// Whether writes travel as messages, and not only by syncs.
+    pub(crate) has_messages: bool,
+    pub(crate) without: Hazards,
+    /// The number of values of the first choice, if the adapter reports it.
+    pub(crate) operations: Option<u32>,
+    /// Whether a call has thrown in the present processes.
+    pub(crate) has_thrown: bool,
+    /// Whether an error leaves the process damaged, as a panic in WebAssembly can.
+    pub(crate) is_fragile: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Release {
+    Old,
+    #[default]
+    New,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) fn new(
+        new: Box<dyn Endpoint + 'a>,
+        old: Option<Box<dyn Endpoint + 'a>>,
+    ) -> Result<Self, AdapterFault> {
+        let (new, hello) = greet(new)?;
+        let (old, old_hello) = old.map(greet).transpose()?.unzip();
+        let (delivery, hellos) = (hello.delivery, || old_hello.iter().chain([&hello]));
+        let can = |verb| {
+            hellos().all(|it| {
+                it.can
+                    .as_ref()
+                    .map_or(verb == Verb::Receive, |can| can.contains(&verb))
+            })
+        };
+        let is_whole = matches!(delivery, Delivery::State | Delivery::ThreeWay);
+        let can_sync = match is_whole {
+            true => can(Verb::Save),
+            false => can(Verb::Sync) && (old.is_none() || can(Verb::Save)),
+        };
+        let excluded = [
+            (Hazard::Gap, delivery == Delivery::Causal),
+            (
+                Hazard::Repeat,
+                matches!(delivery, Delivery::Causal | Delivery::Once),
+            ),
+            (Hazard::Restart, !can(Verb::Save)),
+            (Hazard::Sync, !can_sync),
+            (Hazard::Combine, !can(Verb::Combine) || is_whole),
+        ];
+        let mut without = Hazards::from_iter(excluded.iter().filter(|it| it.1).map(|it| it.0));
+        without.extend(hellos().flat_map(|it| &it.without));
+        let invalid = |text: &str| Err(AdapterFault::InvalidAnswer(text.into()));
+        if hellos().any(|it| it.delivery != delivery) {
+            return invalid("the two versions declare different kinds of delivery");
+        } else if !can(Verb::Receive) && without.contains(&Hazard::Sync) {
+            return invalid("it needs `receive` or `sync`, and `save` for a sync between versions");
+        }
+        Ok(Self {
+            has_messages: can(Verb::Receive),
+            new,
+            old,
+            delivery,
+            without,
+            operations: None,
+            has_thrown: false,
+            is_fragile: false,
+        })
+    }
+
+    pub(crate) const fn sends_states(&self) -> bool {
+        matches!(self.delivery, Delivery::State | Delivery::ThreeWay)
+    }
+
+    /// Every other replica begins on the old version.
+    pub(crate) const fn first_release(&self, replica: u8) -> Release {
+        match self.old {
+            Some(_) if replica.is_multiple_of(2) => Release::Old,
+            _ => Release::New,
+        }
+    }
+
+    pub(crate) fn ask(
+        &mut self,
+        release: Release,
+        request: Request,
+    ) -> Result<Answer, AdapterFault> {
+        let (old, verb) = (
+            self.old.as_mut().filter(|_| release == Release::Old),
+            request.verb,
+        );
+        let answer = old.unwrap_or(&mut self.new).ask(request)?;
+        self.has_thrown |= answer.error.is_some();
+        if let (Verb::Write, Some(bounds)) = (verb, &answer.bounds) {
+            self.operations = self.operations.max(bounds.first().copied()).max(Some(1));
+        }
+        Ok(answer)
+    }
+
+    pub(crate) fn begin_history(&mut self) {
+        if self.is_fragile && self.has_thrown {
+            self.replace_processes();
+        }
+        self.old
+            .iter_mut()
+            .chain([&mut self.new])
+            .for_each(|it| it.begin_history());
+    }
+
+    pub(crate) fn replace_processes(&mut self) {
+        self.has_thrown = false;
+        self.old
+            .iter_mut()
+            .chain([&mut self.new])
+            .for_each(|it| it.replace_process());
+    }
+}
+
+fn greet<'a>(
+    mut endpoint: Box<dyn Endpoint + 'a>,
+) -> Result<(Box<dyn Endpoint + 'a>, Answer), AdapterFault> {
+    let mut hello = endpoint.ask(Request::default())?;
+    if let Some(error) = hello.error {
+        return Err(AdapterFault::CannotOpen(error));
+    }
+    if hello.delivery == Delivery::Records {
+        endpoint = Box::new(RecordStores::new(endpoint));
+        hello.can = Some(vec![Verb::Receive, Verb::Save, Verb::Sync, Verb::Combine]);
+    }
+    Ok((endpoint, hello))
+}
