@@ -24,6 +24,8 @@ pub(crate) enum Exit {
     Unknown = 8,
     /// A file was written, but some data could not be read. The message lists the missing parts.
     Incomplete = 9,
+    /// The adapter of `meshwork laws` hangs, has ended, or cannot be tested for another reason.
+    BadAdapter = 10,
 }
 
 /// The exit code of a program that Ctrl-C has ended.

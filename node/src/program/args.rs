@@ -140,7 +140,7 @@ pub(crate) enum Command {
     Store(Sub<store::StoreCommand>),
     /// Print completions for a shell
     Completions(completions::CompletionsArgs),
-    /// Explain the laws that a merge must keep
+    /// Test a merge function in any language
     Laws(laws::LawsArgs),
     /// Test whole meshes with faults in a simulator
     Sim(sim::SimArgs),
@@ -179,5 +179,6 @@ Exit codes:
   7  this node left the mesh or was removed: it needs a new ticket
   8  unknown: the disk failed during the write; read the key before you write again
   9  incomplete: the backup, copy or erasure was made, but lacks the parts that are listed
+ 10  the adapter of `laws` hangs, crashes, or cannot be tested
 
 `lock` and `elect` exit with the code of the command that they run.";

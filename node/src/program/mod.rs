@@ -107,6 +107,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Txn(args) => txn::run(&folder, args),
         // These commands choose their exit codes themselves.
         Command::Keeper(args) => return keeper::run(args),
+        Command::Laws(args) => return laws::run(args),
         Command::Lock(args) => return lock::run(&folder, args),
         Command::Elect(args) => return elect::run(&folder, args),
         Command::Queue(args) => return queue::run(&folder, &args.command),
@@ -115,7 +116,6 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Strong(args) => strong::run(&folder, &args.command),
         Command::Store(args) => store::run(&folder, &args.command),
         Command::Completions(args) => completions::run(args, aliases::complete(Cli::command())),
-        Command::Laws(args) => laws::run(args),
         Command::Sim(args) => sim::run(args),
         Command::Bench(args) => bench::run(&args.command),
         Command::Dev(args) => dev::run(cli.dir.as_deref(), args),

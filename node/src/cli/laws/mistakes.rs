@@ -8,19 +8,11 @@ use meshwork_crdt::laws::wrong::{Mistake, catalogue};
 use meshwork_crdt::laws::{Effort, Law};
 use serde_json::json;
 
-use super::exit::{Exit, Failure};
-use super::output;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output;
 
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Replicas are written independently and merged later. Merges must keep a few laws, or replicas \
-differ or lose data. All value types of Meshwork keep them. For a type of your own, \
-examples/custom_merge.rs shows how to test the laws, and fuzz/README.md how to fuzz them.
-
-Examples:
-  meshwork laws                    all laws, and common mistakes with the laws they break
-  meshwork laws 'clock tie'        one mistake: its effect, its fix, and the shortest example")]
-pub(crate) struct LawsArgs {
+pub(super) struct MistakesArgs {
     /// The mistake to explain
     mistake: Option<String>,
     /// Print the table of mistakes, as JSON
@@ -36,7 +28,7 @@ const EFFORT: Effort = Effort {
     seed: 0,
 };
 
-pub(crate) fn run(args: &LawsArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &MistakesArgs) -> Result<(), Failure> {
     // Some mistakes panic on purpose.
     panic::set_hook(Box::new(|_| {}));
     match &args.mistake {
@@ -75,7 +67,7 @@ fn overview() -> Result<(), Failure> {
     }
     output::line(mistakes)?;
     output::line(
-        "\nTo see one in detail: `meshwork laws 'clock tie'`. To test your own merge: examples/custom_merge.rs.",
+        "\nTo see one in detail: `meshwork laws 'clock tie'`. To test your own merge: `meshwork laws new cart.mjs`.",
     )
 }
 
