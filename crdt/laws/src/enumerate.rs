@@ -72,7 +72,7 @@ impl ShortHistories {
                 .extend(next.map(|it| [&steps[..], &[it]].concat()));
         }
         run.deliver_all(&REPLICAS);
-        Some(run.trace)
+        Some(run.end())
     }
 }
 

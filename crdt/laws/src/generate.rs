@@ -131,25 +131,26 @@ pub(crate) fn ingredients(trace: &Trace) -> Ingredients {
 pub(crate) fn random_history<'a>(
     target: &mut Target<'_>,
     dice: &mut Dice<'_>,
+    steps_max: u32,
     known: impl Iterator<Item = &'a Ingredients>,
 ) -> Trace {
     let mut run = Run::new(target);
     let mut mix = Mix::draw(dice, &mut run);
     known.for_each(|it| mix.avoid(it, dice, &mut run));
-    let longest = dice.among([6, 8, 12, 12, 16, 24, 32, 80]);
+    let longest = dice.among([6, 8, 12, 12, 16, 24, 32, 80]).min(steps_max);
     let steps = longest / 2 + dice.below(longest / 2);
     match dice.below(3) {
         0 => mix.take_turns(steps, dice, &mut run),
         _ => mix.interleave(steps, dice, &mut run),
     }
     mix.converge(dice, &mut run);
-    run.trace
+    run.end()
 }
 
 impl Mix {
     fn draw(dice: &mut Dice<'_>, run: &mut Run<'_, '_>) -> Self {
         for hazard in Hazard::ALL {
-            if dice.below(5) < 2 {
+            if dice.below(5) < 2 && hazard != Hazard::RestartInGap {
                 run.without.insert(hazard);
             }
         }
@@ -344,6 +345,19 @@ impl Mix {
             for _ in run.missing(replica) {
                 let action = Action::Receive(next_message(replica, dice, run));
                 run.apply(with_choices(replica, action, dice));
+                // Waiting messages are easily forgotten when a replica is saved or copied.
+                if run.knowledge(replica).has_gap() {
+                    let other = dice.of(&self.replicas).unwrap_or(0);
+                    match dice.below(12) {
+                        0 => run.apply(with_choices(
+                            replica,
+                            Action::Restart { upgrade: true },
+                            dice,
+                        )),
+                        1 => run.apply(with_choices(other, Action::Sync { from: replica }, dice)),
+                        _ => {}
+                    }
+                }
             }
             run.deliver_all(&[replica]);
         }

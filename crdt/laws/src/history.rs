@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 /// A history in the form of a replay file. It lists each step, so it depends on no seed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct History {
-    format: u32,
+    pub(crate) format: u32,
+    #[serde(default)]
+    pub(crate) two_versions: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -86,7 +88,7 @@ pub(crate) struct Write {
 
 pub(crate) const REPLICAS_MAX: u8 = 5;
 const STEPS_MAX: usize = 1_000;
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 impl Hazard {
     pub(crate) const ALL: [Self; 8] = [
@@ -169,15 +171,6 @@ impl Write {
     }
 }
 
-impl History {
-    pub(crate) const fn new(steps: Vec<Step>) -> Self {
-        Self {
-            format: FORMAT,
-            steps,
-        }
-    }
-}
-
 impl FromStr for History {
     type Err = ParseHistory;
 
@@ -203,7 +196,11 @@ impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let steps: Result<Vec<_>, _> = self.steps.iter().map(serde_json::to_string).collect();
         let steps = steps.or(Err(fmt::Error))?.join(",\n  ");
-        write!(f, "{{\"format\":{FORMAT},\"steps\":[\n  {steps}\n]}}")
+        write!(
+            f,
+            "{{\"format\":{FORMAT},\"two_versions\":{},\"steps\":[\n  {steps}\n]}}",
+            self.two_versions
+        )
     }
 }
 

@@ -114,7 +114,7 @@ impl Failure {
             detail: violation.detail.clone(),
             hazards: Vec::from_iter(trace.hazards()),
             steps: shown_steps(trace),
-            history: History::new(trace.steps()),
+            history: trace.history(),
             found_in,
         })
     }
@@ -221,6 +221,12 @@ impl fmt::Display for Failure {
         writeln!(f, "FAILED: {}\n", self.law)?;
         write_diagram(f, &self.steps)?;
         write_lines(f, &self.detail)?;
+        if self.law == Law::NoLoss {
+            writeln!(
+                f,
+                "If a concurrent write may displace this value, write it with `text` instead of `tag`."
+            )?;
+        }
         let is_optional = |it: &&Hazard| {
             matches!(
                 it,

@@ -73,9 +73,12 @@ impl<'a> Search<'a> {
             .unwrap_or_else(|| {
                 // Some histories avoid nothing, because the same ingredients can break another law.
                 let known = self.known.iter().filter(|_| number % 8 != 1);
+                // The first histories of a search are short, because those shrink fastest.
+                let growing = self.short.as_ref().and(u32::try_from(6 + number / 4).ok());
                 random_history(
                     &mut self.target,
                     &mut self.dice,
+                    growing.unwrap_or(u32::MAX),
                     known.map(|it| &it.ingredients),
                 )
             });
@@ -104,6 +107,14 @@ impl<'a> Search<'a> {
         }
         if trace.stop.is_none() {
             self.report.skipped_steps = history.steps.len() - trace.rows.len();
+            let idle = match history.two_versions && !trace.has_two_versions {
+                true => Some("this history needs two versions, so add --old"),
+                false => trace
+                    .rows
+                    .is_empty()
+                    .then_some("it allows no step of this history"),
+            };
+            self.report.fault = idle.map(|it| AdapterFault::Idle(it.into()));
         }
         self.report
     }
@@ -118,7 +129,7 @@ impl<'a> Search<'a> {
             && (done.visible_writes * 20 < done.histories || done.comparisons == 0)
         {
             report.fault = Some(AdapterFault::Idle(format!(
-                "of {} writes, {} returned a message and {} changed a read",
+                "of {} writes, {} returned a message and {} changed a read. Each write must return its message, and `read` must show its effect",
                 done.writes + done.refused_writes,
                 done.writes,
                 done.visible_writes
@@ -144,7 +155,7 @@ impl<'a> Search<'a> {
         self.report.steps = shown_steps(trace);
         if let Some(Stop::Fault(fault)) = &trace.stop {
             self.report.fault = Some(fault.clone());
-            self.report.history = Some(History::new(trace.steps()));
+            self.report.history = Some(trace.history());
         }
     }
 
@@ -168,9 +179,8 @@ impl<'a> Search<'a> {
         if is_new(&self.known, &shrinker.best) {
             shrinker.vary(&mut self.dice);
         }
-        shrinker.fault()?;
-        let mut smallest = shrinker.best;
-        if is_new(&self.known, &smallest) {
+        let (fault, mut smallest) = (shrinker.fault(), shrinker.best);
+        if fault.is_ok() && is_new(&self.known, &smallest) {
             // The replay of the report will run in a new process, too.
             let has_thrown = self.target.has_thrown;
             self.target.replace_processes();
@@ -194,18 +204,18 @@ impl<'a> Search<'a> {
         if is_new(&self.known, &variant) {
             self.known.push(KnownFailure::new(variant));
         }
-        Ok(())
+        fault
     }
 
     /// Runs a history again, to check that the adapter is deterministic.
     fn repeat(&mut self, mut first: Trace) -> Result<Trace, Trace> {
-        let second = Run::of(&mut self.target, first.steps()).trace.sound()?;
+        let second = Run::of(&mut self.target, first.steps()).end().sound()?;
         let Some(at) = first.first_difference(&second) else {
             return Ok(first);
         };
         if self.target.has_thrown && !self.target.is_fragile {
             self.target.is_fragile = true;
-            let fresh = Run::of(&mut self.target, first.steps()).trace.sound()?;
+            let fresh = Run::of(&mut self.target, first.steps()).end().sound()?;
             return self.repeat(fresh);
         }
         let [one, other] = [&first, &second].map(|trace| {

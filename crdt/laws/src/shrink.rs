@@ -17,8 +17,8 @@ pub(crate) struct Shrinker<'a, 'b> {
 }
 
 const RUNS_MAX: usize = 5_000;
-/// The number of random variations for each step of a history that no single change reduces.
-const VARIATIONS: usize = 40;
+/// The most random variations of a history that no single change reduces. Short ones get fewer.
+const VARIATIONS_MAX: usize = 1_500;
 
 impl<'a, 'b> Shrinker<'a, 'b> {
     pub(crate) const fn new(
@@ -78,7 +78,7 @@ impl<'a, 'b> Shrinker<'a, 'b> {
     /// Removes a step together with random changes of others, because their positions may depend on it.
     pub(crate) fn vary(&mut self, dice: &mut Dice<'_>) {
         let mut misses = 0;
-        while misses < VARIATIONS * self.best.rows.len().saturating_sub(2) {
+        while misses < VARIATIONS_MAX.min(self.best.rows.len().saturating_sub(2).pow(3)) {
             misses += 1;
             if self.attempt(|steps| {
                 steps.remove(dice.index(steps.len()));
@@ -256,7 +256,7 @@ impl<'a, 'b> Shrinker<'a, 'b> {
         );
         steps.into_iter().for_each(|it| run.apply(it));
         run.deliver_all(&replicas);
-        match run.trace.sound() {
+        match run.end().sound() {
             Ok(trace) if trace.fails_like(&self.best) && size(&trace) < size(&self.best) => {
                 self.best = trace;
                 return true;

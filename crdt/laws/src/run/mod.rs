@@ -30,6 +30,9 @@ pub(crate) struct Run<'a, 'b> {
     ancestors: BTreeMap<Version, Payload>,
     tags: Tags,
     writes_in_gaps: Vec<TaggedWrite>,
+    follows_error: bool,
+    /// The steps that were offered after the history had failed.
+    unreached: Vec<Step>,
 }
 
 #[derive(Default)]
@@ -47,8 +50,13 @@ impl<'a, 'b> Run<'a, 'b> {
         target.begin_history();
         Self {
             without: target.without.clone(),
+            follows_error: target.has_thrown,
+            unreached: Vec::new(),
+            trace: Trace {
+                has_two_versions: target.first_release(0) == Release::Old,
+                ..Trace::default()
+            },
             target,
-            trace: Trace::default(),
             events: Vec::new(),
             replicas: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -64,8 +72,21 @@ impl<'a, 'b> Run<'a, 'b> {
         run
     }
 
+    /// Ends the history. If an earlier error may have damaged the process, a new process has to
+    /// confirm a fault.
+    pub(crate) fn end(self) -> Trace {
+        if self.follows_error && matches!(self.trace.stop, Some(Stop::Fault(_))) {
+            self.target.replace_processes();
+            return Run::of(self.target, [self.trace.steps(), self.unreached].concat()).trace;
+        }
+        self.trace
+    }
+
     /// Runs a step, unless it is impossible or the history has failed.
     pub(crate) fn apply(&mut self, mut step: Step) {
+        if self.trace.stop.is_some() {
+            return self.unreached.push(step);
+        }
         if let Action::Receive(ids) = &mut step.action {
             ids.retain(|it| self.event(*it).is_some());
         }
@@ -385,7 +406,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.replica(replica).knowledge = self.knowledge(replica).with(received, possible);
     }
 
-    fn knowledge(&self, replica: u8) -> Knowledge {
+    pub(crate) fn knowledge(&self, replica: u8) -> Knowledge {
         self.replicas
             .get(&replica)
             .map(|it| it.knowledge)

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::history::{Hazards, MessageId, Step};
+use crate::history::{FORMAT, Hazards, History, MessageId, Step};
 use crate::law::Violation;
 use crate::protocol::AdapterFault;
 
@@ -13,6 +13,7 @@ pub(crate) struct Trace {
     pub(crate) rows: Vec<Row>,
     /// The reason why the last step has failed.
     pub(crate) stop: Option<Stop>,
+    pub(crate) has_two_versions: bool,
     pub(crate) comparisons: u64,
     pub(crate) tags: usize,
     /// The number of writes that have changed the read of their writer.
@@ -41,6 +42,14 @@ pub(crate) enum Stop {
 impl Trace {
     pub(crate) fn steps(&self) -> Vec<Step> {
         self.rows.iter().map(|it| it.step.clone()).collect()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        History {
+            format: FORMAT,
+            two_versions: self.has_two_versions,
+            steps: self.steps(),
+        }
     }
 
     pub(crate) fn hazards(&self) -> Hazards {
