@@ -72,6 +72,7 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 pub(super) fn check(args: &LawsCheckArgs) -> Result<ExitCode, Failure> {
     Signals::each(Signals::listen, || {
         IS_INTERRUPTED.store(true, Relaxed);
+        output::note("Interrupted: the search is incomplete.");
         // The search reports its findings, unless it waits for the adapter.
         std::thread::sleep(Duration::from_secs(2));
         std::process::exit(INTERRUPTED)
@@ -129,10 +130,18 @@ fn run_search(
 
 pub(super) fn replay(args: &LawsReplayArgs) -> Result<ExitCode, Failure> {
     let mut bytes = Vec::new();
-    input::open(&args.file)?
+    // The exit code 1 would look like a broken law.
+    input::open(&args.file)
+        .map_err(|it| Failure {
+            exit: Exit::NotFound,
+            ..it
+        })?
         .take(FILE_BYTES_MAX)
         .read_to_end(&mut bytes)
-        .map_err(input::in_file(&args.file))?;
+        .map_err(|it| Failure {
+            exit: Exit::Refused,
+            ..input::in_file(&args.file)(it)
+        })?;
     let refused = |reason: &dyn std::fmt::Display| {
         Failure::new(Exit::Refused, format!("{}: {reason}", args.file.display()))
     };
@@ -265,9 +274,7 @@ const fn advice(fault: &AdapterFault) -> &'static str {
         AdapterFault::NotDeterministic(_) => {
             "Take all ids, times and random values from the kit, sort unordered reads, and keep no state outside the replicas.\n"
         }
-        AdapterFault::Idle(_) => {
-            "Each write must return its message, and `read` must show its effect.\n"
-        }
+        AdapterFault::Idle(_) => "",
         AdapterFault::Ended(_) | AdapterFault::CannotOpen(_) | _ => {
             "`meshwork laws new cart.mjs` writes a working adapter to compare with.\n"
         }

@@ -130,7 +130,7 @@ impl Endpoint for AdapterProcess {
     }
 
     fn replace_process(&mut self) {
-        self.link.take_if(|it| it.keeper.is_some());
+        self.link.take_if(|_| !self.command.is_empty());
     }
 }
 

@@ -110,7 +110,7 @@ export async function serve(adapter) {
  */
 export async function check(adapter, { replay, ...limits } = {}) {
   const [subject, program] = [complete(adapter), process.env.MESHWORK_PROGRAM ?? "meshwork"];
-  const flags = Object.entries({ ...(limits.time ? {} : { histories: 2000 }), ...limits });
+  const flags = Object.entries({ ...(limits.time ? {} : { histories: 2000 }), ...limits }).filter((it) => it[1] !== undefined);
   const command = replay ? ["replay", replay] : ["check", ...flags.map(([name, it]) => `--${name}=${it}`)];
   const kit = spawn(program, ["laws", ...command, "--stdio"]);
   await once(kit, "spawn").catch((cause) => {
@@ -146,18 +146,17 @@ function withStates({ initial, read = (it) => it, check, ...adapter }, merge) {
   /** @param {any[][]} states */
   const combine = async (states) => {
     const merged = await merge(...states.map((it) => it[0]));
-    return merged === undefined ? states[states.length - 2] : [merged];
+    return states.some((it) => isState(merged, it[0])) ? [merged] : states[states.length - 2];
   };
   return {
     ...adapter,
     delivery: isThreeWay ? "three-way" : "state",
-    open: (id, saved) => saved ?? [typeof initial === "function" ? initial(id) : decode(encode(initial))],
+    open: (id, saved) => saved ?? [decode(encode(typeof initial === "function" ? initial(id) : initial))],
     async transact(replica, edit) {
       const before = JSON.stringify(encode(replica));
       const result = await edit(replica[0]);
       // An edit in place often returns a part of the state, also if it changes nothing.
-      const isState = result !== undefined && (Object(replica[0]) !== replica[0] || Object(result) === result);
-      if (isState && JSON.stringify(encode(replica)) === before && !contains(replica[0], result)) replica[0] = result;
+      if (isState(result, replica[0]) && JSON.stringify(encode(replica)) === before && !contains(replica[0], result)) replica[0] = result;
       return replica;
     },
     receive: async (replica, other) => ([replica[0]] = isThreeWay ? other : await combine([replica, other])),
@@ -166,6 +165,12 @@ function withStates({ initial, read = (it) => it, check, ...adapter }, merge) {
     save: (replica) => replica,
     combine,
   };
+}
+
+/** Tells a new state from the result of a change in place. @param {unknown} result @param {unknown} state */
+function isState(result, state) {
+  if (result === null || Object(state) !== state) return result !== undefined;
+  return Object(result) === result && Array.isArray(result) === Array.isArray(state);
 }
 
 /** @param {any} whole @param {unknown} part @returns {boolean} */
@@ -293,12 +298,14 @@ function plain(value) {
 
 /** The prototypes of the objects in messages, by the names of their classes. @type {Map<string, any>} */
 const prototypes = new Map([["null", null]]);
+const USE_LIVE_OBJECTS = "pass plain data, or test live objects with `open`, `sync` and `read`";
 
 /** Returns a message as JSON. Other types become `{"$": type, "value": …}`. @param {any} value @returns {any} */
 function encode(value) {
   if (value === undefined) return { $: "undefined" };
   if (typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value))) return { $: typeof value, value: String(value) };
   if (Object(value) !== value) return value;
+  if (typeof value === "function") throw new TypeError(`the kit cannot copy the function ${value.name}: ${USE_LIVE_OBJECTS}`);
   if (Array.isArray(value)) return Array.from(value, encode);
   if (value instanceof Uint8Array) return { $: Buffer.isBuffer(value) ? "Buffer" : "bytes", value: Buffer.from(value).toString("base64") };
   if (value instanceof Date) return { $: "Date", value: value.getTime() };
@@ -306,6 +313,7 @@ function encode(value) {
   const [prototype, fields] = [Object.getPrototypeOf(value), mapValues(value, encode)];
   if (prototype === Object.prototype && !("$" in value)) return fields;
   const name = prototype ? `class ${prototype.constructor?.name}` : "null";
+  if (!prototypes.has(name) && /this\.#/.test(prototype.constructor)) throw new TypeError(`the kit cannot copy the private fields of ${name}: ${USE_LIVE_OBJECTS}`);
   prototypes.set(name, name === "class Object" ? Object.prototype : prototype);
   return { $: name, value: fields };
 }

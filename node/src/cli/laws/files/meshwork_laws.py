@@ -8,6 +8,7 @@ import copy
 import dataclasses
 import enum
 import inspect
+import io
 import json
 import math
 import os
@@ -17,7 +18,8 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, ValuesView
+from collections.abc import Set as AbstractSet
 from typing import IO, Any, Callable, NoReturn, TypeVar
 
 T = TypeVar("T")
@@ -167,8 +169,7 @@ def _with_states(adapter: Adapter, merge: Callable[..., Any]) -> Adapter:
 
     def combine(states: list[list[Any]]) -> list[Any]:
         merged = merge(*(it[0] for it in states))
-        is_in_place = merged is None and all(it[0] is not None for it in states)
-        return states[-2] if is_in_place else [merged]
+        return [merged] if any(_is_state(merged, it[0]) for it in states) else states[-2]
 
     def receive(replica: list[Any], other: list[Any]) -> None:
         replica[:] = other if is_three_way else combine([replica, other])
@@ -177,7 +178,7 @@ def _with_states(adapter: Adapter, merge: Callable[..., Any]) -> Adapter:
         before, result = _plain(replica), edit(replica[0])
         # An edit in place often returns a part of the state, also if it changes nothing.
         is_part = isinstance(replica[0], dict) and any(it is result for it in replica[0].values())
-        if result is not None and not is_part and _plain(replica) == before:
+        if result is not None and _is_state(result, replica[0]) and not is_part and _plain(replica) == before:
             replica[0] = result
         return replica
 
@@ -192,6 +193,12 @@ def _with_states(adapter: Adapter, merge: Callable[..., Any]) -> Adapter:
         receive=receive,
         combine=combine,
     )
+
+
+def _is_state(result: Any, state: Any) -> bool:
+    """Tells a new state from the result of a change in place."""
+    scalars = (str, int, float, type(None))
+    return isinstance(state, scalars) or not isinstance(result, scalars)
 
 
 def _change_records(values: Line, edit: Callable[[Transaction], Any]) -> list[Any]:
@@ -304,13 +311,34 @@ def _plain(value: Any) -> Any:
         return value
     if isinstance(value, Mapping):
         return {key if isinstance(key, str) else json.dumps(_plain(key)): _plain(it) for key, it in value.items()}
-    if isinstance(value, (set, frozenset)):
+    if isinstance(value, AbstractSet):
         return sorted(map(_plain, value), key=lambda it: json.dumps(it, sort_keys=True))
-    if isinstance(value, Sequence):
+    if isinstance(value, (Sequence, Iterator, ValuesView)):
         return [_plain(it) for it in value]
     if dataclasses.is_dataclass(value):
         return {it.name: _plain(getattr(value, it.name)) for it in dataclasses.fields(value)}
+    if hasattr(value, "__slots__") and repr(value) == object.__repr__(value):
+        return {name: _plain(getattr(value, name, None)) for name in value.__slots__}
     return _plain(vars(value)) if hasattr(value, "__dict__") and not isinstance(value, enum.Enum) else repr(value)
+
+
+_LOCALS: dict[str, Any] = {}
+
+
+class _Pickler(pickle.Pickler):
+    """Names lambdas and local classes, which have no path to import them by."""
+
+    def persistent_id(self, value: Any) -> str | None:
+        if not (inspect.isclass(value) or inspect.isfunction(value)) or "<" not in value.__qualname__:
+            return None
+        name = f"{value.__qualname__}:{hash(getattr(value, '__code__', 0))}"
+        _LOCALS[name] = value
+        return name
+
+
+class _Unpickler(pickle.Unpickler):
+    def persistent_load(self, name: str) -> Any:
+        return _LOCALS[name]
 
 
 def _encode(value: Any) -> Any:
@@ -321,9 +349,12 @@ def _encode(value: Any) -> Any:
         return [_encode(it) for it in value]
     if type(value) is dict and all(type(key) is str and key != "$" for key in value):
         return {key: _encode(it) for key, it in value.items()}
+    if type(value) is bytes:
+        return {"$": "bytes", "value": base64.b64encode(value).decode()}
     # Only adapters read these pickles. Replay files contain no messages.
-    kind, data = ("bytes", value) if type(value) is bytes else ("pickle", pickle.dumps(value))
-    return {"$": kind, "value": base64.b64encode(data).decode()}
+    pickled = io.BytesIO()
+    _Pickler(pickled).dump(value)
+    return {"$": "pickle", "value": base64.b64encode(pickled.getvalue()).decode()}
 
 
 def _decode(value: Any) -> Any:
@@ -334,4 +365,4 @@ def _decode(value: Any) -> Any:
     if "$" not in value:
         return {key: _decode(it) for key, it in value.items()}
     data = base64.b64decode(value["value"])
-    return pickle.loads(data) if value["$"] == "pickle" else data
+    return _Unpickler(io.BytesIO(data)).load() if value["$"] == "pickle" else data
