@@ -35,6 +35,7 @@ mod history;
 mod javascript;
 mod keep;
 mod kinds;
+mod laws;
 mod leaves;
 mod logs;
 mod many_keys;
