@@ -21,6 +21,7 @@ docs/merges.md. No node has to run.
 Examples:
   meshwork laws new cart.mjs              write a working adapter; also .py and .rs
   meshwork laws check -- node cart.mjs    search for the smallest history that breaks a law
+  meshwork laws replay laws-failures/2303d258.json -- node cart.mjs
   meshwork laws                           common mistakes, with the laws they break
   meshwork laws 'clock tie'               one mistake: its effect, its fix, and an example")]
 pub(crate) struct LawsArgs {
