@@ -11,8 +11,9 @@ use meshwork_crdt::{Dot, DotStore, Op, Requeued};
 use meshwork_sync::EntryId;
 
 use crate::claims::UPLOAD_RUNS_MAX;
+use crate::entry::Entry;
 use crate::record::{QueuedChange, StoredOp};
-use crate::replica::{Entry, Replica};
+use crate::replica::Replica;
 use crate::updates::wrap_update;
 
 /// Each write handles all paths of the change that it folds, so a new change begins beyond these.
@@ -27,7 +28,7 @@ impl Replica {
         let (mut folded, mut requeued, mut earlier) =
             (change.clone(), Requeued::default(), Vec::new());
         // The folded change has to be made again on one base.
-        let after = entry.bases.last().map_or(0, |it| it.0).max(self.sent);
+        let after = entry.rebased_upto().max(self.sent);
         let mut claim_after = change.claim_after;
         for number in entry
             .pending

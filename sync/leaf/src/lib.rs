@@ -18,6 +18,7 @@ mod checks;
 mod claims;
 mod device;
 mod documents;
+mod entry;
 mod fold;
 mod identity;
 pub mod json;

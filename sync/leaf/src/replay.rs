@@ -79,6 +79,9 @@ impl Replica {
         let Some(mut writer) = self.queue.get(&first).map(QueuedChange::next_writer) else {
             return;
         };
+        for entry in self.entries.values_mut() {
+            entry.end_pin();
+        }
         let (mut seen, mut moved, mut written) =
             (SeenKeys::new(), BTreeMap::new(), BTreeMap::new());
         for mut change in self.take_queue().into_values() {
@@ -123,6 +126,9 @@ impl Replica {
             refused.into_iter().for_each(|it| self.apply(it));
         }
         self.refuse_broken();
+        for entry in self.entries.values_mut() {
+            entry.review_contest(&self.queue);
+        }
     }
 
     /// Computes the delta of a change that has got a new writer, like all dots from `fork` on.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Requeued, Stamp};
 use meshwork_sync::{Grant, Key, Prefix};
 
+use crate::entry::Entry;
 use crate::identity::{LeafId, LeafIdentity, may_write, prefixes_of};
 use crate::message::CHANGE_BYTES_MAX;
 use crate::record::{QueuedChange, Record, RefusedChange, StoredOp, weight};
@@ -56,19 +57,6 @@ pub struct Replica {
     pub(crate) changed: BTreeSet<Key>,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Entry {
-    pub(crate) confirmed: Object,
-    /// The last dot that this leaf has drawn for the key.
-    pub(crate) written: Option<Dot>,
-    pub(crate) pending: BTreeSet<u64>,
-    /// The join with the pending changes, if there are any.
-    joined: Option<Box<Object>>,
-    /// Earlier confirmed states, each with the last change that was made on it. A change that is
-    /// made again must replace only the values that its author saw.
-    pub(crate) bases: Vec<(u64, Object)>,
-}
-
 /// The work for the store. If it is lost, the leaf only repeats a part of its sync.
 #[derive(Debug, Default)]
 pub struct Unsaved {
@@ -89,34 +77,6 @@ pub enum RejectChange {
 }
 
 const TOMBSTONES_MAX: usize = 256;
-/// Further changes are made again on an older state, which can only leave more concurrent values.
-const BASES_MAX: usize = 8;
-
-impl Entry {
-    pub(crate) fn shown(&self) -> &Object {
-        self.joined.as_deref().unwrap_or(&self.confirmed)
-    }
-
-    fn keep_base(&mut self) {
-        let Some(&last) = self.pending.last() else {
-            return;
-        };
-        let is_full = self.bases.len() >= BASES_MAX;
-        match self.bases.last_mut() {
-            Some((upto, _)) if is_full || *upto >= last => *upto = last,
-            Some(_) | None => self.bases.push((last, self.confirmed.clone())),
-        }
-    }
-
-    pub(crate) fn join_pending(&mut self, queue: &BTreeMap<u64, QueuedChange>) {
-        self.joined = None;
-        for change in self.pending.iter().filter_map(|it| queue.get(it)) {
-            self.joined
-                .get_or_insert_with(|| self.confirmed.clone().into())
-                .join(&change.delta);
-        }
-    }
-}
 
 impl Replica {
     /// Replays a log. A new replica has an empty one, and then [becomes a leaf](Self::become_leaf).
@@ -417,12 +377,7 @@ impl Replica {
             }
             Record::Joined(key, delta) => {
                 let entry = self.entries.entry(key.clone()).or_default();
-                entry.keep_base();
-                entry.joined.iter_mut().for_each(|it| it.join(&delta));
-                match entry.confirmed.is_empty() {
-                    true => entry.confirmed = delta,
-                    false => entry.confirmed.join(&delta),
-                }
+                entry.join(delta, &self.queue);
                 self.changed.insert(key.clone());
                 if !entry.confirmed.has_value() {
                     self.note_tombstone(key);
@@ -430,15 +385,17 @@ impl Replica {
             }
             Record::Replaced(key, object) => {
                 let entry = self.entries.entry(key.clone()).or_default();
-                entry.keep_base();
-                entry.confirmed = object;
-                entry.join_pending(&self.queue);
+                entry.replace(object, &self.queue);
                 self.changed.insert(key.clone());
                 self.note_tombstone(key);
             }
             Record::Queued(change) => self.enqueue(change),
             Record::Held(number) => match self.queue.get_mut(&number) {
-                Some(change) => change.is_held = true,
+                Some(change) => {
+                    change.is_held = true;
+                    let key = change.key.clone();
+                    self.unpin(&key);
+                }
                 None => self.given_up = self.given_up.max(number),
             },
             Record::Saved(number) => self.confirm(number),
@@ -457,9 +414,7 @@ impl Replica {
         self.entries.retain(|key, entry| {
             let is_granted = prefixes.iter().any(|it| it.covers(key));
             if !is_granted {
-                entry.keep_base();
-                entry.confirmed = Object::new();
-                entry.join_pending(&self.queue);
+                entry.replace(Object::new(), &self.queue);
                 self.changed.insert(key.clone());
             }
             is_granted || !entry.pending.is_empty()
@@ -471,10 +426,7 @@ impl Replica {
         if !change.operations.is_empty() {
             self.empty_folded(&mut change);
             let entry = self.entries.entry(change.key.clone()).or_default();
-            entry
-                .joined
-                .get_or_insert_with(|| entry.confirmed.clone().into())
-                .join_own(&change.delta);
+            entry.joined_mut().join_own(&change.delta);
             entry.pending.insert(change.first);
             entry.written = Some(Dot::new(
                 self.identity.id.replica(change.writer),
@@ -505,6 +457,7 @@ impl Replica {
         if !is_known {
             entry.confirmed.join(&change.delta);
         }
+        let is_unpinned = entry.unpin(&self.queue);
         let next = entry.pending.first().copied();
         entry
             .bases
@@ -514,7 +467,9 @@ impl Replica {
             .iter_mut()
             .for_each(|(_, base)| base.join(&change.delta));
         let shown = entry.joined.take_if(|_| next.is_none());
-        if is_known && shown.is_some_and(|it| it.hlc_max() != entry.confirmed.hlc_max()) {
+        if is_unpinned
+            || is_known && shown.is_some_and(|it| it.hlc_max() != entry.confirmed.hlc_max())
+        {
             self.changed.insert(change.key.clone());
         }
         self.note_tombstone(change.key);
@@ -539,8 +494,19 @@ impl Replica {
             entry.join_pending(&self.queue);
             self.changed.insert(refused.key.clone());
         }
+        self.unpin(&refused.key);
         self.bytes += weight(&refused.key, &refused.operations);
         self.refused.insert(refused.number, refused);
+    }
+
+    fn unpin(&mut self, key: &Key) {
+        if self
+            .entries
+            .get_mut(key)
+            .is_some_and(|it| it.unpin(&self.queue))
+        {
+            self.changed.insert(key.clone());
+        }
     }
 
     fn note_tombstone(&mut self, key: Key) {

@@ -329,3 +329,55 @@ fn a_folded_update_and_its_unfolded_copy_are_the_same_writes_after_a_fork() {
         assert_eq!(hub.values("a"), [format!("{{x:2,y:{y}}}")]);
     }
 }
+
+#[test]
+fn a_copy_that_downloads_before_its_fork_replaces_no_value_unseen() {
+    let arrivals = [Record::Joined, Record::Replaced];
+    for (arrive, restarts) in arrivals
+        .into_iter()
+        .flat_map(|it| [(it, false), (it, true)])
+    {
+        let (mut hub, mut original, mut restored) = (Hub::default(), open(1, []), open(2, []));
+        write(&mut original, "a", 1, put("original"));
+        hub.sync(&mut original);
+        write(&mut restored, "a", 2, put("first"));
+        let shown = restored.replica.get(&key("a")).cloned();
+        restored.replica.record(arrive(
+            key("a"),
+            hub.objects.get(&key("a")).unwrap().clone(),
+        ));
+        if restarts {
+            restored = open(3, restored.replica.snapshot());
+        }
+        let is_steady = restored.replica.get(&key("a")) == shown.as_ref();
+        write(&mut restored, "a", 3, put("second"));
+        hub.sync(&mut restored);
+        assert_eq!(hub.values("a"), ["original", "second"]);
+        assert_eq!(restored.replica.get(&key("a")), hub.objects.get(&key("a")));
+        assert!(is_steady);
+    }
+}
+
+#[test]
+fn each_answer_to_a_retry_shows_the_changes_that_arrived_with_its_first_attempt() {
+    for outcome in [
+        Outcome::Saved,
+        Outcome::Held,
+        Outcome::Refused(Refusal::NotAllowed),
+    ] {
+        let (mut hub, mut leaf) = (Hub::default(), open(1, []));
+        write(&mut leaf, "a", 1, put("own"));
+        hub.take(&mut leaf);
+        let news =
+            |hub: &Hub| Record::Joined(key("a"), hub.objects.get(&key("a")).unwrap().clone());
+        let mut other = open(2, [news(&hub)]);
+        write(&mut other, "a", 2, put("later"));
+        hub.sync(&mut other);
+        leaf.replica.record(news(&hub));
+        leaf.replica.take_changed();
+        leaf.handle_message(0, ToLeaf::Outcomes(vec![outcome]))
+            .unwrap();
+        assert_eq!(leaf.replica.get(&key("a")), hub.objects.get(&key("a")));
+        assert!(leaf.replica.take_changed().contains(&key("a")));
+    }
+}

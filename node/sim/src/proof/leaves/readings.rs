@@ -97,16 +97,17 @@ impl LeafBook {
             return wrong("cannot be read".into());
         };
         let (all, mut ids) = (self.readings.borrow(), BTreeMap::new());
-        let mut has_order = devices.iter().all(|it| !it.leaf.was_misled);
+        let has_order = devices.iter().all(|it| !it.leaf.was_misled);
+        let mut first_ids = BTreeMap::new();
         for (id, number) in entries {
             let double = ids.insert(number, id);
-            has_order &= double.is_none();
+            first_ids.entry(number).or_insert(id);
             if number >= all.len() || double.is_some_and(|it| !have_raced(devices, [it, id])) {
                 return wrong(format!("{number} is doubled or invented, as {id}"));
             }
         }
         for (number, reading) in all.iter().enumerate() {
-            let earlier = reading.follows.and_then(|it| ids.get(&it));
+            let earlier = reading.follows.and_then(|it| first_ids.get(&it));
             match ids.get(&number) {
                 None if !reading.may_be_lost => return wrong(format!("{number} is lost")),
                 Some(id) if has_order && earlier >= Some(id) => {

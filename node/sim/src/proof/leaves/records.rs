@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_crdt::{Draft, Object, Op, RecordUpdate};
-use meshwork_leaf_core::{Record, Replica, wrap_update};
+use meshwork_leaf_core::wrap_update;
 use meshwork_node::Options;
 use meshwork_node::planted::{NodeBug, planted};
 use meshwork_sync::Level;
@@ -35,38 +35,18 @@ pub(super) struct RecordWrite {
     update: RecordUpdate,
     /// The values that the writer has seen at the paths that it names.
     replaces: BTreeSet<usize>,
-    /// The values at these paths in a copied store. Until a member has detected the copy, writes
-    /// with the same dots hide each other there, and a later write still replaces them.
-    may_replace: BTreeSet<usize>,
     is_confirmed: bool,
 }
 
 impl RecordWrite {
-    /// Returns the values at the written paths, in the confirmed copy and in the queue of a leaf.
-    fn stored_in(&self, replica: &Replica) -> BTreeSet<usize> {
-        let (record, mut values) = (key(self.record), BTreeSet::new());
-        for stored in replica.snapshot() {
-            if let Record::Entry { key, confirmed, .. } = stored
-                && key == record
-            {
-                values.extend(self.seen_in(&confirmed));
-            }
-        }
-        for change in replica.queued().filter(|it| *it.key() == record) {
-            values.extend(listed_in(&change.operations(), self.written_path()));
-        }
-        values
-    }
-
     fn seen_in(&self, object: &Object) -> BTreeSet<usize> {
-        listed(object, self.written_path())
-    }
-
-    fn written_path(&self) -> &str {
-        self.path
-            .as_deref()
-            .filter(|_| self.whole.is_none())
-            .unwrap_or_default()
+        listed(
+            object,
+            self.path
+                .as_deref()
+                .filter(|_| self.whole.is_none())
+                .unwrap_or_default(),
+        )
     }
 }
 
@@ -94,7 +74,6 @@ impl LeafBook {
             whole,
             update: RecordUpdate::of_merge_patch(fields.as_bytes()).expect("it is a small object"),
             replaces: BTreeSet::new(),
-            may_replace: BTreeSet::new(),
             is_confirmed: false,
         };
         (number, writes.push_mut(write).clone())
@@ -114,11 +93,6 @@ impl LeafBook {
                 .replica
                 .get(&key(write.record))
                 .map(|it| write.seen_in(it));
-            if leaf.copies > 0 {
-                self.note(number, |it| {
-                    it.may_replace = write.stored_in(&leaf.core.replica)
-                });
-            }
             let operation = write.whole.unwrap_or_else(|| wrap_update(&write.update));
             unconfirmed.extend(
                 leaf.write(&self.world, key(write.record), operation)
@@ -196,7 +170,6 @@ impl LeafBook {
                 let Some(path) = &write.path else { continue };
                 let mut later = writes.iter().filter(|it| it.replaces.contains(&number));
                 let wrong = match listed(&object, path).contains(&number) {
-                    false if writes.iter().any(|it| it.may_replace.contains(&number)) => continue,
                     false if write.is_confirmed && later.next().is_none() => "is lost",
                     // An update keeps the whole record against a deletion.
                     true if record == RECORDS[0] && later.any(|it| it.is_confirmed) => {
@@ -222,10 +195,7 @@ pub(super) fn agree(one: &Object, other: &Object) -> bool {
 
 /// Returns the values at a path and below it, in all versions of a record.
 fn listed(object: &Object, path: &str) -> BTreeSet<usize> {
-    listed_in(&object.rewrite_merged().unwrap_or_default(), path)
-}
-
-fn listed_in(versions: &[Op], path: &str) -> BTreeSet<usize> {
+    let versions = object.rewrite_merged().unwrap_or_default();
     let at_path = |it: &Op| {
         serde_json::from_slice::<Json>(it.payload())
             .ok()?
