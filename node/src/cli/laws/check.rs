@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use meshwork::internals::platform::{shell_command, shell_quoted};
+use meshwork::internals::platform::{shell_command, shell_quoted, write_atomically};
 use meshwork_laws::internals::{Endpoint, Search};
 use meshwork_laws::{AdapterFault, History, Report};
 use serde_json::json;
@@ -17,7 +17,7 @@ use serde_json::json;
 use super::process::{AdapterProcess, ErrorOutput};
 use crate::cli::exit::{Exit, Failure, INTERRUPTED};
 use crate::cli::signals::Signals;
-use crate::cli::{input, output};
+use crate::cli::{input, output, span};
 
 #[derive(Debug, Args)]
 pub(crate) struct LawsCheckArgs {
@@ -164,11 +164,8 @@ fn save(folder: &Path, history: &History) -> Option<String> {
         "{:.8}.json",
         blake3::hash(text.as_bytes()).to_hex().as_str()
     ));
-    let written = fs::create_dir_all(folder).and_then(|()| {
-        let file = tempfile::NamedTempFile::new_in(folder)?;
-        fs::write(&file, &text)?;
-        Ok(file.persist(&path)?)
-    });
+    let written =
+        fs::create_dir_all(folder).and_then(|()| write_atomically(&path, text.as_bytes()));
     let path = path.display().to_string();
     written
         .map_err(|error| {
@@ -286,7 +283,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
         .parse()
         .ok()
         .and_then(|it| Duration::try_from_secs_f64(it).ok());
-    let parsed = bare.or_else(|| humantime::parse_duration(text).ok());
+    let parsed = bare.or_else(|| span::parse(text).ok());
     parsed
         .filter(|it| !it.is_zero())
         .ok_or_else(|| "expected a duration such as 30s or 10m".into())
