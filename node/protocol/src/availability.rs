@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// Returns the replicas of a partition, without this node if it waits for the data of dead ones.
-    fn holders_of(&self, partition: Partition) -> Vec<NodeId> {
+    pub(super) fn holders_of(&self, partition: Partition) -> Vec<NodeId> {
         let mut replicas = self.placement().replicas(partition).to_vec();
         let is_alone = replicas
             .iter()
@@ -257,7 +257,7 @@ impl Node {
 }
 
 /// Lists the names of some members, or returns `None` if there are none.
-fn names<'a>(members: impl Iterator<Item = &'a Member>) -> Option<String> {
+pub(super) fn names<'a>(members: impl Iterator<Item = &'a Member>) -> Option<String> {
     let mut names: Vec<&str> = members.map(|member| member.meta.name.as_str()).collect();
     names.sort_unstable();
     let first = names.chunks(NAMED_MAX).next()?.join(", ");

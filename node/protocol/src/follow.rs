@@ -94,6 +94,7 @@ impl Node {
             (id, able)
         });
         let able = able.collect();
+        self.tell_zones();
         self.strong.handle_members(now, able);
         let suspects = self.membership.members();
         let suspects = suspects.filter(|member| member.state != State::Alive);

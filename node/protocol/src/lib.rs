@@ -32,6 +32,8 @@ mod steady;
 mod takeover;
 #[cfg(feature = "query")]
 mod views;
+mod voter_fields;
+mod zones;
 
 pub use availability::{Availability, MemberShare, ReplicaProblem};
 pub use battery::{Battery, NetworkCost};
@@ -52,3 +54,5 @@ pub use status::{
 };
 #[doc(hidden)]
 pub use takeover::{SavedMember, SavedMembers, Takeover};
+#[doc(hidden)]
+pub use zones::{RemoveZones, ZoneBacklog, ZoneLoss, ZoneRisk, content_copies};

@@ -58,6 +58,8 @@ pub(super) struct Links {
     missed: BTreeSet<NodeId>,
     /// When each missed member is suspected unless it has connected.
     suspect_at: BTreeMap<NodeId, Time>,
+    /// The times of the latest losses of connections.
+    lost_at: BTreeMap<NodeId, Time>,
     /// Whether this node has connections in a large mesh, and is not on battery.
     is_paced: bool,
     /// The members with which this node stays connected. `None` in a small mesh, where these are
@@ -128,6 +130,8 @@ const CLOSES_WITHIN: Duration = Duration::from_secs(3);
 const WAITING_BYTES_MAX: usize = 8 << 20;
 /// Time after which a member that has not answered is also sought through relays.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// Time for several attempts to connect again.
+const SILENT_AFTER: Duration = Duration::from_secs(15);
 /// Time for the nearest neighbours to connect before further ones are tried.
 const WIDENS_AFTER: Duration = Duration::from_secs(2);
 
@@ -162,6 +166,7 @@ impl Links {
             resting: BTreeMap::new(),
             missed: BTreeSet::new(),
             suspect_at: BTreeMap::new(),
+            lost_at: BTreeMap::new(),
             is_paced: false,
             near: None,
             reach: 1,
@@ -184,6 +189,12 @@ impl Links {
     /// Whether the member is reachable over a resting link, which wakes when a message is sent.
     pub(super) fn rests(&self, peer: NodeId) -> bool {
         self.resting.get(&peer).is_some_and(|link| link.counts)
+    }
+
+    /// Whether the member has been unreachable for some time, both directly and through relays.
+    pub(super) fn is_silent(&self, now: Time, peer: NodeId) -> bool {
+        let since = self.lost_at.get(&peer).copied().unwrap_or(Time::ZERO);
+        !self.is_up(peer) && !self.rests(peer) && now >= since + SILENT_AFTER
     }
 
     /// Whether this node stays connected with the member in a large mesh.
@@ -324,6 +335,8 @@ impl Node {
         self.links.now = now;
         self.links.sent_at.remove(&peer);
         if self.links.up.remove(&peer).is_some() {
+            self.links.lost_at.retain(|_, at| now < *at + SILENT_AFTER);
+            self.links.lost_at.insert(peer, now);
             self.membership.handle_unreachable(now, peer);
             self.end_link(now, peer);
             if self.links.near.is_some() {

@@ -1,6 +1,8 @@
 //! Describes a strong group without a majority in one sentence: how many voters answer, which
 //! members the group waits for, and how an operator can continue.
 
+use core::cmp::Reverse;
+
 use meshwork_membership::NodeId;
 use meshwork_strong::StrongStatus;
 
@@ -41,8 +43,10 @@ impl Node {
 
     fn no_majority(&self, status: &StrongStatus) -> String {
         let voters = status.members.iter();
-        let voters = voters.filter(|member| member.role == "voter");
-        let voters = voters.map(|voter| {
+        let mut voters = Vec::from_iter(voters.filter(|member| member.role == "voter"));
+        // The sentence recommends the first voter that answers.
+        voters.sort_by_key(|it| Reverse(it.node.parse().ok().and_then(|id| self.log_end_of(id))));
+        let voters = voters.into_iter().map(|voter| {
             let id: Option<NodeId> = voter.node.parse().ok();
             let me = self.membership.me();
             let member = id.and_then(|id| match id == me.id {

@@ -431,6 +431,7 @@ impl Node {
         self.publish_erasures(now);
         self.say_disk(now);
         self.publish_sole_server(now);
+        self.publish_voter_fields(now);
         self.refuse_late(now);
         self.collect_departed(now);
         self.after(now);

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{CausalContext, Limits, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
-use meshwork_membership::NodeId;
+use meshwork_membership::{NodeId, Time};
 
 use crate::io::journal::Journal;
 use crate::partitions::PartitionSet;
@@ -46,6 +46,9 @@ struct Owed {
     ready: BTreeSet<Position>,
     /// The partitions with a hint, each with the number of its latest hint.
     partitions: BTreeMap<Partition, u64>,
+    /// When the oldest write was queued, or `None` if that was in an earlier run. Hints are not
+    /// delivered in the order of their age, so the time stays until the last of them is gone.
+    since: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +100,20 @@ impl Hints {
             owed.ready.insert(position);
         }
         true
+    }
+
+    /// Records when the writes of the next hint for `peer` were queued.
+    pub(super) fn date(&mut self, peer: NodeId, queued: Option<Time>) {
+        let owed = self.peers.entry(peer).or_default();
+        if owed.is_empty() || queued < owed.since {
+            owed.since = queued;
+        }
+    }
+
+    /// The peers with hints, each with the time of its oldest write.
+    pub(super) fn oldest(&self) -> impl Iterator<Item = (NodeId, Option<Time>)> {
+        let peers = self.peers.iter().filter(|(_, owed)| !owed.is_empty());
+        peers.map(|(peer, owed)| (*peer, owed.since))
     }
 
     /// Records that `peer` lacks these writes of a key.
@@ -303,7 +320,9 @@ impl Hints {
         for (position, _) in &keys {
             owed.remove(&peer, position, journal);
         }
+        let since = owed.since;
         for heir in to {
+            self.date(*heir, since);
             if compare {
                 self.owe_partition(*heir, partition, journal);
             }

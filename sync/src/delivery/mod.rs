@@ -85,7 +85,9 @@ impl Delivery {
 
     /// Queues a change for the replicas that lack it, with the open batch. Returns its number.
     pub(crate) fn queue(&mut self, item: Item, waiting: BTreeSet<NodeId>, io: &mut Io) -> u64 {
-        self.outbox.push(item, waiting, &mut io.journal)
+        let seq = self.outbox.push(item, waiting, &mut io.journal);
+        self.outbox.date(seq, io.now);
+        seq
     }
 
     /// Lets a queued change with reserved dots leave before it is durable.
@@ -132,6 +134,10 @@ impl Delivery {
     /// The backlog of one peer.
     pub(crate) fn lag(&self, peer: &NodeId) -> Lag {
         self.outbox.lag(peer)
+    }
+
+    pub(crate) fn oldest(&self) -> BTreeMap<NodeId, Option<Time>> {
+        self.outbox.oldest()
     }
 
     /// The whole backlog.

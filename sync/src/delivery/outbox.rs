@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{CausalContext, Limits, Object, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
-use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
+use meshwork_membership::{NodeId, Time};
 
 use crate::config::Config;
 use crate::delivery::hints::Hints;
@@ -56,6 +56,8 @@ struct OutboxEntry {
     batch: u64,
     /// Whether the delta may be sent before it is durable.
     is_early: bool,
+    /// When the delta was queued, or `None` if that was in an earlier run.
+    queued: Option<Time>,
     bytes: usize,
     item: Option<Item>,
 }
@@ -217,6 +219,7 @@ impl Outbox {
                 votes: 0,
                 batch,
                 is_early: false,
+                queued: None,
                 bytes,
                 item,
             },
@@ -382,6 +385,7 @@ impl Outbox {
                 Some(item) => dots_of(item),
                 None => read_item(store, seq)?.as_ref().and_then(dots_of),
             };
+            self.hints.date(peer, entry.queued);
             match dots {
                 Some(dots) => self.hints.owe(peer, position, &dots, journal),
                 // The delta is damaged, but the object contains its writes.
@@ -560,6 +564,25 @@ impl Outbox {
         if let Some(entry) = self.entries.get_mut(&seq) {
             entry.is_early = true;
         }
+    }
+
+    /// Records when an entry was queued.
+    pub(super) fn date(&mut self, seq: u64, now: Time) {
+        self.entries
+            .entry(seq)
+            .and_modify(|it| it.queued = Some(now));
+    }
+
+    /// The replicas that lack changes, each with the time of the oldest change.
+    pub(super) fn oldest(&self) -> BTreeMap<NodeId, Option<Time>> {
+        let mut oldest: BTreeMap<_, _> = self.hints.oldest().collect();
+        for entry in self.entries.values() {
+            for peer in entry.waiting.iter().filter(|it| !entry.lent.contains(it)) {
+                let since = oldest.entry(*peer).or_insert(entry.queued);
+                *since = entry.queued.min(*since);
+            }
+        }
+        oldest
     }
 
     /// The size of the whole backlog. A delta counts once, even if several peers lack it.

@@ -272,6 +272,7 @@ impl Delivery {
     fn sync_instead(&mut self, peer: NodeId, position: Position, io: &mut Io) {
         let partition = position.partition();
         let journal = &mut io.journal;
+        self.outbox.hints.date(peer, Some(io.now));
         self.outbox.hints.owe_partition(peer, partition, journal);
         io.set_timer(io.now, Timer::SyncAgain);
     }

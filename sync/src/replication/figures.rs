@@ -79,6 +79,15 @@ impl Replication {
         self.node.delivery.lag(peer)
     }
 
+    /// The replicas that lack changes, each with the time at which the oldest change was queued.
+    ///
+    /// The time is `None` for a change from before the start of this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog_times(&self) -> BTreeMap<NodeId, Option<Time>> {
+        self.node.delivery.oldest()
+    }
+
     /// The size of the whole outbox.
     ///
     /// A delta counts once, however many peers it waits for.

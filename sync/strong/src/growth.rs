@@ -1,6 +1,7 @@
 //! The choice of the voters.
 //!
-//! The leader lets the group grow to three or five voters, and replaces voters that are lost.
+//! The leader lets the group grow to three or five voters, and replaces voters that are lost. It
+//! spreads the voters as evenly over the zones as the reachable members allow.
 //!
 //! The member list only suggests changes. The group commits one change at a time: a new node
 //! follows as a learner, and becomes a voter when it has caught up. No voter is removed before its
@@ -41,9 +42,17 @@ pub enum MemberCondition {
 #[derive(Debug, Default)]
 pub(crate) struct Growth {
     able: BTreeMap<VoterId, Able>,
+    pub(crate) zones: BTreeMap<NodeId, String>,
+    /// The voters that bid for the leadership, each with the term of its bid.
+    pub(crate) bids: BTreeMap<NodeId, u64>,
+    /// The earliest time at which this leader accepts another bid.
+    next_bid_at: Time,
     /// When this leader checks the voters again.
     look: Time,
 }
+
+/// Pause after an accepted bid. The group takes no writes during a transfer, which may fail.
+const BID_PAUSE: Duration = Duration::from_secs(30);
 
 /// Time after which a voter that is down is replaced. Most voters return sooner, and each
 /// replacement costs a copy of the whole state.
@@ -84,13 +93,33 @@ impl Growth {
         if group.state().is_recovered() {
             able.retain(|_, able| !cannot_read.contains(&able.node));
         }
-        work_out(now, group, &able)
+        let zone = |id: &VoterId| self.zones.get(&able.get(id)?.node);
+        work_out(group, &able, &wanted(&able, now, group, &zone))
+    }
+
+    /// Returns a voter that is much nearer to a majority than this leader, and ready to lead.
+    fn bidder(&self, now: Time, group: &Group) -> Option<VoterId> {
+        let standing = group.standing();
+        if !standing.leads || now < self.next_bid_at {
+            return None;
+        }
+        group.other_voters().find_map(|(id, node)| {
+            let bids = self.bids.get(&node?) == Some(&standing.term) && self.stays(node?);
+            (bids && has_caught_up(group, id)).then_some(id)
+        })
+    }
+
+    /// Returns such a voter, to which the caller transfers the leadership.
+    pub(crate) fn accept_bid(&mut self, now: Time, group: &Group) -> Option<VoterId> {
+        let bidder = self.bidder(now, group)?;
+        self.next_bid_at = now + BID_PAUSE;
+        Some(bidder)
     }
 
     /// Returns whether this leader should change the voters or transfer the leadership.
     pub(crate) fn is_due(&self, now: Time, group: &Group, cannot_read: &BTreeSet<NodeId>) -> bool {
         let change = self.next_change(now, group, cannot_read);
-        change.is_some() || self.successor(group).is_some()
+        change.is_some() || self.successor(group).is_some() || self.bidder(now, group).is_some()
     }
 
     /// Returns whether a voter has been down for so long that the group replaces it, if any other
@@ -159,12 +188,15 @@ impl Growth {
     }
 }
 
-fn work_out(now: Time, group: &Group, able: &BTreeMap<VoterId, Able>) -> Option<VotersChange> {
+fn work_out(
+    group: &Group,
+    able: &BTreeMap<VoterId, Able>,
+    wanted: &BTreeSet<VoterId>,
+) -> Option<VotersChange> {
     let config = group.log().config();
     if !config.outgoing.is_empty() {
         return None;
     }
-    let wanted = wanted(able, now, group);
     let node = |id: &VoterId| able.get(id).map(|able| able.node);
     let missing: Vec<VoterId> = wanted.difference(&config.voters).copied().collect();
     let is_new = |id: &&VoterId| !config.learners.contains(id);
@@ -172,7 +204,7 @@ fn work_out(now: Time, group: &Group, able: &BTreeMap<VoterId, Able>) -> Option<
     let new = new.filter_map(|id| Some(Step::Learner(*id, node(id)?)));
     let idle = config
         .learners
-        .difference(&wanted)
+        .difference(wanted)
         .map(|id| Step::Remove(*id));
     let steps: Vec<Step> = new.chain(idle).collect();
     if !steps.is_empty() {
@@ -184,25 +216,34 @@ fn work_out(now: Time, group: &Group, able: &BTreeMap<VoterId, Able>) -> Option<
     let come = missing
         .iter()
         .filter_map(|id| Some(Step::Voter(*id, *config.nodes.get(id)?)));
-    let go = config
-        .voters
-        .difference(&wanted)
-        .map(|id| Step::Remove(*id));
+    let go = config.voters.difference(wanted).map(|id| Step::Remove(*id));
     let steps: Vec<Step> = come.chain(go).collect();
     (!steps.is_empty()).then_some(VotersChange { steps })
 }
 
 /// Returns the members that should vote: the present voters that are available, and replacements
 /// for the others.
-fn wanted(able: &BTreeMap<VoterId, Able>, now: Time, group: &Group) -> BTreeSet<VoterId> {
+fn wanted<Z: Eq>(
+    able: &BTreeMap<VoterId, Able>,
+    now: Time,
+    group: &Group,
+    zone: &impl Fn(&VoterId) -> Z,
+) -> BTreeSet<VoterId> {
     let me = group.log().head.me;
     let voters = &group.log().config().voters;
     let condition = |id: &VoterId| able.get(id).map(|able| able.condition);
     let is_up = |id: &VoterId| condition(id) == Some(MemberCondition::Up);
-    let mut spare = able
+    let spare = able
         .keys()
         .copied()
         .filter(|id| is_up(id) && !voters.contains(id));
+    let in_zone_of = |id: &VoterId, among: &BTreeSet<VoterId>| {
+        among.iter().filter(|other| zone(other) == zone(id)).count()
+    };
+    let next_spare = |wanted: &BTreeSet<VoterId>| {
+        let unused = spare.clone().filter(|id| !wanted.contains(id));
+        unused.min_by_key(|id| in_zone_of(id, wanted))
+    };
     let mut wanted = voters.clone();
     let lost = |id: &&VoterId| match condition(id) {
         Some(MemberCondition::Down(since)) => {
@@ -219,27 +260,35 @@ fn wanted(able: &BTreeMap<VoterId, Able>, now: Time, group: &Group) -> BTreeSet<
         .filter(lost)
         .take(voters.len().saturating_sub(1) / 2);
     for id in lost {
-        if let Some(other) = spare.next() {
-            wanted.remove(id);
-            wanted.insert(other);
-        }
+        wanted.remove(id);
+        wanted.insert(next_spare(&wanted).unwrap_or(*id));
     }
     let retired = voters
         .iter()
         .filter(|id| condition(id) == Some(MemberCondition::Retired));
     for id in retired {
-        let other = spare.next();
-        wanted.extend(other);
+        wanted.remove(id);
+        wanted.extend(next_spare(&wanted));
         // A leader transfers the leadership before it stops voting.
-        if *id != me && (other.is_some() || wanted.len() > 1) {
-            wanted.remove(id);
+        if *id == me || wanted.is_empty() {
+            wanted.insert(*id);
         }
     }
-    let spare: Vec<VoterId> = spare.collect();
-    let all = wanted.len() + spare.len();
+    let all = wanted.len() + spare.clone().filter(|id| !wanted.contains(id)).count();
     let target = [5, 3, 1].into_iter().find(|size| *size <= all).unwrap_or(1);
-    let more = target.saturating_sub(wanted.len());
-    wanted.extend(spare.into_iter().take(more));
+    for _ in wanted.len()..target {
+        wanted.extend(next_spare(&wanted));
+    }
+    // A vote moves only while no other change is due, which a slow learner would hold up.
+    let followers = voters.iter().filter(|id| **id != me);
+    if wanted == *voters
+        && let Some(to) = next_spare(voters)
+        && let Some(from) = followers.max_by_key(|id| (in_zone_of(id, voters), !is_up(id)))
+        && in_zone_of(from, voters) > in_zone_of(&to, voters) + 1
+    {
+        wanted.remove(from);
+        wanted.insert(to);
+    }
     wanted
 }
 

@@ -16,6 +16,7 @@ mod rumour;
 mod sleep;
 mod survey;
 mod takeover;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -571,7 +572,8 @@ impl Strong {
             tracing::info!(?change, "the voters will change");
             group.propose_change(now, &change);
         }
-        if let Some(successor) = self.growth.successor(group) {
+        let successor = self.growth.successor(group);
+        if let Some(successor) = successor.or_else(|| self.growth.accept_bid(now, group)) {
             group.transfer(now, successor);
         }
     }

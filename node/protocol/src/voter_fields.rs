@@ -1,0 +1,43 @@
+//! Facts that voters publish in the member list, where earlier releases ignore them.
+
+use meshwork_membership::{Member, NodeId, Time};
+
+use super::node::Node;
+
+impl Node {
+    /// Publishes this voter's bid for the leadership, and the end of its log after a failover.
+    pub(super) fn publish_voter_fields(&mut self, now: Time) {
+        let bid = self.strong.bid(|id| self.membership.distance(id));
+        let end = self.strong.stranded_at();
+        for (field, value) in [
+            (BID, bid.map(|term| term.to_string())),
+            (LOG_END, end.map(|(term, index)| format!("{term}.{index}"))),
+        ] {
+            if self.meta().field(field) != value.as_deref() {
+                let mut meta = self.meta().clone();
+                let set = meta.set_field(field, &value.unwrap_or_default());
+                let set = set.and_then(|()| self.membership.set_meta(now, meta));
+                self.view_changed |= set.is_ok();
+            }
+        }
+    }
+
+    /// Informs the strong group of the zones and bids of the members.
+    pub(super) fn tell_zones(&mut self) {
+        let zoned = self.all_members().filter(|it| !it.meta.zone.is_empty());
+        let zones = zoned.map(|it| (it.id, it.meta.zone.clone())).collect();
+        let bid = |it: &Member| Some((it.id, it.meta.field(BID)?.parse().ok()?));
+        let bids = self.members().filter_map(bid).collect();
+        self.strong.set_zones(zones, bids);
+    }
+
+    /// Returns the term and index of a voter's last log entry, if the voter has published them.
+    pub(super) fn log_end_of(&self, id: NodeId) -> Option<(u64, u64)> {
+        let member = self.all_members().find(|it| it.id == id)?;
+        let (term, index) = member.meta.field(LOG_END)?.split_once('.')?;
+        Some((term.parse().ok()?, index.parse().ok()?))
+    }
+}
+
+const BID: &str = "bid";
+const LOG_END: &str = "log";
