@@ -7,3 +7,4 @@ mod link_rates;
 pub(crate) mod namespace_settings;
 mod prefix_mirrors;
 pub(crate) mod roles;
+mod zones;

@@ -11,6 +11,9 @@ use meshwork_membership::NodeId;
 /// One lying member must not be able to stop a node. So a report is accepted at once only from a
 /// member of the node's certificate chain. Otherwise it takes reports from two members, or from all
 /// if fewer are known, and no member may accept the node for a while.
+///
+/// The driver also believes a server or voter of another zone, because a standby site may consist of
+/// a single machine. Such a member has the right to remove this node in any case.
 #[derive(Debug)]
 pub(super) struct Doubt {
     sponsors: BTreeSet<NodeId>,

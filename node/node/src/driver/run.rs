@@ -587,8 +587,12 @@ impl Driver {
                 self.ended = Some(Ended::Impostor);
             }
         }
-        if reason == RefuseReason::Removed && self.doubt.is_removed(peer, self.node.others()) {
-            if self.net.connected().is_empty() {
+        // After a failover, a handoff would only keep the old site and its strong group running.
+        let at_once = self.dispatcher.leaving.is_none() && self.node.is_standby(peer);
+        if reason == RefuseReason::Removed
+            && (at_once || self.doubt.is_removed(peer, self.node.others()))
+        {
+            if at_once || self.net.connected().is_empty() {
                 mark_out(&self.folder, self.running.id, Out::Removed);
                 self.ended = Some(Ended::Removed);
             } else {

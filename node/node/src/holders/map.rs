@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use meshwork_dht::{Seat, View};
 use meshwork_membership::NodeId;
+use meshwork_protocol::content_copies;
 use meshwork_store::content::ContentId;
 
 /// The members that offer room for contents.
@@ -20,6 +21,8 @@ pub struct HolderMap {
     full: BTreeSet<NodeId>,
     /// Members that have been unreachable for a short time. Most of them return.
     away: BTreeSet<NodeId>,
+    /// The zones over which copies are spread, even if they are down. Empty unless there are several.
+    zones: BTreeSet<String>,
 }
 
 /// A member that offers room.
@@ -42,7 +45,7 @@ pub enum MapChange {
     Seats,
 }
 
-/// The number of members that hold a content, unless a namespace has another setting.
+/// The number of members that hold a content, unless zones or settings require another number.
 pub const COPIES: usize = 2;
 /// The number of further members that may hold a content instead. With more, fewer contents move
 /// when members join, and more members are asked for a content.
@@ -67,6 +70,51 @@ impl HolderMap {
         Self { servers, ..self }
     }
 
+    pub(crate) fn with_zones(self, zones: BTreeSet<String>) -> Self {
+        if zones.len() > 1 {
+            Self { zones, ..self }
+        } else {
+            self
+        }
+    }
+
+    pub(crate) const fn zones(&self) -> &BTreeSet<String> {
+        &self.zones
+    }
+
+    /// The default number of copies.
+    pub(crate) fn copies(&self) -> usize {
+        content_copies(self.zones.len())
+    }
+
+    pub(crate) fn is_in(&self, member: &NodeId, zone: &str) -> bool {
+        self.view
+            .nodes
+            .get(member)
+            .is_some_and(|it| it.zone == zone)
+    }
+
+    pub(crate) fn reaches_zone(&self, zone: &str) -> bool {
+        let mut members = self.view.nodes.keys();
+        members.any(|it| self.is_in(it, zone) && !self.is_away(it))
+    }
+
+    /// Returns the zones that should hold a content, each with its members in `ranked`.
+    pub(crate) fn by_zone(&self, ranked: &[NodeId], copies: usize) -> Vec<(String, Vec<NodeId>)> {
+        let is_selected = |zone: &&String| {
+            copies >= self.zones.len() || ranked.iter().take(copies).any(|it| self.is_in(it, zone))
+        };
+        let with_members = |zone: &String| {
+            let members = ranked.iter().filter(|it| self.is_in(it, zone));
+            (zone.clone(), members.copied().collect())
+        };
+        self.zones
+            .iter()
+            .filter(is_selected)
+            .map(with_members)
+            .collect()
+    }
+
     /// Whether a member is a server that can take further contents.
     pub(crate) fn is_open_server(&self, member: &NodeId) -> bool {
         self.servers.contains(member) && !self.full.contains(member)
@@ -74,7 +122,8 @@ impl HolderMap {
 
     /// Returns the difference to a later map.
     pub(crate) fn compare(&self, later: &Self) -> MapChange {
-        match self.view == later.view && self.servers == later.servers {
+        match self.view == later.view && self.servers == later.servers && self.zones == later.zones
+        {
             false => MapChange::Seats,
             // A server that returns lacks the contents that were written meanwhile.
             true if self
@@ -109,7 +158,13 @@ impl HolderMap {
         let all = self.in_order(id);
         let mut ranked: Vec<NodeId> = all.iter().take(copies).copied().collect();
         let spare = all.iter().take(copies + SPARE);
-        for member in self.spacious(&all, copies).chain(spare) {
+        // A member that is full or away is replaced within its zone.
+        let is_open = |it: &&NodeId| !self.full.contains(*it) && !self.is_away(it);
+        let zones = self.by_zone(&all, copies);
+        let open = zones
+            .iter()
+            .filter_map(|(_, members)| members.iter().find(is_open));
+        for member in open.chain(self.spacious(&all, copies)).chain(spare) {
             if !ranked.contains(member) {
                 ranked.push(*member);
             }
@@ -120,7 +175,8 @@ impl HolderMap {
     /// Whether a member should hold a content, if the usual number of members do.
     pub(crate) fn selects(&self, member: NodeId, id: ContentId) -> bool {
         let all = self.in_order(id);
-        let mut selected = all.iter().take(COPIES).chain(self.spacious(&all, COPIES));
+        let copies = self.copies();
+        let mut selected = all.iter().take(copies).chain(self.spacious(&all, copies));
         selected.any(|selected| *selected == member)
     }
 

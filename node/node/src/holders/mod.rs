@@ -22,9 +22,13 @@
 //! * after an erasure;
 //! * once an hour in any case, to find contents that files do not need any more.
 //!
+//! In a mesh with several zones, each copy goes to another zone, and three zones get three copies.
+//! The [`backlog`] has the contents that a zone still lacks.
+//!
 //! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
 //! Each content is [verified](verify) once a month, so that a damaged copy is noticed and repaired.
 
+mod backlog;
 mod count;
 pub(crate) mod map;
 mod mirror;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
-use meshwork_protocol::StoreOwner;
+use meshwork_protocol::{StoreOwner, content_copies};
 use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::{Erasures, Key, Level, ReadError};
 
@@ -187,9 +187,10 @@ async fn has_arrived(mesh: &Mesh, key: &Key) -> bool {
 async fn copies_for(mesh: &Mesh, namespaces: BTreeSet<String>) -> usize {
     let copies = mesh.call(move |node, _| {
         let policies = node.replication().policies();
+        let usual = content_copies(node.content_zones().len());
         let copies = namespaces.iter().map(|namespace| {
             let copies = policies.policy(namespace).file_copies();
-            copies.map_or(COPIES, usize::from)
+            copies.map_or(usual, usize::from)
         });
         copies.max()
     });

@@ -25,7 +25,8 @@ use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_store::content::{ContentId, ListedContent};
 
-use super::map::{COPIES, HolderMap, MapChange};
+use super::backlog::ZoneCopies;
+use super::map::{HolderMap, MapChange};
 use crate::transfer::{DeletedContent, KeepAnswer, KeepWish};
 
 /// The state of the contents that a node works on.
@@ -42,6 +43,8 @@ pub struct HolderPlan {
     is_leaving: bool,
     last_inquiry: u64,
     outputs: VecDeque<HolderOutput>,
+    /// The results of inquiries, in a mesh with several zones.
+    zone_copies: VecDeque<(ContentId, ZoneCopies)>,
 }
 
 /// The purpose of the work on a content.
@@ -151,6 +154,9 @@ struct KeepInquiry {
     members: Vec<NodeId>,
     /// The servers among them that should keep it. No other member can do so in their place.
     servers: Vec<NodeId>,
+    /// The zones that need a copy besides this node's, each with the members that may keep it.
+    zones: Vec<(String, Vec<NodeId>)>,
+    answered: BTreeSet<NodeId>,
     /// The number of further copies that are presumed.
     presumed: usize,
     /// The part of this number that is the copy on this node.
@@ -177,6 +183,7 @@ impl HolderPlan {
             is_leaving: false,
             last_inquiry: 0,
             outputs: VecDeque::new(),
+            zone_copies: VecDeque::new(),
         }
     }
 
@@ -219,7 +226,7 @@ impl HolderPlan {
 
     /// Returns the members that probably have a content, best first.
     pub(crate) fn likely_holders(&self, id: ContentId) -> Vec<NodeId> {
-        let mut ranked = self.map.ranked(id, COPIES);
+        let mut ranked = self.map.ranked(id, self.map.copies());
         ranked.retain(|member| *member != self.me);
         ranked
     }
@@ -292,11 +299,15 @@ impl HolderPlan {
         let members: Vec<NodeId> = members.into_iter().filter(|it| *it != self.me).collect();
         let servers = ranked.iter().take(copies).copied();
         let servers = servers.filter(|it| self.map.is_open_server(it) && members.contains(it));
+        let mut zones = self.map.by_zone(&ranked, copies);
+        zones.retain(|(_, members)| !members.contains(&self.me));
         self.last_inquiry += 1;
         let inquiry = self.last_inquiry;
         care.step = CareStep::Asking(KeepInquiry {
             number: inquiry,
             servers: servers.collect(),
+            zones,
+            answered: BTreeSet::new(),
             copies,
             own,
             presumed: match care.aim {
@@ -339,6 +350,7 @@ impl HolderPlan {
             return;
         }
         asking.is_undecided |= matches!(answer, None | Some(KeepAnswer::Later));
+        asking.answered.extend(answer.map(|_| member));
         let has_lacked = asking.tried.contains(&member);
         let members = match answer {
             Some(KeepAnswer::Keeps) => Some(&mut asking.keep),
@@ -379,9 +391,16 @@ impl HolderPlan {
                 false => self.end(id, CareResult::Open),
             };
         }
-        let server = asking.next_of(&asking.servers);
-        let server_takes = asking.servers.iter().any(|it| asking.taking.contains(it));
-        if kept >= asking.copies && server.is_none() && !server_takes {
+        if !self.map.zones().is_empty() {
+            self.zone_copies.push_back((id, asking.zone_copies()));
+        }
+        let for_zone = asking.next_for_zone(care.aim);
+        let required = asking.next_of(&asking.servers).or(for_zone);
+        let awaited = asking.bare_zones().flat_map(|(_, members)| members);
+        let is_awaited = awaited
+            .chain(&asking.servers)
+            .any(|it| asking.taking.contains(it));
+        if kept >= asking.copies && required.is_none() && !is_awaited {
             let is_presumed = asking.keep.is_empty() && asking.presumed > asking.own;
             return self.end(
                 id,
@@ -394,8 +413,8 @@ impl HolderPlan {
         }
         let (others, taking) = (asking.keep.len(), asking.taking.len());
         let next = match kept + taking >= asking.copies {
-            true => server,
-            false => asking.next_of(&asking.members),
+            true => required,
+            false => for_zone.or_else(|| asking.next_of(&asking.members)),
         };
         let Some(member) = next else {
             let short = CareResult::Short {
@@ -467,6 +486,11 @@ impl HolderPlan {
         self.outputs.pop_front()
     }
 
+    /// Returns the next finding about the zones that lack a content.
+    pub(super) fn poll_zone_copies(&mut self) -> Option<(ContentId, ZoneCopies)> {
+        self.zone_copies.pop_front()
+    }
+
     fn end(&mut self, id: ContentId, result: CareResult) {
         if self.cares.remove(&id).is_some() {
             self.outputs.push_back(HolderOutput::Done { id, result });
@@ -486,6 +510,37 @@ impl ContentCare {
 }
 
 impl KeepInquiry {
+    /// Returns the zones without a confirmed copy.
+    fn bare_zones(&self) -> impl Iterator<Item = &(String, Vec<NodeId>)> {
+        let zones = self.zones.iter();
+        zones.filter(|(_, members)| !members.iter().any(|it| self.keep.contains(it)))
+    }
+
+    /// Whether the member that should keep the copy of a zone has answered.
+    fn has_heard(&self, zone: &[NodeId]) -> bool {
+        zone.first().is_some_and(|it| self.answered.contains(it))
+    }
+
+    /// Returns a member that should take the content, because its zone has no copy.
+    fn next_for_zone(&self, aim: HolderAim) -> Option<NodeId> {
+        let zones = self.bare_zones().map(|(_, members)| members);
+        let lacking = zones.filter(|it| aim == HolderAim::Spread || self.has_heard(it));
+        let idle = lacking.filter(|members| !members.iter().any(|it| self.taking.contains(it)));
+        let reachable = idle.flatten().filter(|it| self.answered.contains(*it));
+        self.next_of(&Vec::from_iter(reachable.copied()))
+    }
+
+    fn zone_copies(&self) -> ZoneCopies {
+        let mut found = ZoneCopies::default();
+        for (zone, members) in self.bare_zones() {
+            match self.has_heard(members) {
+                true => found.lacking.push(zone.clone()),
+                false => found.silent.push(zone.clone()),
+            }
+        }
+        found
+    }
+
     /// Returns the first of some members that can be asked to take the content.
     fn next_of(&self, members: &[NodeId]) -> Option<NodeId> {
         let asked = [&self.keep, &self.taking, &self.tried];

@@ -132,6 +132,18 @@ impl CareSchedule {
         }
     }
 
+    /// Spreads contents again, unless they are scheduled already.
+    pub(super) fn spread(&mut self, now: Instant, mut ids: Vec<ContentId>) {
+        ids.retain(|id| !self.short.contains_key(id) && !self.working.contains_key(id));
+        if ids.is_empty() {
+            return;
+        }
+        let queued = BTreeSet::from_iter(self.urgent.iter().map(|(it, _)| it.id));
+        for id in ids.into_iter().filter(|id| !queued.contains(id)) {
+            self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
+        }
+    }
+
     /// Looks after all contents soon, because other members should hold some of them.
     pub(super) fn hurry(&mut self, now: Instant) {
         let sweep = &mut self.sweep;

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::backlog::ContentBacklog;
 use super::count::{ContentCounter, SpaceCount};
 use super::map::{HolderMap, HolderSeat, MapChange};
 use super::plan::{CareResult, HolderAim, HolderOutput, HolderPlan};
@@ -32,6 +33,9 @@ pub(super) struct HolderService {
     space: FileSpace,
     plan: HolderPlan,
     schedule: CareSchedule,
+    backlog: ContentBacklog,
+    /// The number of pages that the first sweep has still to list.
+    unlisted: usize,
     tasks: JoinSet<ServiceEvent>,
     /// Questions for members that have not answered earlier ones yet.
     questions: BTreeMap<NodeId, Vec<KeepQuestion>>,
@@ -101,6 +105,8 @@ impl HolderService {
             space,
             plan: HolderPlan::new(me),
             schedule: CareSchedule::new(now),
+            backlog: ContentBacklog::new(now),
+            unlisted: (0..=u8::MAX).len(),
             tasks: JoinSet::new(),
             questions: BTreeMap::new(),
             asked: BTreeSet::new(),
@@ -173,7 +179,7 @@ impl HolderService {
             None => leaving.until,
         });
         let due = [survey, self.count_at, care, leaving, self.erase_again_at];
-        let next = due.into_iter().flatten().min();
+        let next = due.into_iter().flatten().chain(self.backlog.due_at()).min();
         next.unwrap_or_else(|| Instant::now() + SURVEY_EVERY)
     }
 
@@ -205,6 +211,8 @@ impl HolderService {
         if self.survey.is_none() {
             return;
         }
+        let lacking = self.backlog.take_due(now, self.plan.map());
+        self.schedule.spread(now, lacking);
         while let Some(due) = self.schedule.poll(now) {
             match due {
                 ScheduledCare::LookAfter(content, aim) => {
@@ -221,6 +229,9 @@ impl HolderService {
 
     /// Carries out the outputs of the plan.
     fn carry_out(&mut self) {
+        while let Some((id, found)) = self.plan.poll_zone_copies() {
+            self.backlog.handle_inquiry(Instant::now(), id, found);
+        }
         while let Some(output) = self.plan.poll_output() {
             let tools = self.tools.clone();
             match output {
@@ -293,8 +304,8 @@ impl HolderService {
             CareResult::Safe
             | CareResult::Presumed
             | CareResult::Open
-            | CareResult::Short { .. }
-            | CareResult::Deleted => {}
+            | CareResult::Short { .. } => {}
+            CareResult::Deleted => self.backlog.remove(id),
         }
     }
 
@@ -302,7 +313,13 @@ impl HolderService {
         match event {
             ServiceEvent::Surveyed(survey) => self.handle_survey(survey),
             ServiceEvent::Counted(count) => self.handle_count(count),
-            ServiceEvent::Listed(listed) => self.schedule.handle_listed(listed),
+            ServiceEvent::Listed(listed) => {
+                for content in listed.iter().filter(|it| it.is_whole && self.unlisted > 0) {
+                    self.backlog.add(content.id, None, self.plan.map());
+                }
+                self.unlisted = self.unlisted.saturating_sub(1);
+                self.schedule.handle_listed(listed);
+            }
             ServiceEvent::Needed(id, need) => self.plan.handle_need(id, need),
             ServiceEvent::Asked(asked, answers) => {
                 self.asked.remove(&asked.member);
@@ -400,7 +417,12 @@ impl HolderService {
             HolderErrand::Resume => self.schedule.retry(Instant::now()),
             HolderErrand::Alone(answer) => reply(answer, self.schedule.alone()),
             HolderErrand::Reserve(id, answer) => reply(answer, self.plan.reserve(id)),
+            HolderErrand::Backlogs(mut zones, answer) => {
+                self.backlog.report(Instant::now(), &mut zones);
+                reply(answer, zones);
+            }
             HolderErrand::Protect(id) => {
+                self.backlog.add(id, Some(Instant::now()), self.plan.map());
                 let content = ListedContent { id, is_whole: true };
                 self.schedule
                     .add(Instant::now(), content, HolderAim::Spread);
@@ -423,10 +445,10 @@ impl HolderService {
         }
     }
 
-    fn handle_survey(&mut self, survey: Option<RoomSurvey>) {
+    fn handle_survey(&mut self, survey: Option<(RoomSurvey, BTreeSet<String>)>) {
         self.surveying -= 1;
         let now = Instant::now();
-        let Some(survey) = survey else {
+        let Some((survey, zones)) = survey else {
             return;
         };
         let down = survey.offers.iter().filter_map(|offer| offer.down_for);
@@ -435,9 +457,12 @@ impl HolderService {
             self.survey_at = self.survey_at.min(now + wait + SURVEY_PAUSE);
         }
         self.tools.contents.set_servers(survey.servers.clone());
-        let map = self.map_of(&survey);
+        let map = self.map_of(&survey).with_zones(zones);
         let change = self.plan.set_map(map);
         self.schedule.note_others(&self.plan);
+        if change != MapChange::None {
+            self.backlog.handle_map(now, self.plan.map());
+        }
         match change {
             MapChange::None => {}
             MapChange::States => {

@@ -21,8 +21,8 @@ use crate::transfer::{
 /// The result of some work.
 #[derive(Debug)]
 pub(super) enum ServiceEvent {
-    /// The members that offer room, or nothing if the node stops.
-    Surveyed(Option<RoomSurvey>),
+    /// The members that offer room and the zones for contents, or nothing if the node stops.
+    Surveyed(Option<(RoomSurvey, BTreeSet<String>)>),
     Counted(SpaceCount),
     Listed(Vec<ListedContent>),
     Needed(ContentId, ContentNeed),
@@ -91,7 +91,7 @@ impl HolderTools {
         };
         let survey = mesh.call(move |node, clock| {
             node.offer_room(clock.now, offered);
-            node.survey_room(clock.now)
+            (node.survey_room(clock.now), node.content_zones())
         });
         ServiceEvent::Surveyed(survey.await)
     }

@@ -1,11 +1,12 @@
 //! Requests that the part of the node above the transfer answers, because it knows the members and
 //! the references of files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meshwork_membership::NodeId;
+use meshwork_protocol::ZoneBacklog;
 use meshwork_store::content::ContentId;
 use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::Key;
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Contents;
 use super::message::{KeepAnswer, KeepWish, WrittenReference};
+
+type ZoneBacklogs = BTreeMap<String, ZoneBacklog>;
 
 /// A request about contents, with the channel for its answer.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(crate) enum HolderErrand {
     Resume,
     /// Return the new contents that no other member is known to keep.
     Alone(oneshot::Sender<BTreeSet<ContentId>>),
+    /// Add the contents that zones lack to their backlogs.
+    Backlogs(ZoneBacklogs, oneshot::Sender<ZoneBacklogs>),
     /// Reserve room for an earlier version of a content.
     Reserve(ContentId, oneshot::Sender<bool>),
     /// The user needs a content on this node no more.
@@ -102,6 +107,14 @@ impl Contents {
     pub async fn alone(&self) -> BTreeSet<ContentId> {
         let alone = run_errand(&self.0.errands, HolderErrand::Alone).await;
         alone.unwrap_or_default()
+    }
+
+    /// Adds the contents that zones lack to their backlogs.
+    pub(crate) async fn add_backlogs(&self, zones: ZoneBacklogs) -> ZoneBacklogs {
+        let errand = |answer| HolderErrand::Backlogs(zones, answer);
+        run_errand(&self.0.errands, errand)
+            .await
+            .unwrap_or_default()
     }
 
     /// Sends all contents from now on, except for those with these hexadecimal hashes.

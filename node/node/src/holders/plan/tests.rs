@@ -7,6 +7,7 @@ use meshwork_dht::Seat;
 
 use super::super::map::HolderSeat;
 use super::*;
+use crate::holders::map::COPIES;
 
 const NODES: u8 = 5;
 const CONTENTS: u8 = 4;
