@@ -99,7 +99,7 @@ pub use policy::erasing::RefuseErasure;
 #[doc(hidden)]
 pub use policy::erasures::{ErasureState, Erasures};
 pub use policy::members::LimitMember;
-pub use policy::namespaces::{KEPT_BY_NODES, is_kept_by_nodes};
+pub use policy::namespaces::{KEPT_BY_NODES, MESH_LINKS, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;
 #[doc(hidden)]
 pub use policy::rights::SETTLED;

@@ -162,12 +162,20 @@ impl Policies {
 /// Namespaces in which nodes keep ordinary keys for applications. Applications cannot write to
 /// them.
 #[doc(hidden)]
-pub const KEPT_BY_NODES: [&str; 4] = [
+pub const KEPT_BY_NODES: [&str; 5] = [
     "meshwork.packs",
     "meshwork.answers",
     "meshwork.content",
     "meshwork.fleet",
+    MESH_LINKS,
 ];
+
+/// The namespace with the tokens and positions of links. Limited members have no right to it.
+#[doc(hidden)]
+pub const MESH_LINKS: &str = "meshwork.links";
+
+/// The prefix of the names of links' records.
+pub(super) const LINK_RECORD: &str = "meshwork.link.";
 
 /// Whether this is one of the mesh's own namespaces that hold ordinary keys.
 #[must_use]

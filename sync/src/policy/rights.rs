@@ -16,7 +16,7 @@ use meshwork_membership::planted::{Bug, planted};
 use crate::key::{Key, Prefix};
 use crate::message::history::HistoryOf;
 use crate::message::policy::Policy;
-use crate::policy::namespaces::Namespaces;
+use crate::policy::namespaces::{MESH_LINKS, Namespaces};
 use crate::policy::removed_members::RemovedMembers;
 use crate::policy::revoked_issuers::RevokedIssuers;
 use crate::policy::tenure::{Enrolment, Tenure};
@@ -159,14 +159,15 @@ impl Rights {
         };
         grants.is_none_or(|grants| {
             let mut open = grants.iter().filter(is_open);
-            open.any(|grant| grant.allows_key(right, key))
+            key.namespace() != MESH_LINKS && open.any(|grant| grant.allows_key(right, key))
         })
     }
 
     /// Whether a member has a right to all keys under a prefix. `None` stands for all keys.
     pub(super) fn allow_all(&self, node: &NodeId, right: Right, keys: Option<&Prefix>) -> bool {
         let grants = self.limited.get(node);
-        grants.is_none_or(|grants| grants.iter().any(|grant| grant.allows(right, keys)))
+        let is_open = keys.is_none_or(|it| it.namespace != MESH_LINKS);
+        grants.is_none_or(|grants| is_open && grants.iter().any(|grant| grant.allows(right, keys)))
     }
 
     /// Like [`allow`](Self::allow). The error describes the rights of the member in words.

@@ -42,6 +42,8 @@ pub enum Right {
     Other(u8),
     /// Append to logs without reading them. Only leaves can use this right.
     Append,
+    /// Replicate keys into another mesh. A token with this right can do nothing else.
+    Link,
 }
 
 /// The record of a token, which all nodes know.
@@ -67,6 +69,7 @@ impl From<u8> for Right {
             3 => Self::Invite,
             4 => Self::Admin,
             5 => Self::Append,
+            6 => Self::Link,
             other => Self::Other(other),
         }
     }
@@ -80,6 +83,7 @@ impl From<Right> for u8 {
             Right::Invite => 3,
             Right::Admin => 4,
             Right::Append => 5,
+            Right::Link => 6,
             Right::Other(number) => number,
         }
     }
@@ -110,7 +114,7 @@ impl Grant {
         match self.right {
             Right::Admin => true,
             Right::Write => matches!(right, Right::Read | Right::Write | Right::Append),
-            Right::Read | Right::Invite | Right::Append => right == self.right,
+            Right::Read | Right::Invite | Right::Append | Right::Link => right == self.right,
             Right::Other(_) => false,
         }
     }
@@ -123,6 +127,7 @@ impl fmt::Display for Grant {
             Right::Read => "read",
             Right::Write => "write",
             Right::Append => "append to",
+            Right::Link => "link",
             Right::Invite => return f.write_str("invite"),
             Right::Admin => return f.write_str("do everything"),
             Right::Other(_) => return f.write_str("use a right of a later release"),

@@ -1,0 +1,48 @@
+//! The records of links from other meshes. The engine distributes them without reading them.
+
+use crate::message::policy::Policy;
+use crate::policy::namespaces::LINK_RECORD;
+use crate::policy::settings::SetNamespace;
+use crate::policy::{Administration, Policies};
+
+impl Policy {
+    /// The definition of a link. The value is empty after its removal.
+    const LINK: u16 = 15;
+}
+
+#[doc(hidden)]
+impl Policies {
+    /// Returns the definitions of the links.
+    pub fn mesh_links(&self) -> impl Iterator<Item = &[u8]> {
+        let records = self.namespaces.named(LINK_RECORD);
+        records.filter_map(|(_, it)| it.said(Policy::LINK).filter(|it| !it.is_empty()))
+    }
+
+    /// Whether all tombstones of a namespace stay for good.
+    #[must_use]
+    pub fn keeps_all_tombstones(&self, namespace: &str) -> bool {
+        let record = self.namespaces.records.get(namespace);
+        record
+            .and_then(|it| it.said(Policy::RECALLS))
+            .is_some_and(|it| !it.is_empty())
+    }
+}
+
+#[doc(hidden)]
+impl Administration<'_> {
+    /// Sets the definition of a link on all nodes. An empty one removes the link.
+    pub fn set_mesh_link(&mut self, id: &str, definition: Vec<u8>) -> Result<(), SetNamespace> {
+        if self.policies.rights.are_limited(&self.io.me) {
+            let may = self.policies.rights.in_words(&self.io.me);
+            return Err(SetNamespace::NotAllowed { may });
+        }
+        let name = format!("{LINK_RECORD}{id}");
+        self.admit_settings(&name)?;
+        let record =
+            self.policies
+                .policy(&name)
+                .with(Policy::LINK, self.io.next_stamp(), definition);
+        self.policies.say(name, record, self.io);
+        Ok(())
+    }
+}
