@@ -70,6 +70,8 @@ mod transport;
 mod trial;
 mod web;
 pub mod web_client;
+#[doc(hidden)]
+pub mod web_pool;
 mod wire;
 
 pub use config::{NetConfig, NetLimits};

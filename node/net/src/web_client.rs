@@ -56,9 +56,9 @@ pub enum FailAsk {
 #[derive(Clone)]
 struct Trust(TlsConnector);
 
-type AskedStream = Either<TcpStream, Compat<TlsStream<Compat<TcpStream>>>>;
+pub(crate) type AskedStream = Either<TcpStream, Compat<TlsStream<Compat<TcpStream>>>>;
 
-const AGENT: HeaderValue = HeaderValue::from_static(meshwork_leaf::proxy::USER_AGENT);
+pub(crate) const AGENT: HeaderValue = HeaderValue::from_static(meshwork_leaf::proxy::USER_AGENT);
 
 impl WebClient {
     /// Returns a client that follows `HTTPS_PROXY` and `NO_PROXY`.
@@ -67,6 +67,12 @@ impl WebClient {
             proxies: Some(Arc::new(WebProxies::of_environment())),
             ..Self::default()
         }
+    }
+
+    /// Returns a client that uses this configuration instead of the authorities of the machine.
+    pub(crate) fn with_tls(self, config: ClientConfig) -> Self {
+        let tls = Arc::new(Trust(TlsConnector::from(Arc::new(config))).into());
+        Self { tls, ..self }
     }
 
     /// Sends a request to the server in the URL. The answer contains slightly more than `bytes_max`
@@ -106,7 +112,7 @@ impl WebClient {
         Ok(reached.map_err(io::Error::other)?.into_inner())
     }
 
-    async fn connect(&self, url: &Uri) -> io::Result<AskedStream> {
+    pub(crate) async fn connect(&self, url: &Uri) -> io::Result<AskedStream> {
         let stream = self.reach(url).await?;
         if url.scheme_str() != Some("https") {
             return Ok(Either::Left(stream));
