@@ -3,7 +3,7 @@
 //! Applications do not need them, and they may change in any release.
 
 pub mod access {
-    pub use crate::access::authority::{Authority, DeadlineClock};
+    pub use crate::access::authority::{Authority, DeadlineClock, SystemClock};
     pub use crate::access::rights::{Access, AccessDenied, Need, with_key};
 }
 
@@ -62,6 +62,14 @@ pub mod holders {
     pub use crate::holders::plan::{
         CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
     };
+}
+
+pub mod linked {
+    pub use crate::linked::message::{
+        LINK_ANSWER_BYTES_MAX, LinkError, LinkLine, LinkResult, seal, unseal,
+    };
+    pub use crate::linked::progress::{LinkState, MeshLinkStatus};
+    pub use crate::linked::setting::MeshLink;
 }
 
 pub mod mesh {

@@ -27,6 +27,7 @@ mod holders;
 #[doc(hidden)]
 pub mod internals;
 mod keys;
+mod linked;
 mod mesh;
 #[doc(hidden)]
 pub mod planted;

@@ -43,6 +43,10 @@ pub enum NodeBug {
     RestoreAddsAgain,
     /// The acceptance of an invitation to a project writes the invitation again.
     JoinRenewsInvitation,
+    /// Linked meshes collect tombstones, and thus count foreign dots as seen.
+    LinkedTombstonesCollected,
+    /// A link continues without a comparison after its source has lost a change log.
+    LinkIgnoresGap,
 }
 
 thread_local! {

@@ -36,7 +36,8 @@ pub trait DeadlineClock {
 }
 
 /// The clock of this machine.
-struct SystemClock;
+#[derive(Debug)]
+pub struct SystemClock;
 
 impl DeadlineClock for SystemClock {
     fn now_ms(&self) -> u64 {

@@ -3,8 +3,10 @@
 //! A scan of the same replicas after a page, merged with all later pages, gives the present state.
 //! This holds until a page reports a gap.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
-use meshwork_dht::Partitions;
+use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
 use meshwork_sync::{ChangeLogPlace, ExportOf, Item, PartitionSet};
 use serde::{Deserialize, Serialize};
@@ -91,7 +93,13 @@ impl Mesh {
 }
 
 impl ChangeCursor {
-    pub(super) fn sources(&self) -> Vec<(NodeId, PartitionSet)> {
+    /// Whether a cursor from another mesh names each node once, as those of this mesh do.
+    pub(crate) fn is_sound(&self) -> bool {
+        let nodes: BTreeSet<NodeId> = self.0.iter().map(|it| it.node).collect();
+        nodes.len() == self.0.len() && nodes.len() <= Partition::COUNT
+    }
+
+    pub(crate) fn sources(&self) -> Vec<(NodeId, PartitionSet)> {
         self.0
             .iter()
             .map(|it| (it.node, it.partitions.clone()))

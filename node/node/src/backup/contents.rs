@@ -10,7 +10,7 @@ use crate::mesh::Mesh;
 use crate::transfer::{ContentReader, Contents};
 
 impl Mesh {
-    fn stored_contents(&self) -> Result<Contents, FileError> {
+    pub(crate) fn stored_contents(&self) -> Result<Contents, FileError> {
         self.running.contents.clone().ok_or(FileError::Simulated)
     }
 

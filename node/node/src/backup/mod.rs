@@ -10,7 +10,7 @@ pub(crate) mod changes;
 pub(crate) mod contents;
 pub(crate) mod import;
 mod listing;
-mod pages;
+pub(crate) mod pages;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod scan;

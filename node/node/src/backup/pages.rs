@@ -15,7 +15,7 @@ use crate::driver::NodeRequest;
 use crate::files::references::CONTENT;
 use crate::mesh::{Mesh, Options, RequestError};
 
-pub(super) type ExportResult<T> = Result<T, RequestError<ReadError>>;
+pub(crate) type ExportResult<T> = Result<T, RequestError<ReadError>>;
 
 /// The options of each request. The loss of a connection ends a request earlier.
 pub(super) const PATIENT: Options = Options {
@@ -25,7 +25,7 @@ pub(super) const PATIENT: Options = Options {
 
 /// The size of the next page in bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct PageSize(u32);
+pub(crate) struct PageSize(u32);
 
 /// The smallest page takes 8 s at 64 kbit/s.
 const PAGE_BYTES_MIN: u32 = 64 << 10;
@@ -52,7 +52,7 @@ impl Mesh {
     }
 
     /// Fetches a page and its objects. Returns `None` if the source cannot deliver them.
-    pub(super) async fn export_page(
+    pub(crate) async fn export_page(
         &self,
         (source, partitions): (NodeId, &Partitions),
         of: ExportOf,
@@ -89,7 +89,7 @@ impl Mesh {
         Some((*page, items))
     }
 
-    pub(super) async fn read_state(&self, key: &Key) -> ExportResult<Found> {
+    pub(crate) async fn read_state(&self, key: &Key) -> ExportResult<Found> {
         self.read(key, CausalContext::new(), PATIENT).await
     }
 }
