@@ -43,7 +43,7 @@ pub use access_line::AccessLine;
 pub use meshwork_membership::planted::Bug;
 pub use network::{Distance, Weather};
 #[doc(hidden)]
-pub use proof::{BulkJob, BulkWork};
+pub use proof::{BulkJob, BulkWork, LinkedPlan};
 #[doc(hidden)]
 #[cfg(feature = "planted")]
 pub use proof::{Caught, Hunt, hunt};

@@ -31,8 +31,6 @@ use super::world::Inner;
 
 /// The most commands that wait for a node.
 const COMMANDS: usize = 1_024;
-/// The mesh key, the same in all simulated meshes.
-const MESH_KEY: [u8; 32] = [7; 32];
 
 impl Inner {
     pub(crate) fn start(&mut self, machine: usize) {
@@ -63,7 +61,7 @@ impl Inner {
             mesh_name: "simulated".into(),
             is_ephemeral: target.role == MemberRole::Ephemeral,
             files: None,
-            mesh_key: MESH_KEY,
+            mesh_key: self.mesh_key,
             merges: self.merges.clone(),
             replica: target.replica,
             next_session: first_session.into(),
@@ -121,7 +119,7 @@ impl Inner {
             id: target.id,
             meta: self.description(machine, instance),
             replica: target.replica,
-            mesh_key: MESH_KEY,
+            mesh_key: self.mesh_key,
             origin: target.origin,
             founder: self.machines[0].id,
             config: self.config.clone(),

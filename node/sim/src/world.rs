@@ -72,6 +72,7 @@ pub struct World {
 pub(crate) struct Inner {
     pub(crate) now: Time,
     pub(crate) queue: Queue,
+    pub(crate) mesh_key: [u8; 32],
     pub(crate) config: NodeConfig,
     pub(crate) merges: Merges,
     pub(crate) machines: Machines,
@@ -110,6 +111,7 @@ impl World {
         let mut inner = Inner {
             now: Time::ZERO,
             queue: Queue::default(),
+            mesh_key: [7; 32],
             config: setup.config,
             merges: setup.merges,
             machines: Machines::default(),

@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    fn first_running(&self) -> Result<Mesh, Violation> {
+    pub(super) fn first_running(&self) -> Result<Mesh, Violation> {
         let mesh = self.members().into_iter().find_map(|it| self.mesh(it));
         Ok(mesh
             .ok_or_else(|| failed("no node runs"))?

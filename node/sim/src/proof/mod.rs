@@ -14,6 +14,7 @@ mod isolated;
 mod jobs;
 mod keeping;
 mod leaves;
+mod linked;
 mod long_life;
 mod names;
 mod recovery;
@@ -30,6 +31,7 @@ pub use bulk::{BulkJob, BulkWork};
 pub use fault::Fault;
 #[cfg(feature = "planted")]
 pub use hunt::{Caught, Hunt, hunt};
+pub use linked::LinkedPlan;
 pub use run::{Keep, Outcome, Plan};
 pub use schedule::{FaultKind, Planned, UnknownFault, schedule};
 pub use shrink::Shrunken;

@@ -619,7 +619,7 @@ impl World {
         Ok(())
     }
 
-    fn plan(&self, faults: &[Planned]) {
+    pub(super) fn plan(&self, faults: &[Planned]) {
         let mut inner = self.inner.borrow_mut();
         for Planned { at, fault } in faults.iter().cloned() {
             inner.later(at, move |inner| inner.begin(fault));
@@ -680,14 +680,14 @@ const ANSWERS_MAX: u64 = 30;
 /// Time after which a node writes again to a disk that was full.
 const DISK_TRIED_AGAIN: Duration = secs(2);
 
-fn client_violation(oracle: &Oracle) -> Result<(), Violation> {
+pub(super) fn client_violation(oracle: &Oracle) -> Result<(), Violation> {
     match oracle.violations().first() {
         Some(violation) => Err(Violation::Client(violation.to_string())),
         None => Ok(()),
     }
 }
 
-fn number_of(machine: usize) -> u32 {
+pub(super) fn number_of(machine: usize) -> u32 {
     u32::try_from(machine).unwrap_or(u32::MAX)
 }
 
@@ -699,7 +699,7 @@ fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
 
 /// Removes the lost machines, and waits until the others agree. Nothing waits for a lost machine any
 /// more.
-async fn settle_without_gone(world: &World) -> Result<(), Violation> {
+pub(super) async fn settle_without_gone(world: &World) -> Result<(), Violation> {
     let until = world.now() + CONVERGE_MAX;
     while world.inner.borrow_mut().remove_gone() && world.now() < until {
         world.sleep(secs(1)).await;

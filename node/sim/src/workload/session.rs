@@ -27,6 +27,8 @@ pub struct Workload {
     stopped: Rc<Cell<bool>>,
     /// The level that clients use instead of `one`, where they choose a level for each request.
     one: Level,
+    /// Whether clients use only the namespace `mixed`.
+    pub(crate) is_mixed_only: bool,
 }
 
 /// One client of a workload. Its requests follow from the seed and from the answers that it
@@ -56,6 +58,7 @@ impl Workload {
             oracle,
             stopped: Rc::default(),
             one: Level::One,
+            is_mixed_only: false,
         }
     }
 
@@ -119,6 +122,7 @@ impl Session {
             return self.replay(client).await;
         }
         let level = self.dice.pick(NAMESPACES).flatten();
+        let level = level.filter(|_| !self.workload.is_mixed_only);
         let topic = self.dice.weigh(self.workload.mix.kinds.weights());
         let number = self
             .dice
