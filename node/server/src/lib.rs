@@ -16,6 +16,7 @@ mod folders;
 #[cfg(test)]
 mod forms;
 pub mod http;
+mod link_line;
 mod listener;
 mod patience;
 mod shown_tokens;

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::tokens::{TokenAnswer, TokenList, TokenRevoked};
 use meshwork_sync::{Expires, InvalidKey, Lifetime};
@@ -45,6 +46,7 @@ request: `Authorization: Bearer TOKEN`, or `?token=TOKEN` at the API for web pag
 
 Examples:
   meshwork token create todo --write notes/ --read stats/ --expires 30d
+  meshwork token create us --link catalog/
   meshwork token create backup --read '*'")]
 pub(crate) struct TokenCreateArgs {
     /// The name of the token, such as that of the application
@@ -55,6 +57,9 @@ pub(crate) struct TokenCreateArgs {
     /// Allow reading keys that begin with this; '*' for all; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
+    /// Allow only `meshwork link` of these keys into another mesh; the token does not expire by default; can be repeated
+    #[arg(long, value_parser = ls::prefix, value_name = "KEYS", conflicts_with_all = ["write", "read", "invite", "admin"])]
+    link: Vec<String>,
     /// Allow making tickets for new machines
     #[arg(long)]
     invite: bool,
@@ -62,7 +67,7 @@ pub(crate) struct TokenCreateArgs {
     #[arg(long)]
     admin: bool,
     /// How long the token is valid, such as 12h or 30d, or `never`
-    #[arg(long, value_parser = until::lifetime, default_value = "90d", value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, value_parser = until::lifetime, default_value = "90d", default_value_if("link", ArgPredicate::IsPresent, "never"), value_name = "TIME", allow_hyphen_values = true)]
     expires: Expires,
     /// Print the token and its rights as JSON
     #[arg(long)]
@@ -93,7 +98,8 @@ pub(crate) fn run(folder: &Path, command: &TokenCommand) -> Result<(), Failure> 
 }
 
 fn create(door: &NodeClient, args: &TokenCreateArgs) -> Result<(), Failure> {
-    if args.read.is_empty() && args.write.is_empty() && !args.invite && !args.admin {
+    let keys = [&args.read, &args.write, &args.link];
+    if keys.iter().all(|it| it.is_empty()) && !args.invite && !args.admin {
         let message = "the token would have no rights";
         return Err(Failure::new(Exit::Usage, message)
             .hint("add at least one: --write notes/, --read notes/, --invite or --admin"));
@@ -102,7 +108,7 @@ fn create(door: &NodeClient, args: &TokenCreateArgs) -> Result<(), Failure> {
         Expires::After(lifetime) => Some(Lifetime::ms(lifetime)),
         Expires::Never | Expires::AsItsNamespace => None,
     };
-    let body = json!({
+    let mut body = json!({
         "name": args.name,
         "read": args.read,
         "write": args.write,
@@ -110,6 +116,10 @@ fn create(door: &NodeClient, args: &TokenCreateArgs) -> Result<(), Failure> {
         "admin": args.admin,
         "valid_ms": valid_ms,
     });
+    // Earlier releases refuse this field.
+    if let Some(fields) = body.as_object_mut().filter(|_| !args.link.is_empty()) {
+        fields.insert("link".into(), json!(args.link));
+    }
     let made: WithJson<TokenAnswer> = door.post("tokens", &body)?;
     if args.json {
         return output::json(&made);

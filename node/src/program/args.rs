@@ -6,9 +6,9 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
-    history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh, namespace, op,
-    open, query, queue, receipts, saga, schedule, service, setup, sim, status, store, strong,
-    synced_folder, token, txn, undelete, up, update, values, view, watch,
+    history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
+    namespace, op, open, query, queue, receipts, saga, schedule, service, setup, sim, status,
+    store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -48,6 +48,8 @@ pub(crate) enum Command {
     Leaves(leaves::LeavesArgs),
     /// Give this node the address of another one
     Connect(connect::ConnectArgs),
+    /// Replicate keys from another mesh, such as that of another region
+    Link(link::LinkArgs),
     /// Test the connections to other members, and suggest fixes
     Doctor(doctor::DoctorArgs),
     /// Hand over this node's data, and leave the mesh for good

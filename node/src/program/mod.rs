@@ -17,7 +17,7 @@ use self::args::{Cli, Command};
 use crate::cli::exit::Failure;
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
-    folder, history, keep, keeper, laws, leave, leaves, list, lock, log, ls, members, mesh,
+    folder, history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
     namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup, sim,
     status, store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
@@ -83,6 +83,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Query(args) => query::run(&folder, args),
         Command::View(args) => view::run(&folder, &args.command),
         Command::Log(args) => log::run(&folder, &args.command),
+        Command::Link(args) => link::run(&folder, args),
         Command::Token(args) => token::run(&folder, &args.command),
         Command::Sync(args) => receipts::sync(&folder, args),
         Command::Del(args) => values::delete(&folder, args),

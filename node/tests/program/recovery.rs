@@ -759,20 +759,20 @@ fn serve_apps(server: &mut Site, address: &str) {
 }
 
 /// The folder with the mesh key and the backup, which no fire reaches.
-struct Safe(TempDir);
+pub(crate) struct Safe(TempDir);
 
 impl Safe {
-    fn of(founder: &Site) -> Self {
+    pub(crate) fn of(founder: &Site) -> Self {
         let safe = Self(tempfile::tempdir().unwrap());
         fs::copy(founder.folder().join("mesh.key"), safe.path("key")).unwrap();
         safe
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.0.path().join(name).display().to_string()
     }
 
-    fn back_up(&self, site: &Site) {
+    pub(crate) fn back_up(&self, site: &Site) {
         drop(fs::remove_file(self.path("backup")));
         site.ok(&["backup", &self.path("backup")]);
     }
@@ -783,7 +783,7 @@ impl Safe {
     }
 
     /// Returns the sorted names of the removed members.
-    fn restore(&self, site: &Site, options: &str) -> Vec<String> {
+    pub(crate) fn restore(&self, site: &Site, options: &str) -> Vec<String> {
         let report = site.json(&words(&self.init(options)));
         assert_eq!(report["mesh"], "home");
         let name = |member: &Json| member["name"].as_str().unwrap().to_owned();
@@ -794,7 +794,7 @@ impl Safe {
 }
 
 /// Commands as single lines, so that a row of the table stays short.
-trait CommandLines {
+pub(crate) trait CommandLines {
     fn says(&self, command: &str) -> String;
 
     /// Repeats a command until it succeeds with a fitting output.
@@ -834,12 +834,12 @@ impl CommandLines for Site {
     }
 }
 
-fn words(command: &str) -> Vec<&str> {
+pub(crate) fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
 /// Sets up and starts a node that detects failures quickly.
-fn quick(command: &str) -> Site {
+pub(crate) fn quick(command: &str) -> Site {
     let mut site = Site::empty();
     assert!(site.set_up(&words(command)).status.success());
     site.up_with(&["--loopback-timing"]);
@@ -851,7 +851,7 @@ fn long(word: &str) -> String {
     word.repeat(40_000)
 }
 
-fn agent() -> ureq::Agent {
+pub(crate) fn agent() -> ureq::Agent {
     let config = ureq::Agent::config_builder().proxy(None);
     config.http_status_as_error(false).build().into()
 }

@@ -16,6 +16,7 @@ pub mod fleet;
 pub mod folders;
 pub mod history;
 pub mod keys;
+pub mod links;
 pub mod logs;
 pub mod members;
 pub mod namespaces;

@@ -23,8 +23,9 @@ use super::request::patience;
 use super::rest::{Rest, Sent, throw_away};
 use super::routes::{self, ApiRoute};
 use super::tally::RouteClass;
-use super::{Door, DoorFailure, projects, webdav};
+use super::{Door, DoorFailure, links, projects, webdav};
 use crate::failure::FailureClass;
+use crate::link_line::STREAM_PATH;
 
 /// The client of a connection.
 #[derive(Clone, Debug)]
@@ -170,7 +171,11 @@ async fn access(
     if let Some(shown) = shown.or(in_address(uri).filter(|_| is_apps))
         && let Some(access) = Box::pin(door.tokens.access(shown, &door.mesh)).await?
     {
-        return Ok(access);
+        return links::confine(access, uri.path());
+    }
+    if uri.path() == STREAM_PATH {
+        // A node that has stopped knows no tokens, and a refusal would stop the link.
+        Box::pin(door.status()).await?;
     }
     let message = match is_apps {
         true => "the token is missing or not valid: create one with `meshwork token create`",

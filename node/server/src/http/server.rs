@@ -22,7 +22,7 @@ use super::connection_tasks::{OfConnection, Requests};
 use super::gate::{ANY, Gate};
 use super::guard::{Caller, guard};
 use super::state::DoorPlan;
-use super::{Door, rest, usage};
+use super::{Door, links, rest, usage};
 use crate::folders;
 use crate::listener::{accept, bind};
 use crate::patience::Patient;
@@ -269,10 +269,11 @@ impl Http {
             stop: stop.clone(),
         };
         let door = Door::new(mesh, plan)?;
-        // The sagas of a backup must not call their services before the restore is complete.
+        // The sagas and links of a backup must call no server before the restore is complete.
         if !meshwork_node::setup::is_restoring(&opening.folder) {
             go_on_with_sagas(&door);
             sync_folders(&door);
+            links::run(&door);
         }
         if door.gate.has_page() {
             usage::record(&door);

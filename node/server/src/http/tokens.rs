@@ -27,6 +27,9 @@ pub(super) struct WantedToken {
     /// The keys that the token may write and read.
     #[serde(default)]
     write: Vec<String>,
+    /// The keys that another mesh may replicate with the token, which can have no other right.
+    #[serde(default)]
+    link: Vec<String>,
     /// Whether the token may create tickets for new members.
     #[serde(default)]
     invite: bool,
@@ -60,6 +63,14 @@ impl WantedToken {
             right,
             within: None,
         }));
+        if !self.link.is_empty() && !grants.is_empty() {
+            let message = "the token of a link can have no other right: create two tokens";
+            return Err(DoorFailure::bad("bad_token", message));
+        }
+        for prefix in &self.link {
+            let (right, within) = (Right::Link, Some(parse(prefix)?));
+            grants.push(Grant { right, within });
+        }
         if grants.is_empty() {
             let message = "the token would have no rights: name the keys that it may read or write";
             return Err(DoorFailure::bad("bad_token", message));
@@ -117,11 +128,18 @@ pub(super) async fn create(
     Parsed(wanted): Parsed<WantedToken>,
 ) -> JsonResult<TokenAnswer> {
     let grants = wanted.grants()?;
+    for prefix in &wanted.link {
+        door.mesh.check_linkable(&parse(prefix)?).await?;
+    }
     let valid_for = wanted.valid_ms.map(Duration::from_millis);
     let made = door
         .mesh
         .create_token(&wanted.name, grants, valid_for)
         .await?;
+    // A backup may seed the other mesh before its first request, and later deletions must follow.
+    for prefix in &wanted.link {
+        door.mesh.prepare_link(&parse(prefix)?).await?;
+    }
     let tokens = door.mesh.tokens().await.ok_or_else(DoorFailure::stopped)?;
     let created = tokens.into_iter().find(|(id, _)| id == made.id());
     let (id, record) =

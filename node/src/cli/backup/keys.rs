@@ -7,7 +7,7 @@ use std::mem::take;
 use meshwork::internals::doors::answers::keys::FoundKeys;
 use meshwork_crdt::{Limits, Object, Value};
 use meshwork_node::internals::backup::{BackupRequest, ImportError, ImportedKey, ImportedRecords};
-use meshwork_sync::{Item, Key, is_own};
+use meshwork_sync::{Item, Key, MESH_LINKS, is_own};
 use serde_json::{Value as Json, json};
 
 use super::saved::{RestoreMode, SavedContent};
@@ -85,7 +85,7 @@ impl<'a> KeyRestore<'a> {
 
     pub(super) fn add_state(&mut self, state: Item) -> Result<(), Failure> {
         // The leaves of one mesh have no rights in another.
-        if state.key.namespace() == "meshwork.fleet" && !self.is_same_mesh {
+        if ["meshwork.fleet", MESH_LINKS].contains(&state.key.namespace()) && !self.is_same_mesh {
             return Ok(());
         }
         if state.object.len() > STATE_BYTES_MAX {
