@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use meshwork::internals::doors::answers::members::DoctorReport;
 use meshwork::{Diagnosis, TriedMember};
 
 use super::api_path::ApiPath;
@@ -20,6 +21,8 @@ port 443, by HTTPS. This takes a few seconds, and contacts only members of the m
 shown as `-` did not answer at its own addresses. It can still be linked: it may sit behind a \
 router and have connected from there, or be linked through another member.
 
+In a mesh with several zones, the report also shows the cost of losing each zone.
+
 Examples:
   meshwork doctor
   meshwork doctor --json | jq -r '.advice[]'")]
@@ -32,18 +35,20 @@ pub(crate) struct DoctorArgs {
 pub(crate) fn run(folder: &Path, args: &DoctorArgs) -> Result<(), Failure> {
     // The node tries all members in parallel.
     let path = ApiPath::from("doctor").patient(Duration::from_secs(15));
-    let found: WithJson<Diagnosis> = NodeClient::open(folder)?.get(path)?;
+    let report: WithJson<DoctorReport> = NodeClient::open(folder)?.get(path)?;
     if args.json {
-        return output::json(&found);
+        return output::json(&report);
     }
+    let found = &report.network;
     if !found.members.is_empty() {
         output::line(table(&found.members))?;
         output::line("")?;
     }
-    for (what, is) in facts(&found) {
+    for (what, is) in facts(found) {
         output::line(format_args!("{what:<18}{is}"))?;
     }
     output::line("")?;
+    super::zones::print_risks(&report.zones)?;
     if found.advice.is_empty() {
         return output::line("No problems found.");
     }

@@ -18,7 +18,7 @@ use super::confirm;
 use super::exit::{Exit, Failure};
 use super::strong::short;
 use super::token::keys;
-use super::{last_majority, output, span, status};
+use super::{last_majority, output, span, status, zones};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -41,7 +41,7 @@ enum MembersCommand {
     /// Show all members, also those that left or were removed
     #[command(visible_alias = "ls")]
     List(MembersListArgs),
-    /// Remove a machine that is lost for good
+    /// Remove a machine or a site that is lost for good
     #[command(visible_alias = "rm")]
     Remove(RemoveArgs),
     /// Restrict which keys a machine may read and write
@@ -117,20 +117,27 @@ Do not remove a member that is only switched off: it catches up by itself when i
 running member may have data that no other member has. To save it, run `meshwork leave` there, or \
 add --force here. Any member can remove others, unless it is limited itself.
 
+With --zone, the remaining zones take over from a lost site. All members of the named zones must be \
+down. The command shows the losses before it asks, and can be repeated.
+
 Examples:
   meshwork members remove attic
-  meshwork members remove 3f9a --yes")]
+  meshwork members remove 3f9a --yes
+  meshwork members remove --zone eu-a --zone eu-b")]
 struct RemoveArgs {
     /// Its name, its id, or the first digits of its id
-    #[arg(value_name = "NODE")]
-    node: String,
+    #[arg(value_name = "NODE", required_unless_present = "zone")]
+    node: Option<String>,
+    /// Remove all members of this zone instead; can be repeated
+    #[arg(long, conflicts_with_all = ["node", "force"])]
+    zone: Vec<String>,
     /// Remove it without asking for confirmation; needed in scripts
     #[arg(long, short)]
     yes: bool,
     /// Let a running member hand over its data first; it does so only for one of its issuers
     #[arg(long)]
     force: bool,
-    /// How long to wait for that with --force
+    /// How long to wait for that with --force, or with --zone until the members count as down
     #[arg(long, default_value = "45s", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     patience: Duration,
     /// Print the removed member as JSON
@@ -215,21 +222,25 @@ fn partitions(count: usize) -> String {
 
 fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
-    let warning = last_majority::warning(&door, &args.node);
+    let Some(node) = &args.node else {
+        let removed = zones::remove(&door, &args.zone, args.yes.into(), args.patience)?;
+        return match args.json {
+            true => output::json(&removed),
+            false => zones::print_removed(&removed),
+        };
+    };
+    let warning = last_majority::warning(&door, node);
     if let Some(warning) = &warning {
         output::note(warning);
     }
-    if let Some(loss) = loss(&door, &args.node) {
-        output::note(format_args!(
-            "Without {}, {loss}.",
-            output::one_line(&args.node)
-        ));
+    if let Some(loss) = loss(&door, node) {
+        output::note(format_args!("Without {}, {loss}.", output::one_line(node)));
     }
     if !args.yes {
-        confirm::ask(question(&door, &args.node)?)?;
+        confirm::ask(question(&door, node)?)?;
     }
     let body = json!({
-        "member": args.node,
+        "member": node,
         "force": args.force,
         "at_once": true,
         "patience_s": args.patience.as_secs(),
@@ -237,7 +248,7 @@ fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
     let path = ApiPath::from("members/remove").patient(args.patience);
     let removed: WithJson<MemberRemoved> = door
         .post(path, &body)
-        .map_err(|failure| explain(failure, &args.node))?;
+        .map_err(|failure| explain(failure, node))?;
     if args.json {
         return output::json(&removed);
     }

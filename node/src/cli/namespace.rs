@@ -126,7 +126,7 @@ pub(crate) struct NamespaceSetArgs {
     /// How long deleted and overwritten values can be restored, such as 30d; 0 keeps none, `usual` is 7 days
     #[arg(long, value_parser = history, value_name = "TIME", allow_hyphen_values = true)]
     history: Option<HistoryTime>,
-    /// Store the content of each file on this many machines, 1 to 8; `usual` is the default of 2
+    /// Store the content of each file on this many machines, 1 to 8; `usual` is 2, or 3 with three zones
     #[arg(long, value_parser = copies, value_name = "NUMBER")]
     file_copies: Option<Copies>,
 }

@@ -63,8 +63,12 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     }
     summary(&answer.status)?;
     availability(&answer.availability)?;
+    super::zones::print_backlogs(&answer.zones)?;
     for archive in &answer.archives {
         output::line(output::one_line(&archive.to_string()))?;
+    }
+    for link in &answer.mesh_links {
+        output::line(output::one_line(&link.to_string()))?;
     }
     for failing in &answer.failing_services {
         let since = output::date(failing.since_ms);

@@ -1,8 +1,10 @@
 //! The members of the mesh, and the data that they lack.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use meshwork_protocol::MemberStatus;
+use meshwork_node::Diagnosis;
+use meshwork_protocol::{MemberStatus, ZoneLoss, ZoneRisk};
 use serde::{Deserialize, Serialize};
 
 /// All members, including those that have left or were removed.
@@ -37,6 +39,28 @@ pub struct MemberRemoved {
     /// Whether the member was the only server, so that writes may be lost in any partition.
     #[serde(default)]
     pub was_sole_server: bool,
+}
+
+/// The members of removed zones, and the cost of their loss.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ZonesRemoved {
+    /// The members as they were before the request, without those that were removed earlier.
+    pub members: Vec<MemberStatus>,
+    /// The cost.
+    pub loss: ZoneLoss,
+}
+
+/// The ways in which a node reaches the other members, and the risks of the zones.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Diagnosis"))]
+pub struct DoctorReport {
+    /// The connections, and advice.
+    #[serde(flatten)]
+    pub network: Diagnosis,
+    /// The first 16 zones by name. Absent unless there are several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub zones: BTreeMap<String, ZoneRisk>,
 }
 
 /// The answer after the rights of a member were set.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use meshwork_node::sagas::FailingService;
-use meshwork_protocol::{Availability, Status};
+use meshwork_protocol::{Availability, Status, ZoneBacklog};
 use serde::{Deserialize, Serialize};
 
 use super::members::NamedMember;
@@ -65,9 +65,15 @@ pub struct NodeReport {
     /// The continuous backups that have reported to this node since its start. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub archives: Vec<ArchiveStatus>,
+    /// The links from other meshes. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mesh_links: Vec<super::links::MeshLinkStatus>,
     /// The rates of the links that have carried a transfer, by the ids of the members.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub link_rates: BTreeMap<String, LinkRates>,
+    /// The backlog on this node for each zone. Absent unless several zones hold replicas.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub zones: BTreeMap<String, ZoneBacklog>,
 }
 
 /// The bytes per second of the latest transfers on a link, after compression.

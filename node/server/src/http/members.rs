@@ -1,18 +1,20 @@
 //! The members of the mesh and their addresses.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::Address;
-use meshwork_node::{Diagnosis, RemoveError, RequestError};
-use meshwork_protocol::{MemberShare, MemberStatus};
+use meshwork_node::{RemoveError, RequestError};
+use meshwork_protocol::{MemberShare, MemberStatus, RemoveZones};
 use meshwork_sync::Grant;
 use serde::Deserialize;
 
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::answers::members::{
-    AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
+    AddressForgotten, DoctorReport, MemberList, MemberRemoved, MemberRights, NamedMember,
+    ZonesRemoved,
 };
 
 pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
@@ -21,7 +23,7 @@ pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
     Ok(Json(MemberList { members }))
 }
 
-pub(super) async fn doctor(door: Door) -> JsonResult<Diagnosis> {
+pub(super) async fn doctor(door: Door) -> JsonResult<DoctorReport> {
     let found = door.mesh.diagnose().await;
     let mut found = found.ok_or_else(DoorFailure::stopped)?;
     let late = door
@@ -32,8 +34,23 @@ pub(super) async fn doctor(door: Door) -> JsonResult<Diagnosis> {
     found
         .advice
         .extend(late.map(|status| format!("The {status}")));
-    Ok(Json(found))
+    let links = super::links::statuses(&door).await;
+    let failing = links.iter().filter(|it| it.is_failing());
+    found.advice.extend(failing.map(|it| format!("The {it}")));
+    for (zone, backlog) in door.mesh.zone_backlogs().await {
+        let age_s = backlog.age_ms / 1_000;
+        if age_s >= ZONE_BEHIND_S {
+            found.advice.push(format!("the zone {zone:?} is at least {age_s} s behind this node: check its machines, their room for files, and the line"));
+        }
+    }
+    Ok(Json(DoctorReport {
+        network: found,
+        zones: door.mesh.zone_risks().await,
+    }))
 }
+
+/// The age from which a backlog is a problem, as in the alert rules.
+const ZONE_BEHIND_S: u64 = 60;
 
 /// A member to remove.
 #[derive(Deserialize)]
@@ -104,6 +121,45 @@ pub(super) async fn remove(
         lost_partitions: lost.last_copies,
         was_sole_server: lost.was_sole_server,
     }))
+}
+
+/// Zones to remove.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct ZoneRemoval {
+    /// The names of the zones.
+    zones: BTreeSet<String>,
+    /// Whether only to report the members and the cost.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+pub(super) async fn remove_zones(
+    door: Door,
+    Parsed(wanted): Parsed<ZoneRemoval>,
+) -> JsonResult<ZonesRemoved> {
+    let mut members = door.status().await?.members;
+    let planned = door.mesh.plan_failover(wanted.zones.clone()).await;
+    let (ids, loss) = planned.ok_or_else(DoorFailure::stopped)??;
+    members.retain(|it| it.id.parse().is_ok_and(|id| ids.contains(&id)));
+    if !wanted.dry_run {
+        let removed = door.mesh.remove_zones(wanted.zones).await;
+        removed.ok_or_else(DoorFailure::stopped)??;
+    }
+    Ok(Json(ZonesRemoved { members, loss }))
+}
+
+impl From<RemoveZones> for DoorFailure {
+    fn from(error: RemoveZones) -> Self {
+        match error {
+            RemoveZones::Unknown { .. } => Self::missing("no_such_member", error),
+            RemoveZones::Own(_) => Self::conflict("myself", error),
+            RemoveZones::Connected(_) => Self::conflict("alive", error),
+            RemoveZones::NotDown(_) => Self::conflict("early", error),
+            RemoveZones::Member(error) => RemoveError::from(error).into(),
+        }
+    }
 }
 
 /// The new role of a member.

@@ -3,6 +3,7 @@
 //! The text is written by hand, because nearly all figures are snapshots of counters that other
 //! parts of the node have. A registry would only be refilled for each request.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,9 +12,10 @@ use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::internals::fleet::LeafCounts;
 use meshwork_node::internals::sagas::{CallCount, CalledServices};
 use meshwork_node::strong::StrongStatus;
-use meshwork_protocol::{FilesStatus, Status};
+use meshwork_protocol::{FilesStatus, Status, ZoneBacklog};
 
 use super::tally::{AnsweredRequests, RequestTally, reason_name};
+use crate::answers::links::MeshLinkStatus;
 use crate::answers::node::ArchiveStatus;
 
 /// The content type of the page.
@@ -83,6 +85,46 @@ pub(super) fn archives(archives: &[ArchiveStatus]) -> String {
         gauge meshwork_archives_failing: archives.iter().filter(|it| it.problem.is_some()).count();
         /// The longest period of recent writes that an archive may lack; 0 without archives.
         gauge meshwork_archive_lag_seconds: Duration::from_millis(lag_ms).as_secs_f64();
+    }
+    page.text
+}
+
+/// Returns the part of the page about zones, which is empty unless several hold replicas.
+pub(super) fn zones(zones: &BTreeMap<String, ZoneBacklog>) -> String {
+    if zones.is_empty() {
+        return String::new();
+    }
+    let mut page = Page::default();
+    let escape = |zone: &String| zone.replace('\\', "\\\\").replace('"', "\\\"");
+    let labels = Vec::from_iter(zones.keys().map(escape));
+    let zones = || labels.iter().map(String::as_str).zip(zones.values());
+    metrics! { page
+        /// Age of the oldest change or file content on this node that a zone has not confirmed.
+        gauge meshwork_zone_backlog_age_seconds by to_zone:
+            zones().map(|(zone, it)| (zone, Duration::from_millis(it.age_ms).as_secs_f64()));
+        /// Whether a part of the backlog is from before the start, and thus older than reported.
+        gauge meshwork_zone_backlog_predates_start by to_zone:
+            zones().map(|(zone, it)| (zone, u8::from(it.predates_start)));
+        /// Deltas and hints for the replicas in a zone.
+        gauge meshwork_zone_backlog_changes by to_zone: zones().map(|(zone, it)| (zone, it.changes));
+        /// File contents on this node without a confirmed copy in a zone.
+        gauge meshwork_zone_backlog_contents by to_zone:
+            zones().map(|(zone, it)| (zone, it.contents));
+    }
+    page.text
+}
+
+/// Returns the part of the page about links from other meshes.
+pub(super) fn mesh_links(links: &[MeshLinkStatus]) -> String {
+    let mut page = Page::default();
+    let lag_ms = links.iter().map(|it| it.lag_ms).max().unwrap_or(0);
+    metrics! { page
+        /// Links from other meshes.
+        gauge meshwork_mesh_links: links.len();
+        /// Links from other meshes that are late, incomplete or failing.
+        gauge meshwork_mesh_links_failing: links.iter().filter(|it| it.is_failing()).count();
+        /// The longest period of a source's recent writes that this mesh may lack; 0 without links.
+        gauge meshwork_mesh_link_lag_seconds: Duration::from_millis(lag_ms).as_secs_f64();
     }
     page.text
 }
@@ -552,7 +594,9 @@ mod tests {
             &services,
             &LeafCounts::default(),
             0,
-        ) + &archives(&[]);
+        ) + &archives(&[])
+            + &mesh_links(&[])
+            + &zones(&[(String::new(), ZoneBacklog::default())].into());
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let exported: BTreeSet<&str> = types.filter_map(|it| it.split(' ').next()).collect();
         let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");

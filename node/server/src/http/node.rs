@@ -63,6 +63,8 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         availability: mesh.availability().await.unwrap_or_default(),
         failing_services: door.calls.caller().services().failing(),
         archives: door.archives.statuses(),
+        mesh_links: super::links::statuses(&door).await,
+        zones: mesh.zone_backlogs().await,
         link_rates: door
             .mesh
             .link_rates()
@@ -97,6 +99,7 @@ fn net(stats: NetStats) -> NetTraffic {
 
 pub(super) async fn metrics(door: Door) -> Response {
     let status = door.mesh.status().await;
+    let links = super::links::statuses(&door).await;
     let page = metrics::page(
         status.as_ref(),
         &door.mesh.net_stats(),
@@ -104,7 +107,9 @@ pub(super) async fn metrics(door: Door) -> Response {
         door.calls.caller().services(),
         &door.mesh.shared(),
         door.started_s,
-    ) + &metrics::archives(&door.archives.statuses());
+    ) + &metrics::archives(&door.archives.statuses())
+        + &metrics::mesh_links(&links);
+    let page = page + &metrics::zones(&door.mesh.zone_backlogs().await);
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response()
 }
 

@@ -1,14 +1,12 @@
 //! The routes of the node, its members and its tokens.
 
-#[cfg(test)]
-use meshwork_node::Diagnosis;
 use meshwork_sync::Right::{Admin, Invite, Read};
 #[cfg(test)]
 use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
 use super::super::{
-    archives, backup, dashboard, erasures, fleet, folders, members, node, tokens, usage,
+    archives, backup, dashboard, erasures, fleet, folders, links, members, node, tokens, usage,
 };
 #[cfg(test)]
 use super::About;
@@ -22,8 +20,11 @@ use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 #[cfg(test)]
 use crate::answers::folders::{FolderStatus, SyncedFolderList};
 #[cfg(test)]
+use crate::answers::links::{MeshLinkList, MeshLinkStatus};
+#[cfg(test)]
 use crate::answers::members::{
-    AddressForgotten, MemberList, MemberRemoved, MemberRights, NamedMember,
+    AddressForgotten, DoctorReport, MemberList, MemberRemoved, MemberRights, NamedMember,
+    ZonesRemoved,
 };
 #[cfg(test)]
 use crate::answers::node::{
@@ -60,7 +61,7 @@ routes! {
     /// Takes up to 6 s. The node tries each member by UDP (QUIC), by TCP and, if the member uses
     /// port 443, by WebSocket in TLS, whether or not it is connected already.
     GET "/v1/doctor" => members::doctor, Node, Everywhere(Read), About::default()
-        .answer::<Diagnosis>("The protocols that the network permits, and advice.");
+        .answer::<DoctorReport>("The protocols that the network permits, and advice.");
 
     /// Report the progress of a continuous backup
     ///
@@ -92,6 +93,15 @@ routes! {
     POST "/v1/members/remove" => members::remove, Node, Everywhere(Admin), About::default()
         .body::<members::MemberRemoval>()
         .answer::<MemberRemoved>("The member is removed.").fails(&[404, 504]);
+
+    /// Remove all machines of lost zones
+    ///
+    /// The request can be repeated. 404 `no_such_member`: a zone is unknown. 409 `myself`: this node
+    /// is in such a zone. 409 `alive`: a member is connected. 409 `early`: a member is not yet known
+    /// to be down.
+    POST "/v1/members/remove-zones" => members::remove_zones, Node, Everywhere(Admin), About::default()
+        .body::<members::ZoneRemoval>()
+        .answer::<ZonesRemoved>("The members, and the cost of their loss.").fails(&[404]);
 
     /// Make a member a server, or an ordinary member again
     ///
@@ -240,6 +250,29 @@ routes! {
     /// This node refuses the token at once, and the other nodes do as soon as they learn of it.
     DELETE "/v1/tokens/{id}" => tokens::revoke, Node, Everywhere(Admin), About::default()
         .answer::<TokenRevoked>("The token is revoked, if it existed.");
+
+    /// List the links from other meshes
+    GET "/v1/links" => links::list, Node, Everywhere(Read), About::default()
+        .answer::<MeshLinkList>("The links with their lag.");
+
+    /// Link a prefix from another mesh
+    ///
+    /// The node checks each address first. A link with the same prefix and source is replaced, and
+    /// keeps its position. 403 `link_refused`: a mesh refuses the token or the prefix. 503
+    /// `unavailable`: the source cannot be reached, or this mesh has no quorum.
+    POST "/v1/links" => links::create, Node, Everywhere(Admin), About::default()
+        .body::<links::WantedLink>()
+        .answer::<MeshLinkStatus>("The link, which copies in the background.");
+
+    /// Remove a link
+    DELETE "/v1/links/{id}" => links::remove, Node, Everywhere(Admin), About::default()
+        .answer::<Done>("The link is removed. Its keys stay.").fails(&[404]);
+
+    /// Serve the link of another mesh
+    ///
+    /// Only for nodes, with a token that may link the prefix in the request.
+    POST "/v1/link-stream" => links::stream, Watch, AnyToken, About::default()
+        .bytes("The request.").answer_bytes("Changes, digests or content under the prefix.");
 
     /// Export or import replicated state
     ///
