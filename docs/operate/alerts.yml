@@ -46,11 +46,21 @@ groups:
         for: 2m
         annotations:
           summary: "No majority of the voters answers: strong keys and locks wait."
+      - alert: MeshworkZoneBehind
+        expr: meshwork_zone_backlog_age_seconds > 60 or meshwork_zone_backlog_predates_start == 1
+        for: 5m
+        annotations:
+          summary: "Zone {{ $labels.to_zone }} lacks writes or files of {{ $labels.instance }}."
       - alert: MeshworkArchiveBehind
         expr: meshwork_archives_failing > 0 or meshwork_archives < max_over_time(meshwork_archives[1d])
         for: 10m
         annotations:
           summary: "A continuous backup of {{ $labels.instance }} is late, incomplete or stopped."
+      - alert: MeshworkLinkBehind
+        expr: meshwork_mesh_links_failing > 0
+        for: 10m
+        annotations:
+          summary: "A link into the mesh of {{ $labels.instance }} is late, incomplete or stopped."
       - alert: MeshworkServiceFailing
         expr: meshwork_services_failing > 0
         for: 10m
