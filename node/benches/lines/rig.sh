@@ -105,3 +105,14 @@ start_etcd() {
     on $name etcdctl move-leader "$(on a etcdctl endpoint status | awk -F', ' '{ print $2 }')"
   done
 }
+
+ms() { echo $((${EPOCHREALTIME/./} / 1000)); }
+quantiles() {
+  sort -g | awk '{ v[NR] = $1 * 1000 }
+    END { printf "%.2f ms (p50), %.2f ms (p99) of %d", v[int(NR / 2) + 1], v[int(NR * .99) + 1], NR }'
+}
+# puts KEYS [OPTION...]: the seconds of each successful quorum put. KEYS has a range, such as [1-9].
+puts() {
+  api a "/v1/keys/$1?level=quorum" -XPUT -d v -o /dev/null -w '%{http_code} %{time_total}\n' "${@:2}" |
+    awk '/^2/ { print $2 }'
+}

@@ -125,7 +125,15 @@ impl LinkedPlan {
         };
         let (task, mut result) = async move {
             run.start().await?;
-            script(&run).await
+            script(&run).await.map_err(|violation| {
+                let lines = run.worlds.iter().enumerate().flat_map(|(mesh, world)| {
+                    world
+                        .timeline()
+                        .into_iter()
+                        .map(move |line| format!("mesh {mesh}: {line}"))
+                });
+                Violation::Client(format!("{violation}\n{}", Vec::from_iter(lines).join("\n")))
+            })
         }
         .remote_handle();
         source.spawn(task);
@@ -246,6 +254,8 @@ impl LinkedRun {
             world.settled(CONVERGE_MAX).await?;
             settle_without_gone(world).await?;
         }
+        // A link reports a request that hangs only after 15 s.
+        self.source.sleep(secs(17)).await;
         self.heal().await
     }
 
