@@ -135,10 +135,12 @@ impl Entry {
 
     /// Handles new dots of the pending changes. A third copy may have used these dots, too.
     pub(crate) fn review_contest(&mut self, queue: &Queue) {
+        let mut bases = self.bases.iter().map(|it| &it.1);
         if self.is_contested_by(&self.confirmed, queue)
-            && let Some((upto, _)) = self.bases.last_mut()
+            && let Some(base) = bases.rfind(|it| !self.is_contested_by(it, queue)).cloned()
         {
-            *upto = PINNED;
+            self.keep_base(&base, queue);
+            self.bases.push((PINNED, base));
             self.join_pending(queue);
         }
     }

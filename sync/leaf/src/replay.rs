@@ -10,7 +10,7 @@ use crate::message::Refusal;
 use crate::record::{QueuedChange, Record};
 use crate::replica::Replica;
 
-/// The state of each key before its next change, with the number of bases that it contains.
+/// The state of each key before its next change, with the index of its base.
 type SeenKeys = BTreeMap<Key, (Object, Option<usize>)>;
 
 impl Replica {
@@ -169,7 +169,10 @@ impl Replica {
                 .bases
                 .partition_point(|(upto, _)| *upto < change.first);
             if joined.replace(base) != Some(base) {
-                object.join(entry.bases.get(base).map_or(&entry.confirmed, |(_, it)| it));
+                // After a contest, a base can be older than the one before it.
+                object.clone_from(entry.bases.get(base).map_or(&entry.confirmed, |(_, it)| it));
+                let earlier = entry.pending.iter().filter_map(|it| self.queue.get(it));
+                earlier.for_each(|it| object.join_own(&it.delta));
             }
         }
         object

@@ -381,3 +381,21 @@ fn each_answer_to_a_retry_shows_the_changes_that_arrived_with_its_first_attempt(
         assert!(leaf.replica.take_changed().contains(&key("a")));
     }
 }
+
+#[test]
+fn a_write_replaces_the_values_that_it_has_seen_also_after_two_forks() {
+    let (mut hub, mut original, mut restored) = (Hub::default(), open(1, []), open(2, []));
+    write(&mut original, "other", 1, put(0));
+    hub.sync(&mut original);
+    write(&mut restored, "shared", 2, put(0));
+    let mut third = open(3, restored.replica.snapshot());
+    write(&mut third, "a", 3, put("third"));
+    hub.sync(&mut third);
+    let mut restored = open(4, restored.replica.snapshot());
+    write(&mut restored, "a", 4, put("first"));
+    let seen = Record::Joined(key("a"), hub.objects.get(&key("a")).unwrap().clone());
+    restored.replica.record(seen);
+    write(&mut restored, "a", 5, put("last"));
+    hub.sync(&mut restored);
+    assert_eq!(hub.values("a"), ["last"]);
+}
