@@ -79,7 +79,7 @@ pub enum RemoveZones {
     #[error("this node is in the zone {0:?} itself: run this on a member of a zone that remains")]
     Own(String),
     #[error(
-        "{0}: still connected. Stop these machines first, or try again in some seconds if they have just failed"
+        "{0}: still connected. Stop these machines first. If they are replacements, remove the lost members by name"
     )]
     Connected(String),
     #[error("{0}: not yet known to be down, so other members may still reach these machines")]

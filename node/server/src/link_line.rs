@@ -102,6 +102,11 @@ fn unreached(from: &str, error: &io::Error) -> LinkError {
     let cause = error
         .source()
         .map_or_else(|| error.to_string(), ToString::to_string);
+    if error.kind() == io::ErrorKind::UnexpectedEof || cause.contains("close_notify") {
+        return LinkError::Unavailable(format!(
+            "{from} has closed the connection: check that it runs, and whether it expects http or https"
+        ));
+    }
     let advice = match cause.contains("certificate") {
         true if cause.contains("for name") => "Use a name that the certificate lists",
         true => "For a private authority or a self-signed certificate, add --ca-file",

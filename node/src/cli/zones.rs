@@ -84,7 +84,11 @@ fn costs(loss: &ZoneLoss) -> [String; 4] {
             "kept"
         }
         .into(),
-        share(loss.partitions_without_quorum, "work", "need the removal"),
+        share(
+            loss.partitions_without_quorum,
+            "work",
+            "need `members remove`",
+        ),
         strong.into(),
     ]
 }

@@ -577,7 +577,7 @@ impl Driver {
     fn refused(&mut self, peer: NodeId, addr: SocketAddr, reason: RefuseReason) {
         match reason == RefuseReason::Removed {
             true => {
-                tracing::warn!(%peer, %addr, "a member refused this node as removed: to return, run `meshwork leave`, and join with a new ticket")
+                tracing::warn!(%peer, %addr, "a member refused this node as removed: to return, join with a new ticket, after `meshwork leave` if the node keeps running")
             }
             false => tracing::warn!(%peer, %addr, ?reason, "a member refused this node"),
         }
