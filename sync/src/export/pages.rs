@@ -137,6 +137,10 @@ impl OpenPage {
                 self.page.seen.push(record);
             }
         }
+        // A scan of an empty range still reads the next block, which may hold a value of 16 MiB.
+        if node.storage.is_vacant(partition) {
+            return Ok(None);
+        }
         let behind = |position: Position| records::object_key(&position, u64::MAX);
         let mut at = after.map_or(partition.first().as_bytes().to_vec(), behind);
         // A record can be long, so the reads grow only while the records are short.

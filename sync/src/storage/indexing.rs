@@ -156,6 +156,15 @@ impl Storage {
         expected.saturating_mul(2).clamp(PAGE_LEAST, PAGE)
     }
 
+    /// Whether the index shows that the store has no intact object in a partition.
+    pub(crate) fn is_vacant(&self, partition: Partition) -> bool {
+        let positions = partition.first()..=partition.last();
+        let objects = self.index.sketch(partition).map_or(0, |it| it.root().len());
+        self.index.is_built()
+            && objects == 0
+            && self.objects.removed.range(positions).next().is_none()
+    }
+
     /// All positions of a partition with a record on this node, intact or damaged.
     pub(crate) fn positions_in(
         &self,
