@@ -168,7 +168,7 @@ fn list(links: &[MeshLinkStatus]) -> Result<(), Failure> {
     let mut table = output::table(["PREFIX", "FROM", "NODE", "STATE", "LAG", "MERGED"]);
     for link in links {
         let state = match link.uncompared {
-            left @ 1..=4_096 if link.error.is_none() => {
+            left @ 1..4_096 if link.error.is_none() => {
                 format!("{}, {}% compared", link.state, (4_096 - left) * 100 / 4_096)
             }
             _ => link.state.to_string(),
