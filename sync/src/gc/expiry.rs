@@ -5,10 +5,14 @@
 //! like any client would, so a concurrent write that had not seen the expired value survives.
 //! Clocks therefore decide when a key disappears, but never whether two replicas agree.
 //!
+//! A write that renews a counter or a collection does not repeat its older parts, so a concurrent
+//! deletion would take these away. Such a value stays hidden while a renewal may be on its way.
+//!
 //! For each deadline, there is another record beside the objects. These records are sorted by time.
 
 use core::time::Duration;
 
+use meshwork_crdt::Kind;
 use meshwork_dht::Position;
 use meshwork_membership::planted::{Bug, planted};
 
@@ -28,6 +32,9 @@ const NEXT_DUE: Duration = Duration::from_millis(50);
 /// Delay of each further replica. The second one deletes the keys that the first has left this much
 /// later, and so on.
 const TURN_MS: u64 = 60_000;
+
+/// The longest time for which an expired counter or collection waits for a renewal.
+const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
 
 impl Tombstones {
     /// Deletes the keys that have been expired for longer than clocks may differ.
@@ -79,10 +86,14 @@ impl Tombstones {
     }
 }
 
-/// Deletes the object at a position if it still has this deadline and it is this node's turn.
+/// Deletes the object at a position if it has expired by `at_ms` and it is this node's turn.
 fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) {
-    let key = match node.storage.load(position, &node.io) {
-        Ok(Some(entry)) if entry.object.expires_ms() == Some(at_ms) => entry.key.clone(),
+    let (key, deadline_ms, has_parts) = match node.storage.load(position, &node.io) {
+        Ok(Some(entry)) if entry.object.expires_ms().is_some_and(|it| it <= at_ms) => (
+            entry.key.clone(),
+            entry.object.expires_ms().unwrap_or(at_ms),
+            entry.object.kinds().any(|it| it != Kind::Register),
+        ),
         Ok(None) => {
             node.io.add_task(Task::DropExpired(*position, until_ms));
             return note(&mut node.io.journal, position, Some(at_ms), None);
@@ -100,6 +111,21 @@ fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) 
     let waits_ms = TURN_MS.saturating_mul(turn as u64);
     if at_ms.saturating_add(waits_ms) > until_ms {
         return;
+    }
+    let last_ms = deadline_ms.saturating_add(RENEWAL_WAIT_MS);
+    if has_parts && until_ms < last_ms {
+        let is_apart = |it| it != &node.io.me && !node.io.is_in_contact(it, position.partition());
+        // The record moves with exponential backoff, so that later sweeps do not load the object.
+        let next_ms = match node.policies.keeps_all_tombstones(key.namespace()) {
+            true => Some(last_ms),
+            false => replicas
+                .iter()
+                .any(is_apart)
+                .then(|| last_ms.min(until_ms + TURN_MS.max(until_ms - deadline_ms))),
+        };
+        if next_ms.is_some() {
+            return note(&mut node.io.journal, position, Some(at_ms), next_ms);
+        }
     }
     // A single clock may be days ahead.
     if is_alone || node.io.has_compared_clocks() {

@@ -19,9 +19,13 @@ fn lifetime(time: Duration) -> Lifetime {
 }
 
 fn put_for(sim: &mut Sim, n: usize, name: &str, value: &[u8], time: Duration) {
+    write_for(sim, n, name, Op::Put(value.to_vec()), time);
+}
+
+fn write_for(sim: &mut Sim, n: usize, name: &str, op: Op, time: Duration) {
     let change = KeyChange {
         key: key(name),
-        work: Op::Put(value.to_vec()).into(),
+        work: op.into(),
         expires: Expires::After(lifetime(time)),
         level: Level::Local,
         timeout: secs(2),
@@ -270,4 +274,35 @@ fn one_node_by_itself_lets_keys_go() {
     put_for(&mut sim, 0, "a/a", b"x", secs(1));
     sim.run_for(secs(100));
     assert!(!is_on_disk(&sim, 0, "a/a"));
+}
+
+#[test]
+fn a_counter_that_is_renewed_during_a_split_keeps_its_sum() {
+    let mut sim = mesh(3);
+    for name in ["a/renewed", "a/idle"] {
+        write_for(&mut sim, 0, name, Op::Add(5), secs(30));
+    }
+    sim.run_for(secs(10));
+    (1..3).for_each(|n| sim.disconnect(0, n));
+    write_for(&mut sim, 0, "a/renewed", Op::Add(1), DAY);
+    sim.run_for(secs(600));
+    sim.connect_all();
+    sim.run_for(secs(900));
+    for n in 0..3 {
+        assert_eq!(offline::sum(&local(&mut sim, n, &key("a/renewed"))), 6);
+        assert!(!is_on_disk(&sim, n, "a/idle"));
+    }
+}
+
+#[test]
+fn an_expired_counter_of_a_linked_namespace_waits_a_week_for_a_renewal() {
+    let mut sim = mesh(1);
+    sim.on(0, |core| core.administer().recall_deleted("a"));
+    write_for(&mut sim, 0, "a/sum", Op::Add(5), secs(30));
+    put_for(&mut sim, 0, "a/text", b"v", secs(30));
+    sim.run_for(7 * DAY);
+    assert!(is_on_disk(&sim, 0, "a/sum") && !is_on_disk(&sim, 0, "a/text"));
+    assert!(!local(&mut sim, 0, &key("a/sum")).has_value());
+    sim.run_for(secs(600));
+    assert!(!is_on_disk(&sim, 0, "a/sum"));
 }
