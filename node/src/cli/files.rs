@@ -22,7 +22,7 @@ use super::{output, show};
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 A file is a key, so all nodes that have the keys of a namespace know its files. Content of more than \
-64 KiB is on two members that offer room for it, and on those that have used it.
+64 KiB is on two or three members that offer room for it, and on those that have used it.
 
 Examples:
   meshwork files put photos/ holiday.mp4 ./album/

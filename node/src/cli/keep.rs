@@ -24,7 +24,7 @@ mirrors a namespace stores all of it, so it can read, list and write those keys 
 Changes arrive as they are made and, after the node was offline, as soon as it reaches another \
 member. The other members need no setting.
 
-Files of more than 64 KiB have their content on two members. With --files, the content of all \
+Files of more than 64 KiB have their content on two or three members. With --files, the content of all \
 files is on this node as well, and is never deleted to free space.
 
 Examples:

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::links::{MeshLinkList, MeshLinkStatus};
+use meshwork::internals::doors::answers::tokens::TokenList;
 use serde_json::json;
 use ureq::http::Method;
 
@@ -78,7 +79,7 @@ pub(crate) fn run(folder: &Path, args: &LinkArgs) -> Result<(), Failure> {
     let MeshLinkList { links } = door.get("links")?;
     match command {
         LinkCommand::List { json: true } => output::json(&links),
-        LinkCommand::List { json: false } => list(&links),
+        LinkCommand::List { json: false } => list(&links).inspect(|()| note_readers(&door, "")),
         LinkCommand::Remove { prefix, from } => remove(&door, links, prefix, from.as_deref()),
     }
 }
@@ -197,9 +198,9 @@ fn remove(
     links.retain(|it| it.prefix == prefix && it.from.iter().any(is_meant));
     let (exit, message) = match &links[..] {
         [link] => {
-            return door
-                .send::<Done>(Method::DELETE, format!("links/{}", link.id), b"")
-                .map(drop);
+            door.send::<Done>(Method::DELETE, format!("links/{}", link.id), b"")?;
+            note_readers(door, prefix);
+            return Ok(());
         }
         [] => (Exit::NotFound, "there is no such link"),
         _ => (
@@ -208,4 +209,18 @@ fn remove(
         ),
     };
     Err(Failure::new(exit, message).hint("see `meshwork link list`"))
+}
+
+/// Names the tokens by which other meshes can still take the changes under a prefix.
+fn note_readers(door: &NodeClient, prefix: &str) {
+    let listed: Result<TokenList, Failure> = door.get("tokens");
+    for token in listed.iter().flat_map(|it| &it.tokens) {
+        let linked = token.may.iter().filter_map(|it| it.strip_prefix("link "));
+        for keys in linked.filter(|it| it.starts_with(prefix) || prefix.starts_with(it)) {
+            output::note(output::one_line(&format!(
+                "# writes and deletions under {keys} reach the mesh with the token {}, until `meshwork token revoke {}`",
+                token.name, token.id
+            )));
+        }
+    }
 }

@@ -142,6 +142,8 @@ fn opposite_links_carry_values_deletions_deadlines_and_files() {
     us.site.soon("ls shop/", |it| !it.contains("tea"));
     assert!(!us.site.says("ls").contains("shopping"));
     us.site.soon_has("status", "is following");
+    let readers = eu.site.run(&words("link list")).stderr;
+    assert!(String::from_utf8_lossy(&readers).contains("deletions under shop/ reach"));
     us.site.does("link remove shop");
     assert_eq!(us.site.says("link list --json"), "[]");
     us.site

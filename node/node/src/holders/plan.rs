@@ -140,7 +140,7 @@ enum CareStep {
     Reading,
     /// There were no references, and they are being read again.
     Condemned,
-    Asking(KeepInquiry),
+    Asking(Box<KeepInquiry>),
     Deleting,
 }
 
@@ -303,7 +303,7 @@ impl HolderPlan {
         zones.retain(|(_, members)| !members.contains(&self.me));
         self.last_inquiry += 1;
         let inquiry = self.last_inquiry;
-        care.step = CareStep::Asking(KeepInquiry {
+        care.step = CareStep::Asking(Box::new(KeepInquiry {
             number: inquiry,
             servers: servers.collect(),
             zones,
@@ -321,7 +321,7 @@ impl HolderPlan {
             tried: BTreeSet::new(),
             is_undecided: false,
             members: members.clone(),
-        });
+        }));
         let wish = KeepWish::Tell;
         let asked = members.into_iter().map(|member| HolderOutput::Ask {
             member,

@@ -60,6 +60,9 @@ const ARTICLE_BYTES: usize = 1_000;
 
 impl LinkedPlan {
     /// Runs load and faults, a late write, an outage and a restore. An odd seed also burns a mesh.
+    ///
+    /// # Errors
+    /// The first violation.
     pub fn run(self) -> Result<(), Violation> {
         self.drive(async move |run| {
             run.load().await?;
@@ -73,6 +76,9 @@ impl LinkedPlan {
     }
 
     /// Damages the messages of the links, which must neither crash a node nor leave their prefix.
+    ///
+    /// # Errors
+    /// The first violation.
     pub fn garble(self) -> Result<(), Violation> {
         self.drive(async move |run| {
             run.lines.fault.set(LineFault::Renames);
