@@ -44,6 +44,8 @@ pub(crate) struct LocalNode {
     heirs: Vec<u8>,
     /// The damaged objects of doubted partitions, each with the count of damages at its discovery.
     damages: BTreeMap<Position, u64>,
+    /// The partitions that may have damaged records, also where this node is no replica or the only one.
+    pub(crate) damaged: Partitions,
     pub(crate) delivery: Delivery,
     pub(crate) watch: Watch,
     pub(crate) history: History,
@@ -270,6 +272,7 @@ impl LocalNode {
         let Some((position, _)) = records::parse_object_key(key) else {
             return;
         };
+        self.damaged.insert(position.partition());
         if !self.holdings.is_doubted(position.partition()) {
             self.damages
                 .retain(|it, _| self.holdings.is_doubted(it.partition()));
@@ -449,6 +452,7 @@ impl LocalNode {
             superseded: Displaced::restore(io.store())?,
             heirs: Vec::new(),
             damages: BTreeMap::new(),
+            damaged: Partitions::new(),
             delivery: Delivery::open(identity, &mut io)?,
             watch: Watch::open(identity, &storage, &io)?,
             history: History::default(),

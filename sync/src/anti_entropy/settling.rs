@@ -79,7 +79,7 @@ impl AntiEntropy {
             let claim = set.claim(partition, node);
             match node.holdings.compared(peer, partition, claim) {
                 Settled::Nothing => continue,
-                Settled::Complete if was_doubted => {
+                Settled::Complete if was_doubted || node.damaged.contains(partition) => {
                     node.storage.clear_damaged(partition, &mut node.io);
                 }
                 Settled::Complete => {}

@@ -138,7 +138,7 @@ impl OpenPage {
             }
         }
         // A scan of an empty range still reads the next block, which may hold a value of 16 MiB.
-        if node.storage.is_vacant(partition) {
+        if node.storage.is_vacant(partition) && !node.damaged.contains(partition) {
             return Ok(None);
         }
         let behind = |position: Position| records::object_key(&position, u64::MAX);

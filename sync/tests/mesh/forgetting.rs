@@ -475,6 +475,29 @@ fn a_damaged_copy_of_a_deleted_key_goes_too() {
 }
 
 #[test]
+fn a_damaged_copy_of_a_collected_key_goes_when_its_node_becomes_a_replica() {
+    let mut sim = start(4);
+    let name = not_placed(&sim, 3);
+    put(&mut sim, 0, &name);
+    sim.run_for(secs(3));
+    let copies = sim.nodes[0].disk.scan(Space::Objects, &[], None, 1);
+    delete(&mut sim, 0, &name);
+    sim.run_for(secs(60));
+    assert_eq!(records(&sim, 0), (0, 0));
+    sim.crash(3);
+    let (mut batch, (record, value)) = (Batch::default(), copies.unwrap().remove(0));
+    batch.put(Space::Objects, record, value);
+    sim.nodes[3].disk.commit(&batch);
+    sim.nodes[3].disk.damage(Space::Objects, 0).unwrap();
+    sim.start(3);
+    sim.run_for(secs(1));
+    (0..4).for_each(|n| sim.set_view(n, view(1..4)));
+    sim.connect_all();
+    sim.run_for(secs(60));
+    assert_eq!(records(&sim, 3), (0, 0));
+}
+
+#[test]
 fn a_deleted_key_that_was_damaged_before_it_was_forgotten_goes_too() {
     // No object stays in memory.
     let config = Config {
