@@ -185,7 +185,7 @@ fn losses(copy: &CopyReport, members: &[MemberStatus]) -> Vec<String> {
         ),
         "Writes and locks that the voters without an answer acknowledged after the last entry of this copy will be lost."
             .into(),
-        "If those voters can come back, start them instead.".into(),
+        "If those voters are still members and can come back, start them instead.".into(),
     ]
 }
 

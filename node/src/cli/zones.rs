@@ -151,7 +151,7 @@ fn plan(door: &NodeClient, zones: &[String], patience: Duration) -> Result<Zones
 fn note_losses(planned: &ZonesRemoved) {
     for member in &planned.members {
         let state = match member.state {
-            "down" => format!(
+            "down" if member.for_seconds > 0 => format!(
                 "down for {}",
                 format_duration(Duration::from_secs(member.for_seconds))
             ),
