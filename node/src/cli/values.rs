@@ -91,7 +91,7 @@ Examples:
 pub(crate) struct GetArgs {
     /// The key to read: namespace/name
     key: Key,
-    /// Show all concurrent values, the latest first
+    /// Show all concurrent values, in no particular order; --json also shows their times
     #[arg(long)]
     siblings: bool,
     #[command(flatten)]

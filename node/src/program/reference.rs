@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory};
 
 use super::args::Cli;
 
-/// Collects the commands without subcommands, as a user types them.
+/// Collects the commands without subcommands or with a required argument, as a user types them.
 fn commands(command: &Command, typed: &str, found: &mut BTreeSet<String>) {
     let below = command.get_subcommands().filter(|it| !it.is_hide_set());
     let mut is_group = false;
@@ -15,7 +15,7 @@ fn commands(command: &Command, typed: &str, found: &mut BTreeSet<String>) {
         is_group = true;
         commands(below, &format!("{typed} {}", below.get_name()), found);
     }
-    if !is_group {
+    if !is_group || command.get_positionals().any(clap::Arg::is_required_set) {
         found.insert(typed.to_owned());
     }
 }

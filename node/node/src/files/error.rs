@@ -37,7 +37,9 @@ pub enum FileError {
     )]
     Unreachable,
     /// The disk of this node has too little room.
-    #[error("the file needs {needed} bytes, and the disk of this node has room for {free}")]
+    #[error(
+        "the file needs {needed} bytes, and the disk of this node has room for {free} beside its reserve"
+    )]
     Full {
         /// The number of bytes that this node would have to store.
         needed: u64,

@@ -223,6 +223,7 @@ impl<'a, L: LinkLine> LinkPull<'a, L> {
 
     /// Stores the progress each second in which it has changed, and schedules comparisons.
     async fn record(&self) {
+        let mut logged = LinkState::Starting;
         loop {
             let stores = short_hash(&(self.mesh.link_candidates().await.stores, self.link));
             let stored = self.mesh.link_progress(self.link, Level::Any, 0).await;
@@ -234,8 +235,8 @@ impl<'a, L: LinkLine> LinkPull<'a, L> {
                 if stored.runner != progress.runner {
                     return;
                 }
-                if let Some(error) = &progress.report.error
-                    && stored.report.state != progress.report.state
+                if std::mem::replace(&mut logged, progress.report.state) != progress.report.state
+                    && let Some(error) = &progress.report.error
                 {
                     tracing::warn!(prefix = %self.link.prefix, state = %progress.report.state, ?error, "a link from another mesh fails");
                 }
