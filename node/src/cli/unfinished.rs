@@ -5,6 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::exit;
 use std::sync::Once;
+use std::thread;
+use std::time::Duration;
 
 use meshwork_base::locked::Locked;
 
@@ -51,6 +53,10 @@ fn remove(path: &Path) -> std::io::Result<()> {
     let mut removed = Ok(());
     for _ in (0..100).take_while(|_| path.exists()) {
         removed = fs::remove_dir_all(path);
+        if removed.is_ok() {
+            // Meanwhile, a thread that uses the folder either fails or creates it again.
+            thread::sleep(Duration::from_millis(100));
+        }
     }
     removed
 }
