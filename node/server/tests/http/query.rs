@@ -244,7 +244,14 @@ async fn replicas_answer_aggregates_of_a_namespace_that_no_node_holds_whole() {
     let refused = homes[4].post("/v1/query", distinct).await;
     assert_eq!(refused.refusal(), "404 no_view");
     assert!(refused.message().contains("DISTINCT"));
-    // Other replicas take the share of a member that has stopped.
+    // Other replicas take the share of a member that has stopped, if their backfill has ended.
+    for home in &homes {
+        until("the backfill continues", async || {
+            let status = home.read("/v1/status").await["status"].take();
+            status["members"][4].is_object() && status["partitions_filling"] == 0
+        })
+        .await;
+    }
     homes.remove(1).close().await;
     until("keys are lost", async || is_whole(&homes[3]).await).await;
     for home in homes {
