@@ -1,6 +1,22 @@
 # shellcheck shell=bash disable=SC2034 # The other files read the variables.
 # Hosts in network namespaces without a way out, the lines between them, and their nodes.
 declare -A IP=() PID=()
+MESHWORK=$(realpath -e "${MESHWORK:-$HERE/../../../target/release/meshwork}") || exit
+export MESHWORK LC_ALL=C no_proxy='*'
+
+# Builds the emulator in the folder WORK, which is removed when the shell exits.
+workspace() {
+  WORK=$(mktemp -d) || exit
+  export WORK
+  trap 'rm -r "$WORK"' EXIT
+  mkdir "$WORK/mnt" && cc -O2 -o "$WORK/wire" "$HERE/wire.c" || exit
+}
+
+# launch SCENE: runs the calling script again, as process 1 of new namespaces.
+launch() {
+  SCENE=$1 unshare --net --pid --kill-child --mount-proc "$(realpath "$0")" 3>&1 &>>"${LOG:-/dev/null}" </dev/null ||
+    { echo "FAILED in the scene '$1': set LOG to a file for the details" && exit 1; }
+}
 
 # Starts the network, in a working folder in memory. Its processes end with the PID namespace.
 rig() {
