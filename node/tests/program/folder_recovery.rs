@@ -1,6 +1,7 @@
 //! Synced folders bring back the contents and versions that a mesh has lost.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 
 use crate::site::{Site, eventually};
 use crate::synced_folders::Desk;
@@ -95,4 +96,50 @@ fn an_expired_file_is_not_sent_again() {
     eventually("the file is deleted", || {
         desk.tree().is_empty().then_some(())
     });
+}
+
+#[test]
+fn a_file_that_changes_while_it_is_served_arrives_whole_in_each_version() {
+    let [one, mut two] = Desk::two();
+    two.restart_with("files_fetch_kib_per_second = 16");
+    let (old, new) = (vec![7; 3_000_000], vec![8; 3_000_000]);
+    one.write("film", &old);
+    eventually("the transfer begins", || {
+        let left = two.status()["left_bytes"].as_u64()?;
+        (1..3_000_000).contains(&left).then_some(())
+    });
+    // No watcher reports a write through a link outside of the folder.
+    let link = one.site.root.path().join("link");
+    fs::hard_link(one.album.join("film"), &link).unwrap();
+    let file = fs::File::options().write(true).open(&link).unwrap();
+    file.write_all_at(&new, 0).unwrap();
+    drop(file);
+    two.restart_with("");
+    let film = || fs::read(two.album.join("film")).ok();
+    assert!(eventually("the old version arrives", film) == old);
+    one.write("film", &new);
+    eventually("the new version arrives", || film().filter(|it| *it == new));
+}
+
+#[test]
+fn a_changed_file_is_no_copy_of_its_old_content() {
+    let mut desk = Desk::new(server(), &[]);
+    desk.write("cat", vec![7; 100_000]);
+    desk.wait();
+    let (path, key) = (desk.album.join("cat"), "photos/old");
+    // A second key keeps the old content in use.
+    desk.site.ok(&["files", "put", key, path.to_str().unwrap()]);
+    lose_contents(&mut desk.site);
+    let file = fs::File::options().write(true).open(&path).unwrap();
+    let date = file.metadata().unwrap().modified().unwrap();
+    file.write_all_at(b"edited", 50_000).unwrap();
+    file.set_modified(date).unwrap();
+    drop(file);
+    desk.site.up();
+    until_served(&desk.site, &desk, "cat");
+    let listed = desk.site.ok(&["files", "ls", "photos/", "--long"]);
+    let old = listed.lines().find(|line| line.ends_with(key)).unwrap();
+    assert!(old.contains("nowhere reachable"), "{listed}");
+    let read = desk.site.run(&["files", "get", key, "-o", "-"]);
+    assert!(!read.status.success() && read.stdout.is_empty());
 }
