@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use meshwork::internals::protocol::NodeConfig;
 use meshwork::setup::SetupOptions;
 use meshwork::{Mesh, QueryError, ViewDefinition};
+use meshwork_node::internals::query::{QueryScope, TIMEOUT, ViewQuery, run};
 use rusqlite::Connection;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -44,6 +45,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const PAGE: &str =
     "SELECT name, due FROM notes WHERE owner = 'owner-7' AND due >= 0 ORDER BY due LIMIT 20";
 const COUNT: &str = "SELECT owner, count(*) FROM notes GROUP BY owner";
+const USER_ROWS: u64 = 10_000;
 
 fn main() {
     nodes::run(async |numbers| {
@@ -72,6 +74,7 @@ async fn measure(documents: u64) {
     let page = median(PAGES, async || ask(PAGE).await).await;
     let count = median(COUNTS, async || ask(COUNT).await).await;
     row("Meshwork", filled, page, count);
+    users(mesh, documents / USER_ROWS).await;
     plain_sqlite(documents).await;
     for (product, variable) in [("pouchdb", "POUCHDB_MODULES"), ("couchdb", "COUCHDB_URL")] {
         match std::env::var_os(variable) {
@@ -89,6 +92,61 @@ async fn measure(documents: u64) {
     );
     for node in nodes {
         node.stop().await;
+    }
+}
+
+/// Compares the queries of users, who take turns, with those of an administrator for the same rows.
+async fn users(mesh: &Mesh, users: u64) {
+    let ask = async |sql: String, within| {
+        let query = ViewQuery {
+            namespace: "notes".into(),
+            sql,
+            parameters: Vec::new(),
+            timeout: TIMEOUT,
+            scope: QueryScope {
+                within,
+                ..QueryScope::default()
+            },
+        };
+        let began = Instant::now();
+        let answer = run(mesh, query).await.unwrap();
+        (began.elapsed().as_secs_f64() * 1e3, answer)
+    };
+    let notes = mesh.namespace("notes").unwrap();
+    for (kind, sql) in [
+        ("count", "SELECT count(*) FROM notes WHERE true"),
+        (
+            "filter",
+            "SELECT name FROM notes WHERE true AND value->>'title' LIKE '%77'",
+        ),
+        ("groups", &COUNT.replace("GROUP", "WHERE true GROUP")),
+        ("page", &PAGE.replace("WHERE", "WHERE true AND")),
+    ] {
+        for (case, rounds) in [("first", 1), ("again", 3), ("after a write", 3)] {
+            let (mut own, mut all) = (Vec::new(), Vec::new());
+            for user in (0..rounds).flat_map(|_| 0..users.max(1)) {
+                if case == "after a write" {
+                    let number = user * USER_ROWS + 7;
+                    notes
+                        .register(&name(number))
+                        .put(document(number))
+                        .await
+                        .unwrap();
+                    // Neither of the measured queries waits for the view.
+                    ask("SELECT 1".into(), None).await;
+                }
+                let prefix = format!("note-{user:04}");
+                let range = format!("name >= '{prefix}' AND name < '{prefix}~'");
+                let token = ask(sql.into(), Some(vec![prefix.into()])).await;
+                let administrator = ask(sql.replace("true", &range), None).await;
+                assert_eq!(token.1.rows.len(), administrator.1.rows.len());
+                own.push(token.0);
+                all.push(administrator.0);
+            }
+            let (own, all) = (middle(own), middle(all));
+            let ratio = own / all;
+            println!("  token, {kind}, {case}: {own:.2} ms, {ratio:.2} of an administrator's time");
+        }
     }
 }
 

@@ -9,17 +9,21 @@
 #![doc(hidden)]
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use meshwork_sync::Cursor;
 use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
-use rusqlite::{CachedStatement, Connection, ErrorCode, OpenFlags, OptionalExtension, Transaction};
+use rusqlite::{
+    CachedStatement, Connection, ErrorCode, OpenFlags, OptionalExtension, Row, Transaction,
+};
 
 use super::cell::Cell;
 use super::definition::ViewDefinition;
 use super::erase::WordErasure;
+use super::own_rows::RowCopies;
 use super::row::{ROW_COLUMNS, ViewRow};
 use super::schema::ViewTables;
 use super::search;
@@ -60,6 +64,7 @@ struct RowStatements {
     /// Whether the file may contain text of rows that were deleted or overwritten since the last
     /// erasure began.
     has_remains: bool,
+    copies: Arc<RowCopies>,
 }
 
 /// The file of a view cannot be written.
@@ -204,6 +209,10 @@ impl ViewFile {
     /// Returns the cursor from which the view can continue. Without one, it needs a snapshot.
     pub const fn cursor(&self) -> Option<Cursor> {
         self.cursor
+    }
+
+    pub(super) const fn copies(&self) -> &Arc<RowCopies> {
+        &self.statements.copies
     }
 
     /// Checks whether the file is still in its place, and whether another program has changed it.
@@ -359,6 +368,7 @@ impl RowStatements {
             delete: format!("DELETE FROM {rows} WHERE id = ?1"),
             words: insert_words,
             has_remains: false,
+            copies: Arc::default(),
         }
     }
 
@@ -369,6 +379,7 @@ impl RowStatements {
         change: &RowChange,
     ) -> Result<bool, FailView> {
         let name = name_of(&change.name);
+        self.copies.log(&change.name);
         let known = self.find(transaction, name, change.row.as_ref())?;
         let id = match (known, &change.row) {
             (KnownRow::Same, _) | (KnownRow::Absent, None) => return Ok(false),
@@ -446,6 +457,10 @@ impl RowStatements {
             let ids = format!("SELECT id FROM {rows} WHERE {condition}");
             transaction.execute(&format!("DELETE FROM {words} WHERE rowid IN ({ids})"), [])?;
         }
+        let mut names =
+            transaction.prepare(&format!("SELECT name FROM {rows} WHERE {condition}"))?;
+        let log = |row: &Row<'_>| Ok(row.get_ref(0)?.as_bytes().map(|it| self.copies.log(it))?);
+        names.query_map([], log)?.collect::<Result<(), _>>()?;
         self.has_remains |=
             transaction.execute(&format!("DELETE FROM {rows} WHERE {condition}"), [])? > 0;
         Ok(())

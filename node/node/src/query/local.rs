@@ -38,7 +38,6 @@ pub struct LocalView {
     doubt: Locked<Option<FailView>>,
     doubted: Notify,
     places: QueryPlaces,
-    copies: RowCopies,
     /// The state of the mirror, and when it was determined.
     mirror: Locked<Option<(Instant, MirrorState)>>,
 }
@@ -49,6 +48,7 @@ struct IdleReaders {
     /// Grows when the writer opens the file. Readers of an earlier file are not used any more.
     opened: u64,
     idle: Vec<ViewReader>,
+    copies: Arc<RowCopies>,
 }
 
 /// The progress of a view.
@@ -122,7 +122,6 @@ impl LocalView {
             doubt: Locked::default(),
             doubted: Notify::new(),
             places: QueryPlaces::new(QUERIES_MAX),
-            copies: RowCopies::default(),
             mirror: Locked::default(),
         }
     }
@@ -198,8 +197,11 @@ impl LocalView {
         }
         let opened = ViewFile::open(&self.path, &self.namespace, &self.definition)?;
         let cursor = opened.cursor();
+        let mut readers = self.readers.lock();
+        readers.opened += 1;
+        readers.idle.clear();
+        readers.copies = Arc::clone(opened.copies());
         *file = Some(opened);
-        self.readers.lock().opened += 1;
         Ok(cursor)
     }
 
@@ -215,6 +217,7 @@ impl LocalView {
             let mut file = view.file.lock();
             let open = file.as_mut().ok_or(FailView::Gone)?;
             let changed = change(open, &view.definition)?;
+            open.copies().commit();
             view.report(changed);
             Ok(())
         })
@@ -341,9 +344,13 @@ impl LocalView {
         cancelled: CancellationToken,
     ) -> Result<Option<RowSet>, QueryError> {
         let turn = self.turn.read().unwrap_or_else(PoisonError::into_inner);
-        let (opened, idle) = {
+        let (opened, idle, copies) = {
             let mut readers = self.readers.lock();
-            (readers.opened, readers.idle.pop())
+            (
+                readers.opened,
+                readers.idle.pop(),
+                Arc::clone(&readers.copies),
+            )
         };
         let reader = match idle {
             Some(reader) => reader,
@@ -356,7 +363,7 @@ impl LocalView {
                 }
             },
         };
-        let read = reader.read(query, day_ms, cancelled, &self.copies);
+        let read = reader.read(query, day_ms, cancelled, &copies);
         let mut readers = self.readers.lock();
         if readers.opened != opened {
             return Ok(None);
@@ -405,7 +412,7 @@ impl LocalView {
         let _turn = self.turn_to_write();
         let mut file = self.file.lock();
         let expired = file.as_mut().ok_or(FailView::Gone);
-        match expired.and_then(|file| file.expire(day_ms)) {
+        match expired.and_then(|file| file.expire(day_ms).map(|()| file.copies().commit())) {
             Ok(()) => self.report(ViewChanged {
                 stage: None,
                 rows: Some(ChangedNames::Any),

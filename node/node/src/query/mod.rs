@@ -8,7 +8,7 @@
 //!    written in one transaction with the cursor behind the change (`file`).
 //! 3. A connection that can only read answers queries within limits (`reader`), once the view is
 //!    current (`fresh`). Live queries run again after changes (`live`). A client that may read only
-//!    some keys queries a copy of their rows (`own_rows`).
+//!    some keys scans their ranges (`own_scan`), or queries a copy of their rows (`own_rows`).
 //! 4. A node without a view asks a member that has one (`remote`, `serve`).
 //! 5. If no member has one, the replicas scan their shares of the keys, and the node combines their
 //!    results (`combine`). Only some queries can be split in this way (`split`).
@@ -37,6 +37,7 @@ mod math;
 mod message;
 mod node_views;
 pub(crate) mod own_rows;
+mod own_scan;
 mod places;
 pub(crate) mod reader;
 mod remote;

@@ -15,6 +15,7 @@ use super::definition::ViewDefinition;
 use super::error::{QueryError, SqlPlace};
 use super::json_types::{AnswerColumn, TypedSql};
 use super::own_rows::{OwnRows, RowCopies};
+use super::own_scan::confined;
 use super::restrict::{QueryBrake, QueryGuard, restrict};
 use super::schema::{JSON_COLUMNS, ViewTables};
 use super::search::{SEPARATOR, with_searched_texts};
@@ -24,12 +25,12 @@ use crate::planted::{NodeBug, planted};
 /// A connection that answers one query at a time.
 #[derive(Debug)]
 pub struct ViewReader {
-    connection: Connection,
+    pub(super) connection: Connection,
     tables: ViewTables,
     /// The columns of the table that contain JSON.
     json_columns: Vec<String>,
-    definition: ViewDefinition,
-    guard: Arc<QueryGuard>,
+    pub(super) definition: ViewDefinition,
+    pub(super) guard: Arc<QueryGuard>,
 }
 
 /// A query of a client.
@@ -75,7 +76,7 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest value in a query. The texts in the full-text index are longer than those in rows.
 const LENGTH_MAX: i32 = 4 << 20;
-const SEARCHED_LENGTH_MAX: i32 = 16 << 20;
+pub(super) const SEARCHED_LENGTH_MAX: i32 = 16 << 20;
 
 impl QueryScope {
     pub(super) fn covers(&self, name: &[u8]) -> bool {
@@ -192,6 +193,7 @@ impl ViewReader {
         day_ms: i64,
         copies: &RowCopies,
     ) -> Result<ReadRows, ReadFailure> {
+        let position = copies.committed();
         let transaction = self.connection.unchecked_transaction()?;
         let ViewTables { rows, state, .. } = &self.tables;
         let read = format!("SELECT cursor FROM {state}");
@@ -213,11 +215,47 @@ impl ViewReader {
             return Ok(ReadRows::Expired);
         }
         let mut answer = match &query.scope.within {
-            Some(prefixes) => self.answer_within(query, prefixes, copies)?,
+            Some(prefixes) => match self.scan_within(query, prefixes)? {
+                Some(answer) => answer,
+                None => self.answer_within(query, prefixes, copies, position)?,
+            },
             None => self.answer(query)?,
         };
         answer.age.cursor = cursor;
         Ok(ReadRows::Rows(answer))
+    }
+
+    /// Answers a query from the rows with these beginnings of their names, unless it needs a copy.
+    fn scan_within(
+        &self,
+        query: &ViewQuery,
+        prefixes: &[Vec<u8>],
+    ) -> Result<Option<RowSet>, ReadFailure> {
+        let prepare = |sql: &str| {
+            let sql = confined(
+                &self.connection,
+                &self.tables,
+                &self.definition,
+                sql,
+                prefixes,
+            )?;
+            self.prepared(&sql).ok()
+        };
+        self.connection
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, LENGTH_MAX)?;
+        let Some(plain) = prepare(&query.sql) else {
+            return Ok(None);
+        };
+        let columns = distinct(self.checked(query)?.column_names().map(str::to_owned));
+        let typed = self.typed(query, |sql| self.prepared(sql).is_ok());
+        let Some(mut statement) = typed.as_ref().map_or(Some(plain), |it| prepare(&it.sql)) else {
+            return Ok(None);
+        };
+        let mut answer = self.rows(&mut statement, &query.parameters)?;
+        if let Some(typed) = typed {
+            typed.apply(&mut answer);
+        }
+        Ok(Some(RowSet { columns, ..answer }))
     }
 
     /// Answers a query from a copy of the rows with these beginnings of their names.
@@ -226,6 +264,7 @@ impl ViewReader {
         query: &ViewQuery,
         prefixes: &[Vec<u8>],
         copies: &RowCopies,
+        position: u64,
     ) -> Result<RowSet, ReadFailure> {
         let (mut definition, brake) = (self.definition.clone(), self.guard.brake.lock().clone());
         if with_searched_texts(&query.sql, &self.tables).is_none() {
@@ -233,15 +272,18 @@ impl ViewReader {
         }
         self.connection
             .set_limit(Limit::SQLITE_LIMIT_LENGTH, SEARCHED_LENGTH_MAX)?;
-        let own = OwnRows::find(&self.connection, &self.tables, definition, prefixes)?;
-        let copy = copies
-            .take(own.digest)
-            .map_or_else(|| own.copy(|| brake.is_over()), Ok);
+        let copy = copies.take(&OwnRows {
+            view: &self.connection,
+            tables: &self.tables,
+            definition,
+            prefixes,
+            position,
+            brake,
+        });
         // A failure of the temporary file must not be taken for damage of the view.
         let copy = copy.map_err(|error| self.refusal(error.into(), query))?;
-        *copy.guard.brake.lock() = brake;
-        let answer = copy.answer(query);
-        copies.keep(own.digest, copy);
+        let answer = copy.reader.answer(query);
+        copies.keep(copy);
         answer
     }
 

@@ -27,6 +27,7 @@ pub(super) struct QueryGuard {
     /// The internal table that a statement has named last. The authorizer cannot refuse it, because
     /// it is also asked about the statements of the full-text index itself.
     pub(super) internal: Locked<Option<String>>,
+    is_lifted: Locked<bool>,
 }
 
 /// The number of steps of SQLite's virtual machine between two looks at the clock.
@@ -50,6 +51,16 @@ const SWITCHES: [(DbConfig, bool); 6] = [
     (DbConfig::SQLITE_DBCONFIG_DQS_DML, false),
     (DbConfig::SQLITE_DBCONFIG_DQS_DDL, false),
 ];
+
+impl QueryGuard {
+    /// Runs the node's own statements without the authorizer.
+    pub(super) fn lifted<T>(&self, work: impl FnOnce() -> T) -> T {
+        *self.is_lifted.lock() = true;
+        let done = work();
+        *self.is_lifted.lock() = false;
+        done
+    }
+}
 
 impl QueryBrake {
     pub(super) fn is_over(&self) -> bool {
@@ -90,11 +101,15 @@ pub(super) fn restrict(
             cancelled: CancellationToken::new(),
         }),
         internal: Locked::default(),
+        is_lifted: Locked::default(),
     });
     let (timed, asked) = (Arc::clone(&guard), Arc::clone(&guard));
     connection.progress_handler(STEPS, Some(move || timed.brake.lock().is_over()))?;
     let namespace = namespace.to_ascii_lowercase();
     connection.authorizer(Some(move |context: AuthContext<'_>| {
+        if *asked.is_lifted.lock() {
+            return Authorization::Allow;
+        }
         if let AuthAction::Read { table_name, .. } = context.action
             && is_internal(&table_name.to_ascii_lowercase(), &namespace)
         {
