@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use meshwork_membership::Time;
+use meshwork_membership::{NodeId, State, Time};
 use meshwork_strong::{
     CopyId, RecoverStrong, ResetStrong, ResumeStrong, StrongCopy, StrongError, StrongRequest,
 };
@@ -93,6 +93,24 @@ impl Node {
         self.strong.copy(now)
     }
 
+    /// Whether no majority of the voters answers, although connected members report it as alive.
+    #[must_use]
+    pub fn is_cut_off_from_voters(&self) -> bool {
+        let (connected, distant): (Vec<NodeId>, Vec<NodeId>) = self
+            .all_members()
+            .filter(|it| it.id != self.me && it.state == State::Alive && !self.is_removed(it.id))
+            .map(|it| it.id)
+            .partition(|id| self.links.is_up(*id) || self.links.rests(*id));
+        let voters = self.strong.voters_heard();
+        // A connected voter without an answer has lost its part of the group.
+        let running = voters
+            .iter()
+            .filter(|(node, answers)| *answers || distant.contains(node));
+        self.strong.majority_answers() == Some(false)
+            && !connected.is_empty()
+            && running.count() > voters.len() / 2
+    }
+
     /// Continues the strong group from this node's copy, and writes some keys in the same step.
     ///
     /// # Errors
@@ -103,6 +121,9 @@ impl Node {
         copy: CopyId,
         rewritten: &[(Key, Vec<u8>)],
     ) -> Result<(), RecoverStrong> {
+        if self.is_cut_off_from_voters() {
+            return Err(RecoverStrong::CutOff);
+        }
         let recovered = self.strong.recover(now, copy, rewritten);
         self.after(now);
         recovered

@@ -441,6 +441,7 @@ impl From<RecoverStrong> for DoorFailure {
             RecoverStrong::Asks
             | RecoverStrong::NoCopy
             | RecoverStrong::Majority
+            | RecoverStrong::CutOff
             | RecoverStrong::Changed
             | RecoverStrong::Restart => Self::conflict("not_lost", error),
             RecoverStrong::Early { .. } => Self::unavailable("early", error),

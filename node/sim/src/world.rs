@@ -254,15 +254,15 @@ impl World {
     }
 
     /// Blocks all traffic between machines that are not in the same group. A machine in no group is
-    /// cut off from all others.
+    /// cut off from all others. Groups may overlap.
     pub fn split(&self, groups: &[&[usize]]) {
         let mut inner = self.inner.borrow_mut();
         inner.note(format_args!("the network is split: {groups:?}"));
         let count = inner.machines.len();
-        let group_of = |machine| groups.iter().position(|group| group.contains(&machine));
+        let share_group = |a, b| groups.iter().any(|it| it.contains(&a) && it.contains(&b));
         for a in 0..count {
             for b in 0..count {
-                if a != b && (group_of(a).is_none() || group_of(a) != group_of(b)) {
+                if a != b && !share_group(a, b) {
                     inner.block(a, b);
                 }
             }

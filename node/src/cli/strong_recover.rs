@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::output;
 use super::status;
 use super::strong::name;
@@ -34,7 +34,7 @@ returns, it joins as a new one; its old state is kept in its data folder and not
 Example, on a remaining voter:
   meshwork strong recover")]
 pub(crate) struct RecoverArgs {
-    /// Recover only claims, if the group works and `meshwork strong status` shows that they wait
+    /// Recover only claims, if the group works and `meshwork strong status` shows that their move is stuck
     #[arg(long)]
     claims: bool,
     /// Recover without asking for confirmation; needed in scripts
@@ -82,7 +82,7 @@ pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
     if args.claims {
         return recover_claims(&door, args);
     }
-    let copy = await_lost_majority(&door)?;
+    let copy = look(&door)?.copy;
     if !args.json {
         for line in losses(&copy, &status::members(&door)) {
             output::line(line)?;
@@ -94,7 +94,10 @@ pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
     if !args.yes {
         confirm::ask("Continue the strong group from this copy?")?;
     }
-    let done: WithJson<GroupRecovered> = door.post(recovery(), &json!({}))?;
+    if !args.json {
+        output::line("Checking that no other member reaches the voters, for up to a minute.")?;
+    }
+    let done: WithJson<GroupRecovered> = door.post(recovery().patient(RECOVERY), &json!({}))?;
     if args.json {
         return output::json(&done);
     }
@@ -119,38 +122,6 @@ fn look(door: &NodeClient) -> Result<CopyAnswer, Failure> {
             answer => return answer,
         }
     }
-}
-
-/// Describes the copy once the failure detector agrees that the majority is lost. If only this
-/// node is cut off, a recovery would split a working group.
-fn await_lost_majority(door: &NodeClient) -> Result<CopyReport, Failure> {
-    let (until, copy) = (Instant::now() + RECOVERY, look(door)?.copy);
-    let seems_alive = || has_majority_elsewhere(&copy, &status::members(door));
-    if !seems_alive() {
-        return Ok(copy);
-    }
-    output::note("Checking whether other members still reach the voters.");
-    while seems_alive() {
-        if Instant::now() >= until {
-            let message = "other members still reach a majority of the voters, so a recovery would split a working group";
-            let hint =
-                "repair the connections of this node (`meshwork doctor`), or stop those voters";
-            return Err(Failure::new(Exit::Refused, message).hint(hint));
-        }
-        thread::sleep(AGAIN);
-    }
-    Ok(look(door)?.copy)
-}
-
-/// Whether a majority of the voters answers, or is alive according to the connected members.
-fn has_majority_elsewhere(copy: &CopyReport, members: &[MemberStatus]) -> bool {
-    let others = || members.iter().filter(|it| !it.me && it.state == "alive");
-    let is_cut_off = |node: &str| others().any(|it| it.id == node && !it.connected);
-    let running = copy
-        .voters
-        .iter()
-        .filter(|it| it.answers || is_cut_off(&it.node));
-    others().any(|it| it.connected) && running.count() > copy.voters.len() / 2
 }
 
 /// Describes the losses, for the decision of the operator.
@@ -193,7 +164,7 @@ fn recovery() -> ApiPath {
     ApiPath::from("strong/recover").patient(RECOVERY)
 }
 
-/// A large copy takes time.
+/// The time for a large copy, and again for the failure detector.
 const RECOVERY: Duration = Duration::from_secs(60);
 
 /// The interval at which a node that has just started is asked again.
@@ -204,36 +175,6 @@ mod tests {
     use meshwork::internals::doors::answers::strong::CopyVoter;
 
     use super::*;
-
-    #[test]
-    fn voters_that_another_member_reaches_are_not_lost() {
-        let member = |id: &str, state, connected| MemberStatus {
-            id: id.into(),
-            state,
-            connected,
-            ..MemberStatus::default()
-        };
-        let voters = ["u1", "e1", "e2"].map(|node| CopyVoter {
-            node: node.into(),
-            answers: node == "u1",
-        });
-        let copy = CopyReport {
-            voters: voters.into(),
-            ..CopyReport::default()
-        };
-        let works = |state, connected, has_witness| {
-            let members = [
-                member("e1", state, connected),
-                member("e2", "down", false),
-                member("u2", "alive", has_witness),
-            ];
-            has_majority_elsewhere(&copy, &members)
-        };
-        assert!(works("alive", false, true));
-        assert!(!works("suspect", false, true) && !works("alive", false, false));
-        // A connected node without an answer has lost its part of the group.
-        assert!(!works("alive", true, true));
-    }
 
     #[test]
     fn the_losses_name_the_voters_and_the_age_of_the_copy() {

@@ -25,6 +25,7 @@ mod oracle;
 mod planted;
 mod projects;
 mod quiet;
+mod recovery;
 mod rest;
 mod roles;
 mod seeds;

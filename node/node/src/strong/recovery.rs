@@ -1,9 +1,11 @@
 //! Recovery of the strong group from the copy of one voter.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use meshwork_base::wall_clock;
 use meshwork_store::encryption::DataFiles;
+use tokio::time::{Instant, sleep};
 
 use super::{Backup, RecoverStrong, StrongCopy, ids, restores};
 use crate::mesh::{Mesh, RequestError};
@@ -17,6 +19,10 @@ pub struct RecoveredStrong {
     /// The copy from which the group continues.
     pub copy: StrongCopy,
 }
+
+/// The time in which the failure detector notices lost voters, with a wide margin.
+const DETECTION: Duration = Duration::from_mins(1);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 impl Mesh {
     /// Returns the copy of the strong group from which [`Mesh::recover_strong`] would continue,
@@ -44,9 +50,11 @@ impl Mesh {
     /// set aside in their stores.
     ///
     /// # Errors
-    /// [`RecoverStrong`]. The group is then unchanged.
+    /// [`RecoverStrong`]. The group is then unchanged. While other members report a majority of the
+    /// voters as alive, the call waits for up to a minute, and then fails with
+    /// [`RecoverStrong::CutOff`]. A simulated node does not wait.
     pub async fn recover_strong(&self) -> Result<RecoveredStrong, RequestError<RecoverStrong>> {
-        let copy = self.strong_copy().await?;
+        let copy = self.copy_of_lost_group().await?;
         let backup = match &self.running.files {
             Some(folder) => Some(save(folder, &copy).await?),
             None => None,
@@ -60,6 +68,22 @@ impl Mesh {
         let recover = self.call(move |node, clock| node.recover_strong(clock.now, id, &rewritten));
         recover.await.ok_or(RequestError::Stopped)??;
         Ok(RecoveredStrong { backup, copy })
+    }
+
+    /// Returns the copy once the failure detector agrees that the majority is lost.
+    async fn copy_of_lost_group(&self) -> Result<StrongCopy, RequestError<RecoverStrong>> {
+        let is_cut_off = || self.call(|node, _| node.is_cut_off_from_voters());
+        let (copy, until) = (self.strong_copy().await?, Instant::now() + DETECTION);
+        if is_cut_off().await != Some(true) {
+            return Ok(copy);
+        }
+        while is_cut_off().await == Some(true) {
+            if Instant::now() >= until || self.running.net.is_none() {
+                return Err(RecoverStrong::CutOff.into());
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        self.strong_copy().await
     }
 }
 

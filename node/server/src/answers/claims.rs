@@ -26,6 +26,6 @@ pub struct ClaimsReport {
     pub epoch: u64,
     /// The node ids of these acceptors.
     pub acceptors: Vec<String>,
-    /// Whether the acceptors are being replaced. Claims wait meanwhile.
+    /// Whether the acceptors are being replaced.
     pub changing: bool,
 }

@@ -53,7 +53,8 @@ impl Strong {
     }
 
     /// Returns the node of each voter, and whether the voter answers.
-    pub(crate) fn voters_heard(&self) -> Vec<(NodeId, bool)> {
+    #[must_use]
+    pub fn voters_heard(&self) -> Vec<(NodeId, bool)> {
         let answers = |(id, node): (VoterId, NodeId)| (node, self.answers(id, node));
         if let Some(group) = self.present_group() {
             let config = group.log().config();

@@ -98,6 +98,11 @@ pub enum RecoverStrong {
     /// The copy cannot be read.
     #[error(transparent)]
     Open(#[from] OpenGroup),
+    /// Only this node has lost the majority. The node reports this error from its failure detector.
+    #[error(
+        "other members still reach a majority of the voters, so a recovery would split a working group: repair the connections of this node (`meshwork doctor`), or stop those voters"
+    )]
+    CutOff,
 }
 
 /// A copy with the log from which it was read. The log of a running group stays in the group.

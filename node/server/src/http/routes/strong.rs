@@ -223,6 +223,7 @@ routes! {
     /// This node becomes the only voter, and other nodes join it. Writes that the lost voters
     /// acknowledged after the last entry of this copy are lost. Revisions, fencing tokens,
     /// sequences and ids continue far beyond those of the copy. The errors are those of `GET`.
+    /// `not_lost` also follows if other members still reach a majority after a minute.
     POST "/v1/strong/recover" => strong_backup::recover, Strong, Everywhere(Admin), About::default()
         .answer::<GroupRecovered>("The group continues on this node.").fails(&[409]);
 
