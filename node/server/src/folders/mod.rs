@@ -274,8 +274,9 @@ impl SyncedFolders {
             FolderChange::Stop => {
                 store(mesh, &path, None).await?;
                 self.folders.lock().remove(&path);
+                let open = folder.open();
                 folder.set(None);
-                off_runtime(move || forget(&path)).await?;
+                off_runtime(move || forget(&path, open.as_deref())).await?;
                 status.state = SyncState::Paused;
                 return Ok(status);
             }
@@ -414,7 +415,9 @@ fn stop_unlisted(path: &Path) -> Result<FolderStatus, FolderFailure> {
 }
 
 /// Removes the marker and the records of a folder. Its disk may not be mounted.
-fn forget(path: &Path) -> Result<(), FolderFailure> {
+fn forget(path: &Path, open: Option<&open::OpenFolder>) -> Result<(), FolderFailure> {
+    // An update that has begun would bring the marker back.
+    let _turn = open.map(|open| open.marker_turn.lock());
     match open_beneath(path) {
         Ok(folder) => Ok(SyncMarker::remove(&folder)?),
         Err(FolderFailure::Missing(_)) => Ok(()),

@@ -57,7 +57,7 @@ pub(super) struct OpenFolder {
     pub(super) staged: AtomicU64,
     pub(super) writers: Locked<OpenWriters>,
     /// Held while the marker is changed.
-    marker_turn: Locked<()>,
+    pub(super) marker_turn: Locked<()>,
     pub(super) trash: TrashSpace,
     /// Held for writing during a scan, which must not see a directory that a step has emptied or just created.
     pub(super) directories_turn: RwLock<()>,
