@@ -101,7 +101,7 @@ pub(super) fn print_acceptors(
             "Claims are decided by {names} (epoch {epoch})."
         )),
         true => output::line(format_args!(
-            "Claims wait while they move from {names} to the present voters. If most of these machines are lost for good: `meshwork strong recover --claims`"
+            "Claims are moving from {names} to the present voters. If most of these machines are lost for good: `meshwork strong recover --claims`"
         )),
     }
 }

@@ -10,8 +10,9 @@ use meshwork_sync::{Batch, ReadStore, Space, Store, scan_slots};
 use serde::{Deserialize, Serialize};
 
 use crate::Epoch;
+use crate::journal::Journal;
 use crate::message::{
-    Exchange, Reply, Request, Slot, SlotName, SlotPage, decode_record, encode_record,
+    Exchange, Pass, Reply, Request, Slot, SlotName, SlotPage, decode_record, encode_record,
 };
 use crate::planted::{ClaimBug, planted};
 
@@ -22,6 +23,7 @@ pub(crate) struct Acceptor {
     /// The latest epoch that this node knows. It is stored, so that a restart needs no leader.
     epoch: Epoch,
     past: StorePast,
+    journal: Journal,
     next: Unflushed,
     flushing: Option<Unflushed>,
     replies: Vec<(Requester, Reply)>,
@@ -63,13 +65,15 @@ enum HeldReply {
     Ready(Reply),
     /// A page is read after the flush, when the store has all votes of the closed epochs.
     Page(Stage, Option<SlotName>),
+    Scan(Stage, Pass, Option<SlotName>),
 }
 
 /// The records are not in the strong group's space, which a new group clears.
 const SLOTS: &[u8] = b"claim/";
 /// Stage and epoch are stored twice, because their loss would stop the acceptor for all keys.
 const HEADS: [&[u8]; 2] = [b"claims-a", b"claims-b"];
-const PAGE_BYTES: usize = 128 << 10;
+/// The tests of this crate fill many pages with few claims.
+pub(crate) const PAGE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 128 << 10 };
 /// Beyond this size of a batch, requests are dropped, and their senders repeat them.
 const UNFLUSHED_BYTES_MAX: usize = 8 << 20;
 
@@ -100,6 +104,12 @@ impl Acceptor {
         })
     }
 
+    /// Sets the first id of the journal, which must differ between runs.
+    pub(crate) fn with_journal(mut self, id: u64) -> Self {
+        self.journal = Journal::new(id);
+        self
+    }
+
     /// Whether a restored store votes under an earlier id, whose promises it may lack. The strong
     /// group allows this after `meshwork strong resume`, and in a mesh of one node.
     pub(crate) const fn needs_recovery(&self, voter: u64) -> bool {
@@ -111,21 +121,34 @@ impl Acceptor {
     }
 
     pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
+        if self.journal.pass.is_some_and(|it| it.epoch <= epoch.number) {
+            self.journal.clear();
+        }
         (self.epoch, self.next.has_head) = (epoch, true);
     }
 
-    /// Whether a change has closed the latest known epoch.
-    pub(crate) const fn is_closed(&self) -> bool {
-        self.stage.epoch > self.epoch.number
+    /// Whether a change copies the latest known epoch, or has closed it.
+    pub(crate) const fn is_changing(&self) -> bool {
+        self.stage.epoch > self.epoch.number || self.journal.pass.is_some()
     }
 
     pub(crate) fn handle(&mut self, store: &dyn Store, from: Requester, request: Request) {
         if self.next.bytes > UNFLUSHED_BYTES_MAX {
             return;
         }
-        let stage = Stage::of(&request);
+        let mut stage = Stage::of(&request);
         if stage < self.stage {
             return self.replies.push((from, Reply::Closed));
+        }
+        if let Request::Scan { pass, .. } | Request::Copy(pass, _) = &request {
+            if pass.epoch <= self.epoch.number {
+                return self.replies.push((from, Reply::Closed));
+            } else if !pass.is_last {
+                stage = self.stage.max(Stage {
+                    epoch: pass.epoch - 1,
+                    is_open: true,
+                });
+            }
         }
         self.next.has_head |= stage > self.stage;
         self.stage = stage;
@@ -151,6 +174,20 @@ impl Acceptor {
                 (name, vote.ballot, Some(vote))
             }
             Request::Read { after, .. } => return Ok(HeldReply::Page(self.stage, after)),
+            Request::Scan { pass, after, .. } => {
+                self.journal.enter(pass);
+                return Ok(HeldReply::Scan(
+                    Stage {
+                        epoch: pass.epoch,
+                        is_open: false,
+                    },
+                    pass,
+                    after,
+                ));
+            }
+            Request::Copy(pass, slots) => {
+                return self.copy(store, pass, slots).map(HeldReply::Ready);
+            }
             Request::Write {
                 slots,
                 recovered_at,
@@ -170,7 +207,10 @@ impl Acceptor {
             return Ok(HeldReply::Ready(Reply::Refused(slot)));
         }
         let reply = match vote {
-            Some(_) => Reply::Stored,
+            Some(_) => {
+                self.journal.note(&name);
+                Reply::Stored
+            }
             None => Reply::Promised(slot.vote.clone()),
         };
         (slot.promised, slot.vote) = (ballot, vote.or(slot.vote));
@@ -182,6 +222,7 @@ impl Acceptor {
     fn merge(&mut self, store: &dyn Store, name: SlotName, carried: Slot) -> Result<(), ReadStore> {
         let known = self.slot(store, &name)?;
         if carried.vote > known.vote || carried.is_lost != known.is_lost {
+            self.journal.note(&name);
             self.put(
                 name,
                 Slot {
@@ -193,6 +234,61 @@ impl Acceptor {
         Ok(())
     }
 
+    /// Stores the votes of a live copy. In an open epoch, each is handled like a late `Accept`,
+    /// because proposers take the same vote at a majority for a decision.
+    fn copy(
+        &mut self,
+        store: &dyn Store,
+        pass: Pass,
+        slots: Vec<(SlotName, Slot)>,
+    ) -> Result<Reply, ReadStore> {
+        let mut deferred = Vec::new();
+        for (index, (name, carried)) in slots.into_iter().enumerate() {
+            let mut slot = self.slot(store, &name)?;
+            if slot.is_lost {
+                return Ok(Reply::Damaged);
+            }
+            let Some(vote) = carried.vote.filter(|it| Some(it) > slot.vote.as_ref()) else {
+                continue;
+            };
+            let is_open = vote.ballot.epoch >= self.stage.epoch;
+            if is_open && vote.ballot < slot.promised && !planted(ClaimBug::CopyBreaksPromise) {
+                deferred.push(index);
+                continue;
+            }
+            // A copy need not read its own writes again.
+            if !self.journal.serves(pass) {
+                self.journal.note(&name);
+            }
+            (slot.promised, slot.vote) = (slot.promised.max(vote.ballot), Some(vote));
+            self.put(name, slot);
+        }
+        Ok(Reply::Copied(deferred))
+    }
+
+    fn scan(
+        &self,
+        store: &dyn Store,
+        pass: Pass,
+        after: Option<SlotName>,
+    ) -> Result<SlotPage, ReadStore> {
+        if pass.number == 0 {
+            return page(store, after, self.past.recovered_at);
+        }
+        let (mut page, mut bytes) = (SlotPage::default(), 0);
+        page.recovered_at = self.past.recovered_at;
+        for name in self.journal.names(after) {
+            let slot = stored_slot(store, name)?;
+            bytes += slot_bytes(name, &slot);
+            page.slots.push((name.clone(), slot));
+            if bytes >= PAGE_BYTES {
+                page.until = Some(name.clone());
+                break;
+            }
+        }
+        Ok(page)
+    }
+
     fn put(&mut self, name: SlotName, slot: Slot) {
         self.next.bytes += name.0.len() + value_bytes(&slot);
         self.next.slots.insert(name, slot);
@@ -202,12 +298,7 @@ impl Acceptor {
         let flushing = || self.flushing.as_ref()?.slots.get(name);
         let slot = match self.next.slots.get(name).or_else(flushing) {
             Some(unflushed) => unflushed.clone(),
-            None => match store.get(Space::Meta, &record_key(name)) {
-                Ok(None) => Slot::default(),
-                Ok(record) => slot_of(record),
-                Err(ReadStore::Damaged { .. }) => slot_of(None),
-                Err(error) => return Err(error),
-            },
+            None => stored_slot(store, name)?,
         };
         // A held reply may contain the value.
         self.next.bytes += value_bytes(&slot);
@@ -242,10 +333,17 @@ impl Acceptor {
         for (to, held) in self.flushing.take().unwrap_or_default().held {
             let reply = match held {
                 HeldReply::Ready(reply) => Some(reply),
-                HeldReply::Page(stage, _) if stage < self.stage => Some(Reply::Closed),
+                HeldReply::Page(stage, _) | HeldReply::Scan(stage, ..) if stage < self.stage => {
+                    Some(Reply::Closed)
+                }
                 HeldReply::Page(_, after) => page(store, after, self.past.recovered_at)
                     .ok()
                     .map(Reply::Page),
+                HeldReply::Scan(_, pass, after) => {
+                    let page = self.scan(store, pass, after).ok();
+                    page.filter(|_| self.journal.pass == Some(pass))
+                        .map(|page| Reply::Scanned(self.journal.id, page))
+                }
             };
             self.replies.extend(reply.map(|reply| (to, reply)));
         }
@@ -271,6 +369,7 @@ impl Stage {
             Request::Prepare(_, ballot) => (ballot.epoch, true),
             Request::Accept(_, vote) | Request::Offer(_, vote, _) => (vote.ballot.epoch, true),
             Request::Read { epoch, .. } | Request::Write { epoch, .. } => (*epoch, false),
+            Request::Scan { pass, .. } | Request::Copy(pass, _) => (pass.epoch, false),
         };
         Self { epoch, is_open }
     }
@@ -315,6 +414,15 @@ fn page(
     }
 }
 
+pub(crate) fn stored_slot(store: &dyn Store, name: &SlotName) -> Result<Slot, ReadStore> {
+    match store.get(Space::Meta, &record_key(name)) {
+        Ok(None) => Ok(Slot::default()),
+        Ok(record) => Ok(slot_of(record)),
+        Err(ReadStore::Damaged { .. }) => Ok(slot_of(None)),
+        Err(error) => Err(error),
+    }
+}
+
 /// Decodes an existing record. `None` stands for a damaged one.
 fn slot_of(record: Option<Vec<u8>>) -> Slot {
     record.and_then(|it| decode_record(&it)).unwrap_or(Slot {
@@ -325,6 +433,10 @@ fn slot_of(record: Option<Vec<u8>>) -> Slot {
 
 fn record_key(name: &SlotName) -> Vec<u8> {
     [SLOTS, &name.0].concat()
+}
+
+pub(crate) fn slot_bytes(name: &SlotName, slot: &Slot) -> usize {
+    name.0.len() + size_of_val(slot) + value_bytes(slot)
 }
 
 fn value_bytes(slot: &Slot) -> usize {

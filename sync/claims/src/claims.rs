@@ -10,6 +10,7 @@ use meshwork_membership::{NodeId, Time};
 use meshwork_sync::{
     Deadline, Identity, LinkFlow, Policies, RequestId, Store, StoreFailure, Terms,
 };
+use rand::Rng;
 
 use crate::acceptor::Acceptor;
 use crate::message::{Demand, Exchange, Message, Reply, Request, SlotName, Vote, decode_frame};
@@ -58,17 +59,20 @@ impl Claims {
                 "the records of claims are damaged, so this node accepts none: run `meshwork store salvage`"
             );
         }
+        let mut out = Outbox::new(me.node, seed, now);
         Self {
             store,
             view: GroupView::default(),
             silent_until: acceptor.as_ref().map_or(NEVER, |_| Time::ZERO),
-            acceptor: acceptor.unwrap_or_default(),
+            acceptor: acceptor
+                .unwrap_or_default()
+                .with_journal(out.rng.next_u64()),
             proposer: Proposer::default(),
             reconfiguration: Reconfiguration::default(),
             opening: Vec::new(),
             ask_at: now,
             last_delegated: 1 << 62,
-            out: Outbox::new(me.node, seed, now),
+            out,
         }
     }
 
@@ -81,7 +85,7 @@ impl Claims {
     /// Whether this node knows of an unfinished change of the acceptors.
     #[must_use]
     pub const fn is_changing(&self) -> bool {
-        self.acceptor.is_closed() || self.reconfiguration.is_changing()
+        self.acceptor.is_changing() || self.reconfiguration.is_changing()
     }
 
     /// Whether the open request to the strong group is a swap that is still wanted.
@@ -373,12 +377,15 @@ impl Claims {
         }
     }
 
-    fn handle_message(&mut self, from: NodeId, message: Message) {
+    pub(crate) fn handle_message(&mut self, from: NodeId, message: Message) {
         let known = self.epoch().number;
         match message {
             Message::Request(exchange, request) if self.serves(exchange, &request) => self
                 .acceptor
                 .handle(&*self.store, (from, exchange), request),
+            Message::Reply(_, Reply::Damaged) => {
+                self.reconfiguration.handle_damage(from, &mut self.out)
+            }
             Message::Reply(exchange, reply) if self.reconfiguration.expects(exchange) => self
                 .reconfiguration
                 .handle_reply(from, exchange, reply, &mut self.out),
@@ -433,11 +440,15 @@ impl Claims {
         let is_meant = match request {
             Request::Read {
                 is_recovery: true, ..
+            }
+            | Request::Scan {
+                is_recovery: true, ..
             } => true,
-            Request::Write { .. } => is_own,
+            Request::Write { .. } | Request::Copy(..) => is_own,
             Request::Prepare(..)
             | Request::Accept(..)
             | Request::Offer(..)
+            | Request::Scan { .. }
             | Request::Read { .. } => is_own && self.own_demand() != Demand::Recovery,
         };
         let is_fenced = request.proposal().is_some_and(|(_, ballot)| {
@@ -457,14 +468,14 @@ impl Claims {
             return Some(self.ask_at);
         }
         let waits = self.is_acceptor()
-            && (self.acceptor.is_closed() || self.epoch().acceptors != self.view.voters);
+            && (self.acceptor.is_changing() || self.epoch().acceptors != self.view.voters);
         waits.then(|| self.ask_at + ASK_IDLE)
     }
 
     fn own_demand(&self) -> Demand {
         match self.is_acceptor() {
             true if self.acceptor.needs_recovery(self.view.own_id) => Demand::Recovery,
-            true if self.acceptor.is_closed() => Demand::Renewal,
+            true if self.acceptor.is_changing() => Demand::Renewal,
             _ => Demand::Latest,
         }
     }

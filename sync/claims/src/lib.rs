@@ -7,7 +7,8 @@
 //! Paxos and Primary-Backup Replication" (2009), with the strong group as the configuration master.
 //!
 //! Where this differs, and why:
-//! * One change of epoch carries the votes of all keys, so that old acceptors can leave.
+//! * One change of epoch carries the votes of all keys, so that old acceptors can leave. It copies
+//!   them while the old epoch is open, like the pre-copy of a live migration.
 //! * A ballot has a random tag instead of a node id, so that a proposer needs no durable state.
 //! * There are no learners. The proposer's node writes the decided value as an ordinary key.
 
@@ -15,6 +16,7 @@ mod acceptor;
 mod carry;
 mod claims;
 mod epoch;
+mod journal;
 mod message;
 #[cfg(test)]
 mod model;
@@ -25,6 +27,8 @@ mod proposal;
 mod proposer;
 mod reconfigure;
 mod request;
+#[cfg(test)]
+mod simulation;
 
 pub use claims::Claims;
 pub use epoch::{Acceptors, Epoch, GroupView};

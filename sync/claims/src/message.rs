@@ -48,6 +48,18 @@ pub(crate) struct SlotPage {
     pub(crate) recovered_at: u64,
 }
 
+/// One pass of a live copy. Pass 0 has all slots, and a later pass the slots that have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct Pass {
+    /// The next epoch.
+    pub(crate) epoch: u64,
+    /// The random id of the copy.
+    pub(crate) copy: u64,
+    pub(crate) number: u8,
+    /// Whether the pass closes the old epoch.
+    pub(crate) is_last: bool,
+}
+
 /// A request to an acceptor. It may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -68,6 +80,14 @@ pub(crate) enum Request {
     /// Both phases at once, if the slot has no other vote. The named acceptor has promised without a
     /// vote, and forms a majority with the recipient. Since version 5.
     Offer(SlotName, Vote, u64),
+    /// The `Read` of a live copy. Since version 5.
+    Scan {
+        pass: Pass,
+        after: Option<SlotName>,
+        is_recovery: bool,
+    },
+    /// The `Write` of a live copy. It keeps the promises of an open epoch. Since version 5.
+    Copy(Pass, Vec<(SlotName, Slot)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -80,6 +100,12 @@ pub(crate) enum Reply {
     /// The acceptor has seen a later epoch.
     Closed,
     Page(SlotPage),
+    /// A page of a live copy, with the id of the acceptor's journal.
+    Scanned(u64, SlotPage),
+    /// The acceptor has stored the page, but defers the votes at these indexes to the last pass.
+    Copied(Vec<usize>),
+    /// The acceptor has lost a slot of the page, which only a `Write` repairs.
+    Damaged,
 }
 
 /// Identifies a request to one acceptor, and its reply.
@@ -94,7 +120,7 @@ pub(crate) struct Exchange {
 pub(crate) enum Demand {
     /// The sender may have missed an epoch.
     Latest,
-    /// The sender is an acceptor, and a change has closed its epoch.
+    /// The sender is an acceptor, and a change of its epoch has begun.
     Renewal,
     /// An operator has given up the unreachable acceptors.
     Recovery,
@@ -174,7 +200,7 @@ impl Request {
             Self::Prepare(name, ballot)
             | Self::Accept(name, Vote { ballot, .. })
             | Self::Offer(name, Vote { ballot, .. }, _) => Some((name, *ballot)),
-            Self::Read { .. } | Self::Write { .. } => None,
+            Self::Read { .. } | Self::Write { .. } | Self::Scan { .. } | Self::Copy(..) => None,
         }
     }
 }
@@ -193,17 +219,21 @@ impl Message {
                 Request::Accept(name, vote) | Request::Offer(name, vote, _) => {
                     name_fits(name) && vote_fits(vote)
                 }
-                Request::Read { after, .. } => after.iter().all(name_fits),
-                Request::Write { slots, .. } => slots.iter().all(slot_fits),
+                Request::Read { after, .. } | Request::Scan { after, .. } => {
+                    after.iter().all(name_fits)
+                }
+                Request::Write { slots, .. } | Request::Copy(_, slots) => {
+                    slots.iter().all(slot_fits)
+                }
             },
             Self::Reply(_, reply) => match reply {
                 Reply::Promised(vote) | Reply::Refused(Slot { vote, .. }) => {
                     vote.iter().all(vote_fits)
                 }
-                Reply::Page(page) => {
+                Reply::Page(page) | Reply::Scanned(_, page) => {
                     page.slots.iter().all(slot_fits) && page.until.iter().all(name_fits)
                 }
-                Reply::Stored | Reply::Closed => true,
+                Reply::Stored | Reply::Closed | Reply::Copied(_) | Reply::Damaged => true,
             },
             Self::Delegate(name, vote, published) => {
                 name_fits(name)

@@ -10,20 +10,21 @@ use std::collections::BTreeMap;
 use std::sync::RwLock;
 
 use meshwork_membership::NodeId;
-use meshwork_sync::{Change, ReadStore, Record, Space, Store};
+use meshwork_sync::{Batch, Change, ReadStore, Record, Space, Store};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::Epoch;
 use crate::acceptor::Acceptor;
 use crate::carry::{CarryOver, CarryStep};
 use crate::message::{
-    Ballot, Exchange, FRAME_VERSION, Message, Reply, Request, SlotName, Vote, decode_frame,
+    Ballot, Exchange, FRAME_VERSION, Message, Pass, Reply, Request, Slot, SlotName, Vote,
+    decode_frame,
 };
 use crate::planted::{ClaimBug, with};
 use crate::proposal::{Proposal, ProposalStep};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Disk(BTreeMap<Vec<u8>, Vec<u8>>);
+pub(crate) struct Disk(pub(crate) BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Store for Disk {
     fn get(&self, _: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
@@ -56,6 +57,14 @@ enum Fate {
 }
 
 impl Disk {
+    pub(crate) fn commit(&mut self, batch: Batch) {
+        for change in batch.changes {
+            if let Change::Put { key, value, .. } = change {
+                self.0.insert(key, value);
+            }
+        }
+    }
+
     fn serve(&mut self, request: &Request, fate: Fate) -> Option<Reply> {
         let mut acceptor = Acceptor::restore(self, 0).unwrap();
         acceptor.handle(
@@ -70,11 +79,7 @@ impl Disk {
             request.clone(),
         );
         if let Some(batch) = acceptor.poll_batch(self).filter(|_| fate != Fate::Crashed) {
-            for change in batch.changes {
-                if let Change::Put { key, value, .. } = change {
-                    self.0.insert(key, value);
-                }
-            }
+            self.commit(batch);
             acceptor.handle_stored(self);
         }
         Some(acceptor.take_replies().pop()?.1).filter(|_| fate != Fate::ReplyLost)
@@ -233,8 +238,8 @@ impl Steps {
                 Request::Prepare(_, ballot)
                 | Request::Accept(_, Vote { ballot, .. })
                 | Request::Offer(_, Vote { ballot, .. }, _) => (place(*ballot), ballot.epoch),
-                Request::Read { .. } => (CARRIER, 1),
-                Request::Write { .. } => (CARRIER, 2),
+                Request::Read { .. } | Request::Scan { .. } => (CARRIER, 1),
+                Request::Write { .. } | Request::Copy(..) => (CARRIER, 2),
             };
             for (to, own) in acceptors(epoch).map(|id| (id, usize::try_from(id).unwrap())) {
                 if matches!(self.requests[request], Request::Offer(.., witness) if witness == to) {
@@ -365,7 +370,7 @@ fn uneven_pages_carry_every_vote_and_only_a_twice_damaged_slot_is_lost() {
     };
     let vote = |number| Vote {
         ballot: ballot(1),
-        value: vec![number; 5_000],
+        value: vec![number; 20],
     };
     for number in 0..200 {
         for to in (0..3).filter(|to| *to != u64::from(number) % 5) {
@@ -404,6 +409,55 @@ fn uneven_pages_carry_every_vote_and_only_a_twice_damaged_slot_is_lost() {
             ),
         }
     }
+}
+
+#[test]
+fn a_copied_vote_below_a_promise_waits_for_the_last_pass() {
+    let (name, mut disk) = (SlotName(vec![1]), Disk::default());
+    let mut serve = |request| disk.serve(&request, Fate::Answered).unwrap();
+    let ballot = |epoch, round| Ballot {
+        epoch,
+        round,
+        tag: 0,
+    };
+    let vote = Some(Vote {
+        ballot: ballot(1, 0),
+        value: vec![1],
+    });
+    let copy = |is_last| {
+        let pass = Pass {
+            epoch: 2,
+            copy: 0,
+            number: 0,
+            is_last,
+        };
+        Request::Copy(
+            pass,
+            vec![(
+                name.clone(),
+                Slot {
+                    vote: vote.clone(),
+                    ..Slot::default()
+                },
+            )],
+        )
+    };
+    let prepare = |epoch| Request::Prepare(name.clone(), ballot(epoch, 1));
+    serve(prepare(1));
+    assert_eq!(serve(copy(false)), Reply::Copied(vec![0]));
+    assert_eq!(serve(prepare(1)), Reply::Promised(None));
+    assert_eq!(serve(copy(true)), Reply::Copied(vec![]));
+    assert_eq!(serve(prepare(1)), Reply::Closed);
+    assert_eq!(serve(prepare(2)), Reply::Promised(vote));
+}
+
+#[test]
+#[should_panic(expected = "Copied([])")]
+fn a_copy_that_breaks_a_promise_is_found() {
+    with(
+        ClaimBug::CopyBreaksPromise,
+        a_copied_vote_below_a_promise_waits_for_the_last_pass,
+    );
 }
 
 #[test]

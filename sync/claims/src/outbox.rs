@@ -43,7 +43,7 @@ pub(crate) struct Outbox {
     pub(crate) rng: ChaCha8Rng,
     /// The connected members that know claims, with the times of their connections.
     pub(crate) peers: BTreeMap<NodeId, Time>,
-    /// The connected members that know neither offers nor delegation.
+    /// The connected members that know no offers, delegation or live copies.
     pub(crate) older: BTreeSet<NodeId>,
     pub(crate) flows: LinkFlows,
     /// The claims of other members, with their senders and tags.

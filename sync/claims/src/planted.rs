@@ -1,6 +1,6 @@
 //! Bugs that tests plant on one thread. Without the feature `planted`, their code is left out.
 
-/// A bug that the model checker must find.
+/// A bug that the model checker or the simulation must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClaimBug {
@@ -10,6 +10,14 @@ pub enum ClaimBug {
     VoteIgnored,
     /// New acceptors receive no votes of the old ones.
     CarryOverSkipped,
+    /// A live copy misses the votes that were cast during it.
+    JournalSkipped,
+    /// A live copy continues after a source has lost its journal.
+    JournalLossIgnored,
+    /// A live copy drops the votes that an acceptor has deferred.
+    DeferredDropped,
+    /// An acceptor stores a copied vote against its promise.
+    CopyBreaksPromise,
 }
 
 std::thread_local! {

@@ -93,10 +93,12 @@ impl Reconfiguration {
             Some(change) => {
                 change.repetitions += 1;
                 if change.repetitions == 12 * PATIENCE {
-                    tracing::warn!("claims wait for acceptors: see `meshwork strong status`");
+                    tracing::warn!(
+                        "the change of the acceptors of claims is stuck: see `meshwork strong status`"
+                    );
                 }
                 if change.repetitions > PATIENCE {
-                    change.carry.end_reading()
+                    change.carry.stop_waiting()
                 } else {
                     CarryStep::Wait
                 }
@@ -121,6 +123,16 @@ impl Reconfiguration {
                     self.advance(step, out)
                 }
             }
+        }
+    }
+
+    /// Handles a new acceptor's report of a lost slot, which may arrive after the majority's replies.
+    pub(crate) fn handle_damage(&mut self, from: NodeId, out: &mut Outbox) {
+        if let Some(change) = self.change.as_mut().filter(|it| !it.is_carried)
+            && change.carry.next.acceptors.values().any(|it| *it == from)
+            && change.carry.stop_live() == CarryStep::Next
+        {
+            self.advance(CarryStep::Next, out);
         }
     }
 
@@ -149,8 +161,12 @@ impl Reconfiguration {
             .as_deref()
             .map_or(Some(Epoch::default()), decode_record)?;
         if view.leads
-            && let Some(carry) = self.plan(&recorded, view, out)
+            && let Some(mut carry) = self.plan(&recorded, view, out)
         {
+            // The epoch of another group decides no claims.
+            if recorded.group == view.group {
+                carry.start_live(out.rng.next_u64());
+            }
             tracing::info!(epoch = carry.next.number, "the acceptors of claims change");
             self.change = Some(EpochChange {
                 old,
@@ -219,6 +235,11 @@ impl Reconfiguration {
             }
         }
         let mut awaited = change.carry.awaited();
+        if awaited.values().any(|it| out.older.contains(it))
+            && change.carry.stop_live() == CarryStep::Next
+        {
+            return self.advance(CarryStep::Next, out);
+        }
         self.due = Some(out.majority_flow(&awaited).silent_at(out.now, REPEAT));
         awaited.retain(|_, node| step == CarryStep::Next || !out.holds_up(node, change.sent));
         change.sent = out.now;
