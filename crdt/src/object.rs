@@ -330,6 +330,24 @@ impl Object {
         self.0.delta_since(seen).map(Self)
     }
 
+    /// Returns this version with its deadlines, and with those of its values that `later` has.
+    ///
+    /// The result equals the state of this version unless `later` has removed some of its values.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_values_of(&self, later: &Self) -> Self {
+        let values = later
+            .values()
+            .map(|it| it.kept(&mut |dot| self.version().contains(dot)));
+        let values = values.chain(self.value(Kind::Expiry).cloned());
+        let store = DotMap::from_entries(values.map(|it| (it.kind(), it)));
+        Self(Causal::new(
+            store,
+            self.version().clone(),
+            self.removed().clone(),
+        ))
+    }
+
     /// Returns the writes of one replica that `other` has lost, as one delta for each run of dots.
     ///
     /// A state does not tell which write has replaced a value. If `other` also lacks writes of

@@ -74,23 +74,22 @@ pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, UnreadableRecord> {
-    match bytes.split_first() {
-        Some((&RECORD_VERSION, body)) => postcard::from_bytes(body).ok().ok_or(UnreadableRecord),
-        _ => Err(UnreadableRecord),
-    }
+    decode_first(bytes).map(|(record, _)| record)
+}
+
+/// Decodes the beginning of a record, and returns the bytes behind it.
+pub(crate) fn decode_first<T: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<(T, &[u8]), UnreadableRecord> {
+    let body = bytes
+        .strip_prefix(&[RECORD_VERSION])
+        .ok_or(UnreadableRecord)?;
+    postcard::take_from_bytes(body).ok().ok_or(UnreadableRecord)
 }
 
 /// Reads only the key from the first record of an object.
 pub(crate) fn decode_key(bytes: &[u8]) -> Result<Key, UnreadableRecord> {
-    match bytes.split_first() {
-        Some((&RECORD_VERSION, body)) => {
-            let (key, _) = postcard::take_from_bytes(body)
-                .ok()
-                .ok_or(UnreadableRecord)?;
-            Ok(key)
-        }
-        _ => Err(UnreadableRecord),
-    }
+    decode(bytes)
 }
 
 /// Reads only the mark from a record of an object, without copying the object.
@@ -138,7 +137,8 @@ pub(crate) mod meta {
     /// Prefix for the position of a copy whose key is placed on other nodes. The record contains
     /// the size of the copy and the time of its last use.
     pub(crate) const COPY: &[u8] = b"copy/";
-    /// Prefix for the position of such a copy. The record contains the copy itself.
+    /// Prefix for the position of such a copy. The record contains the copy itself. Deltas of a
+    /// long copy follow under their numbers (four bytes, big-endian, from 1).
     pub(crate) const COPIED: &[u8] = b"copied/";
     /// The partitions in which this node may have lost acknowledged writes.
     pub(crate) const DOUBTED: &[u8] = b"doubted";

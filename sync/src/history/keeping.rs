@@ -8,14 +8,19 @@
 //! Frequent writes are coalesced. A key keeps the first four overwritten states of a burst and then
 //! one a minute, and one edited state an hour. The history therefore adds hardly any bytes to the
 //! writes of a busy key. Each deletion is kept by itself, up to eight a minute.
+//!
+//! Before an insertion into a long collection, only an *outline* is kept: the version and the
+//! deadline. Later states contain its values, and the next removal keeps the last of these in full.
 
+use core::num::NonZeroU32;
 use core::time::Duration;
 
-use meshwork_crdt::{CausalContext, DotStore, Hlc, Object};
+use meshwork_crdt::{Hlc, Object};
 use meshwork_dht::Position;
 use meshwork_membership::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::history::effects::{misses_renewal, removes, supersedes};
 use crate::history::lately_kept::LatelyKept;
 use crate::io::Io;
 use crate::io::timers::Timer;
@@ -24,7 +29,7 @@ use crate::policy::Policies;
 use crate::records;
 use crate::records::meta;
 use crate::storage::Storage;
-use crate::storage::next_kept::{KeptPace, SHORT_BYTES, is_replaced};
+use crate::storage::next_kept::{KeptPace, NextKept, SHORT_BYTES, is_replaced};
 use crate::storage::objects::CachedObject;
 use crate::store::{ReadStore, Space, Store, scan_slots};
 
@@ -63,9 +68,49 @@ pub(super) struct PastRecord {
     /// The length of the encoded object in bytes.
     pub(super) bytes: u32,
     /// The encoded object. An object that is longer than [`SHORT_BYTES`] has a record of its own
-    /// instead.
+    /// instead, or an outline.
     #[serde(with = "serde_bytes")]
     pub(super) object: Vec<u8>,
+    /// The encoded outline, if any. It follows the record, where earlier releases ignore it.
+    #[serde(skip)]
+    pub(super) outline: Vec<u8>,
+}
+
+impl PastRecord {
+    fn of(state: &Object) -> Self {
+        let object = state.encode();
+        Self {
+            deleted: false,
+            expires_ms: state.expires_ms(),
+            bytes: u32::try_from(object.len()).unwrap_or(u32::MAX),
+            object,
+            outline: Vec::new(),
+        }
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (past, outline) = records::decode_first(bytes).ok()?;
+        let outline = outline.to_vec();
+        Some(Self { outline, ..past })
+    }
+
+    /// The disk space that the state takes.
+    pub(super) fn weigh(&self, key: &Key) -> u32 {
+        let stored = match self.outline.len() {
+            0 => self.bytes as usize,
+            bytes => bytes,
+        };
+        u32::try_from(stored + 2 * key.name().len() + RECORD_BYTES).unwrap_or(u32::MAX)
+    }
+
+    /// Records that this is the last kept state of a counter or collection.
+    fn note_in(&self, next: &mut NextKept, minute: u32, day_ms: u64) {
+        next.is_outlined = !self.outline.is_empty();
+        next.expires = self.expires_ms.and_then(|at_ms| {
+            let left = u32::try_from(at_ms.saturating_sub(day_ms) / MINUTE_MS).ok()?;
+            NonZeroU32::new(minute.saturating_add(left.max(1)))
+        });
+    }
 }
 
 /// The entry of a superseded state in the order in which states are collected.
@@ -148,12 +193,6 @@ impl At {
     }
 }
 
-/// The disk space that a state takes.
-pub(super) fn weigh(key: &Key, object_bytes: usize) -> u32 {
-    let bytes = object_bytes + 2 * key.name().len() + RECORD_BYTES;
-    u32::try_from(bytes).unwrap_or(u32::MAX)
-}
-
 /// The id of a state with this digest, which is the same on all replicas that have kept it.
 fn id_of(digest: &[u8; 32]) -> u64 {
     let (id, _) = digest.split_first_chunk().expect("a digest has 32 bytes");
@@ -165,39 +204,18 @@ pub(super) fn gone_key(namespace: &str, name: &[u8]) -> Vec<u8> {
     [meta::GONE, namespace.as_bytes(), &[0], name].concat()
 }
 
-/// Whether `delta` supersedes something in an object, because it edits a value or replaces one. A
-/// concurrent value does neither: it is added to those that are present.
-fn supersedes(object: &Object, delta: &Object) -> bool {
-    if object.version().is_superset(delta.version()) {
-        return false;
-    }
-    let mut live = CausalContext::new();
-    let registers = delta.values().filter(|value| is_replaced(value));
-    registers.for_each(|value| value.visit(&mut |dot| live.insert(dot)));
-    let is_gone = |dot| {
-        let is_covered = delta.version().contains(dot) || delta.removed().contains(dot);
-        is_covered && !live.contains(dot)
-    };
-    object.shown_values().any(|value| {
-        let mut is_lost = !is_replaced(value);
-        if !is_lost {
-            value.visit(&mut |dot| is_lost |= is_gone(dot));
-        }
-        is_lost
-    })
-}
-
 /// Whether the store contains any superseded states, or cannot tell.
 fn has_past(store: &dyn Store) -> bool {
     let first = store.scan(Space::Meta, meta::PAST, None, 1);
     first.map_or(true, |found| !found.is_empty())
 }
 
-/// When a state of a key was last kept. `None` if there is none, or if it cannot be read.
-fn last_kept(store: &dyn Store, position: &Position) -> Option<u64> {
+/// The last kept state of a key, with its time. `None` if there is none, or if it cannot be read.
+fn last_kept(store: &dyn Store, position: &Position) -> Option<(u64, PastRecord)> {
     let within = [meta::PAST, position.as_bytes()].concat();
     let newest = store.scan(Space::Meta, &within, None, 1).ok()?;
-    Some(At::parse_past(&newest.first()?.0)?.until_ms)
+    let (record, value) = newest.first()?;
+    Some((At::parse_past(record)?.until_ms, PastRecord::decode(value)?))
 }
 
 impl History {
@@ -249,71 +267,92 @@ impl History {
         else {
             return;
         };
-        let (object, mut next) = (&entry.object, entry.next_kept);
-        let id = id_of(&entry.mark.digest);
-        let pace = pace_of(entry);
+        let (object, mut next) = (&entry.object, self.next_kept(entry, minute, io));
+        let (pace, bytes, day_ms) = (pace_of(entry), entry.encoded_bytes(), io.day_ms());
         let deleted = !delta.has_value() && object.is_ended_by(delta);
-        let is_superseded = deleted || next.is_due(minute, pace) && supersedes(object, delta);
-        if !is_superseded {
-            return;
-        }
-        let (bytes, expires_ms) = (entry.encoded_bytes(), object.expires_ms());
-        let day_ms = io.day_ms();
-        let is_over = expires_ms.is_some_and(|at_ms| at_ms <= day_ms);
-        let is_long = bytes as u64 > io.config.history_bytes_max / 4;
-        // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
-        if is_over || is_long || io.check_room(2 * bytes).is_err() {
-            return;
-        }
-        let lately_kept = &mut self.lately_kept;
-        let last = || {
-            let has_states = || has_past(io.store());
-            if !lately_kept.may_contain(&position, minute, pace, has_states) {
-                return None;
+        let is_needed = next.is_outlined && removes(object, delta)
+            || next.expires.is_some_and(|it| it.get() <= minute) && misses_renewal(object, delta);
+        let is_due = next.is_due(minute, pace) && supersedes(object, delta);
+        let is_kept = (deleted || is_needed || is_due)
+            && object.expires_ms().is_none_or(|at_ms| at_ms > day_ms)
+            && bytes as u64 <= io.config.history_bytes_max / 4
+            // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
+            && io.check_room(2 * bytes).is_ok()
+            && (!deleted || next.take_deletion(minute) || is_needed);
+        if is_kept {
+            if is_due && !deleted {
+                next.take(minute, pace);
             }
-            let last_ms = last_kept(io.store(), &position)?;
-            Some(day_ms.saturating_sub(last_ms) / MINUTE_MS)
-        };
-        let is_due = match deleted {
-            true => next.take_deletion(minute),
-            false => next.take(minute, pace, last),
-        };
-        let Some(object) = storage.note_kept(&position, next).filter(|_| is_due) else {
-            return;
-        };
-        self.lately_kept.insert(&position, minute);
-        let at = At {
-            position,
-            until_ms: match day_ms {
-                // While no clock is known, the timestamp of the last write is the latest known
-                // time.
+            self.lately_kept.insert(&position, minute);
+            let until_ms = match day_ms {
+                // While no clock is known, the timestamp of the last write is the latest known time.
                 0 => object.hlc_max().map_or(0, Hlc::wall_ms),
                 day_ms => day_ms,
-            },
-            id,
-        };
-        self.record_past(key, at, (deleted, &object), io);
+            };
+            let mut past = PastRecord {
+                deleted,
+                ..PastRecord::of(object)
+            };
+            if may_outline(entry) && past.object.len() > SHORT_BYTES && !removes(object, delta) {
+                (past.object, past.outline) =
+                    (Vec::new(), object.with_values_of(&Object::new()).encode());
+            }
+            if has_parts(object) || next.is_outlined || next.expires.is_some() {
+                past.note_in(&mut next, minute, day_ms);
+            }
+            let id = id_of(&entry.mark.digest);
+            self.record_past(
+                key,
+                At {
+                    position,
+                    until_ms,
+                    id,
+                },
+                past,
+                io,
+            );
+        }
+        if next != entry.next_kept {
+            storage.note_kept(&position, next);
+        }
     }
 
-    fn record_past(&mut self, key: &Key, at: At, (deleted, object): (bool, &Object), io: &mut Io) {
-        let (expires_ms, mut object) = (object.expires_ms(), object.encode());
-        let (length, bytes) = (object.len(), weigh(key, object.len()));
-        let journal = &mut io.journal;
-        if length > SHORT_BYTES {
-            let object = core::mem::take(&mut object);
+    /// Returns the pace of an object. After a load, the last kept state determines it.
+    fn next_kept(&mut self, entry: &CachedObject, minute: u32, io: &Io) -> NextKept {
+        let mut next = entry.next_kept;
+        if next.is_known {
+            return next;
+        }
+        let (position, pace, day_ms) = (entry.key.position(), pace_of(entry), io.day_ms());
+        let has_states = || has_past(io.store());
+        let asks = may_outline(entry)
+            || self
+                .lately_kept
+                .may_contain(&position, minute, pace, has_states);
+        let last = asks.then(|| last_kept(io.store(), &position)).flatten();
+        let ago = last
+            .as_ref()
+            .map(|it| day_ms.saturating_sub(it.0) / MINUTE_MS);
+        next.resume(minute, pace, ago);
+        if let Some((_, past)) = last.filter(|_| has_parts(&entry.object)) {
+            past.note_in(&mut next, minute, day_ms);
+        }
+        next
+    }
+
+    fn record_past(&mut self, key: &Key, at: At, mut past: PastRecord, io: &mut Io) {
+        let (deleted, bytes, journal) = (past.deleted, past.weigh(key), &mut io.journal);
+        if past.object.len() > SHORT_BYTES {
+            let object = core::mem::take(&mut past.object);
             journal.put(Space::Meta, at.object_key(), object);
         }
-        let past = PastRecord {
-            deleted,
-            expires_ms,
-            bytes: u32::try_from(length).unwrap_or(u32::MAX),
-            object,
-        };
+        let mut record = records::encode(&past);
+        record.append(&mut past.outline);
         let aged = AgedRecord {
             key: key.clone(),
             bytes,
         };
-        journal.put(Space::Meta, at.past_key(), records::encode(&past));
+        journal.put(Space::Meta, at.past_key(), record);
         let aged_key = at.aged_key(deleted.into());
         let is_passed = self.has_passed(&aged_key);
         self.shrunk.take_if(|shrunk| aged_key <= *shrunk);
@@ -461,8 +500,17 @@ fn aged(after: Option<&[u8]>, io: &Io) -> Result<Vec<AgedSlot>, ReadStore> {
 /// The pace at which overwritten states of an object are kept.
 fn pace_of(entry: &CachedObject) -> KeptPace {
     let is_short = entry.encoded_bytes() <= SHORT_BYTES;
-    match is_short && entry.object.shown_values().all(is_replaced) {
+    match is_short && !has_parts(&entry.object) {
         true => KeptPace::SHORT,
         false => KeptPace::LONG,
     }
+}
+
+/// Whether writes edit an object, as they do a counter or a collection.
+fn has_parts(object: &Object) -> bool {
+    !object.shown_values().all(is_replaced)
+}
+
+fn may_outline(entry: &CachedObject) -> bool {
+    entry.encoded_bytes() > SHORT_BYTES && has_parts(&entry.object)
 }

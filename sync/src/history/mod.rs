@@ -10,6 +10,9 @@
 //! **Invariant:** superseded states are no part of the merged state. Versions, anti-entropy and
 //! tombstone collection do not depend on them.
 
+mod effects;
 pub(crate) mod keeping;
 mod lately_kept;
 pub(crate) mod reading;
+#[cfg(test)]
+mod tests;

@@ -2,19 +2,17 @@
 //!
 //! Each replica answers from its own records, and the coordinator merges the answers.
 
+use meshwork_crdt::{Limits, Object};
 use serde_bytes::ByteBuf;
 
-use crate::history::keeping::{
-    AT_ONCE, AgedState, At, History, PastRecord, gone_key, is_past, weigh,
-};
+use crate::history::keeping::{AT_ONCE, AgedState, At, History, PastRecord, gone_key, is_past};
 use crate::io::Io;
 use crate::key::{Key, Prefix};
 use crate::message::history::{DeletedKey, HistoryOf, HistoryPage, PastVersion};
 use crate::placement::holdings::Holdings;
 use crate::policy::Policies;
-use crate::records;
 use crate::records::meta;
-use crate::storage::names;
+use crate::storage::{names, objects};
 use crate::store::{ReadStore, Space, all_slots, scan_slots};
 
 /// Maximum number of states or names in one answer, and the approximate maximum size of its
@@ -25,6 +23,9 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 
 /// Number of records read at once.
 const READ_AT_ONCE: usize = 32;
+
+/// Number of kept states that are tried for an outline, because a corrected clock may reorder them.
+const SOURCES_MAX: usize = 3;
 
 impl PastRecord {
     /// Whether the deadline of the state has passed, so that the key would have expired by now.
@@ -72,7 +73,7 @@ impl History {
         each_past(
             key,
             |at, past| {
-                let of = |past: PastRecord| (past.deleted, weigh(key, past.bytes as usize));
+                let of = |past: PastRecord| (past.deleted, past.weigh(key));
                 found.push((at, past.map(of)));
                 true
             },
@@ -113,7 +114,7 @@ fn each_past(
     let within = [meta::PAST, key.position().as_bytes()].concat();
     for slot in all_slots(io.store(), Space::Meta, &within, READ_AT_ONCE) {
         let (record, value) = slot?;
-        let past = value.and_then(|value| records::decode(&value).ok());
+        let past = value.and_then(|value| PastRecord::decode(&value));
         if At::parse_past(&record).is_some_and(|at| !look(at, past)) {
             break;
         }
@@ -157,27 +158,60 @@ fn version_here_of(
     policies: &Policies,
 ) -> Result<HistoryPage, ReadStore> {
     let (kept_for, day_ms) = (policies.history(key.namespace()), io.day_ms());
-    let mut page = HistoryPage::default();
+    let (mut found, mut long) = (None, Vec::new());
     each_past(
         key,
         |at, past| {
-            let past = past.filter(|past| at.id == id && !past.is_over(day_ms));
-            let past = past.filter(|_| !is_past(at.until_ms, kept_for, day_ms));
-            page.versions.extend(past.map(|past| past.version(at)));
-            page.versions.is_empty()
+            let Some(past) = past else {
+                return true;
+            };
+            if past.object.is_empty() && past.outline.is_empty() {
+                long.push(at);
+            }
+            if at.id == id && !past.is_over(day_ms) && !is_past(at.until_ms, kept_for, day_ms) {
+                found.get_or_insert((at, past));
+            }
+            found.as_ref().is_none_or(|it| !it.1.outline.is_empty())
         },
         io,
     )?;
-    if let Some(version) = page.versions.first_mut().filter(|it| it.object.is_empty()) {
-        let at = At {
-            position: key.position(),
-            until_ms: version.until_ms,
-            id,
-        };
-        let object = io.store().get(Space::Meta, &at.object_key())?;
-        version.object = object.unwrap_or_default();
+    let mut page = HistoryPage::default();
+    if let Some((at, mut past)) = found {
+        if !past.outline.is_empty() {
+            past.object = fill_outline(&past, at, long, io)?.unwrap_or_default();
+        } else if past.object.is_empty() {
+            past.object = io
+                .store()
+                .get(Space::Meta, &at.object_key())?
+                .unwrap_or_default();
+        }
+        page.versions
+            .extend((!past.object.is_empty()).then(|| past.version(at)));
     }
     Ok(page)
+}
+
+/// Returns the encoded state of an outline. Its values are in the next of the `long` states, or in
+/// the present one. A state that has lost any of them gives a shorter result.
+fn fill_outline(
+    past: &PastRecord,
+    at: At,
+    mut long: Vec<At>,
+    io: &Io,
+) -> Result<Option<Vec<u8>>, ReadStore> {
+    let decode = |bytes: &[u8]| Object::decode(bytes, &Limits::LOCAL).ok();
+    let fill = |later: &Object| {
+        let state = decode(&past.outline)?.with_values_of(later).encode();
+        (state.len() == past.bytes as usize).then_some(state)
+    };
+    long.sort_by_key(|it| (it.until_ms < at.until_ms, it.until_ms.abs_diff(at.until_ms)));
+    for later in long.iter().take(SOURCES_MAX) {
+        let bytes = io.store().get(Space::Meta, &later.object_key())?;
+        if let Some(state) = bytes.and_then(|it| fill(&decode(&it)?)) {
+            return Ok(Some(state));
+        }
+    }
+    Ok(objects::read(io.store(), &at.position)?.and_then(|it| fill(&it.object)))
 }
 
 /// The deleted keys of which this node is a replica. Other nodes may not know that such a key

@@ -22,6 +22,7 @@ pub(crate) mod expiries;
 pub(crate) mod graves;
 pub(crate) mod index;
 pub(crate) mod indexing;
+pub(crate) mod joined_deltas;
 mod leaf_writes;
 mod lost_bases;
 pub(crate) mod names;
@@ -135,10 +136,11 @@ impl Storage {
         self.objects.valued_at(io.store(), position, namespace)
     }
 
-    /// Records when the next state of an object is kept for its history. Returns the object if it
-    /// is in memory.
-    pub(crate) fn note_kept(&mut self, position: &Position, next: NextKept) -> Option<Arc<Object>> {
-        self.objects.note_kept(position, next)
+    /// Records when the next state of an object is kept for its history.
+    pub(crate) fn note_kept(&mut self, position: &Position, next: NextKept) {
+        if let Some(entry) = self.objects.entries.get_mut(position) {
+            entry.next_kept = next;
+        }
     }
 
     /// Returns an object if it is in memory.

@@ -1,17 +1,23 @@
 //! The pace at which superseded states of an object are kept.
 
+use core::num::NonZeroU32;
+
 use meshwork_crdt::Value;
 
 /// When the next state of an object may be kept, in minutes of the engine's time.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NextKept {
     /// The minute from which on overwritten states are kept at their regular pace. Each state that
     /// is kept moves it by one pause.
     minute: u32,
     /// Whether the store was asked when an earlier run last kept a state.
-    is_known: bool,
+    pub(crate) is_known: bool,
     /// The number of deletions that were kept in one minute, and this minute.
     deletions: (u8, u32),
+    /// Whether the last kept state is an outline, which needs the present values.
+    pub(crate) is_outlined: bool,
+    /// The minute in which the last kept state of a counter or collection expires.
+    pub(crate) expires: Option<NonZeroU32>,
 }
 
 /// The pace at which overwritten states of an object are kept.
@@ -47,27 +53,19 @@ impl NextKept {
         self.minute <= minute.saturating_add(pace.ahead * pace.pause)
     }
 
-    /// Returns whether to keep an overwritten state, and records it if so. `last` asks the store
-    /// how many minutes ago an earlier run kept one.
-    pub(crate) fn take(
-        &mut self,
-        minute: u32,
-        pace: KeptPace,
-        last: impl FnOnce() -> Option<u64>,
-    ) -> bool {
-        if !core::mem::replace(&mut self.is_known, true) {
-            let passed = last().map_or(u32::MAX, |ago| u32::try_from(ago).unwrap_or(u32::MAX));
-            let left = pace.pause.saturating_sub(passed);
-            self.minute = match left {
-                0 => minute,
-                left => minute.saturating_add(pace.ahead * pace.pause + left),
-            };
-        }
-        let is_due = self.is_due(minute, pace);
-        if is_due {
-            self.minute = self.minute.max(minute).saturating_add(pace.pause);
-        }
-        is_due
+    /// Continues the pace after a state that was kept so many minutes `ago`, if there is one.
+    pub(crate) fn resume(&mut self, minute: u32, pace: KeptPace, ago: Option<u64>) {
+        let passed = ago.map_or(u32::MAX, |ago| u32::try_from(ago).unwrap_or(u32::MAX));
+        self.is_known = true;
+        self.minute = match pace.pause.saturating_sub(passed) {
+            0 => minute,
+            left => minute.saturating_add(pace.ahead * pace.pause + left),
+        };
+    }
+
+    /// Records that an overwritten state is kept.
+    pub(crate) fn take(&mut self, minute: u32, pace: KeptPace) {
+        self.minute = self.minute.max(minute).saturating_add(pace.pause);
     }
 
     /// Returns whether to keep a deleted state, and records it if so.

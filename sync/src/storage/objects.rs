@@ -20,6 +20,7 @@ use crate::records;
 use crate::records::{BaseRecord, LogRecord, Mark};
 use crate::storage::expiries;
 use crate::storage::graves::{drop_grave, note_grave};
+use crate::storage::joined_deltas::JoinedDeltas;
 use crate::storage::lost_bases::{LostBases, MissingBase};
 use crate::storage::names;
 use crate::storage::next_kept::NextKept;
@@ -85,8 +86,11 @@ const FILES_BYTES_MAX: usize = 32 << 20;
 /// Maximum size in bytes of an object that is always written as a whole.
 pub(crate) const WHOLE_BYTES_MAX: usize = 2 << 10;
 
-/// Maximum number of deltas behind a base, so that a read stays one short scan.
-pub(crate) const LOG_RECORDS_MAX: u64 = 4_096;
+/// A base may have this number of deltas, and one more for each [`BYTES_PER_DELTA`] of its size.
+const LOG_RECORDS_MAX: usize = 4_096;
+
+/// The share of each delta in the cost of rewriting a large base.
+pub(crate) const BYTES_PER_DELTA: usize = 256;
 
 impl Objects {
     pub(crate) const fn new(own: ReplicaId, bytes_max: usize) -> Self {
@@ -367,14 +371,6 @@ impl Objects {
         core::mem::take(&mut self.buried)
     }
 
-    /// Records when the next state of an object is kept for its history. Returns the object if it
-    /// is in the cache.
-    pub(crate) fn note_kept(&mut self, position: &Position, next: NextKept) -> Option<Arc<Object>> {
-        let entry = self.entries.get_mut(position)?;
-        entry.next_kept = next;
-        Some(Arc::clone(&entry.object))
-    }
-
     /// The versions of the cached objects after `from` and up to `to`.
     pub(crate) fn in_memory(
         &self,
@@ -514,7 +510,8 @@ impl CachedObject {
         let small = self.next_seq == 0 || self.base_bytes <= WHOLE_BYTES_MAX;
         let delta = if small { Vec::new() } else { delta.encode() };
         let log_bytes = self.log_bytes + delta.len();
-        if small || log_bytes > self.base_bytes || self.next_seq > LOG_RECORDS_MAX {
+        let records_max = LOG_RECORDS_MAX + self.base_bytes / BYTES_PER_DELTA;
+        if small || log_bytes > self.base_bytes || self.next_seq > records_max as u64 {
             self.write_base(position, journal);
         } else {
             self.log_bytes = log_bytes;
@@ -610,7 +607,7 @@ pub(crate) fn read_all(
     store: &dyn Store,
     position: &Position,
 ) -> Result<Option<CachedObject>, ReadStore> {
-    let mut entry: Option<CachedObject> = None;
+    let (mut entry, mut deltas): (Option<CachedObject>, _) = (None, JoinedDeltas::default());
     let mut after: Option<Vec<u8>> = None;
     loop {
         let page = store.scan(Space::Objects, position.as_bytes(), after.as_deref(), 256)?;
@@ -626,7 +623,7 @@ pub(crate) fn read_all(
                     let record = record.ok_or_else(|| damaged(position, seq))?;
                     let delta = Object::decode(&record.delta, &Limits::LOCAL).ok();
                     let delta = delta.ok_or_else(|| damaged(position, seq))?;
-                    Arc::make_mut(&mut entry.object).join(&delta);
+                    deltas.push(delta);
                     entry.mark = record.mark;
                     entry.log_bytes += record.delta.len();
                     entry.next_seq = seq + 1;
@@ -636,6 +633,7 @@ pub(crate) fn read_all(
         }
         if !full {
             return Ok(entry.map(|mut entry| {
+                deltas.join_into(Arc::make_mut(&mut entry.object));
                 entry.mark.digest = entry.object.digest();
                 entry
             }));

@@ -125,6 +125,27 @@ fn a_large_object_is_appended_to_and_reads_back_whole() {
 }
 
 #[test]
+fn a_larger_base_takes_more_deltas_before_it_is_rewritten() {
+    let (disk, mut whole) = (Disk::default(), Object::new());
+    (1..=100).for_each(|n| whole.join(&insert(n, 20_000)));
+    let mut deltas = vec![whole.clone()];
+    for n in 101..10_100_u64 {
+        let op = match n % 100 {
+            0 => Op::Remove((n - 70).to_be_bytes().into()),
+            _ => Op::Insert(n.to_be_bytes().into()),
+        };
+        deltas.push(crate::tests::delta(&whole, (1, n), &op));
+        whole.join(deltas.last().unwrap());
+    }
+    merged(&disk, deltas);
+    assert_eq!(disk.len(), 10_000);
+    assert_eq!(
+        *read(&disk, &key().position()).unwrap().unwrap().object,
+        whole
+    );
+}
+
+#[test]
 fn a_new_key_is_sought_in_the_store_once_and_is_found_after_its_eviction() {
     let (disk, mut objects, mut journal) = (Disk::default(), objects(), Journal::new());
     let position = key().position();

@@ -1,0 +1,60 @@
+//! The effects of a delta on an object, by which the history decides to keep the object.
+
+use meshwork_crdt::{CausalContext, DotStore, Kind, Object};
+
+use crate::storage::next_kept::is_replaced;
+
+/// Whether `delta` supersedes something in an object, because it edits a value or replaces one. A
+/// concurrent value does neither: it is added to those that are present.
+pub(super) fn supersedes(object: &Object, delta: &Object) -> bool {
+    if object.version().is_superset(delta.version()) {
+        return false;
+    }
+    let mut live = CausalContext::new();
+    let registers = delta.values().filter(|value| is_replaced(value));
+    registers.for_each(|value| value.visit(&mut |dot| live.insert(dot)));
+    let is_gone = |dot| {
+        let is_covered = delta.version().contains(dot) || delta.removed().contains(dot);
+        is_covered && !live.contains(dot)
+    };
+    object.shown_values().any(|value| {
+        let mut is_lost = !is_replaced(value);
+        if !is_lost {
+            value.visit(&mut |dot| is_lost |= is_gone(dot));
+        }
+        is_lost
+    })
+}
+
+/// Whether `delta` removes or replaces a part of a value. An insertion does not visit the object.
+pub(super) fn removes(object: &Object, delta: &Object) -> bool {
+    let mut dead = object.version().common(&dead_dots(delta));
+    dead.subtract(&live_dots(object.as_expiry()));
+    let mut is_lost = false;
+    for value in object.values().filter(|_| !dead.is_empty()) {
+        value.visit(&mut |dot| is_lost |= dead.contains(dot));
+    }
+    is_lost
+}
+
+/// Whether `delta` removes parts or sums, and has not seen the latest renewal of the object.
+pub(super) fn misses_renewal(object: &Object, delta: &Object) -> bool {
+    !object.version().is_superset(delta.version())
+        && live_dots(object.as_expiry()).is_disjoint(&dead_dots(delta))
+        && (!delta.remains().1.is_empty() || removes(object, delta))
+}
+
+fn live_dots<'a>(stores: impl IntoIterator<Item = &'a (impl DotStore + 'a)>) -> CausalContext {
+    let mut dots = Vec::new();
+    stores
+        .into_iter()
+        .for_each(|it| it.visit(&mut |dot| dots.push(dot)));
+    CausalContext::from_dots(dots)
+}
+
+fn dead_dots(delta: &Object) -> CausalContext {
+    let mut dead = delta.version().clone();
+    dead.subtract(&live_dots(delta.values().chain(delta.value(Kind::Expiry))));
+    dead.join(delta.removed());
+    dead
+}

@@ -1,0 +1,118 @@
+//! Tests of outlines, and of the states before a late expiry.
+
+use core::time::Duration;
+
+use meshwork_crdt::{Object, Op};
+
+use crate::message::history::{HistoryOf, PastVersion};
+use crate::store::Space;
+use crate::tests::{TestNode, WALL_MS, delta, key};
+
+fn at_minute(here: &mut TestNode, minute: u64) {
+    here.outputs();
+    let now = meshwork_membership::Time(1_000_000) + Duration::from_mins(minute);
+    here.node.io.look_at_clock(now, WALL_MS + minute * 60_000);
+}
+
+fn ask(here: &mut TestNode, of: &HistoryOf) -> Vec<PastVersion> {
+    here.outputs();
+    let node = &mut here.node;
+    let page = node
+        .history
+        .history_here(of, &mut node.io, &node.policies, &node.holdings);
+    page.unwrap().unwrap().versions
+}
+
+/// Returns the states that can be restored, the oldest first.
+fn restorable(here: &mut TestNode) -> Vec<Object> {
+    let listed = ask(
+        here,
+        &HistoryOf::Key {
+            key: key("a/x"),
+            before_ms: u64::MAX,
+        },
+    );
+    let fetched = listed.iter().rev().flat_map(|it| {
+        ask(
+            here,
+            &HistoryOf::Version {
+                key: key("a/x"),
+                id: it.id,
+            },
+        )
+    });
+    fetched.map(|it| it.object().unwrap()).collect()
+}
+
+fn expire(here: &mut TestNode, counter: u64, minute: u64) -> Object {
+    let (at_ms, covers) = (
+        WALL_MS + minute * 60_000,
+        here.object("a/x").version().clone(),
+    );
+    here.merge("a/x", (2, counter), &Op::Expire { at_ms, covers })
+}
+
+/// Inserts into a long set once an hour. Returns all states.
+fn grown(here: &mut TestNode) -> Vec<Object> {
+    let mut states = vec![here.merge("a/x", (2, 1), &Op::Insert(vec![0; 50_000]))];
+    for hour in 1..=5 {
+        at_minute(here, 60 * hour);
+        here.merge("a/x", (2, 2 * hour), &Op::Insert(hour.to_be_bytes().into()));
+        states.push(expire(here, 2 * hour + 1, 1_000 + hour));
+    }
+    here.outputs();
+    states
+}
+
+#[test]
+fn insertions_keep_outlines_that_survive_removals_and_restarts() {
+    for (restarts, removal) in [false, true]
+        .into_iter()
+        .flat_map(|it| [(it, Op::Delete), (it, Op::Remove(vec![0; 50_000]))])
+    {
+        let mut here = TestNode::new(1, 1..=1);
+        let states = grown(&mut here);
+        assert!(here.written(Space::Meta) < 10_000);
+        assert_eq!(restorable(&mut here), states[..5]);
+        if restarts {
+            here = here.crashed(1, 1..=1);
+        }
+        at_minute(&mut here, 301);
+        here.merge("a/x", (2, 12), &removal);
+        here.merge("a/x", (2, 13), &Op::Remove(1_u64.to_be_bytes().into()));
+        assert_eq!(restorable(&mut here), states);
+    }
+}
+
+#[test]
+fn an_outline_that_has_lost_values_is_not_restored_in_part() {
+    let mut here = TestNode::new(1, 1..=1);
+    let states = grown(&mut here);
+    let limit = core::mem::take(&mut here.node.io.config.history_bytes_max);
+    here.merge("a/x", (2, 12), &Op::Remove(2_u64.to_be_bytes().into()));
+    here.node.io.config.history_bytes_max = limit;
+    assert_eq!(restorable(&mut here), states[..2]);
+}
+
+#[test]
+fn a_renewed_value_can_be_restored_after_an_expiry_that_missed_the_renewal() {
+    for [old, new] in [
+        [Op::Add(5), Op::Add(1)],
+        [Op::Insert(vec![1]), Op::Insert(vec![2])],
+    ] {
+        for minute in [10, 8 * 24 * 60] {
+            let mut here = TestNode::new(1, 1..=1);
+            let mut expiring = delta(&Object::new(), (2, 1), &old);
+            let (at_ms, covers) = (WALL_MS + 300_000, expiring.version().clone());
+            expiring.join(&delta(&expiring, (2, 2), &Op::Expire { at_ms, covers }));
+            here.node.merge(&key("a/x"), &expiring, None).unwrap();
+            here.merge("a/x", (2, 3), &new);
+            let renewed = expire(&mut here, 4, 100_000);
+            at_minute(&mut here, minute);
+            here.node
+                .merge(&key("a/x"), &delta(&expiring, (3, 1), &Op::Delete), None)
+                .unwrap();
+            assert_eq!(restorable(&mut here), [renewed], "{old:?} at {minute}");
+        }
+    }
+}
