@@ -109,15 +109,19 @@ impl Cache {
             None => (Object::new(), None),
         };
         let before = object.digest();
+        let delta = object
+            .has_value()
+            .then(|| found.delta_since(object.version()))
+            .flatten();
         object.join(found);
         let known = self.copies.resting.get(&position);
         let stays = known.is_some_and(|copy| !is_kept || copy.used >= KEPT);
         if object.digest() != before {
-            self.change_resting(key, written, &object, node);
+            self.change_resting(key, written, &object, delta.as_ref(), node);
         } else if stays {
             self.copies.touch(&mut node.io.journal, &position);
         } else {
-            self.rest(key.clone(), written, &object, node);
+            self.rest(key.clone(), written, &object, None, node);
         }
     }
 
@@ -127,15 +131,23 @@ impl Cache {
         key: &Key,
         written: Option<u64>,
         object: &Object,
+        delta: Option<&Object>,
         node: &mut LocalNode,
     ) {
-        self.rest(key.clone(), written, object, node);
+        self.rest(key.clone(), written, object, delta, node);
         if self.mirrors.keeps(key) {
             node.watch.note_change(key, &mut node.io);
         }
     }
 
-    fn rest(&mut self, key: Key, written: Option<u64>, object: &Object, node: &mut LocalNode) {
+    fn rest(
+        &mut self,
+        key: Key,
+        written: Option<u64>,
+        object: &Object,
+        delta: Option<&Object>,
+        node: &mut LocalNode,
+    ) {
         let position = key.position();
         let stays = match self.mirrors.keeps(&key) {
             true => {
@@ -157,7 +169,7 @@ impl Cache {
             object,
         };
         self.copies
-            .rest(&mut node.io.journal, position, record, stays);
+            .rest(&mut node.io.journal, position, record, stays, delta);
     }
 
     /// Handles the delivery of a copy that is placed elsewhere: every replica has its changes, so
@@ -179,7 +191,7 @@ impl Cache {
             let (written, bytes) = (entry.mark.written, entry.encoded_bytes());
             let was_used = written.is_some() || self.copies.whole.contains(&position);
             if was_used || is_kept || self.copies.bytes + bytes <= self.copies.bytes_max / 2 {
-                self.rest(key, written, &object, node);
+                self.rest(key, written, &object, None, node);
             }
             self.copies.whole.remove(&position);
         }
@@ -290,7 +302,7 @@ impl Cache {
             let object = copy.object();
             if let Some(left) = without_deleted(&object, &deletion_of(key, &object, deleted, node))
             {
-                self.change_resting(key, copy.written, &left, node);
+                self.change_resting(key, copy.written, &left, None, node);
             }
             return;
         }
@@ -430,7 +442,13 @@ impl Cache {
         if copy.is_some_and(|copy| copy.used < KEPT)
             && let Some(record) = self.copies.read(node.io.store(), &position)
         {
-            self.rest(record.key.clone(), record.written, &record.object(), node);
+            self.rest(
+                record.key.clone(),
+                record.written,
+                &record.object(),
+                None,
+                node,
+            );
         }
     }
 }

@@ -2,12 +2,11 @@
 
 use meshwork_dht::{Partition, Position};
 
-use crate::cache::copies::{Copies, KEPT, Resting, Stays, record_keys};
+use crate::cache::copies::{Copies, KEPT, Resting, Stays};
 use crate::io::journal::Journal;
 use crate::key::Key;
 use crate::reconcile::Root;
-use crate::records;
-use crate::store::{Space, Store};
+use crate::store::Store;
 
 /// A short id of a namespace. If two namespaces have the same one, their partitions are synced
 /// repeatedly without need, but nothing worse happens.
@@ -50,8 +49,7 @@ impl Copies {
             ..copy
         };
         self.insert(*position, copy);
-        let (short, _) = record_keys(position);
-        journal.put(Space::Meta, short, records::encode(&copy));
+        copy.write(journal, position);
     }
 
     /// The checksum of all mirrored copies with a value in one partition of a namespace.

@@ -7,6 +7,7 @@
 //! the objects, takes no further part in anti-entropy, and stays in the cache as long as there is
 //! room. The least recently used copies are evicted first.
 
+mod log;
 pub(crate) mod mirrored;
 pub(crate) mod refreshing;
 
@@ -20,7 +21,6 @@ use crate::cache::copies::refreshing::Turns;
 use crate::io::journal::Journal;
 use crate::key::Key;
 use crate::reconcile::{Root, ShortId};
-use crate::records;
 use crate::records::meta;
 use crate::store::{ReadStore, Space, Store, all_slots};
 
@@ -66,6 +66,9 @@ pub(super) struct Resting {
     /// The value of `used` in the stored record.
     #[serde(skip)]
     pub(super) recorded: u64,
+    /// The number of deltas behind the record with the contents. They count in `bytes`.
+    #[serde(skip)]
+    pub(super) deltas: u32,
 }
 
 /// The record with the contents of a copy.
@@ -123,7 +126,7 @@ impl Copies {
             let (key, value) = slot?;
             let position = key.strip_prefix(meta::COPY);
             let position = position.and_then(|position| <[u8; 32]>::try_from(position).ok());
-            let copy = value.and_then(|value| records::decode::<Resting>(&value).ok());
+            let copy = value.and_then(|value| Resting::decode(&value));
             if let (Some(position), Some(copy)) = (position, copy) {
                 let recorded = copy.used;
                 copies.insert(Position::from_bytes(position), Resting { recorded, ..copy });
@@ -205,12 +208,14 @@ impl Copies {
     }
 
     /// Adds a copy to the cache with the journal's open batch, and evicts others until all fit.
+    /// `delta` leads from the previous copy to this one.
     pub(super) fn rest(
         &mut self,
         journal: &mut Journal,
         position: Position,
         record: CopyRecord,
         stays: Stays,
+        delta: Option<&Object>,
     ) {
         let bytes = record.object.len();
         // A single long copy must not evict all others.
@@ -224,20 +229,18 @@ impl Copies {
             }
             Stays::Always(None) | Stays::WhileThereIsRoom | Stays::WithTheLastGone => (0, 0),
         };
+        let earlier = self.resting.get(&position);
+        let (bytes, deltas) = log::write(journal, &position, earlier, &record, delta);
         let copy = Resting {
+            deltas,
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             namespace,
             version,
             used,
             recorded: used,
         };
-        if let Some(earlier) = self.resting.get(&position) {
-            journal.frees(Space::Meta, earlier.bytes as usize);
-        }
         self.insert(position, copy);
-        let (short, long) = record_keys(&position);
-        journal.put(Space::Meta, short, records::encode(&copy));
-        let batch = journal.put(Space::Meta, long, records::encode(&record));
+        let batch = copy.write(journal, &position);
         self.fresh.insert(position, (batch, record));
         match stays {
             Stays::WithTheLastGone => drop(self.gone.insert(position)),
@@ -284,8 +287,7 @@ impl Copies {
         let mut copy = Resting { used, ..copy };
         if used - copy.recorded > 1 + self.resting.len() as u64 / 4 {
             copy.recorded = used;
-            let (short, _) = record_keys(position);
-            journal.put(Space::Meta, short, records::encode(&copy));
+            copy.write(journal, position);
         }
         self.insert(*position, copy);
     }
@@ -295,25 +297,18 @@ impl Copies {
         self.gone.remove(position);
         if let Some(copy) = self.forget(position) {
             self.dropped += 1;
-            journal.frees(Space::Meta, copy.bytes as usize);
-            let (short, long) = record_keys(position);
-            journal.delete(Space::Meta, short);
-            journal.delete(Space::Meta, long);
+            copy.delete(journal, position);
         }
     }
 
     /// Reads the cached copy at a position. An unreadable copy counts as missing, because the
     /// replicas have its contents.
     pub(super) fn read(&self, store: &dyn Store, position: &Position) -> Option<CopyRecord> {
-        if !self.resting.contains_key(position) {
-            return None;
-        }
+        let copy = self.resting.get(position)?;
         if let Some((_, record)) = self.fresh.get(position) {
             return Some(record.clone());
         }
-        let (_, long) = record_keys(position);
-        let bytes = store.get(Space::Meta, &long).ok().flatten()?;
-        records::decode(&bytes).ok()
+        copy.read(store, position).ok().flatten()
     }
 
     /// Handles a durable batch: the contents of its copies need not stay in memory any longer.
@@ -347,12 +342,11 @@ pub(crate) fn stored(
     store: &dyn Store,
     position: &Position,
 ) -> Result<Option<(Key, Object)>, ReadStore> {
-    let (short, long) = record_keys(position);
-    if store.get(Space::Meta, &short)?.is_none() {
+    let short = store.get(Space::Meta, &log::short_key(position))?;
+    let Some(copy) = short.and_then(|it| Resting::decode(&it)) else {
         return Ok(None);
-    }
-    let record = store.get(Space::Meta, &long)?;
-    let record = record.and_then(|bytes| records::decode::<CopyRecord>(&bytes).ok());
+    };
+    let record = copy.read(store, position)?;
     Ok(record.map(|record| (record.key.clone(), record.object())))
 }
 
@@ -375,13 +369,6 @@ impl CopyRecord {
     }
 }
 
-/// The keys of the two records of a copy: the short record, which is read at every start, and the
-/// one with the contents.
-fn record_keys(position: &Position) -> (Vec<u8>, Vec<u8>) {
-    let key = |prefix: &[u8]| [prefix, position.as_bytes()].concat();
-    (key(meta::COPY), key(meta::COPIED))
-}
-
 /// Partitions with copies that are to be handed off.
 #[derive(Debug, Default)]
 pub(super) struct HandoffQueue {
@@ -397,6 +384,7 @@ pub(super) struct HandoffQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::records;
     use crate::store::fake::Records;
 
     #[test]
@@ -419,6 +407,7 @@ mod tests {
             valued,
             record.clone(),
             Stays::WhileThereIsRoom,
+            None,
         );
         let last = 5 * GONE_MAX;
         for number in 0..=last {
@@ -427,6 +416,7 @@ mod tests {
                 at(number),
                 record.clone(),
                 Stays::WithTheLastGone,
+                None,
             );
         }
         assert!(copies.resting.len() <= 2 * GONE_MAX + 1);
@@ -448,8 +438,9 @@ mod tests {
             version: 9,
             used: KEPT,
             recorded: 0,
+            deltas: 0,
         };
-        let record = |position: &Position| (record_keys(position).0, records::encode(&copy));
+        let record = |position: &Position| (log::short_key(position), records::encode(&copy));
         let store = Records(positions.iter().map(record).collect());
         let mut copies = Copies::restore(&store, 0).unwrap();
         assert_eq!(copies.kept(), positions);

@@ -82,6 +82,7 @@ mod tests {
         const COPIES: usize = 10_000;
         let mut copies = Copies::restore(&Records(BTreeMap::new()), 1 << 30).unwrap();
         let copy = Resting {
+            deltas: 0,
             bytes: 1,
             namespace: 1,
             version: 0,
