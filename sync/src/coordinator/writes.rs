@@ -25,6 +25,7 @@ use crate::policy::tokens::Right;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
 use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError};
+use crate::storage::objects::CachedObject;
 use crate::store::ReadStore;
 
 /// The error for a change that could not be merged: a failure of the store, or a damaged record.
@@ -86,7 +87,7 @@ impl Coordinator {
         let Work::Merge(delta) = &write.work else {
             return Ok(());
         };
-        check_fits(object, delta, node)
+        check_fits(object, None, delta, node)
     }
 
     fn admit(&self, write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
@@ -366,16 +367,29 @@ fn take_in(
     let (object, _) = cache
         .shown(&position, node)
         .map_err(|error| write_error(error, node))?;
-    check_fits(&object, &delta, node)?;
+    let stored = node
+        .storage
+        .cached(&position)
+        .map(CachedObject::encoded_bytes);
+    check_fits(&object, stored, &delta, node)?;
     drop(object);
     node.merge(key, &delta, None).map_err(not_merged)?;
     Ok((nothing_drawn, hand_on(key, &delta, node, cache)))
 }
 
-fn check_fits(object: &Object, delta: &Object, node: &LocalNode) -> Result<(), WriteError> {
-    check_size(object, delta, node)?;
+/// Checks the limits for a merge. `stored` is the size of the object on disk, if it is known.
+fn check_fits(
+    object: &Object,
+    stored: Option<usize>,
+    delta: &Object,
+    node: &LocalNode,
+) -> Result<(), WriteError> {
+    let brought = delta.encode().len();
+    if stored.is_none_or(|it| it + brought > node.io.config.object_bytes_max) {
+        check_size(object, delta, node)?;
+    }
     node.io.version_limits().check(object, delta)?;
-    Ok(node.io.check_room(delta.encode().len())?)
+    Ok(node.io.check_room(brought)?)
 }
 
 /// Queues a delta for the other replicas. Returns its number in the outbox, if there are any.

@@ -1,11 +1,12 @@
 //! The place of the value behind a view.
 
 use meshwork_crdt::{
-    ApplyOp, CausalContext, Draft, EditText, Kind, MvRegister, Object, Op, OrMap, RecordUpdate,
-    Value,
+    ApplyOp, CausalContext, Dot, Draft, EditText, Kind, MvRegister, Object, Op, OrMap,
+    RecordUpdate, Sequence, Value,
 };
 use meshwork_sync::{
-    Expires, Found, InvalidKey, Key, PublishError, ReadError, WriteError, Written,
+    Expires, Found, InvalidKey, Key, KeyChange, Level, PublishError, ReadError, WorkFunction,
+    WriteError, Written,
 };
 
 use super::change::{Answered, ChangeError};
@@ -117,6 +118,50 @@ impl ValueEntry {
         self.send(op).await
     }
 
+    /// Inserts an element behind the last one of a list.
+    pub(super) async fn append(&self, value: Vec<u8>) -> Result<Written, ValueError> {
+        let path = self.path.clone();
+        let insertion = move |object: &Object| {
+            let at = |after: Option<Dot>| {
+                within(
+                    &path,
+                    Op::InsertAfter {
+                        after,
+                        value: value.clone(),
+                    },
+                )
+            };
+            let list = object.target(&at(None)).0.and_then(Sequence::of);
+            at(list.and_then(Sequence::last).map(|(id, _)| id))
+        };
+        let Options { level, timeout } = self.options;
+        // Only a read of a majority finds all elements that a majority has acknowledged.
+        let work = match level >= Level::Quorum {
+            true => insertion(&self.object().await?).into(),
+            false => {
+                WorkFunction::new(move |draft| draft.apply(&insertion(draft.object())).map(drop))
+                    .into()
+            }
+        };
+        let (key, expires) = (self.key.clone()?, self.expires);
+        let written = self
+            .mesh
+            .write_in_session(KeyChange {
+                key,
+                work,
+                expires,
+                level,
+                timeout,
+            })
+            .await;
+        match written.ok_or(RequestError::<WriteError>::Stopped)? {
+            Err(WriteError::Apply(ApplyOp::WrongKind { found, wanted })) => {
+                Err(ValueError::WrongKind { found, wanted })
+            }
+            written => Ok(written.map_err(RequestError::Refused)?),
+        }
+    }
+
     /// Removes and returns an element of a set or a list.
     pub(super) async fn take(&self, kind: Kind) -> TakenElement {
         let key = self.key.as_ref().map_err(Clone::clone)?;
@@ -203,15 +248,6 @@ impl ValueEntry {
     pub(super) async fn found_since(&self, since: CausalContext) -> Result<Found, ValueError> {
         let key = self.key.as_ref().map_err(Clone::clone)?;
         Ok(self.mesh.read(key, since, self.options).await?)
-    }
-
-    /// The same as [`object`](Self::object), but returns an empty object if this node does not have
-    /// the key, because the caller only adds to it.
-    pub(super) async fn object_to_add_to(&self) -> Result<Object, ValueError> {
-        match self.object().await {
-            Err(ValueError::Read(RequestError::Refused(ReadError::NotHere))) => Ok(Object::new()),
-            found => found,
-        }
     }
 
     /// Returns the value of a kind from an object, or `None` if there is none.

@@ -181,10 +181,10 @@ fn carry_out(op: &Op, draft: &mut Draft<'_>) -> Result<Answer, ApplyOp> {
         inner,
         Op::Add(_) | Op::Increase(_) | Op::Deposit(_) | Op::Withdraw(_) | Op::Max(_) | Op::Min(_)
     );
-    let number = match draft.object().target(op) {
-        (Some(value), _) if is_number => number(value),
-        (Some(_) | None, _) => None,
-    };
+    // Reading a draft after an operation copies its object.
+    let number = is_number
+        .then(|| number(draft.object().target(op).0?))
+        .flatten();
     Ok(number.map_or(Answer::Done, Answer::Number))
 }
 

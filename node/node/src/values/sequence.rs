@@ -4,7 +4,6 @@ use meshwork_crdt::{Dot, Kind, Op};
 use meshwork_sync::Written;
 
 use super::common_methods::views;
-use super::entry::Stored;
 use super::{Answered, ChangeError, ValueEntry, ValueError};
 
 /// A list with elements that can be moved, such as the tasks on a board or the songs of a playlist.
@@ -55,18 +54,14 @@ impl Sequence {
 
     /// Appends an element to the list.
     ///
-    /// This takes two requests, a read and a write. If this node has no copy of the list and no
-    /// replica is reachable, the element goes to the beginning.
+    /// At the levels `quorum` and `all`, this reads the whole list first. If this node has no copy
+    /// of the list and no replica is reachable, the element goes to the beginning.
     ///
     /// # Errors
     /// [`ValueError`] if the list cannot be read, or the write is refused or not acknowledged in
     /// time.
     pub async fn push(&self, value: impl Into<Vec<u8>>) -> Result<Written, ValueError> {
-        let last = |list: &meshwork_crdt::Sequence| list.last().map(|(name, _)| name);
-        let object = self.0.object_to_add_to().await?;
-        let list = self.0.value(&object, Kind::Sequence)?;
-        let after = list.and_then(Stored::of).and_then(last);
-        self.insert_after(after, value).await
+        self.0.append(value.into()).await
     }
 
     /// Moves an element after `after`, or to the beginning with `None`.

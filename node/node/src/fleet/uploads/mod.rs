@@ -323,7 +323,9 @@ impl Uploader<'_> {
                 .wall_ms()
                 .max(self.wall_ms)
         };
-        if latest_ms(&delta) > latest_ms(object) + HybridClock::DRIFT_MS_MAX {
+        let is_ahead_of = |ms: u64| latest_ms(&delta) > ms + HybridClock::DRIFT_MS_MAX;
+        // The second test visits all elements.
+        if is_ahead_of(self.wall_ms) && is_ahead_of(latest_ms(object)) {
             return Ok(Err(Refusal::Invalid));
         }
         if unseen_dots(&delta, object, replica) == 0 {
