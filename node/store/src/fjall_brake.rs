@@ -8,6 +8,7 @@
 //! detect a stopped engine.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ use super::group::Group;
 /// The state of backpressure in the committing thread.
 #[derive(Debug)]
 pub(super) struct Brake {
-    memtable_bytes: u64,
+    memtable_bytes: RangeInclusive<u64>,
     /// The earliest time for the next group, according to the progress of the merges.
     next: Instant,
     due: Arc<Due>,
@@ -58,7 +59,7 @@ impl Due {
 }
 
 impl Brake {
-    pub(super) fn new(memtable_bytes: u64, due: Arc<Due>) -> Self {
+    pub(super) fn new(memtable_bytes: RangeInclusive<u64>, due: Arc<Due>) -> Self {
         Self {
             memtable_bytes,
             next: Instant::now(),
@@ -84,7 +85,8 @@ impl Brake {
             let keyspace = open.space(space);
             let waiting = keyspace.sealed_memtable_count();
             let held = keyspace.tree.active_memtable().size();
-            let is_full = held > 0 && held.saturating_add(comes) > self.memtable_bytes;
+            let is_full = held > 0
+                && self.is_too_large(held.saturating_add(comes), || keyspace.approximate_len());
             let is_behind = comes > 0 && keyspace.tree.l0_run_count() >= RUNS_MAX;
             if !is_full && !is_behind {
                 continue;
@@ -108,6 +110,13 @@ impl Brake {
             return Err(fjall::Error::Unrecoverable);
         }
         Ok(Some(WAIT))
+    }
+
+    /// Whether a memtable is too large for a space with so many records. A merge of new tables
+    /// rewrites most older records, so a larger space collects more records for each merge.
+    fn is_too_large(&self, bytes: u64, records: impl FnOnce() -> usize) -> bool {
+        let (least, most) = (*self.memtable_bytes.start(), *self.memtable_bytes.end());
+        bytes > least && bytes > most.min(records() as u64 * MEMTABLE_BYTES_PER_RECORD)
     }
 
     /// Records a committed group. The further the merges are behind, the later the next group may
@@ -182,6 +191,8 @@ fn pause_after(runs: usize, bytes: u64) -> Duration {
 const SPACES: usize = Space::ALL.len();
 /// Memory of a record besides its key and value, in bytes.
 const RECORD_BYTES: u64 = 80;
+/// The growth of a memtable with the records of its space: 64 MB at a million.
+const MEMTABLE_BYTES_PER_RECORD: u64 = 64;
 /// Maximum number of times that the records of a space may wait for a table. `fjall` lets a commit
 /// spin at 4.
 const DUE_MAX: usize = 2;
@@ -203,3 +214,17 @@ const JOURNALS_MAX: usize = 3;
 /// moment.
 const FREE_AGAIN: Duration = Duration::from_secs(5);
 const STILL_MAX: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_memtable_grows_with_its_space_within_bounds() {
+        let brake = Brake::new(8 << 20..=64 << 20, Arc::default());
+        for (records, full) in [(0, 8 << 20), (1 << 19, 32 << 20), (1 << 30, 64 << 20)] {
+            assert!(!brake.is_too_large(full, || records));
+            assert!(brake.is_too_large(full + 1, || records));
+        }
+    }
+}

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, TryLockError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -21,6 +21,7 @@ use super::engine::{CommitGroup, Engine, EngineLoad, ReadEngine, Settled, catch_
 use super::fjall_brake::{Brake, Due};
 use super::fjall_freed::FreedRecords;
 use super::fjall_memtables::SealedMemtables;
+use super::fjall_prefill::JournalPrefill;
 use super::group::Group;
 use super::open::StoreConfig;
 use super::{fjall_creation, fjall_journal, fjall_remains, fjall_settling, fjall_sums, spare};
@@ -38,6 +39,8 @@ pub struct FjallEngine {
     brake: Locked<Brake>,
     due: Arc<Due>,
     freed: FreedRecords,
+    /// A merge holds this lock, because it writes to the journal from another thread.
+    prefill: Mutex<JournalPrefill>,
 }
 
 /// The open database. The field `database` comes last, so that it is dropped after its keyspaces.
@@ -69,9 +72,10 @@ impl FjallEngine {
             folder: folder.to_path_buf(),
             config: config.clone(),
             open: RwLock::new(Some(open)),
-            brake: Locked::new(Brake::new(config.memtable_bytes, due.clone())),
+            brake: Locked::new(Brake::new(config.memtable_sizes(), due.clone())),
             due,
             freed: FreedRecords::open(folder),
+            prefill: Mutex::default(),
         })
     }
 
@@ -126,7 +130,7 @@ impl FjallEngine {
         // The folder is locked until the old handles are dropped.
         catch_panic(|| drop(closed))?;
         let open = place.insert(open()?);
-        *self.brake.lock() = Brake::new(self.config.memtable_bytes, self.due.clone());
+        *self.brake.lock() = Brake::new(self.config.memtable_sizes(), self.due.clone());
         Ok(open)
     }
 
@@ -147,6 +151,9 @@ impl Engine for FjallEngine {
             Ok(Ok(())) => {
                 self.brake.lock().committed(open, group);
                 self.freed.note(group);
+                if let Ok(mut prefill) = self.prefill.try_lock() {
+                    prefill.committed(&self.folder, group);
+                }
                 open.memtables.free_unused();
                 Ok(())
             }
@@ -229,6 +236,7 @@ impl Engine for FjallEngine {
         let Some(open) = guard.as_ref() else {
             return Ok(());
         };
+        let _journal = self.prefill.lock();
         catch_panic(|| fjall_settling::merge(open, &self.freed, bytes_free))?
             .map_err(|error| error.to_string())
     }

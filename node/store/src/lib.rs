@@ -40,6 +40,7 @@ mod fjall_engine;
 mod fjall_freed;
 mod fjall_journal;
 mod fjall_memtables;
+mod fjall_prefill;
 mod fjall_remains;
 mod fjall_settling;
 mod fjall_sums;

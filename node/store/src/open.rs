@@ -1,5 +1,6 @@
 //! Opens a store, which consists of an engine, verified reads and the storage thread.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,8 @@ pub struct StoreConfig {
     /// Size of the records of each space that `fjall` collects in memory before it writes a table,
     /// in bytes; 8 MiB by default. It can be four times as much if writes are faster than the disk.
     /// A higher value means fewer and larger tables, and less merging. A lower value means less
-    /// memory and a faster start.
+    /// memory and a faster start. The default grows up to eightfold in a space with many records,
+    /// on a machine with 4 GiB or more.
     pub memtable_bytes: u64,
     /// Free space that must remain on the file system, in bytes; 32 MiB by default. Writes that
     /// would leave less are refused, so that the engine itself never finds the disk full. The
@@ -290,10 +292,20 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
+impl StoreConfig {
+    /// The sizes at which a memtable is full, from the smallest space to the largest.
+    pub(super) fn memtable_sizes(&self) -> RangeInclusive<u64> {
+        let least = self.memtable_bytes;
+        let memory = meshwork_base::platform::memory_bytes()
+            .filter(|_| least == Self::default().memtable_bytes);
+        least..=least * memory.map_or(1, |bytes| (bytes / (2_048 * MIB)).clamp(1, 8))
+    }
+}
+
 /// Returns the maximum usage of an engine that keeps up with its writes. For each space, this is
 /// the collected records, twice as many that are being written to tables, and one large batch.
-const fn load_max(config: &StoreConfig) -> EngineLoad {
-    let gathered = config.memtable_bytes.saturating_mul(4);
+fn load_max(config: &StoreConfig) -> EngineLoad {
+    let gathered = config.memtable_sizes().end().saturating_mul(4);
     let spaces = gathered.saturating_mul(Space::ALL.len() as u64);
     EngineLoad {
         memory_bytes: config
