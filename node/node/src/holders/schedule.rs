@@ -96,10 +96,6 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_mins(10);
 /// The same for a node that is about to leave.
 const RETRY_MAX_LEAVING: Duration = Duration::from_secs(2);
-/// The least pause before a retry, for each content that lacks copies, and its maximum. A retry
-/// reads at a quorum, and finds nothing new while the members still fetch earlier contents.
-const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
-const BACKLOG_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The number of attempts after which no member will take a content of a leaving node.
 const TRIES_LEAVING: u32 = 3;
 
@@ -302,10 +298,7 @@ impl CareSchedule {
             true => RETRY_MAX_LEAVING,
             false => RETRY_MAX,
         };
-        let backlog = u32::try_from(self.short.len()).unwrap_or(u32::MAX);
-        let least = (BACKLOG_PAUSE * backlog).min(BACKLOG_PAUSE_MAX);
-        let backoff = RETRY_FIRST * 2_u32.saturating_pow(tries.min(16));
-        let wait = backoff.max(least).min(max);
+        let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16))).min(max);
         let due = now + if self.is_alone { SWEEP_EVERY } else { wait };
         let short = ShortContent {
             content,

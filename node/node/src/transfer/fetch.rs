@@ -233,9 +233,7 @@ impl Fetch {
         self.tasks.shutdown().await;
         // Parts that are not flushed would be fetched again after a crash.
         let content = Arc::clone(&self.content);
-        if !content.is_whole()
-            && let Ok(Err(error)) = spawn_blocking(move || content.flush()).await
-        {
+        if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
             tracing::warn!(%error, "a part of a content was not made durable");
         }
     }

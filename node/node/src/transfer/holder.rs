@@ -208,9 +208,7 @@ impl HolderTask {
         arrivals: &mut HolderFrames,
         sender: &mut ContentSender,
     ) -> Result<(), HolderEnd> {
-        if let ContentPart::Page(page) = part
-            && !self.content.present().is_empty()
-        {
+        if let ContentPart::Page(page) = part {
             // An earlier fetch may have stored the page.
             let content = Arc::clone(&self.content);
             let is_here = spawn_blocking(move || content.read_page(page).is_some()).await;

@@ -189,8 +189,6 @@ impl ContentReader {
                     meshwork_base::platform::flush_file(&target)?;
                     // Two copies of a long file would displace all other files from the cache.
                     uncache(&target, next * GROUP_BYTES);
-                }
-                if next % FLUSHED_GROUPS == 0 || next == end {
                     content.uncache(next * GROUP_BYTES);
                 }
                 Ok(())

@@ -8,7 +8,7 @@ use std::io::{self, Read, Seek};
 use std::sync::Arc;
 
 use meshwork_base::platform::{
-    DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable, set_private, uncache,
+    DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable, set_private,
 };
 use meshwork_crdt::CausalContext;
 use meshwork_folder::{
@@ -491,11 +491,6 @@ impl OpenFolder {
             return self.hash(source, file);
         }
         let pinned = self.store_copy(source, file.facts.bytes)?;
-        if known.is_empty() {
-            // Members read the copy, so an import needs no further memory. An edited file stays in
-            // the cache, because its program may still use it.
-            uncache(source, file.facts.bytes);
-        }
         let id = pinned.id();
         let content = Content {
             hash: id.root,

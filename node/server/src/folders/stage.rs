@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meshwork_base::platform::{
-    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_private, uncache,
+    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_private,
 };
 use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile};
 use meshwork_node::internals::files::time_of;
@@ -148,10 +148,6 @@ impl OpenFolder {
         }
         flush.add(&file)?;
         let entry = DiskEntry::of_file(&file)?;
-        if !is_short(entry.bytes) && !new.is_fetched {
-            // No user waits for this file, and the next one is written faster into the same memory.
-            uncache(&file, entry.bytes);
-        }
         Ok(StagedFile {
             temporary,
             facts: self.disk.facts(&entry),

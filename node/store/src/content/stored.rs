@@ -73,8 +73,6 @@ struct ContentState {
     present: GroupRanges,
     /// Whether the file has its final name.
     is_whole: bool,
-    /// The first bytes, which leave the cache of the system when the whole file is durable.
-    unneeded_bytes: u64,
     /// Pages that were verified, for the next reads.
     pages: Vec<(PageId, Arc<HashPage>)>,
 }
@@ -124,7 +122,6 @@ impl StoredContent {
             state: Locked::new(ContentState {
                 present,
                 is_whole,
-                unneeded_bytes: 0,
                 pages: Vec::new(),
             }),
             flushing: Locked::new(()),
@@ -226,12 +223,6 @@ impl StoredContent {
 
     /// Says that the first bytes will not be read soon, so that they need not stay in memory.
     pub fn uncache(&self, bytes: u64) {
-        // The file also has hashes, and perhaps the tags of a cipher.
-        let bytes = match bytes < self.id.bytes {
-            true => bytes,
-            false => self.files.file.position(Piece::end(self.shape)),
-        };
-        self.state.lock().unneeded_bytes = bytes;
         self.files.file.raw.uncache(bytes);
     }
 
@@ -310,9 +301,6 @@ impl StoredContent {
         let OpenContent { disk, paths, .. } = &self.files;
         disk.rename(&paths.part, &paths.whole)?;
         self.state.lock().is_whole = true;
-        // The system has kept the bytes that were not flushed yet.
-        let unneeded_bytes = std::mem::take(&mut self.state.lock().unneeded_bytes);
-        self.files.file.raw.uncache(unneeded_bytes);
         forget_damage(&self.files.damaged, self.id);
         disk.remove(&paths.map)
     }

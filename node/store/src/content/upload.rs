@@ -25,8 +25,7 @@ use super::tree::{
 pub struct NewContent {
     store: Arc<ContentStore>,
     data: PieceFile,
-    /// An upload without a name creates this file in its first flush, so most need none.
-    hashes: Option<PieceFile>,
+    hashes: PieceFile,
     tree: TreeBuilder,
     bytes: u64,
     /// The bytes of the last group, which is not complete.
@@ -99,18 +98,13 @@ impl Drop for UploadFiles {
 impl NewContent {
     /// Opens the files of an upload, which have groups if it was begun before.
     pub(super) fn open(store: Arc<ContentStore>, files: UploadFiles) -> Result<Self, StoreContent> {
-        let hashes = match UploadFiles::is_named(&files.data) {
-            true => Some(store.pieces(files.disk.create(&files.hashes)?)),
-            false => None,
-        };
         // On Windows, a lock on the data would refuse the first readers of the finished content.
-        if let Some(hashes) = &hashes
-            && !hashes.raw.lock()?
-        {
+        let hashes = files.disk.create(&files.hashes)?;
+        if !hashes.lock()? {
             return Err(StoreContent::Busy);
         }
         let mut new = Self {
-            hashes,
+            hashes: store.pieces(hashes),
             data: store.pieces(files.disk.create(&files.data)?),
             store,
             tree: TreeBuilder::default(),
@@ -234,9 +228,11 @@ impl NewContent {
         for (page, length) in shape.pages() {
             let from_file = stored.min(length as u64);
             stored -= from_file;
-            let mut bytes = match self.hashes.as_ref().filter(|_| from_file > 0) {
-                Some(file) => file.read(Piece::hash(page.number * PAGE_HASHES), from_file)?,
-                None => Vec::new(),
+            let mut bytes = match from_file {
+                0 => Vec::new(),
+                _ => self
+                    .hashes
+                    .read(Piece::hash(page.number * PAGE_HASHES), from_file)?,
             };
             others
                 .by_ref()
@@ -275,15 +271,8 @@ impl NewContent {
             self.data.raw.uncache(self.bytes);
         }
         let stored = self.groups() - self.fresh.len() as u64 / HASH_BYTES;
-        let file = match self.hashes.take() {
-            Some(file) => file,
-            None => self
-                .store
-                .pieces(self.files.disk.create(&self.files.hashes)?),
-        };
-        let file = self.hashes.insert(file);
-        file.write(Piece::hash(stored), &self.fresh)?;
-        file.raw.sync()?;
+        self.hashes.write(Piece::hash(stored), &self.fresh)?;
+        self.hashes.raw.sync()?;
         self.fresh.clear();
         Ok(())
     }
@@ -291,17 +280,14 @@ impl NewContent {
     /// Takes over the groups of an earlier request. The last ones are verified, because a crash may
     /// have left the end of the second file with a length and without its bytes.
     fn resume(&mut self) -> io::Result<()> {
-        let Some(file) = &self.hashes else {
-            return Ok(());
-        };
-        let length = file.raw.length()? / file.position(Piece::hash(1));
+        let length = self.hashes.raw.length()? / self.hashes.position(Piece::hash(1));
         let groups = length.min(self.data.raw.length()? / self.data.position(Piece::group(1)));
         let mut page: Vec<u8> = Vec::new();
         for number in 0..groups {
             let (place, left) = (number % FLUSH_GROUPS, groups - number);
             if place == 0 {
                 let count = left.min(FLUSH_GROUPS) * HASH_BYTES;
-                page = file.read(Piece::hash(number), count)?;
+                page = self.hashes.read(Piece::hash(number), count)?;
             }
             let hashes = page.as_chunks::<32>().0;
             let hash = usize::try_from(place).ok().and_then(|at| hashes.get(at));
@@ -321,7 +307,9 @@ impl NewContent {
         self.data
             .raw
             .set_length(self.data.position(Piece::group(groups)))?;
-        file.raw.set_length(file.position(Piece::hash(groups)))
+        self.hashes
+            .raw
+            .set_length(self.hashes.position(Piece::hash(groups)))
     }
 }
 

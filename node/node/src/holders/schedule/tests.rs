@@ -258,28 +258,3 @@ fn a_server_does_not_wait_for_a_laptop_that_sleeps_or_refuses() {
     server.examine(NEEDED, Some(KeepAnswer::Lacks));
     assert!(!server.waits());
 }
-
-#[test]
-fn a_long_backlog_is_retried_less_often_until_a_caller_waits() {
-    let now = Instant::now();
-    let mut schedule = CareSchedule::new(now);
-    for first in 0..100 {
-        for number in 0..100 {
-            schedule.add(now, content(first, number), HolderAim::Spread);
-        }
-    }
-    let taken = CareResult::Short {
-        others: 0,
-        taking: 1,
-        is_undecided: false,
-    };
-    let later = now + BACKLOG_PAUSE_MAX;
-    assert_eq!(run(&mut schedule, (now, later), taken).len(), 20_000);
-    assert_eq!(schedule.undelivered(later, 1), 10_000);
-    run(
-        &mut schedule,
-        (later, later + RETRY_FIRST),
-        CareResult::Safe,
-    );
-    assert!(schedule.is_idle());
-}
