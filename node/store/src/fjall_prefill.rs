@@ -35,7 +35,6 @@ impl JournalPrefill {
         self.groups += 1;
         if self.bytes >= EXAMINED_AFTER_BYTES
             && std::mem::take(self).groups >= GROUPS_MIN
-            && cfg!(target_os = "linux")
             && let Err(error) = fill(folder)
         {
             tracing::debug!(%error, "the journal could not be filled with zeros");
@@ -59,7 +58,7 @@ fn fill(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -75,9 +74,10 @@ mod tests {
                 write_at(&file, &[7; 10_000], start).unwrap();
             }
             let before = std::fs::read(&path).unwrap();
+            let used = allocated(&file.metadata().unwrap());
             (0..9).for_each(|_| fill(folder.path()).unwrap());
             assert!(std::fs::read(&path).unwrap() == before);
-            assert!(allocated(&file.metadata().unwrap()) < 3 * FILLED_BYTES as u64);
+            assert!(allocated(&file.metadata().unwrap()) < used + 3 * FILLED_BYTES as u64);
         }
     }
 }
