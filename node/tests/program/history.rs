@@ -60,6 +60,23 @@ fn an_overwritten_value_is_chosen_by_its_number_or_time_and_purged() {
 }
 
 #[test]
+fn a_replaced_value_comes_back_although_a_state_was_kept_in_the_last_hour() {
+    let site = Site::founded("one");
+    for value in ["1", "2", "3"] {
+        site.ok(&["set", "add", "a/set", value]);
+        site.ok(&["incr", "a/sum", value]);
+        site.ok(&["put", "a/long", &value.repeat(20_000)]);
+    }
+    for key in ["a/set", "a/sum", "a/long"] {
+        let present = site.ok(&["get", key]);
+        site.ok(&["undelete", key, "--replace"]);
+        assert!(site.ok(&["get", key]) != present, "{key}");
+        site.ok(&["undelete", key, "--replace"]);
+        assert!(site.ok(&["get", key]) == present, "{key}");
+    }
+}
+
+#[test]
 fn every_kind_of_value_comes_back_from_a_deletion() {
     let site = Site::founded("one");
     let keys = [

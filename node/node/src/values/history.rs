@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use meshwork_crdt::{ApplyOp, Draft, Object, Op};
+use meshwork_crdt::{ApplyOp, Draft, Kind, Object, Op};
 use meshwork_sync::{
     Config, Expires, HistoryOf, HistoryPage, Key, Lifetime, PastVersion, Prefix, ReadError,
     WriteError,
@@ -14,12 +14,18 @@ use crate::driver::NodeRequest;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::{ChangeError, NodeId};
 
+/// The history treats a register as long if it has 16 KiB with its deltas, which can double its size.
+const OVERWRITTEN_BYTES_MAX: usize = 8 << 10;
+
 /// How to treat the present value of a key when an earlier one is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PresentValue {
     /// Keep the present value, and refuse to restore with [`UndeleteError::HasValue`].
     Stays,
     /// Replace the present value. It becomes a superseded value that can be restored as well.
+    ///
+    /// Any value but a short register is first deleted by a write of its own, so the key is briefly
+    /// empty, and stays so if the restoration fails.
     IsReplaced,
 }
 
@@ -187,6 +193,9 @@ impl Mesh {
         let expires = expires_again(&object);
         let references = self.renew_references(key, &mut ops);
         let held = self.refer_at_quorum(key, &references, options).await?;
+        if present == PresentValue::IsReplaced {
+            self.delete_for_history(key, options).await?;
+        }
         let mut acknowledged = usize::MAX;
         for (number, ops) in Draft::divide(ops, WRITE_BYTES_MAX).into_iter().enumerate() {
             let is_first = number == 0;
@@ -222,6 +231,30 @@ impl Mesh {
             until_ms: version.until_ms,
             acknowledged,
         })
+    }
+
+    /// Deletes a value that the history keeps only once an hour if it is overwritten.
+    async fn delete_for_history(
+        &self,
+        key: &Key,
+        options: Options,
+    ) -> Result<(), RequestError<WriteError>> {
+        let delete = |draft: &mut Draft<'_>| {
+            let object = draft.object();
+            let has_parts = object
+                .shown_values()
+                .any(|it| !matches!(it.kind(), Kind::Register | Kind::Fenced));
+            match has_parts || object.shows_value() && object.encode().len() > OVERWRITTEN_BYTES_MAX
+            {
+                true => draft.apply(&Op::Delete).map(drop),
+                false => Ok(()),
+            }
+        };
+        match self.change(key, delete, options).await {
+            Err(ChangeError::Refused(error)) if error != WriteError::NotHere.into() => Err(error),
+            // After an unacknowledged deletion, the restored value still has to follow.
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Finds the wanted state, and fetches its object.
