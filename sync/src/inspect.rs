@@ -91,7 +91,7 @@ pub fn stored_keys(
         let Some((position, 0)) = records::parse_object_key(&key) else {
             continue;
         };
-        let found = value.and_then(|bytes| records::decode_key(&bytes).ok());
+        let found = value.and_then(|bytes| records::decode::<Key>(&bytes).ok());
         if found.is_none_or(|key| key.namespace() != namespace) {
             continue;
         }

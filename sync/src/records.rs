@@ -87,28 +87,12 @@ pub(crate) fn decode_first<T: DeserializeOwned>(
     postcard::take_from_bytes(body).ok().ok_or(UnreadableRecord)
 }
 
-/// Reads only the key from the first record of an object.
-pub(crate) fn decode_key(bytes: &[u8]) -> Result<Key, UnreadableRecord> {
-    decode(bytes)
-}
-
 /// Reads only the mark from a record of an object, without copying the object.
 pub(crate) fn decode_mark(seq: u64, bytes: &[u8]) -> Result<Mark, UnreadableRecord> {
-    let (&RECORD_VERSION, body) = bytes.split_first().ok_or(UnreadableRecord)? else {
-        return Err(UnreadableRecord);
-    };
-    let body = if seq == 0 {
-        let (_, rest) = postcard::take_from_bytes::<Key>(body)
-            .ok()
-            .ok_or(UnreadableRecord)?;
-        rest
-    } else {
-        body
-    };
-    postcard::take_from_bytes::<Mark>(body)
-        .ok()
-        .map(|(mark, _)| mark)
-        .ok_or(UnreadableRecord)
+    match seq {
+        0 => decode::<(Key, Mark)>(bytes).map(|(_, mark)| mark),
+        _ => decode(bytes),
+    }
 }
 
 /// The key of an object's record: the position, followed by the sequence number. The base record

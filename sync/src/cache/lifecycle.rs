@@ -20,6 +20,7 @@ use crate::local_node::LocalNode;
 use crate::request::StoreFailure;
 use crate::storage::expiries;
 use crate::storage::names;
+use crate::storage::objects::WHOLE_BYTES_MAX;
 use crate::store::ReadStore;
 
 impl Cache {
@@ -109,12 +110,10 @@ impl Cache {
             None => (Object::new(), None),
         };
         let before = object.digest();
-        let delta = object
-            .has_value()
-            .then(|| found.delta_since(object.version()))
-            .flatten();
-        object.join(found);
         let known = self.copies.resting.get(&position);
+        let long = known.filter(|it| object.has_value() && it.bytes as usize > WHOLE_BYTES_MAX);
+        let delta = long.and_then(|_| found.delta_since(object.version()));
+        object.join(found);
         let stays = known.is_some_and(|copy| !is_kept || copy.used >= KEPT);
         if object.digest() != before {
             self.change_resting(key, written, &object, delta.as_ref(), node);
@@ -414,7 +413,7 @@ impl Cache {
     /// Drops the cached or mirrored copy of an erased key, unless it is a tombstone.
     pub(crate) fn erase_copy(&mut self, key: &Key, node: &mut LocalNode) {
         let copy = self.copies.read(node.io.store(), &key.position());
-        if copy.is_some_and(|it| it.object().has_value()) && self.drop_kept(key, node) {
+        if copy.is_none_or(|it| it.object().has_value()) && self.drop_kept(key, node) {
             node.watch.note_change(key, &mut node.io);
         }
     }

@@ -113,7 +113,7 @@ impl Replication {
         // Hints and appended deltas have no key. Misreading one is harmless, because of the filter.
         let keys = page
             .iter()
-            .filter_map(|(_, value)| records::decode_key(value.as_ref()?).ok());
+            .filter_map(|(_, value)| records::decode::<Key>(value.as_ref()?).ok());
         let keys: BTreeSet<Key> = keys
             .filter(|key| self.node.policies.is_erased(key))
             .collect();
@@ -121,6 +121,11 @@ impl Replication {
             self.node.history.purge(key, &mut self.node.io)?;
             if !self.erase(key) {
                 walk.digest = 0;
+            }
+        }
+        if within == meta::COPIED {
+            for (record, _) in &page {
+                self.cache.drop_orphan(record, &mut self.node.io.journal);
             }
         }
         if page.is_empty() || !keys.is_empty() {

@@ -153,7 +153,7 @@ impl Objects {
         }
         let base = records::object_key(position, 0);
         let base = store.get(Space::Objects, &base).ok().flatten()?;
-        records::decode_key(&base).ok()
+        records::decode::<Key>(&base).ok()
     }
 
     /// Returns the key of the object at `position` if it belongs to this namespace and has a value.
@@ -171,7 +171,7 @@ impl Objects {
         }
         let base = records::object_key(position, 0);
         let base = store.get(Space::Objects, &base).ok().flatten()?;
-        let key = records::decode_key(&base).ok().filter(is_meant)?;
+        let key = records::decode::<Key>(&base).ok().filter(is_meant)?;
         let record: BaseRecord = records::decode(&base).ok()?;
         // A short object has no further records.
         let object = match record.object.len() <= WHOLE_BYTES_MAX {

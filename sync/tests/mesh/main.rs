@@ -25,6 +25,7 @@ mod drafts;
 #[cfg(test)]
 mod early;
 #[cfg(test)]
+mod erasure;
 mod expiry;
 #[cfg(test)]
 mod forgetting;

@@ -269,7 +269,7 @@ fn value_of(found: &Found) -> Option<Vec<u8>> {
     found.object.as_register()?.latest().cloned()
 }
 
-fn change_of(key: &Key, work: Work, expires: Expires, options: Options) -> KeyChange {
+pub(crate) fn change_of(key: &Key, work: Work, expires: Expires, options: Options) -> KeyChange {
     KeyChange {
         key: key.clone(),
         work,

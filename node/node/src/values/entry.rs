@@ -5,11 +5,12 @@ use meshwork_crdt::{
     RecordUpdate, Sequence, Value,
 };
 use meshwork_sync::{
-    Expires, Found, InvalidKey, Key, KeyChange, Level, PublishError, ReadError, WorkFunction,
-    WriteError, Written,
+    Expires, Found, InvalidKey, Key, Level, PublishError, ReadError, WorkFunction, WriteError,
+    Written,
 };
 
 use super::change::{Answered, ChangeError};
+use crate::keys::change_of;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::values::questions::{self, FieldPath};
 
@@ -134,26 +135,16 @@ impl ValueEntry {
             let list = object.target(&at(None)).0.and_then(Sequence::of);
             at(list.and_then(Sequence::last).map(|(id, _)| id))
         };
-        let Options { level, timeout } = self.options;
         // Only a read of a majority finds all elements that a majority has acknowledged.
-        let work = match level >= Level::Quorum {
+        let work = match self.options.level >= Level::Quorum {
             true => insertion(&self.object().await?).into(),
             false => {
                 WorkFunction::new(move |draft| draft.apply(&insertion(draft.object())).map(drop))
                     .into()
             }
         };
-        let (key, expires) = (self.key.clone()?, self.expires);
-        let written = self
-            .mesh
-            .write_in_session(KeyChange {
-                key,
-                work,
-                expires,
-                level,
-                timeout,
-            })
-            .await;
+        let change = change_of(&self.key.clone()?, work, self.expires, self.options);
+        let written = self.mesh.write_in_session(change).await;
         match written.ok_or(RequestError::<WriteError>::Stopped)? {
             Err(WriteError::Apply(ApplyOp::WrongKind { found, wanted })) => {
                 Err(ValueError::WrongKind { found, wanted })

@@ -3,6 +3,7 @@
 use meshwork_crdt::Object;
 use meshwork_dht::Position;
 
+use crate::cache::Cache;
 use crate::cache::copies::{CopyRecord, Resting};
 use crate::io::journal::Journal;
 use crate::records;
@@ -75,6 +76,22 @@ impl Resting {
     }
 }
 
+impl Cache {
+    /// Deletes a base or delta that belongs to no copy, as damage or an earlier release leaves it.
+    pub(crate) fn drop_orphan(&self, record: &[u8], journal: &mut Journal) {
+        let position = record
+            .strip_prefix(meta::COPIED)
+            .and_then(<[u8]>::first_chunk);
+        let last = position
+            .copied()
+            .map(Position::from_bytes)
+            .and_then(|it| Some(contents_key(&it, self.copies.resting.get(&it)?.deltas)));
+        if last.is_none_or(|last| *record > *last) {
+            journal.delete(Space::Meta, record.to_vec());
+        }
+    }
+}
+
 /// Appends a delta to the `earlier` copy, or writes a new base once the log is too long for the
 /// object. Returns the stored bytes, and the number of deltas.
 pub(super) fn write(
@@ -125,7 +142,6 @@ mod tests {
     use meshwork_crdt::Op;
 
     use super::*;
-    use crate::cache::Cache;
     use crate::tests::{TestNode, delta, key};
 
     #[test]
