@@ -25,6 +25,7 @@ pub(crate) struct Disk {
     /// The bytes that were written to each space.
     written: RwLock<BTreeMap<Space, usize>>,
     scans: AtomicUsize,
+    room: RwLock<Option<u64>>,
 }
 
 type Records = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
@@ -105,6 +106,11 @@ impl TestNode {
         self.disk.scans.load(Ordering::Relaxed)
     }
 
+    /// Limits the free space that the disk reports.
+    pub(crate) fn leave_room(&self, bytes: u64) {
+        *self.disk.room.write().unwrap() = Some(bytes);
+    }
+
     /// Removes a record from the disk. Returns whether there was one.
     pub(crate) fn lose(&self, space: Space, key: &[u8]) -> bool {
         let mut records = self.disk.records.write().unwrap();
@@ -183,6 +189,10 @@ impl Disk {
 }
 
 impl Store for Disk {
+    fn bytes_free(&self) -> u64 {
+        self.room.read().unwrap().unwrap_or(u64::MAX)
+    }
+
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
         let records = self.records.read().unwrap();
         Ok(records.get(&(space, key.to_vec())).cloned())

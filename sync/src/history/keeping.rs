@@ -104,12 +104,11 @@ impl PastRecord {
     }
 
     /// Records that this is the last kept state of a counter or collection.
-    fn note_in(&self, next: &mut NextKept, minute: u32, day_ms: u64) {
+    fn note_in(&self, next: &mut NextKept) {
         next.is_outlined = !self.outline.is_empty();
-        next.expires = self.expires_ms.and_then(|at_ms| {
-            let left = u32::try_from(at_ms.saturating_sub(day_ms) / MINUTE_MS).ok()?;
-            NonZeroU32::new(minute.saturating_add(left.max(1)))
-        });
+        next.expires = self
+            .expires_ms
+            .and_then(|at_ms| NonZeroU32::new(u32::try_from(at_ms / 1_000).ok()?));
     }
 }
 
@@ -132,6 +131,10 @@ pub(super) struct At {
 
 /// Disk space that a state takes in addition to its object and twice its name.
 const RECORD_BYTES: usize = 200;
+
+/// The longest collection with outlines. Its whole state fits into the reserve of a full disk twice,
+/// for the journal and a table.
+const OUTLINED_BYTES_MAX: u64 = 12 << 20;
 
 /// Number of records examined at once, and the pause before the next ones.
 pub(crate) const AT_ONCE: usize = 512;
@@ -270,15 +273,19 @@ impl History {
         let (object, mut next) = (&entry.object, self.next_kept(entry, minute, io));
         let (pace, bytes, day_ms) = (pace_of(entry), entry.encoded_bytes(), io.day_ms());
         let deleted = !delta.has_value() && object.is_ended_by(delta);
-        let is_needed = next.is_outlined && removes(object, delta)
-            || next.expires.is_some_and(|it| it.get() <= minute) && misses_renewal(object, delta);
+        let bytes_max = io.config.history_bytes_max / 4;
+        let stays_outlined =
+            || bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX) && !removes(object, delta);
+        let is_late_expiry = next.has_expired(day_ms) && misses_renewal(object, delta);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
-        let is_kept = (deleted || is_needed || is_due)
+        let is_wanted = (deleted || is_late_expiry || is_due)
             && object.expires_ms().is_none_or(|at_ms| at_ms > day_ms)
-            && bytes as u64 <= io.config.history_bytes_max / 4
+            && bytes as u64 <= bytes_max
             // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
             && io.check_room(2 * bytes).is_ok()
-            && (!deleted || next.take_deletion(minute) || is_needed);
+            && (!deleted || next.take_deletion(minute) || is_late_expiry);
+        // No limit applies to the values of outlines, which are kept already.
+        let is_kept = is_wanted || next.is_outlined && !stays_outlined();
         if is_kept {
             if is_due && !deleted {
                 next.take(minute, pace);
@@ -293,12 +300,12 @@ impl History {
                 deleted,
                 ..PastRecord::of(object)
             };
-            if may_outline(entry) && past.object.len() > SHORT_BYTES && !removes(object, delta) {
+            if may_outline(entry) && past.object.len() > SHORT_BYTES && stays_outlined() {
                 (past.object, past.outline) =
                     (Vec::new(), object.with_values_of(&Object::new()).encode());
             }
             if has_parts(object) || next.is_outlined || next.expires.is_some() {
-                past.note_in(&mut next, minute, day_ms);
+                past.note_in(&mut next);
             }
             let id = id_of(&entry.mark.digest);
             self.record_past(
@@ -335,7 +342,7 @@ impl History {
             .map(|it| day_ms.saturating_sub(it.0) / MINUTE_MS);
         next.resume(minute, pace, ago);
         if let Some((_, past)) = last.filter(|_| has_parts(&entry.object)) {
-            past.note_in(&mut next, minute, day_ms);
+            past.note_in(&mut next);
         }
         next
     }

@@ -201,7 +201,10 @@ fn fill_outline(
 ) -> Result<Option<Vec<u8>>, ReadStore> {
     let decode = |bytes: &[u8]| Object::decode(bytes, &Limits::LOCAL).ok();
     let fill = |later: &Object| {
-        let state = decode(&past.outline)?.with_values_of(later).encode();
+        // An earlier state may have other values of the same length.
+        let outline =
+            decode(&past.outline).filter(|it| later.version().is_superset(it.version()))?;
+        let state = outline.with_values_of(later).encode();
         (state.len() == past.bytes as usize).then_some(state)
     };
     long.sort_by_key(|it| (it.until_ms < at.until_ms, it.until_ms.abs_diff(at.until_ms)));

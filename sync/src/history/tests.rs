@@ -9,9 +9,13 @@ use crate::store::Space;
 use crate::tests::{TestNode, WALL_MS, delta, key};
 
 fn at_minute(here: &mut TestNode, minute: u64) {
+    at_second(here, 60 * minute);
+}
+
+fn at_second(here: &mut TestNode, second: u64) {
     here.outputs();
-    let now = meshwork_membership::Time(1_000_000) + Duration::from_mins(minute);
-    here.node.io.look_at_clock(now, WALL_MS + minute * 60_000);
+    let now = meshwork_membership::Time(1_000_000) + Duration::from_secs(second);
+    here.node.io.look_at_clock(now, WALL_MS + second * 1_000);
 }
 
 fn ask(here: &mut TestNode, of: &HistoryOf) -> Vec<PastVersion> {
@@ -88,10 +92,46 @@ fn insertions_keep_outlines_that_survive_removals_and_restarts() {
 fn an_outline_that_has_lost_values_is_not_restored_in_part() {
     let mut here = TestNode::new(1, 1..=1);
     let states = grown(&mut here);
-    let limit = core::mem::take(&mut here.node.io.config.history_bytes_max);
-    here.merge("a/x", (2, 12), &Op::Remove(2_u64.to_be_bytes().into()));
-    here.node.io.config.history_bytes_max = limit;
+    // An earlier release merges a removal without regard to outlines.
+    let removal = delta(&states[5], (2, 12), &Op::Remove(2_u64.to_be_bytes().into()));
+    let node = &mut here.node;
+    node.storage
+        .merge(&key("a/x"), &removal, None, &mut node.io)
+        .unwrap();
     assert_eq!(restorable(&mut here), states[..2]);
+}
+
+#[test]
+fn outlines_survive_a_removal_on_a_nearly_full_disk() {
+    let mut here = TestNode::new(1, 1..=1);
+    let states = grown(&mut here);
+    at_minute(&mut here, 301);
+    here.leave_room(1_000);
+    here.merge("a/x", (2, 12), &Op::Delete);
+    assert_eq!(restorable(&mut here), states);
+}
+
+#[test]
+fn outlines_survive_when_their_collection_outgrows_the_history() {
+    let mut here = TestNode::new(1, 1..=1);
+    here.node.io.config.history_bytes_max = 240_000;
+    let states = grown(&mut here);
+    for n in 12..30 {
+        here.merge("a/x", (2, n.into()), &Op::Insert(vec![n; 20_000]));
+    }
+    here.merge("a/x", (2, 30), &Op::Delete);
+    let kept = restorable(&mut here);
+    assert!(states[..5].iter().all(|it| kept.contains(it)));
+    assert!(here.written(Space::Meta) < 100_000);
+}
+
+#[test]
+fn an_outline_without_a_deadline_survives_the_expiry_of_its_collection() {
+    let mut here = TestNode::new(1, 1..=1);
+    let states = grown(&mut here);
+    at_minute(&mut here, 2_000);
+    here.merge("a/x", (2, 12), &Op::Delete);
+    assert_eq!(restorable(&mut here), states[..1]);
 }
 
 #[test]
@@ -100,19 +140,23 @@ fn a_renewed_value_can_be_restored_after_an_expiry_that_missed_the_renewal() {
         [Op::Add(5), Op::Add(1)],
         [Op::Insert(vec![1]), Op::Insert(vec![2])],
     ] {
-        for minute in [10, 8 * 24 * 60] {
+        for (seconds, restarts) in [(40, false), (600, false), (600, true), (8 * 86_400, false)] {
             let mut here = TestNode::new(1, 1..=1);
             let mut expiring = delta(&Object::new(), (2, 1), &old);
-            let (at_ms, covers) = (WALL_MS + 300_000, expiring.version().clone());
+            let (at_ms, covers) = (WALL_MS + 30_000, expiring.version().clone());
             expiring.join(&delta(&expiring, (2, 2), &Op::Expire { at_ms, covers }));
             here.node.merge(&key("a/x"), &expiring, None).unwrap();
             here.merge("a/x", (2, 3), &new);
             let renewed = expire(&mut here, 4, 100_000);
-            at_minute(&mut here, minute);
+            here.outputs();
+            if restarts {
+                here = here.crashed(1, 1..=1);
+            }
+            at_second(&mut here, seconds);
             here.node
                 .merge(&key("a/x"), &delta(&expiring, (3, 1), &Op::Delete), None)
                 .unwrap();
-            assert_eq!(restorable(&mut here), [renewed], "{old:?} at {minute}");
+            assert_eq!(restorable(&mut here), [renewed], "{old:?} at {seconds}");
         }
     }
 }

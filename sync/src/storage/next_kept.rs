@@ -16,7 +16,7 @@ pub(crate) struct NextKept {
     deletions: (u8, u32),
     /// Whether the last kept state is an outline, which needs the present values.
     pub(crate) is_outlined: bool,
-    /// The minute in which the last kept state of a counter or collection expires.
+    /// The deadline of the last kept state of a counter or collection, in seconds since 1970.
     pub(crate) expires: Option<NonZeroU32>,
 }
 
@@ -51,6 +51,12 @@ impl NextKept {
     /// Whether an overwritten state may be kept, as far as memory knows.
     pub(crate) const fn is_due(&self, minute: u32, pace: KeptPace) -> bool {
         self.minute <= minute.saturating_add(pace.ahead * pace.pause)
+    }
+
+    /// Whether the last kept state has passed its deadline, so that it cannot be restored.
+    pub(crate) fn has_expired(&self, day_ms: u64) -> bool {
+        self.expires
+            .is_some_and(|it| u64::from(it.get()) <= day_ms / 1_000)
     }
 
     /// Continues the pace after a state that was kept so many minutes `ago`, if there is one.

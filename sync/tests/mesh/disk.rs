@@ -13,7 +13,7 @@ pub(crate) struct Disk(RwLock<Records>);
 struct Records {
     records: BTreeMap<(Space, Vec<u8>), Vec<u8>>,
     damaged: BTreeSet<(Space, Vec<u8>)>,
-    has_no_room: bool,
+    room: Option<u64>,
     /// The total size of all values that were ever written.
     written: usize,
 }
@@ -54,11 +54,15 @@ impl Disk {
 
     /// Makes the disk report that it has no room.
     pub(crate) fn fill(&self) {
-        self.0.write().unwrap().has_no_room = true;
+        self.leave_room(0);
+    }
+
+    pub(crate) fn leave_room(&self, bytes: u64) {
+        self.0.write().unwrap().room = Some(bytes);
     }
 
     pub(crate) fn make_room(&self) {
-        self.0.write().unwrap().has_no_room = false;
+        self.0.write().unwrap().room = None;
     }
 
     pub(crate) fn keys(&self, space: Space) -> Vec<Vec<u8>> {
@@ -103,10 +107,7 @@ impl Records {
 
 impl Store for Disk {
     fn bytes_free(&self) -> u64 {
-        match self.0.read().unwrap().has_no_room {
-            true => 0,
-            false => u64::MAX,
-        }
+        self.0.read().unwrap().room.unwrap_or(u64::MAX)
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {

@@ -7,6 +7,8 @@ use meshwork_sync::{
     Config, HistoryOf, HistoryPage, Level, NamespaceSetting, Output, PastVersion, Prefix,
     ReadError, Space,
 };
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 use serde_bytes::ByteBuf;
 
 use crate::claims::{key, mesh, put, siblings, write};
@@ -344,4 +346,47 @@ fn a_week_is_kept_where_nothing_else_is_said() {
     assert_eq!(kept(&mut sim, 0, "notes/a"), texts(&[("x", true)]));
     sim.run_for(DAY);
     assert!(versions(&mut sim, 0, "notes/a").is_empty());
+}
+
+#[test]
+fn kept_states_of_a_long_set_stay_the_same_through_splits_crashes_and_tight_disks() {
+    for seed in 0..3 {
+        let (mut sim, mut rng) = (mesh(3), ChaCha8Rng::seed_from_u64(seed));
+        let mut known = std::collections::BTreeMap::new();
+        for step in 0..40 {
+            let n = rng.random_range(0..3);
+            match rng.random_range(0..8) {
+                0 => {
+                    sim.crash(n);
+                    sim.start(n);
+                }
+                1 => sim.disconnect(n, (n + 1) % 3),
+                2 | 3 => sim.nodes.iter().for_each(|it| it.disk.leave_room(100_000)),
+                _ => sim.run_for(60 * MINUTE),
+            }
+            let op = match rng.random_range(0..12) {
+                0 => Op::Delete,
+                1..4 => Op::Remove(vec![rng.random_range(0..=step); 9_000]),
+                _ => Op::Insert(vec![step; 9_000]),
+            };
+            write(&mut sim, n, "a/set", op, Level::Local);
+            sim.run_for(secs(1));
+            sim.nodes.iter().for_each(|it| it.disk.make_room());
+            sim.connect_all();
+            for listed in versions(&mut sim, n, "a/set") {
+                known.entry(listed.id).or_insert(None);
+            }
+            for (id, first) in &mut known {
+                let of = HistoryOf::Version {
+                    key: key("a/set"),
+                    id: *id,
+                };
+                let state = ask(&mut sim, n, of).unwrap().versions.pop();
+                let state =
+                    state.unwrap_or_else(|| panic!("seed {seed} loses a state in step {step}"));
+                assert_eq!(*first.get_or_insert(state.object.clone()), state.object);
+            }
+        }
+        assert!(known.len() > 10);
+    }
 }
