@@ -14,6 +14,7 @@ use core::time::Duration;
 
 use meshwork_crdt::Kind;
 use meshwork_dht::Position;
+use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::gc::tombstones::Tombstones;
@@ -35,6 +36,9 @@ const TURN_MS: u64 = 60_000;
 
 /// The longest time for which an expired counter or collection waits for a renewal.
 const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
+
+/// The time within which a member begins to deliver its backlog on a new connection.
+const BACKLOG_WAIT: Duration = Duration::from_secs(60);
 
 impl Tombstones {
     /// Deletes the keys that have been expired for longer than clocks may differ.
@@ -114,13 +118,10 @@ fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) 
     }
     let last_ms = deadline_ms.saturating_add(RENEWAL_WAIT_MS);
     if has_parts && until_ms < last_ms {
-        let is_apart = |it| it != &node.io.me && !node.io.is_in_contact(it, position.partition());
         // The record moves with exponential backoff, so that later sweeps do not load the object.
         let next_ms = match node.policies.keeps_all_tombstones(key.namespace()) {
             true => Some(last_ms),
-            false => replicas
-                .iter()
-                .any(is_apart)
+            false => may_lack_writes(position, node)
                 .then(|| last_ms.min(until_ms + TURN_MS.max(until_ms - deadline_ms))),
         };
         if next_ms.is_some() {
@@ -131,4 +132,20 @@ fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) 
     if is_alone || node.io.has_compared_clocks() {
         node.io.add_task(Task::Delete(key));
     }
+}
+
+/// Whether a member may have writes of a key that it could not deliver to this node yet.
+fn may_lack_writes(position: &Position, LocalNode { io, holdings, .. }: &LocalNode) -> bool {
+    let replicas = holdings.replicas(position);
+    let is_heard = |member: &NodeId| match replicas.contains(member) {
+        true => io.is_in_contact(member, position.partition()),
+        // No sync shows that another member has delivered its backlog.
+        false => io
+            .peers
+            .links
+            .get(member)
+            .is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= io.now),
+    };
+    let mut members = replicas.iter().chain(io.peers.stores.keys());
+    members.any(|it| *it != io.me && !is_heard(it))
 }

@@ -295,6 +295,28 @@ fn a_counter_that_is_renewed_during_a_split_keeps_its_sum() {
 }
 
 #[test]
+fn a_counter_that_an_offline_member_without_a_replica_renews_keeps_its_sum() {
+    let mut sim = offline::mesh(Config::default());
+    let names = (0..).map(|n| format!("a/{n}"));
+    let names = Vec::from_iter(names.filter(|it| !sim.holds(5, &key(it))).take(2));
+    for name in &names {
+        write_for(&mut sim, 5, name, Op::Add(5), secs(30));
+    }
+    sim.run_for(secs(10));
+    offline::cut_off(&mut sim);
+    write_for(&mut sim, 5, &names[0], Op::Add(1), DAY);
+    sim.run_for(secs(600));
+    sim.side.fill(0);
+    sim.connect_all();
+    sim.run_for(secs(900));
+    for n in 0..6 {
+        let found = offline::read(&mut sim, n, &key(&names[0]), Level::All).unwrap();
+        assert_eq!(offline::sum(&found.object), 6);
+        assert!(!is_on_disk(&sim, n, &names[1]));
+    }
+}
+
+#[test]
 fn an_expired_counter_of_a_linked_namespace_waits_a_week_for_a_renewal() {
     let mut sim = mesh(1);
     sim.on(0, |core| core.administer().recall_deleted("a"));
