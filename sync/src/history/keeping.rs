@@ -272,14 +272,15 @@ impl History {
         };
         let (object, mut next) = (&entry.object, self.next_kept(entry, minute, io));
         let (pace, bytes, day_ms) = (pace_of(entry), entry.encoded_bytes(), io.day_ms());
-        let deleted = !delta.has_value() && object.is_ended_by(delta);
+        let is_live = object.expires_ms().is_none_or(|at_ms| at_ms > day_ms);
+        let deleted = is_live && !delta.has_value() && object.is_ended_by(delta);
         let bytes_max = io.config.history_bytes_max / 4;
         let stays_outlined =
             || bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX) && !removes(object, delta);
         let is_late_expiry = next.has_expired(day_ms) && misses_renewal(object, delta);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
         let is_wanted = (deleted || is_late_expiry || is_due)
-            && object.expires_ms().is_none_or(|at_ms| at_ms > day_ms)
+            && is_live
             && bytes as u64 <= bytes_max
             // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
             && io.check_room(2 * bytes).is_ok()
@@ -300,7 +301,13 @@ impl History {
                 deleted,
                 ..PastRecord::of(object)
             };
-            if may_outline(entry) && past.object.len() > SHORT_BYTES && stays_outlined() {
+            // A load examines only the last kept state, which a wrong clock may have dated ahead.
+            let is_last = || last_kept(io.store(), &position).is_none_or(|it| it.0 < until_ms);
+            if may_outline(entry)
+                && past.object.len() > SHORT_BYTES
+                && stays_outlined()
+                && is_last()
+            {
                 (past.object, past.outline) =
                     (Vec::new(), object.with_values_of(&Object::new()).encode());
             }
@@ -308,16 +315,12 @@ impl History {
                 past.note_in(&mut next);
             }
             let id = id_of(&entry.mark.digest);
-            self.record_past(
-                key,
-                At {
-                    position,
-                    until_ms,
-                    id,
-                },
-                past,
-                io,
-            );
+            let at = At {
+                position,
+                until_ms,
+                id,
+            };
+            self.record_past(key, at, past, io);
         }
         if next != entry.next_kept {
             storage.note_kept(&position, next);

@@ -112,6 +112,25 @@ fn outlines_survive_a_removal_on_a_nearly_full_disk() {
 }
 
 #[test]
+fn states_that_follow_a_corrected_clock_survive_a_restart() {
+    let mut here = TestNode::new(1, 1..=1);
+    here.merge("a/x", (2, 1), &Op::Insert(vec![0; 50_000]));
+    here.merge("a/x", (2, 2), &Op::Insert(vec![1]));
+    at_minute(&mut here, 10_000);
+    here.merge("a/x", (2, 3), &Op::Remove(vec![1]));
+    here.outputs();
+    here = here.crashed(1, 1..=1);
+    let state = here.merge("a/x", (2, 4), &Op::Insert(vec![2]));
+    at_minute(&mut here, 100);
+    here.merge("a/x", (2, 5), &Op::Insert(vec![3]));
+    here.outputs();
+    here = here.crashed(1, 1..=1);
+    at_minute(&mut here, 101);
+    here.merge("a/x", (2, 6), &Op::Remove(vec![2]));
+    assert!(restorable(&mut here).contains(&state));
+}
+
+#[test]
 fn outlines_survive_when_their_collection_outgrows_the_history() {
     let mut here = TestNode::new(1, 1..=1);
     here.node.io.config.history_bytes_max = 240_000;
@@ -132,6 +151,10 @@ fn an_outline_without_a_deadline_survives_the_expiry_of_its_collection() {
     at_minute(&mut here, 2_000);
     here.merge("a/x", (2, 12), &Op::Delete);
     assert_eq!(restorable(&mut here), states[..1]);
+    assert!(
+        !here.lose(Space::Meta, &super::keeping::gone_key("a", b"x")),
+        "an expired key is not listed as deleted"
+    );
 }
 
 #[test]
