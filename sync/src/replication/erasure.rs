@@ -124,7 +124,12 @@ impl Replication {
             }
         }
         if within == meta::COPIED {
-            for (record, _) in &page {
+            let is_other =
+                |value: &[u8]| records::decode(value).is_ok_and(|it: Key| !keys.contains(&it));
+            for (record, _) in page
+                .iter()
+                .filter(|it| !it.1.as_deref().is_some_and(is_other))
+            {
                 self.cache.drop_orphan(record, &mut self.node.io.journal);
             }
         }

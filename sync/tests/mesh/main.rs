@@ -26,6 +26,7 @@ mod drafts;
 mod early;
 #[cfg(test)]
 mod erasure;
+#[cfg(test)]
 mod expiry;
 #[cfg(test)]
 mod forgetting;
