@@ -114,6 +114,9 @@ const EXPECTED_MAX: u32 = 150;
 /// The keys of a synced set are dropped in one call, during which the node answers no request.
 const HANDOFF_KEYS_MAX: u64 = 8_192;
 
+/// The ids of a listing are read in one call as well. A full page would block the node for a second.
+const LISTED_KEYS_MAX: u64 = 4_096;
+
 /// Time until a set is synced again after an incomplete session.
 const SYNC_AGAIN: Duration = Duration::from_millis(500);
 
@@ -387,10 +390,14 @@ impl AntiEntropy {
         match before {
             Phase::Symbols(mut initiator) => {
                 let sketch = node.storage.sketch_of(&session.set.partitions);
+                let is_long = is_long_listing(&session, &sketch, &reply, &node.io);
                 let progress = initiator.handle_reply(reply, &sketch).ok();
                 let progress = progress.ok_or(RejectMessage::Unasked)?;
                 session.phase = Phase::Symbols(initiator);
-                self.go_on(session, progress, node, gc);
+                match is_long && matches!(progress, Progress::Fallback(_)) {
+                    true => self.halve(session, node, gc),
+                    false => self.go_on(session, progress, node, gc),
+                }
             }
             Phase::Listing(mut listing) => {
                 let compared = listing.handle_reply(reply).ok();
@@ -410,7 +417,7 @@ impl AntiEntropy {
 
     fn go_on(
         &mut self,
-        mut session: Session,
+        session: Session,
         progress: Progress,
         node: &mut LocalNode,
         gc: &mut Tombstones,
@@ -431,19 +438,21 @@ impl AntiEntropy {
                     self.go_on(session, progress, node, gc);
                 }
             }
-            Progress::Send(_) | Progress::Encode(_) => {
-                // There are more differences than the symbols in memory can show, so each half is
-                // synced separately.
-                let whole = core::mem::take(&mut session.set.partitions);
-                let first: Partitions = whole.iter().take(whole.len() / 2).collect();
-                session.todo.extend([&whole - &first, first]);
-                self.next_set(session, node, gc);
-            }
+            // There are more differences than the symbols in memory can show.
+            Progress::Send(_) | Progress::Encode(_) => self.halve(session, node, gc),
             Progress::Fallback(_) => {
                 node.io.counts.listings += 1;
                 self.next_page(session, Box::default(), node);
             }
         }
+    }
+
+    /// Syncs each half of the present set separately.
+    fn halve(&mut self, mut session: Session, node: &mut LocalNode, gc: &Tombstones) {
+        let whole = core::mem::take(&mut session.set.partitions);
+        let first: Partitions = whole.iter().take(whole.len() / 2).collect();
+        session.todo.extend([&whole - &first, first]);
+        self.next_set(session, node, gc);
     }
 
     fn next_page(&mut self, mut session: Session, mut listing: Box<Listing>, node: &mut LocalNode) {
@@ -594,6 +603,16 @@ fn split_handoff(mut rest: Partitions, node: &LocalNode) -> Vec<Partitions> {
     sets
 }
 
+/// Whether a set is to be halved instead of listed. Distant peers save the round trips.
+fn is_long_listing(session: &Session, own: &Sketch, reply: &Reply, io: &Io) -> bool {
+    let (Reply::Symbols { root, .. } | Reply::TooDifferent { root }) = reply else {
+        return false;
+    };
+    own.len().max(root.len()) > LISTED_KEYS_MAX
+        && session.set.partitions.len() > 1
+        && !io.peers.is_distant(session.peer)
+}
+
 /// Asks the peer about the set that is being synced.
 fn ask(session: &Session, request: &Request, node: &mut LocalNode) {
     let step = Step::Ask {
@@ -612,120 +631,4 @@ const fn in_memory(request: &Request) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::VecDeque;
-
-    use meshwork_crdt::Op;
-
-    use super::*;
-    use crate::coordinator::incoming::receive_push;
-    use crate::delivery::pushes::PushAck;
-    use crate::io::tasks::Task;
-    use crate::message::{Message, Refusal};
-    use crate::tests::{TestNode, id};
-
-    /// Two replicas, and the messages between them.
-    struct Pair {
-        nodes: [(TestNode, AntiEntropy, Tombstones); 2],
-        /// Whether the second node has no room for objects.
-        is_full: bool,
-        in_transit: VecDeque<(usize, Message)>,
-    }
-
-    impl Pair {
-        fn new() -> Self {
-            let node = |n| {
-                let mut here = TestNode::new(n, 1..=2);
-                here.connect(3 - n);
-                here.sent_to(3 - n);
-                (here, AntiEntropy::default(), Tombstones::default())
-            };
-            Self {
-                nodes: [node(1), node(2)],
-                is_full: false,
-                in_transit: VecDeque::new(),
-            }
-        }
-
-        /// Syncs all partitions of the first node with the second one. Returns whether nothing has
-        /// to be synced again.
-        fn sync(&mut self) -> bool {
-            let (here, sync, gc) = &mut self.nodes[0];
-            let all = Partitions::all();
-            sync.begin_session(id(2), all, &mut here.node, gc);
-            loop {
-                for (at, (here, ..)) in self.nodes.iter_mut().enumerate() {
-                    let sent = here.sent_to([2, 1][at]).into_iter();
-                    self.in_transit
-                        .extend(sent.map(|message| (1 - at, message)));
-                }
-                let Some((to, message)) = self.in_transit.pop_front() else {
-                    break;
-                };
-                self.deliver(to, message);
-            }
-            let (_, sync, _) = &self.nodes[0];
-            assert!(!sync.is_syncing(&id(2)));
-            sync.sessions.in_vain.is_empty()
-        }
-
-        #[expect(
-            clippy::wildcard_enum_match_arm,
-            reason = "a sync needs few messages and tasks"
-        )]
-        fn deliver(&mut self, to: usize, message: Message) {
-            let from = id([2, 1][to]);
-            let (TestNode { node, .. }, sync, gc) = &mut self.nodes[to];
-            match message {
-                Message::Reconcile { session, step } => {
-                    sync.receive_step(from, session, step, node, gc).unwrap();
-                }
-                Message::Push { id, items } if self.is_full && to == 1 => {
-                    let refused = vec![(0, Refusal::Storage)];
-                    assert!(!items.is_empty());
-                    node.io.send(from, Message::PushAck { id, refused });
-                }
-                Message::Push { id, items } => receive_push(from, id, items, node),
-                Message::PushAck { id, refused } => {
-                    let refused = &refused;
-                    let ack = PushAck { id, refused };
-                    let (io, storage) = (&mut node.io, &mut node.storage);
-                    let handled =
-                        node.delivery
-                            .receive_push_ack(from, ack, io, storage, &node.holdings);
-                    handled.unwrap();
-                }
-                _ => {}
-            }
-            while let Some(task) = node.io.next_task() {
-                match task {
-                    Task::RepairPushed(peer, session, refused) => {
-                        sync.push_acknowledged(peer, session, refused, node, gc);
-                    }
-                    Task::ServedPushed(peer, session, refused) => {
-                        sync.serve_on(peer, session, refused, node);
-                    }
-                    _ => {}
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn a_sync_makes_both_copies_equal_unless_an_object_is_refused() {
-        let mut pair = Pair::new();
-        let [(one, ..), (two, ..)] = &mut pair.nodes;
-        one.merge("notes/a", (1, 1), &Op::Put("one".into()));
-        two.merge("notes/b", (2, 1), &Op::Put("two".into()));
-        pair.is_full = true;
-        assert!(!pair.sync());
-        assert!(pair.nodes[1].0.object("notes/a").is_empty());
-        pair.is_full = false;
-        assert!(pair.sync());
-        for name in ["notes/a", "notes/b"] {
-            let [one, two] = pair.nodes.each_mut().map(|(here, ..)| here.object(name));
-            assert!(one.has_value());
-            assert_eq!(one, two);
-        }
-    }
-}
+mod tests;

@@ -5,6 +5,8 @@
 //! then the same as on the replicas, and the sync of the partition has nothing to send. Partitions
 //! wait for their turn, so that a million keys take memory only for some of them.
 
+use core::time::Duration;
+
 use meshwork_dht::{Partition, Partitions};
 
 use crate::cache::Cache;
@@ -18,6 +20,11 @@ const FETCHES_MAX: usize = 64;
 
 /// Number of ended requests after which further partitions are processed.
 const LOOKS_AFTER: u32 = 16;
+
+/// Number of keys that are examined at once, and the pause before the next ones.
+const EXAMINED_MAX: usize = 4_096;
+
+const PAUSE: Duration = Duration::from_millis(10);
 
 impl Cache {
     /// Hands off the copies in these partitions that are placed elsewhere, after they were updated
@@ -52,14 +59,21 @@ impl Cache {
         let under_way: Partitions = under_way.into_iter().collect();
         let mut ripe = &self.copies.handoff.asked - &under_way;
         self.copies.handoff.asked = &self.copies.handoff.asked & &under_way;
+        let mut examined = 0;
         while room > 0
             && let Some(partition) = self.copies.handoff.waiting.iter().next()
         {
+            if examined >= EXAMINED_MAX {
+                self.copies.handoff.asked.extend(ripe);
+                node.io.set_timer_in(PAUSE, Timer::Handoff);
+                return;
+            }
             self.copies.handoff.waiting.remove(partition);
             let mut incomplete = node
                 .storage
                 .positions_in(partition, &node.io)
                 .unwrap_or_default();
+            examined += incomplete.len();
             incomplete.retain(|position| {
                 node.reaches_any(position) && self.is_incomplete(position, node)
             });

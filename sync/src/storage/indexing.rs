@@ -41,7 +41,7 @@ impl Storage {
         let mut ids = Vec::new();
         for partition in partitions
             .iter()
-            .filter(|p| first.is_none_or(|first| *p >= first))
+            .filter(|p| first.is_none_or(|first| *p >= first) && !self.is_vacant(*p))
         {
             let left = ids_max.saturating_sub(ids.len());
             if left == 0 {
@@ -153,7 +153,9 @@ impl Storage {
     pub(crate) fn page_len(&self, partition: Partition) -> usize {
         let expected = self.index.sketch(partition).map_or(0, |s| s.root().len());
         let expected = usize::try_from(expected).unwrap_or(usize::MAX);
-        expected.saturating_mul(2).clamp(PAGE_LEAST, PAGE)
+        expected
+            .saturating_add(expected / 8 + 1)
+            .clamp(PAGE_LEAST, PAGE)
     }
 
     /// Whether the index shows that the store has no intact object in a partition.
