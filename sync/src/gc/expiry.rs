@@ -18,6 +18,7 @@ use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::gc::tombstones::Tombstones;
+use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
@@ -73,7 +74,7 @@ impl Tombstones {
             Ok(due) => due,
             Err(error) => return drop(node.io.store_broke(error)),
         };
-        let is_all = due.len() < DUE_AT_ONCE;
+        let (is_all, unheard) = (due.len() < DUE_AT_ONCE, unheard_members(&node.io));
         for (record, _) in due {
             let Some((at_ms, position)) = deadline_of(&record) else {
                 continue;
@@ -81,7 +82,7 @@ impl Tombstones {
             if at_ms > until_ms {
                 return;
             }
-            expire(&position, at_ms, until_ms, node);
+            expire(&position, at_ms, until_ms, &unheard, node);
             self.expiry_reached = Some(record);
         }
         if !is_all {
@@ -91,7 +92,13 @@ impl Tombstones {
 }
 
 /// Deletes the object at a position if it has expired by `at_ms` and it is this node's turn.
-fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) {
+fn expire(
+    position: &Position,
+    at_ms: u64,
+    until_ms: u64,
+    unheard: &[NodeId],
+    node: &mut LocalNode,
+) {
     let (key, deadline_ms, has_parts) = match node.storage.load(position, &node.io) {
         Ok(Some(entry)) if entry.object.expires_ms().is_some_and(|it| it <= at_ms) => (
             entry.key.clone(),
@@ -121,7 +128,7 @@ fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) 
         // The record moves with exponential backoff, so that later sweeps do not load the object.
         let next_ms = match node.policies.keeps_all_tombstones(key.namespace()) {
             true => Some(last_ms),
-            false => may_lack_writes(position, node)
+            false => may_lack_writes(position, unheard, node)
                 .then(|| last_ms.min(until_ms + TURN_MS.max(until_ms - deadline_ms))),
         };
         if next_ms.is_some() {
@@ -134,18 +141,22 @@ fn expire(position: &Position, at_ms: u64, until_ms: u64, node: &mut LocalNode) 
     }
 }
 
-/// Whether a member may have writes of a key that it could not deliver to this node yet.
-fn may_lack_writes(position: &Position, LocalNode { io, holdings, .. }: &LocalNode) -> bool {
-    let replicas = holdings.replicas(position);
-    let is_heard = |member: &NodeId| match replicas.contains(member) {
-        true => io.is_in_contact(member, position.partition()),
-        // No sync shows that another member has delivered its backlog.
-        false => io
-            .peers
-            .links
-            .get(member)
-            .is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= io.now),
+/// The members that may have a backlog for this node. No sync shows the end of a backlog unless the
+/// member is a replica.
+fn unheard_members(io: &Io) -> Vec<NodeId> {
+    let is_heard = |member: &NodeId| {
+        let link = io.peers.links.get(member);
+        link.is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= io.now)
     };
-    let mut members = replicas.iter().chain(io.peers.stores.keys());
-    members.any(|it| *it != io.me && !is_heard(it))
+    let members = io.peers.stores.keys().copied();
+    members.filter(|it| *it != io.me && !is_heard(it)).collect()
+}
+
+/// Whether a member may have writes of a key that it could not deliver to this node yet.
+fn may_lack_writes(position: &Position, unheard: &[NodeId], node: &LocalNode) -> bool {
+    let (io, replicas) = (&node.io, node.holdings.replicas(position));
+    unheard.iter().any(|it| !replicas.contains(it))
+        || replicas
+            .iter()
+            .any(|it| *it != io.me && !io.is_in_contact(it, position.partition()))
 }

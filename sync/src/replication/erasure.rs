@@ -111,12 +111,19 @@ impl Replication {
         walk.reached = page.last().map(|(record, _)| record.clone());
         walk.place += usize::from(page.is_empty());
         // Hints and appended deltas have no key. Misreading one is harmless, because of the filter.
-        let keys = page
-            .iter()
-            .filter_map(|(_, value)| records::decode::<Key>(value.as_ref()?).ok());
-        let keys: BTreeSet<Key> = keys
-            .filter(|key| self.node.policies.is_erased(key))
-            .collect();
+        let (mut keys, mut suspects) = (BTreeSet::new(), Vec::new());
+        for (record, value) in &page {
+            let key = value
+                .as_ref()
+                .and_then(|it| records::decode::<Key>(it).ok());
+            if key
+                .as_ref()
+                .is_none_or(|it| self.node.policies.is_erased(it))
+            {
+                keys.extend(key);
+                suspects.push(record);
+            }
+        }
         for key in &keys {
             self.node.history.purge(key, &mut self.node.io)?;
             if !self.erase(key) {
@@ -124,12 +131,7 @@ impl Replication {
             }
         }
         if within == meta::COPIED {
-            let is_other =
-                |value: &[u8]| records::decode(value).is_ok_and(|it: Key| !keys.contains(&it));
-            for (record, _) in page
-                .iter()
-                .filter(|it| !it.1.as_deref().is_some_and(is_other))
-            {
+            for record in suspects {
                 self.cache.drop_orphan(record, &mut self.node.io.journal);
             }
         }
