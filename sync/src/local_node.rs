@@ -13,7 +13,9 @@ use meshwork_membership::{NodeId, Time};
 use crate::config::Config;
 use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
-use crate::history::keeping::History;
+use crate::history::effects::may_miss_renewal;
+use crate::history::keeping::{History, Supersession};
+use crate::history::renewals::{Renewals, deadline_of_parts};
 use crate::identity::Identity;
 use crate::io::Io;
 use crate::io::tasks::{Applied, Task};
@@ -22,6 +24,7 @@ use crate::key::Key;
 use crate::message::displacement::Displacement;
 use crate::message::policy::is_own;
 use crate::message::{Item, Message, RejectMessage};
+use crate::output::Output;
 use crate::placement::holdings::Holdings;
 use crate::placement::superseded::{DISPLACED_MAX, Displaced};
 use crate::policy::Policies;
@@ -29,6 +32,7 @@ use crate::records;
 use crate::records::meta;
 use crate::request::{Level, StoreFailure};
 use crate::storage::Storage;
+use crate::storage::objects::CachedObject;
 use crate::store::{ReadStore, Space, Store};
 use crate::version_limits::CONTINUED_SUMS_FROM;
 use crate::watch::Watch;
@@ -49,6 +53,7 @@ pub(crate) struct LocalNode {
     pub(crate) delivery: Delivery,
     pub(crate) watch: Watch,
     pub(crate) history: History,
+    pub(crate) renewals: Renewals,
 }
 
 /// The part of the acknowledged writes that a copy of a key or partition has.
@@ -383,12 +388,8 @@ impl LocalNode {
         delta: &Object,
         written: Option<u64>,
     ) -> Result<Applied, Option<StoreFailure>> {
+        self.keep_before(key, delta, written);
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
-        let is_kept = !policies.history(key.namespace()).is_zero();
-        let is_replica = self.holdings.is_replica(key.position().partition());
-        if is_replica && is_kept && !is_own(key.namespace()) && !policies.is_erased(key) {
-            self.history.keep_superseded(key, delta, io, storage);
-        }
         let is_claim = written.is_none() && policies.may_claim(&io.me, key);
         let claim = is_claim
             .then(|| Some(decided_value(&storage.entry(&key.position(), io)?.object)?.to_vec()));
@@ -407,6 +408,40 @@ impl LocalNode {
             }
         }
         Ok(applied)
+    }
+
+    /// Passes the state before a merge to the history, and reports a late renewal.
+    fn keep_before(&mut self, key: &Key, delta: &Object, written: Option<u64>) {
+        let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
+        let (position, namespace) = (key.position(), key.namespace());
+        if is_own(namespace) || policies.is_erased(key) {
+            return;
+        }
+        let is_replica = self.holdings.is_replica(position.partition());
+        let is_pending = self.renewals.is_late(&position, io);
+        // A linked mesh acknowledges no renewal.
+        let is_linked =
+            is_replica && delta.is_deleted() && policies.keeps_all_tombstones(namespace);
+        let is_hit = |it: &CachedObject| {
+            let is_renewed = is_pending || deadline_of_parts(&it.object, io).is_some();
+            is_renewed && !io.is_expired(&it.object) && may_miss_renewal(&it.object, delta)
+        };
+        let is_late = written.is_none()
+            && (is_pending || is_linked)
+            && storage.entry(&position, io).is_some_and(is_hit);
+        let cause = match is_late {
+            true => Supersession::LateExpiry,
+            false => Supersession::Ordinary,
+        };
+        let is_kept = (is_replica || is_late)
+            && !policies.history(namespace).is_zero()
+            && self.history.keep_superseded(key, delta, cause, io, storage);
+        if is_late && (self.renewals.end(&position, io) || is_linked && is_kept) {
+            io.output(Output::LateRenewal {
+                key: key.clone(),
+                is_kept,
+            });
+        }
     }
 
     /// Checks a claim after a peer's change. `before` is its earlier decided value.
@@ -456,6 +491,7 @@ impl LocalNode {
             delivery: Delivery::open(identity, &mut io)?,
             watch: Watch::open(identity, &storage, &io)?,
             history: History::default(),
+            renewals: Renewals::restore(io.store())?,
             storage,
             io,
         })

@@ -97,6 +97,14 @@ pub enum Output {
         id: RequestId,
         result: Result<Box<ExportPage>, ReadError>,
     },
+    /// A counter or collection may have lost older parts, because they expired on a node that had
+    /// not received its renewal.
+    LateRenewal {
+        /// The key.
+        key: Key,
+        /// Whether the history of this node has kept the value with these parts.
+        is_kept: bool,
+    },
 }
 
 /// The side of a connection that refused items.

@@ -26,6 +26,13 @@ impl Expiry {
         self.0.iter().map(|(_, (at_ms, _))| *at_ms).max()
     }
 
+    /// Returns the earliest deadline, at which a replica that lacks the others expires the object.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn earliest_ms(&self) -> Option<u64> {
+        self.0.iter().map(|(_, (at_ms, _))| *at_ms).min()
+    }
+
     /// Sets a deadline for the writes in `covers`, and replaces all present deadlines.
     #[must_use]
     pub fn put(&self, dot: Dot, at_ms: u64, covers: &CausalContext) -> Edit<Self> {

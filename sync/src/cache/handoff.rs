@@ -14,6 +14,8 @@ use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
+use crate::policy::tokens::Right;
+use crate::storage::objects::CachedObject;
 
 /// Number of keys that are requested at a time. It may be exceeded by the keys of one partition.
 const FETCHES_MAX: usize = 64;
@@ -37,6 +39,34 @@ impl Cache {
         let handoff = &mut self.copies.handoff;
         handoff.waiting.extend(&rested - &handoff.asked);
         self.continue_handoff(node);
+    }
+
+    /// Ends the renewals that all replicas have. If one was late, their state is merged first.
+    pub(crate) fn settle_renewals(&mut self, node: &mut LocalNode) {
+        if node.io.journal.failure().is_some() {
+            return;
+        }
+        let delivered = node
+            .renewals
+            .positions()
+            .filter(|it| !node.delivery.holds(it));
+        for position in Vec::from_iter(delivered.take(EXAMINED_MAX)) {
+            let (io, rights) = (&node.io, &node.policies.rights);
+            let is_replica = node.holdings.is_replica(position.partition());
+            let can_compare = |it: &CachedObject| {
+                it.object.has_value() && rights.allow(&io.me, Right::Read, &it.key)
+            };
+            let waits = node.renewals.is_late(&position, io)
+                && match is_replica {
+                    true => !node.is_current(position.partition()),
+                    false => node.storage.entry(&position, io).is_some_and(can_compare),
+                };
+            if !waits {
+                node.renewals.end(&position, &mut node.io);
+            } else if !is_replica {
+                self.copies.note_incomplete(position);
+            }
+        }
     }
 
     /// Counts a request for a copy that has ended, with or without an answer.

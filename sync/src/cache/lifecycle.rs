@@ -250,19 +250,26 @@ impl Cache {
         let loaded = node.storage.load(position, &node.io);
         if let Ok(Some(entry)) = loaded {
             let (key, have) = (entry.key.clone(), entry.object.version().clone());
+            let replicas = match node.renewals.is_late(position, &node.io) {
+                true => node.reachable(position),
+                false => 1,
+            };
             self.copies.handoff.under_way.push(position.partition());
             node.io.add_task(Task::Fetch(Fetch {
                 key,
                 have,
                 purpose: FetchPurpose::Complete,
-                replicas: 1,
+                replicas,
             }));
         }
     }
 
     /// Whether this node's copy of a key will be cached or mirrored, but still lacks writes that
-    /// the replicas have.
+    /// the replicas have. A copy with a late renewal may lack an expiry.
     pub(super) fn is_incomplete(&self, position: &Position, node: &mut LocalNode) -> bool {
+        if node.io.takes_writes && node.renewals.is_late(position, &node.io) {
+            return true;
+        }
         if self.copies.is_whole(position) {
             return false;
         }

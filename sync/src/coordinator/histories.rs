@@ -16,6 +16,7 @@ use crate::local_node::LocalNode;
 use crate::message::history::{HistoryAnswer, HistoryOf, HistoryPage, HistoryQuestion};
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
+use crate::policy::tokens::Right;
 use crate::request::{ReadError, RequestId};
 use crate::terms::Terms;
 
@@ -66,6 +67,7 @@ impl Coordinator {
             id: node.io.next_id(),
             of: of.clone(),
         };
+        let writers = &former_writers(&of, node) - &asked;
         let deadline = node.io.now + timeout;
         node.io.set_timer(deadline, Timer::Asked(question.id));
         let pending = PendingHistory {
@@ -80,7 +82,7 @@ impl Coordinator {
             deadline,
         };
         self.histories.own.insert(question.id, pending);
-        for peer in asked {
+        for peer in asked.into_iter().chain(writers) {
             node.io.send(peer, Message::AskHistory(question.clone()));
         }
         self.take_history_question(node.io.me, question, node);
@@ -243,6 +245,21 @@ impl Coordinator {
             }
         }
     }
+}
+
+/// The peers that receive a purge because they may have kept a late renewal. The purge does not wait
+/// for them.
+fn former_writers(of: &HistoryOf, node: &LocalNode) -> BTreeSet<NodeId> {
+    let HistoryOf::Purge { key } = of else {
+        return BTreeSet::new();
+    };
+    let peers = node.io.peers.links.keys().copied();
+    peers
+        .filter(|it| {
+            node.io.peers.speaks(*it, Terms::V3)
+                && node.policies.rights.allow(it, Right::Write, key)
+        })
+        .collect()
 }
 
 /// The other nodes that may have an answer to the query.

@@ -15,6 +15,7 @@ use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
 use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
+use crate::history::renewals::deadline_of_parts;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
 use crate::message::Item;
@@ -292,6 +293,7 @@ impl Coordinator {
         if bytes + brought > node.io.config.object_bytes_max && !work.is_deletion() {
             check_size(&object, &delta, node)?;
         }
+        let old_ms = deadline_of_parts(&object, &node.io).filter(|_| !work.is_deletion());
         drop(object);
         node.merge(key, &delta, Some(dot.counter))
             .map_err(not_merged)?;
@@ -301,8 +303,12 @@ impl Coordinator {
             &mut node.io,
             &mut node.holdings,
         );
-        let written = Dot::new(dot.replica, counter);
-        Ok((written, hand_on(key, &delta, node, cache)))
+        let seq = hand_on(key, &delta, node, cache);
+        if let Some((old_ms, seq)) = old_ms.zip(seq) {
+            node.renewals
+                .begin(position, seq, old_ms, expires_ms, &mut node.io);
+        }
+        Ok((Dot::new(dot.replica, counter), seq))
     }
 }
 

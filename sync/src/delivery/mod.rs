@@ -126,6 +126,11 @@ impl Delivery {
         self.outbox.holds(position)
     }
 
+    /// Whether any peer still lacks a delta, which a hint may have replaced.
+    pub(crate) fn is_owed(&self, position: &Position, seq: u64) -> bool {
+        self.outbox.waiting(seq).is_some() || self.outbox.hints.holds(position)
+    }
+
     /// The keys of which `peer` still has to acknowledge changes.
     pub(crate) fn positions_for(&self, peer: &NodeId) -> BTreeSet<Position> {
         self.outbox.positions_for(peer)

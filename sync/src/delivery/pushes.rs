@@ -370,17 +370,18 @@ impl Delivery {
             PushPurpose::Deliver(seqs) => {
                 for (at, seq) in (0u32..).zip(seqs) {
                     let position = self.outbox.position_of(seq);
-                    let votes =
-                        position.is_some_and(|position| has_vote(from, &position, holdings));
+                    let voted = position.filter(|position| has_vote(from, position, holdings));
                     // Planted bug: a change counts as delivered although the peer had no room for
                     // it.
                     if let Some(refusal) = refused.get(&at)
                         && !planted(Bug::RefusalTakenForDelivery)
                     {
                         delivery_refused(from, seq, *refusal, io);
-                    } else if self.outbox.acknowledge(from, seq, &mut io.journal) && votes {
+                    } else if self.outbox.acknowledge(from, seq, &mut io.journal)
+                        && let Some(position) = voted
+                    {
                         self.outbox.vote(seq);
-                        let acknowledged = Task::Acknowledged(from, seq);
+                        let acknowledged = Task::Acknowledged(from, seq, position);
                         io.add_task(acknowledged);
                     }
                 }

@@ -37,11 +37,24 @@ pub(super) fn removes(object: &Object, delta: &Object) -> bool {
     is_lost
 }
 
-/// Whether `delta` removes parts or sums, and has not seen the latest renewal of the object.
-pub(super) fn misses_renewal(object: &Object, delta: &Object) -> bool {
-    !object.version().is_superset(delta.version())
-        && live_dots(object.as_expiry()).is_disjoint(&dead_dots(delta))
-        && (!delta.remains().1.is_empty() || removes(object, delta))
+/// Whether `delta` may contain an expiry that has not seen the latest renewal of the object.
+///
+/// Any removal of parts or sums may, except for a single write that replaces all deadlines.
+pub(crate) fn may_miss_renewal(object: &Object, delta: &Object) -> bool {
+    let is_informed = || {
+        object.version().is_disjoint(delta.version())
+            && dead_dots(delta).is_superset(&live_dots(object.as_expiry()))
+            && object.expires_ms().is_some()
+    };
+    let mut unseen = delta.version().clone();
+    unseen.subtract(object.version());
+    let removes_sums = || !Object::deleted(unseen).remains().1.is_empty();
+    !is_informed() && (removes_sums() || removes(object, delta))
+}
+
+/// Whether writes edit an object, as they do a counter or a collection.
+pub(super) fn has_parts(object: &Object) -> bool {
+    !object.shown_values().all(is_replaced)
 }
 
 fn live_dots<'a>(stores: impl IntoIterator<Item = &'a (impl DotStore + 'a)>) -> CausalContext {

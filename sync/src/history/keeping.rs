@@ -12,15 +12,14 @@
 //! Before an insertion into a long collection, only an *outline* is kept: the version and the
 //! deadline. Later states contain its values, and the next removal keeps the last of these in full.
 
-use core::num::NonZeroU32;
 use core::time::Duration;
 
-use meshwork_crdt::{Hlc, Object};
+use meshwork_crdt::{Expiry, Hlc, Object};
 use meshwork_dht::Position;
 use meshwork_membership::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::history::effects::{misses_renewal, removes, supersedes};
+use crate::history::effects::{has_parts, may_miss_renewal, removes, supersedes};
 use crate::history::lately_kept::LatelyKept;
 use crate::io::Io;
 use crate::io::timers::Timer;
@@ -29,7 +28,7 @@ use crate::policy::Policies;
 use crate::records;
 use crate::records::meta;
 use crate::storage::Storage;
-use crate::storage::next_kept::{KeptPace, NextKept, SHORT_BYTES, is_replaced};
+use crate::storage::next_kept::{KeptPace, NextKept, SHORT_BYTES};
 use crate::storage::objects::CachedObject;
 use crate::store::{ReadStore, Space, Store, scan_slots};
 
@@ -56,6 +55,14 @@ pub(crate) struct History {
     /// still returns them.
     batch: u64,
     lately_kept: LatelyKept,
+}
+
+/// The kind of change that supersedes a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Supersession {
+    Ordinary,
+    /// The change may be an expiry that has missed a renewal. It has the pace of a deletion.
+    LateExpiry,
 }
 
 /// The record of a superseded state.
@@ -106,9 +113,7 @@ impl PastRecord {
     /// Records that this is the last kept state of a counter or collection.
     fn note_in(&self, next: &mut NextKept) {
         next.is_outlined = !self.outline.is_empty();
-        next.expires = self
-            .expires_ms
-            .and_then(|at_ms| NonZeroU32::new(u32::try_from(at_ms / 1_000).ok()?));
+        next.note_kept_deadline(self.expires_ms);
     }
 }
 
@@ -254,33 +259,41 @@ pub(super) fn is_past(until_ms: u64, kept_for: Duration, day_ms: u64) -> bool {
 
 impl History {
     /// Keeps the state of a key that `delta` is about to supersede on this node, with the open
-    /// batch.
+    /// batch. Returns whether the state is kept.
     pub(crate) fn keep_superseded(
         &mut self,
         key: &Key,
         delta: &Object,
+        cause: Supersession,
         io: &mut Io,
         storage: &mut Storage,
-    ) {
-        let position = key.position();
+    ) -> bool {
+        let (position, is_late) = (key.position(), cause == Supersession::LateExpiry);
         let minute = u32::try_from(io.now.0 / MINUTE_US).unwrap_or(u32::MAX);
         let Some(entry) = storage
             .entry(&position, io)
             .filter(|entry| entry.object.has_value())
         else {
-            return;
+            return false;
         };
         let (object, mut next) = (&entry.object, self.next_kept(entry, minute, io));
         let (pace, bytes, day_ms) = (pace_of(entry), entry.encoded_bytes(), io.day_ms());
-        let is_live = object.expires_ms().is_none_or(|at_ms| at_ms > day_ms);
-        let deleted = is_live && !delta.has_value() && object.is_ended_by(delta);
+        if has_parts(object) {
+            next.note_deadline(object.as_expiry().and_then(Expiry::earliest_ms));
+        }
+        let deleted = !delta.has_value() && object.is_ended_by(delta) && !io.is_expired(object);
         let bytes_max = io.config.history_bytes_max / 4;
-        let stays_outlined =
-            || bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX) && !removes(object, delta);
-        let is_late_expiry = next.has_expired(day_ms) && misses_renewal(object, delta);
+        let stays_outlined = || {
+            !is_late && bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX) && !removes(object, delta)
+        };
+        let misses = || may_miss_renewal(object, delta);
+        // Each delta of a long backlog may bring a deadline that has passed.
+        let is_late_expiry = next.is_outdated(object, day_ms) && misses()
+            || (is_late || next.has_passed_deadline(day_ms) && misses())
+                && next.take_deletion(minute);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
         let is_wanted = (deleted || is_late_expiry || is_due)
-            && is_live
+            && !io.is_expired(object)
             && bytes as u64 <= bytes_max
             // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
             && io.check_room(2 * bytes).is_ok()
@@ -292,11 +305,7 @@ impl History {
                 next.take(minute, pace);
             }
             self.lately_kept.insert(&position, minute);
-            let until_ms = match day_ms {
-                // While no clock is known, the timestamp of the last write is the latest known time.
-                0 => object.hlc_max().map_or(0, Hlc::wall_ms),
-                day_ms => day_ms,
-            };
+            let until_ms = superseded_ms(object, day_ms);
             let mut past = PastRecord {
                 deleted,
                 ..PastRecord::of(object)
@@ -311,8 +320,11 @@ impl History {
                 (past.object, past.outline) =
                     (Vec::new(), object.with_values_of(&Object::new()).encode());
             }
-            if has_parts(object) || next.is_outlined || next.expires.is_some() {
+            if has_parts(object) {
                 past.note_in(&mut next);
+            } else {
+                next.is_outlined = false;
+                next.note_kept_deadline(None);
             }
             let id = id_of(&entry.mark.digest);
             let at = At {
@@ -325,6 +337,7 @@ impl History {
         if next != entry.next_kept {
             storage.note_kept(&position, next);
         }
+        is_kept
     }
 
     /// Returns the pace of an object. After a load, the last kept state determines it.
@@ -507,6 +520,14 @@ fn aged(after: Option<&[u8]>, io: &Io) -> Result<Vec<AgedSlot>, ReadStore> {
         .collect())
 }
 
+/// The time at which a state is superseded. While no clock is known, this is that of its last write.
+fn superseded_ms(state: &Object, day_ms: u64) -> u64 {
+    match day_ms {
+        0 => state.hlc_max().map_or(0, Hlc::wall_ms),
+        day_ms => day_ms,
+    }
+}
+
 /// The pace at which overwritten states of an object are kept.
 fn pace_of(entry: &CachedObject) -> KeptPace {
     let is_short = entry.encoded_bytes() <= SHORT_BYTES;
@@ -514,11 +535,6 @@ fn pace_of(entry: &CachedObject) -> KeptPace {
         true => KeptPace::SHORT,
         false => KeptPace::LONG,
     }
-}
-
-/// Whether writes edit an object, as they do a counter or a collection.
-fn has_parts(object: &Object) -> bool {
-    !object.shown_values().all(is_replaced)
 }
 
 fn may_outline(entry: &CachedObject) -> bool {

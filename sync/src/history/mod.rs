@@ -1,7 +1,7 @@
 //! Superseded states of keys, which can be restored for a while.
 //!
 //! 1. Before a replica merges a deletion or an overwrite, it adds the previous state to the same
-//!    batch ([`keeping`]).
+//!    batch ([`keeping`]). So does the writer of a late renewal ([`renewals`]).
 //! 2. Each replica answers queries from its own records ([`reading`]), and the coordinator merges
 //!    the answers.
 //! 3. States are collected when the retention time of their namespace ends, or when all of them
@@ -10,9 +10,10 @@
 //! **Invariant:** superseded states are no part of the merged state. Versions, anti-entropy and
 //! tombstone collection do not depend on them.
 
-mod effects;
+pub(crate) mod effects;
 pub(crate) mod keeping;
 mod lately_kept;
 pub(crate) mod reading;
+pub(crate) mod renewals;
 #[cfg(test)]
 mod tests;

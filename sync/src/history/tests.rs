@@ -83,7 +83,9 @@ fn insertions_keep_outlines_that_survive_removals_and_restarts() {
         }
         at_minute(&mut here, 301);
         here.merge("a/x", (2, 12), &removal);
-        here.merge("a/x", (2, 13), &Op::Remove(1_u64.to_be_bytes().into()));
+        // A value that has lost its deadline would be kept once more.
+        expire(&mut here, 13, 1_006);
+        here.merge("a/x", (2, 14), &Op::Remove(1_u64.to_be_bytes().into()));
         assert_eq!(restorable(&mut here), states);
     }
 }

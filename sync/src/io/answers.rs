@@ -44,6 +44,7 @@ fn failed(answer: Output, failure: &StoreFailure) -> Output {
         | Output::Send { .. }
         | Output::Store { .. }
         | Output::Kept { .. }
+        | Output::LateRenewal { .. }
         | Output::Refused { .. }
         | Output::Changed { .. }
         | Output::Published(_)) => other,

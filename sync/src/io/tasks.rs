@@ -43,7 +43,7 @@ pub(crate) enum Task {
     /// Report the expiry of a key to its watchers, if this node has the key.
     Expired(Key),
     /// A replica has acknowledged this delta of the outbox.
-    Acknowledged(NodeId, u64),
+    Acknowledged(NodeId, u64, Position),
     /// The peer has answered a push of this sync session, which this node has started. It has not
     /// taken this number of items.
     RepairPushed(NodeId, u64, usize),

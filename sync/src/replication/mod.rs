@@ -526,6 +526,7 @@ impl Replication {
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.superseded.repeat_displaced(io, holdings);
         node.watch.renew_subscriptions(io);
+        cache.settle_renewals(node);
         cache.make_copies_whole(node);
         cache.check_copies(node);
         cache.refresh_copies(node);

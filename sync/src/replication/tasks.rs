@@ -38,7 +38,13 @@ impl Replication {
                 Task::AssignMirrors => cache.assign_mirrors(node),
                 Task::ReviewHistory => node.history.review_history(&mut node.io),
                 Task::Expired(key) => self.report_expired(key),
-                Task::Acknowledged(peer, seq) => coordinator.write_acknowledged(peer, seq, node),
+                Task::Acknowledged(peer, seq, position) => {
+                    coordinator.write_acknowledged(peer, seq, node);
+                    let is_delivered = || !node.delivery.is_owed(&position, seq);
+                    let (io, holdings) = (&mut node.io, &node.holdings);
+                    node.renewals
+                        .acknowledge(&position, seq, is_delivered, io, holdings);
+                }
                 Task::RepairPushed(peer, session, refused) => {
                     anti_entropy.push_acknowledged(peer, session, refused, node, gc);
                 }

@@ -2,7 +2,7 @@
 
 use core::num::NonZeroU32;
 
-use meshwork_crdt::Value;
+use meshwork_crdt::{Object, Value};
 
 /// When the next state of an object may be kept, in minutes of the engine's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,7 +17,9 @@ pub(crate) struct NextKept {
     /// Whether the last kept state is an outline, which needs the present values.
     pub(crate) is_outlined: bool,
     /// The deadline of the last kept state of a counter or collection, in seconds since 1970.
-    pub(crate) expires: Option<NonZeroU32>,
+    expires: Option<NonZeroU32>,
+    /// The earliest deadline of the later states.
+    earliest: Option<NonZeroU32>,
 }
 
 /// The pace at which overwritten states of an object are kept.
@@ -53,10 +55,27 @@ impl NextKept {
         self.minute <= minute.saturating_add(pace.ahead * pace.pause)
     }
 
-    /// Whether the last kept state has passed its deadline, so that it cannot be restored.
-    pub(crate) fn has_expired(&self, day_ms: u64) -> bool {
-        self.expires
+    /// Records the deadline of the last kept state.
+    pub(crate) fn note_kept_deadline(&mut self, at_ms: Option<u64>) {
+        (self.expires, self.earliest) = (in_seconds(at_ms), None);
+    }
+
+    /// Records a deadline of a later state.
+    pub(crate) fn note_deadline(&mut self, at_ms: Option<u64>) {
+        self.earliest = self.earliest.into_iter().chain(in_seconds(at_ms)).min();
+    }
+
+    /// Whether another node may have expired parts that are newer than the last kept state.
+    pub(crate) fn has_passed_deadline(&self, day_ms: u64) -> bool {
+        self.earliest
             .is_some_and(|it| u64::from(it.get()) <= day_ms / 1_000)
+    }
+
+    /// Whether the last kept state expires too soon to stand in for `object`.
+    pub(crate) fn is_outdated(&self, object: &Object, day_ms: u64) -> bool {
+        let kept_ms = self.expires.map(|it| 1_000 * u64::from(it.get()));
+        // A kept deadline is rounded down, which must not outdate a state at once.
+        kept_ms.is_some_and(|it| outdated_from_ms(it + 999, object.expires_ms()) <= day_ms)
     }
 
     /// Continues the pace after a state that was kept so many minutes `ago`, if there is one.
@@ -82,6 +101,16 @@ impl NextKept {
         self.deletions = (kept + u8::from(is_kept), minute);
         is_kept
     }
+}
+
+fn in_seconds(at_ms: Option<u64>) -> Option<NonZeroU32> {
+    NonZeroU32::new(u32::try_from(at_ms? / 1_000).ok()?)
+}
+
+/// The time from which a state with the deadline `old_ms` has less than half as long to live as one
+/// with `new_ms`.
+pub(crate) fn outdated_from_ms(old_ms: u64, new_ms: Option<u64>) -> u64 {
+    new_ms.map_or(0, |it| old_ms.saturating_sub(it.saturating_sub(old_ms)))
 }
 
 /// A register up to this size keeps overwritten states at the pace [`KeptPace::SHORT`]. Longer

@@ -283,6 +283,17 @@ impl Dispatcher {
             Replicated::Published(published) => {
                 self.listeners.retain(|listener| listener.tell(&published));
             }
+            Replicated::LateRenewal { key, is_kept } => {
+                let advice = match is_kept {
+                    true => {
+                        "On this node, `meshwork history KEY` shows the whole value, and `meshwork undelete KEY --version N --replace` restores it"
+                    }
+                    false => {
+                        "The history is turned off or has reached a limit, so look for them in a backup"
+                    }
+                };
+                tracing::warn!(%key, "a key was renewed too late for another node, so its older parts may have expired. {advice}");
+            }
             output => return Some(output),
         }
         None

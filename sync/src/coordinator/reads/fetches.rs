@@ -1,6 +1,7 @@
 //! The results of the fetches that keep cached and mirrored copies up to date.
 
 use meshwork_crdt::CausalContext;
+use meshwork_membership::NodeId;
 
 use crate::cache::Cache;
 use crate::cache::last_copies::CopyStanding;
@@ -36,6 +37,33 @@ pub(super) fn end_mirroring(
         }
     }
     cache.fetched_kept(key, pending.needed, node);
+}
+
+/// Merges an answer into a copy with a late renewal. The renewal ends if all replicas have received
+/// it, and the copy then has their states.
+pub(super) fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
+    let position = pending.key.position();
+    if !node.renewals.is_late(&position, &node.io) || node.io.store_failure().is_some() {
+        return;
+    }
+    if !pending.merged.is_empty() && node.merge(&pending.key, &pending.merged, None).is_err() {
+        return;
+    }
+    let own = node.storage.no_dot().replica;
+    let Some(entry) = node.storage.entry(&position, &node.io) else {
+        return;
+    };
+    let copy = entry.object.version();
+    let has_renewal = |it: &CausalContext| it.max_of(own) >= copy.max_of(own);
+    let is_compared = |peer: &NodeId| {
+        let (version, collected) = (pending.versions.get(peer), pending.forgotten.get(peer));
+        version.is_some_and(|it| copy.is_superset(it))
+            && version.into_iter().chain(collected).any(has_renewal)
+    };
+    let replicas = node.holdings.others(position.partition());
+    if replicas.iter().all(is_compared) && !node.delivery.holds(&position) {
+        node.renewals.end(&position, &mut node.io);
+    }
 }
 
 /// Compares a cached or mirrored copy with the answers to its fetch.

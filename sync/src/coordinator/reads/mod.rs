@@ -23,7 +23,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
 use crate::coordinator::reads::collected::{gone_since, take_out_deleted, with_gone};
-use crate::coordinator::reads::fetches::{compare_copy, end_mirroring};
+use crate::coordinator::reads::fetches::{compare_copy, compare_renewed, end_mirroring};
 use crate::coordinator::reads::pending::{Announced, Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
 use crate::coordinator::waiting::Postponed;
@@ -442,6 +442,7 @@ impl Coordinator {
             }
             ReadPurpose::Fetch(FetchPurpose::Complete) => {
                 if whole {
+                    compare_renewed(&pending, node);
                     cache.keep_found(&pending.key, &pending.merged, node);
                 }
                 cache.completed_copy(&pending.key, node);
