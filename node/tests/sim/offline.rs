@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use meshwork::sim::World;
-use meshwork::{Namespace, RequestError, ValueError};
-use meshwork_sync::{Level, ReadError, WriteError};
+use meshwork::{Namespace, Options, PresentValue, RequestError, ValueError, WantedVersion};
+use meshwork_sync::{Expires, Key, Level, Lifetime, ReadError, WriteError};
 
 use super::{at, on, run, start_all};
 
@@ -145,6 +145,51 @@ fn without_a_level_nothing_fails_for_lack_of_network_but_what_is_not_here() {
             assert_eq!(elements.map(|all| all.len()), Ok(2));
             let text = others.document(&format!("text-{name}")).text().await;
             assert_eq!(text, Ok(Some("new".into())));
+        }
+    });
+}
+
+#[test]
+fn a_device_restores_the_sums_that_it_has_renewed_too_late() {
+    run(7, 6, |world| async move {
+        start_all(&world, minutes(1)).await;
+        let add = async |machine, amount, lifetime| {
+            let expires = Expires::After(Lifetime::new(minutes(lifetime)).unwrap());
+            let sums = on(&world, machine, "sums").expiring(expires);
+            for name in names() {
+                sums.counter(&name).add(amount).await.unwrap();
+            }
+            world.sleep(Duration::from_secs(5)).await;
+        };
+        add(DEVICE, 5, 1).await;
+        cut_off(&world).await;
+        add(DEVICE, 1, 600).await;
+        world.sleep(minutes(1)).await;
+        add(0, 100, 600).await;
+        world.heal();
+        world.sleep(minutes(3)).await;
+        let device = world.mesh(DEVICE).unwrap();
+        for name in names() {
+            let sum = at(Level::All, &world, 0, "sums").counter(&name);
+            assert_eq!(sum.get().await, Ok(101));
+            let (key, all) = (
+                Key::new("sums", name.as_bytes()).unwrap(),
+                Options::level(Level::All),
+            );
+            let kept = device
+                .history(&key, None, minutes(1))
+                .await
+                .unwrap()
+                .versions;
+            let whole = kept
+                .iter()
+                .find(|it| it.object().unwrap().as_counter().unwrap().value() == 6);
+            let wanted = WantedVersion::Id(whole.expect(&name).id);
+            device
+                .undelete(&key, wanted, PresentValue::IsReplaced, all)
+                .await
+                .unwrap();
+            assert_eq!(sum.get().await, Ok(6));
         }
     });
 }

@@ -22,7 +22,7 @@ fn put_for(sim: &mut Sim, n: usize, name: &str, value: &[u8], time: Duration) {
     write_for(sim, n, name, Op::Put(value.to_vec()), time);
 }
 
-fn write_for(sim: &mut Sim, n: usize, name: &str, op: Op, time: Duration) {
+pub(crate) fn write_for(sim: &mut Sim, n: usize, name: &str, op: Op, time: Duration) {
     let change = KeyChange {
         key: key(name),
         work: op.into(),

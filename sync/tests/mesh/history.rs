@@ -17,7 +17,7 @@ use crate::sim::{Sim, id, secs};
 const MINUTE: Duration = secs(60);
 const DAY: Duration = secs(24 * 3_600);
 
-fn ask(sim: &mut Sim, n: usize, of: HistoryOf) -> Result<HistoryPage, ReadError> {
+pub(crate) fn ask(sim: &mut Sim, n: usize, of: HistoryOf) -> Result<HistoryPage, ReadError> {
     sim.answers.clear();
     let now = sim.now;
     sim.on(n, |core| core.history(now, 7, of, secs(2)));
@@ -30,7 +30,7 @@ fn ask(sim: &mut Sim, n: usize, of: HistoryOf) -> Result<HistoryPage, ReadError>
     answer.unwrap()
 }
 
-fn versions(sim: &mut Sim, n: usize, name: &str) -> Vec<PastVersion> {
+pub(crate) fn versions(sim: &mut Sim, n: usize, name: &str) -> Vec<PastVersion> {
     let (key, before_ms) = (key(name), u64::MAX);
     ask(sim, n, HistoryOf::Key { key, before_ms })
         .unwrap()

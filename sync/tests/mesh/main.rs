@@ -62,6 +62,8 @@ mod offline;
 #[cfg(test)]
 mod pace;
 #[cfg(test)]
+mod renewals;
+#[cfg(test)]
 mod retention;
 #[cfg(test)]
 mod rights;

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use crate::sim::{Sim, read_of, secs, view, write_of};
 
 /// The node that is often offline.
-const DEVICE: usize = 5;
+pub(crate) const DEVICE: usize = 5;
 
 pub(crate) fn config() -> Config {
     Config {
@@ -36,7 +36,7 @@ pub(crate) fn cut_off(sim: &mut Sim) {
     sim.cut();
 }
 
-fn join_again(sim: &mut Sim) {
+pub(crate) fn join_again(sim: &mut Sim) {
     sim.side.fill(0);
     sim.connect_all();
 }
@@ -82,7 +82,7 @@ pub(crate) fn sum(object: &Object) -> i128 {
     object.as_counter().map_or(0, |counter| counter.value())
 }
 
-fn elements(object: &Object) -> BTreeSet<Vec<u8>> {
+pub(crate) fn elements(object: &Object) -> BTreeSet<Vec<u8>> {
     let set = object.as_set();
     set.map_or_else(BTreeSet::new, |set| set.iter().cloned().collect())
 }
