@@ -290,7 +290,8 @@ impl History {
         // Each delta of a long backlog may bring a deadline that has passed.
         let is_late_expiry = next.is_outdated(object, day_ms) && misses()
             || (is_late || next.has_passed_deadline(day_ms) && misses())
-                && next.take_deletion(minute);
+                && !io.is_expired(object)
+                && next.take_late_expiry(minute);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
         let is_wanted = (deleted || is_late_expiry || is_due)
             && !io.is_expired(object)

@@ -185,3 +185,20 @@ fn a_renewed_value_can_be_restored_after_an_expiry_that_missed_the_renewal() {
         }
     }
 }
+
+#[test]
+fn a_deletion_is_kept_after_a_backlog_with_passed_deadlines() {
+    let mut here = TestNode::new(1, 1..=1);
+    at_minute(&mut here, 10);
+    here.merge("a/x", (3, 1), &Op::Add(1));
+    let mut offline = Object::new();
+    for n in 1..20 {
+        offline.join(&delta(&offline, (2, 2 * n - 1), &Op::Add(1)));
+        let (at_ms, covers) = (WALL_MS, offline.version().clone());
+        offline.join(&delta(&offline, (2, 2 * n), &Op::Expire { at_ms, covers }));
+        here.node.merge(&key("a/x"), &offline, None).unwrap();
+    }
+    let last = here.object("a/x");
+    here.merge("a/x", (3, 2), &Op::Delete);
+    assert!(restorable(&mut here).contains(&last));
+}

@@ -14,6 +14,8 @@ pub(crate) struct NextKept {
     pub(crate) is_known: bool,
     /// The number of deletions that were kept in one minute, and this minute.
     deletions: (u8, u32),
+    /// The same for possible late expiries, which must not displace deletions.
+    late_expiries: (u8, u32),
     /// Whether the last kept state is an outline, which needs the present values.
     pub(crate) is_outlined: bool,
     /// The deadline of the last kept state of a counter or collection, in seconds since 1970.
@@ -95,12 +97,21 @@ impl NextKept {
 
     /// Returns whether to keep a deleted state, and records it if so.
     pub(crate) fn take_deletion(&mut self, minute: u32) -> bool {
-        let (kept, last) = self.deletions;
-        let kept = if last == minute { kept } else { 0 };
-        let is_kept = kept < DELETIONS_MAX;
-        self.deletions = (kept + u8::from(is_kept), minute);
-        is_kept
+        take_within(&mut self.deletions, minute)
     }
+
+    /// Returns whether to keep the state before a possible late expiry, and records it if so.
+    pub(crate) fn take_late_expiry(&mut self, minute: u32) -> bool {
+        take_within(&mut self.late_expiries, minute)
+    }
+}
+
+fn take_within(count: &mut (u8, u32), minute: u32) -> bool {
+    let (kept, last) = *count;
+    let kept = if last == minute { kept } else { 0 };
+    let is_kept = kept < DELETIONS_MAX;
+    *count = (kept + u8::from(is_kept), minute);
+    is_kept
 }
 
 fn in_seconds(at_ms: Option<u64>) -> Option<NonZeroU32> {
