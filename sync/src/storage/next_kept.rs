@@ -12,10 +12,12 @@ pub(crate) struct NextKept {
     minute: u32,
     /// Whether the store was asked when an earlier run last kept a state.
     pub(crate) is_known: bool,
-    /// The number of deletions that were kept in one minute, and this minute.
-    deletions: (u8, u32),
+    /// The minute to which the next two numbers apply.
+    counted_minute: u32,
+    /// The number of kept deletions.
+    deletions: u8,
     /// The same for possible late expiries, which must not displace deletions.
-    late_expiries: (u8, u32),
+    late_expiries: u8,
     /// Whether the last kept state is an outline, which needs the present values.
     pub(crate) is_outlined: bool,
     /// The deadline of the last kept state of a counter or collection, in seconds since 1970.
@@ -97,21 +99,23 @@ impl NextKept {
 
     /// Returns whether to keep a deleted state, and records it if so.
     pub(crate) fn take_deletion(&mut self, minute: u32) -> bool {
-        take_within(&mut self.deletions, minute)
+        self.take_within(minute, |it| &mut it.deletions)
     }
 
     /// Returns whether to keep the state before a possible late expiry, and records it if so.
     pub(crate) fn take_late_expiry(&mut self, minute: u32) -> bool {
-        take_within(&mut self.late_expiries, minute)
+        self.take_within(minute, |it| &mut it.late_expiries)
     }
-}
 
-fn take_within(count: &mut (u8, u32), minute: u32) -> bool {
-    let (kept, last) = *count;
-    let kept = if last == minute { kept } else { 0 };
-    let is_kept = kept < DELETIONS_MAX;
-    *count = (kept + u8::from(is_kept), minute);
-    is_kept
+    fn take_within(&mut self, minute: u32, count: fn(&mut Self) -> &mut u8) -> bool {
+        if self.counted_minute != minute {
+            (self.counted_minute, self.deletions, self.late_expiries) = (minute, 0, 0);
+        }
+        let kept = count(self);
+        let is_kept = *kept < DELETIONS_MAX;
+        *kept += u8::from(is_kept);
+        is_kept
+    }
 }
 
 fn in_seconds(at_ms: Option<u64>) -> Option<NonZeroU32> {
