@@ -24,14 +24,15 @@ class MeshworkError(RuntimeError):
     The message contains the reason, and a possible solution. An invalid call raises ValueError.
     """
 
-def open(folder: str, mesh: str, listen: Optional[str] = None, *, key: Optional[bytes] = None) -> Node:
+def open(folder: str, mesh: str, listen: Optional[str] = None, *, key: Optional[bytes] = None, nearby: bool = False) -> Node:
     """Starts the node in a folder. If there is none yet, creates one, which founds a mesh with this name.
 
     `listen` is the address and port for other nodes, such as "127.0.0.1:0". By default, it is that
-    in the folder's settings. With `key`, 32 random bytes, the folder is encrypted.
+    in the folder's settings. With `key`, 32 random bytes, the folder is encrypted. With `nearby`,
+    the node finds members on the local network by multicast, until it stops.
     """
 
-def join(folder: str, ticket: str, name: Optional[str] = None, listen: Optional[str] = None, *, key: Optional[bytes] = None) -> Node:
+def join(folder: str, ticket: str, name: Optional[str] = None, listen: Optional[str] = None, *, key: Optional[bytes] = None, nearby: bool = False) -> Node:
     """Joins a mesh with a ticket from another node, and starts the new node. Later, `open` starts it.
 
     `name` is a name for people; by default that of the machine.
@@ -79,6 +80,11 @@ class Node:
         """Returns the whole keys with a prefix, such as "sensors/", in order.
 
         Keys that are only on unreachable nodes are left out."""
+    def keep(self, prefix: str) -> None:
+        """Mirrors the keys with a prefix, such as "shops/3/", on this node, also after a restart.
+
+        The keys arrive in the background. Nodes that mirror the same keys sync them without their replicas.
+        """
     def synced(self, timeout: float = 30.0) -> None:
         """Waits until every write on this node has reached a quorum of its replicas.
 

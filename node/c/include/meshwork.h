@@ -80,6 +80,17 @@ int meshwork_join(const char *folder, const char *ticket, const char *name, cons
 int meshwork_open_encrypted(const char *folder, const unsigned char key[32], const char *mesh, const char *listen, meshwork_node **node);
 int meshwork_join_encrypted(const char *folder, const unsigned char key[32], const char *ticket, const char *name, const char *listen, meshwork_node **node);
 
+/* Zero stands for the default of each field. The options apply to one start. */
+typedef struct {
+    const char *listen;
+    const unsigned char *key; /* 32 random bytes that encrypt the folder */
+    int nearby;               /* 1 to find members on the local network by multicast */
+} meshwork_options;
+
+/* The same two functions with all options, which can be NULL. */
+int meshwork_open_with(const char *folder, const char *mesh, const meshwork_options *options, meshwork_node **node);
+int meshwork_join_with(const char *folder, const char *ticket, const char *name, const meshwork_options *options, meshwork_node **node);
+
 /* Creates a ticket that admits one node, and is valid for this number of seconds. */
 int meshwork_invite(const meshwork_node *node, unsigned valid_seconds, char **ticket);
 
@@ -127,6 +138,12 @@ int meshwork_list_each(const meshwork_node *node, const char *key, meshwork_each
  * unreachable nodes are left out.
  */
 int meshwork_keys(const meshwork_node *node, const char *prefix, meshwork_each each, void *context);
+
+/*
+ * Mirrors the keys with a prefix, such as "shops/3/", on this node, also after a restart. The keys
+ * arrive in the background. Nodes that mirror the same keys sync them without their replicas.
+ */
+int meshwork_keep(const meshwork_node *node, const char *prefix);
 
 /*
  * Waits until every write on this node has reached a quorum of its replicas. Returns

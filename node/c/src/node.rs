@@ -2,9 +2,11 @@
 
 use core::ffi::{c_char, c_int, c_uint, c_void};
 use core::ptr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_node::config::NetLimits;
 use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
 use meshwork_node::{BlockingMesh, ChangeError, Namespace, Prefix, Ticket, Watch, WatchEvent};
@@ -19,6 +21,41 @@ use crate::answer::{
 pub struct MeshworkWatch {
     watch: Watch,
     node: Arc<BlockingMesh>,
+}
+
+/// `meshwork_options` of the header.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MeshworkOptions<'a> {
+    listen: *const c_char,
+    key: Option<&'a [u8; 32]>,
+    nearby: c_int,
+}
+
+impl MeshworkOptions<'_> {
+    fn at(listen: *const c_char) -> Self {
+        Self {
+            listen,
+            ..Self::default()
+        }
+    }
+
+    unsafe fn address(self) -> Result<Option<SocketAddr>, Failure> {
+        // SAFETY: the caller's pointer is valid, as the header requires.
+        let listen = unsafe { text_or_none("listen", self.listen)? };
+        listen.map(str::parse).transpose().map_err(Failure::invalid)
+    }
+
+    fn unlock(self, folder: &str) -> Result<Option<UnlockedFolder>, Failure> {
+        self.key.map(|key| unlock(folder, Some(key))).transpose()
+    }
+
+    fn limits(self) -> NetLimits {
+        NetLimits {
+            nearby: self.nearby != 0,
+            ..NetLimits::default()
+        }
+    }
 }
 
 unsafe fn known<'a>(node: *const BlockingMesh) -> Result<&'a BlockingMesh, Failure> {
@@ -57,13 +94,24 @@ pub unsafe extern "C" fn meshwork_open(
 ) -> c_int {
     // SAFETY: the caller's pointers are valid, as the header requires. This holds for all functions
     // below.
+    unsafe { meshwork_open_with(folder, mesh_name, Some(&MeshworkOptions::at(listen)), node) }
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_open_with(
+    folder: *const c_char,
+    mesh_name: *const c_char,
+    options: Option<&MeshworkOptions<'_>>,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    let options = options.copied().unwrap_or_default();
+    // SAFETY: see `meshwork_open`.
     call(|| unsafe {
         set(node, ptr::null())?;
         let (folder, mesh_name) = (text("folder", folder)?, text("mesh", mesh_name)?);
-        let listen = text_or_none("listen", listen)?;
-        let listen = listen.map(str::parse).transpose();
-        let listen = listen.map_err(Failure::invalid)?;
-        let opened = BlockingMesh::open_or_found(folder, mesh_name, listen);
+        let (listen, _unlocked) = (options.address()?, options.unlock(folder)?);
+        let opened = BlockingMesh::open_with(folder, mesh_name, listen, options.limits());
         hand_out(opened.map_err(Failure::failed)?, node)
     })
 }
@@ -78,18 +126,39 @@ pub unsafe extern "C" fn meshwork_join(
     node: *mut *const BlockingMesh,
 ) -> c_int {
     // SAFETY: see `meshwork_open`.
+    unsafe {
+        meshwork_join_with(
+            folder,
+            ticket,
+            name,
+            Some(&MeshworkOptions::at(listen)),
+            node,
+        )
+    }
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_join_with(
+    folder: *const c_char,
+    ticket: *const c_char,
+    name: *const c_char,
+    options: Option<&MeshworkOptions<'_>>,
+    node: *mut *const BlockingMesh,
+) -> c_int {
+    let options = options.copied().unwrap_or_default();
+    // SAFETY: see `meshwork_open`.
     call(|| unsafe {
         set(node, ptr::null())?;
         let (folder, ticket) = (text("folder", folder)?, text("ticket", ticket)?);
         let ticket: Ticket = ticket.parse().map_err(Failure::invalid)?;
-        let listen = text_or_none("listen", listen)?;
-        let listen = listen.map(str::parse).transpose();
-        let options = SetupOptions {
+        let setup = SetupOptions {
             name: text_or_none("name", name)?.map(str::to_owned),
-            listen: listen.map_err(Failure::invalid)?,
+            listen: options.address()?,
             ..SetupOptions::default()
         };
-        let joined = BlockingMesh::join(folder, &ticket, &options);
+        let _unlocked = options.unlock(folder)?;
+        let joined = BlockingMesh::join_with(folder, &ticket, &setup, options.limits());
         hand_out(joined.map_err(Failure::failed)?, node)
     })
 }
@@ -396,6 +465,17 @@ pub unsafe extern "C" fn meshwork_keys(
         while let Some(key) = node.wait(names.next()).map_err(Failure::failed)? {
             visit(BlockingMesh::text_of(&key).as_bytes());
         }
+        Ok(OK)
+    })
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn meshwork_keep(node: *const BlockingMesh, prefix: *const c_char) -> c_int {
+    // SAFETY: see `meshwork_open`.
+    call(|| unsafe {
+        let prefix = Prefix::parse(text("prefix", prefix)?).map_err(Failure::invalid)?;
+        known(node)?.keep(prefix).map_err(Failure::failed)?;
         Ok(OK)
     })
 }

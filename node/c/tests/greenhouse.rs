@@ -36,6 +36,32 @@ fn output(program: &mut Command) -> String {
     String::from_utf8(ran.stdout).unwrap()
 }
 
+/// Returns a command that runs its arguments in a network namespace with the address 10.77.0.1.
+fn isolated() -> Option<Command> {
+    let script = r#"ip link set lo up && ip addr add 10.77.0.1/24 dev lo && exec "$@""#;
+    let command = || {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", script, "sh"]);
+        command
+    };
+    if !command().arg("true").status().is_ok_and(|it| it.success()) {
+        eprintln!("SKIPPED: making network namespaces is not permitted, or `ip` is missing");
+        return None;
+    }
+    Some(command())
+}
+
+#[test]
+fn nodes_in_c_find_each_other_on_the_local_network() {
+    let scratch = tempfile::tempdir().unwrap();
+    if let Some((mut command, program)) = isolated().zip(compile("nearby", scratch.path())) {
+        command.envs(program.get_envs().map(|it| (it.0, it.1.unwrap())));
+        command.arg(program.get_program());
+        let folders = ["a", "b"].map(|name| scratch.path().join(name));
+        assert_eq!(output(command.args(folders)), "1\n2\n");
+    }
+}
+
 #[test]
 fn a_program_in_c_runs_two_nodes() {
     let scratch = tempfile::tempdir().unwrap();

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use meshwork_node::config::NetLimits;
 use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
 use meshwork_node::{
@@ -119,22 +120,33 @@ impl Node {
 const LOOKS_UP: Duration = Duration::from_millis(100);
 
 #[pyfunction]
-#[pyo3(signature = (folder, mesh, listen=None, *, key=None))]
+#[pyo3(signature = (folder, mesh, listen=None, *, key=None, nearby=false))]
+#[allow(clippy::fn_params_excessive_bools, reason = "a keyword in Python")]
 fn open(
     py: Python<'_>,
     folder: &str,
     mesh: &str,
     listen: Option<&str>,
     key: Option<&[u8]>,
+    nearby: bool,
 ) -> PyResult<Node> {
+    let limits = NetLimits {
+        nearby,
+        ..NetLimits::default()
+    };
     let listen = listen.map(str::parse).transpose().map_err(invalid)?;
     let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
-    let opened = py.detach(|| BlockingMesh::open_or_found(folder, mesh, listen));
+    let opened = py.detach(|| BlockingMesh::open_with(folder, mesh, listen, limits));
     Ok(Node(Arc::new(opened.map_err(failed)?)))
 }
 
 #[pyfunction]
-#[pyo3(signature = (folder, ticket, name=None, listen=None, *, key=None))]
+#[pyo3(signature = (folder, ticket, name=None, listen=None, *, key=None, nearby=false))]
+#[allow(
+    clippy::fn_params_excessive_bools,
+    clippy::too_many_arguments,
+    reason = "keywords in Python"
+)]
 fn join(
     py: Python<'_>,
     folder: &str,
@@ -142,7 +154,12 @@ fn join(
     name: Option<String>,
     listen: Option<&str>,
     key: Option<&[u8]>,
+    nearby: bool,
 ) -> PyResult<Node> {
+    let limits = NetLimits {
+        nearby,
+        ..NetLimits::default()
+    };
     let ticket: Ticket = ticket.parse().map_err(invalid)?;
     let options = SetupOptions {
         name,
@@ -150,7 +167,7 @@ fn join(
         ..SetupOptions::default()
     };
     let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
-    let joined = py.detach(|| BlockingMesh::join(folder, &ticket, &options));
+    let joined = py.detach(|| BlockingMesh::join_with(folder, &ticket, &options, limits));
     Ok(Node(Arc::new(joined.map_err(failed)?)))
 }
 
@@ -282,6 +299,12 @@ impl Node {
                 }
             }
         })
+    }
+
+    fn keep(&self, py: Python<'_>, prefix: &str) -> PyResult<()> {
+        let prefix = Prefix::parse(prefix).map_err(invalid)?;
+        self.0.check().map_err(failed)?;
+        py.detach(|| self.0.keep(prefix)).map_err(failed)
     }
 
     #[pyo3(signature = (timeout=30.0))]

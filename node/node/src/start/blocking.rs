@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use meshwork_base::admission::Ticket;
-use meshwork_sync::{InvalidKey, Key};
+use meshwork_net::NetLimits;
+use meshwork_sync::{InvalidKey, KeepNamespace, Key, Prefix};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::setup::{self, SetUp, SetupOptions};
-use crate::{Mesh, Namespace, StartMesh};
+use crate::{Mesh, Namespace, RequestError, StartMesh};
 
 /// A running node with blocking calls, for programs without an async runtime.
 ///
@@ -84,7 +85,21 @@ impl BlockingMesh {
         mesh_name: &str,
         listen: Option<SocketAddr>,
     ) -> Result<Self, StartMesh> {
-        let builder = Mesh::builder(folder).or_found(mesh_name);
+        Self::open_with(folder, mesh_name, listen, NetLimits::default())
+    }
+
+    /// The same as [`open_or_found`](Self::open_or_found), with settings of the network such as
+    /// [`NetLimits::nearby`].
+    ///
+    /// # Errors
+    /// [`StartMesh`] if the node cannot start.
+    pub fn open_with(
+        folder: impl AsRef<Path>,
+        mesh_name: &str,
+        listen: Option<SocketAddr>,
+        limits: NetLimits,
+    ) -> Result<Self, StartMesh> {
+        let builder = Mesh::builder(folder).or_found(mesh_name).net_limits(limits);
         Self::start(runtime(), builder, listen)
     }
 
@@ -104,9 +119,23 @@ impl BlockingMesh {
         ticket: &Ticket,
         options: &SetupOptions,
     ) -> Result<Self, JoinAndStart> {
+        Self::join_with(folder, ticket, options, NetLimits::default())
+    }
+
+    /// The same as [`join`](Self::join), with settings of the network for this start.
+    ///
+    /// # Errors
+    /// [`JoinAndStart`].
+    pub fn join_with(
+        folder: impl AsRef<Path>,
+        ticket: &Ticket,
+        options: &SetupOptions,
+        limits: NetLimits,
+    ) -> Result<Self, JoinAndStart> {
         let (folder, runtime) = (folder.as_ref(), runtime());
         runtime.block_on(setup::join(folder, ticket, options, JOINS_WITHIN))?;
-        Ok(Self::start(runtime, Mesh::builder(folder), None)?)
+        let builder = Mesh::builder(folder).net_limits(limits);
+        Ok(Self::start(runtime, builder, None)?)
     }
 
     fn start(
@@ -154,6 +183,20 @@ impl BlockingMesh {
         Key::parse(key)?;
         let (namespace, name) = key.split_once('/').unwrap_or_default();
         Ok((self.mesh().namespace(namespace)?, name))
+    }
+
+    /// Mirrors a [namespace](Mesh::keep) or a [longer prefix](Mesh::keep_prefix) on this node.
+    ///
+    /// # Errors
+    /// [`KeepNamespace`]. Nothing has changed then.
+    ///
+    /// # Panics
+    /// The same as for [`wait`](Self::wait).
+    pub fn keep(&self, prefix: Prefix) -> Result<(), RequestError<KeepNamespace>> {
+        match prefix.name.is_empty() {
+            true => self.wait(self.mesh().keep(&prefix.namespace)),
+            false => self.wait(self.mesh().keep_prefix(prefix)),
+        }
     }
 
     /// Returns a key in the form that [`place`](Self::place) accepts.
