@@ -14,7 +14,7 @@ use meshwork_leaf_core::{
     decode, encode, may_append,
 };
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{Expires, Grant, Key, Level, WorkFunction, WriteError};
+use meshwork_sync::{Expires, Grant, Key, Level, ReadError, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
 
 use super::feeds::LeafHub;
@@ -218,7 +218,11 @@ impl Appender<'_> {
 
 impl Mesh {
     async fn read_device(&self, key: &Key) -> Result<(DeviceRecord, CausalContext), Denial> {
-        let object = self.read_best(key).await.map_err(unavailable)?;
+        let object = match self.read_best(key).await {
+            // The next record then becomes a sibling of the unreachable one, and their positions join.
+            Err(RequestError::Refused(ReadError::NotHere)) => Object::new(),
+            found => found.map_err(unavailable)?,
+        };
         Ok((DeviceRecord::of(&object), object.version().clone()))
     }
 

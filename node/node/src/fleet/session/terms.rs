@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use meshwork_base::admission::{TicketId, TicketSecret};
 use meshwork_leaf_core::{
-    Denial, DeviceReport, DeviceTerms, Greeting, Hello, Labels, LeafId, TAKES_TRANSACTIONS, ToLeaf,
-    Welcome, bind, encode, expand, prefixes_of, printable,
+    Denial, DeviceTerms, Greeting, Hello, Labels, LeafId, TAKES_TRANSACTIONS, ToLeaf, Welcome,
+    bind, encode, expand, prefixes_of, printable,
 };
 use meshwork_sync::{Grant, Key, Level};
 
@@ -148,8 +148,6 @@ impl LeafSession {
                 redeemed => redeemed?,
             }
         }
-        let report = greeting.map(|it| it.report);
-        let report = report.filter(|it| known.is_some() || *it != DeviceReport::default());
         let mut record = known.unwrap_or_default();
         // A leaf cannot collect names.
         if record.name.is_empty() || terms.ticket.as_ref().is_none_or(|it| !it.needs_name) {
@@ -163,7 +161,8 @@ impl LeafSession {
         let served = session.apply(terms).await.map(drop);
         (record.contact_ms, record.link) = (wall_ms, served.is_ok().then_some(link));
         hub.mesh.write_leaf(&key, &record, read).await?;
-        if let Some(report) = report {
+        // This also caches the record of the device, with which its readings continue offline.
+        if let Some(Greeting { report, .. }) = greeting {
             hub.mesh.note_report(&session.device_key(), report).await?;
         }
         served.map_err(|denial| session.readable(denial))?;
