@@ -1,23 +1,19 @@
 //! The thread of a leaf: it chooses a member, and carries the messages of the core.
 
-use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshwork_leaf_core::{
     Denial, Greeting, LinkEnd, NAME_LABEL, decode, decode_marked, encode, encode_marked,
 };
-use mio::{Events, Interest, Poll, Token};
-use tungstenite::client::client_with_config;
-use tungstenite::{ClientRequestBuilder, HandshakeError, Message, WebSocket};
+use mio::Poll;
 
-use crate::channel::{
-    ANCHORED_FROM, Channel, HEARTBEAT_S, Handshake, PROTOCOL, random, socket_config,
-};
-use crate::dial::{HANDSHAKE_TIMEOUT, dial, has_tls, url_of};
+use crate::channel::{ANCHORED_FROM, Channel, HEARTBEAT_S, random};
+use crate::dial::HANDSHAKE_TIMEOUT;
 use crate::packing::unpack;
-use crate::platform::uptime;
-use crate::proxy::{Proxy, USER_AGENT};
+use crate::proxy::Proxy;
+use crate::scout::Scout;
+use crate::socket::{Broken, ROUND_TRIP_MAX, Socket};
 use crate::state::{Shared, State};
 use crate::store::Store;
 use crate::terms::Serving;
@@ -31,33 +27,7 @@ pub(crate) struct Connector {
     pub(crate) proxy: Option<Proxy>,
 }
 
-#[derive(Debug, thiserror::Error)]
-enum Broken {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Link(#[from] LinkEnd),
-    #[error("the peer is no administrator of this mesh, and no gateway of the ticket")]
-    Stranger,
-    #[error("no member that serves leaves answers ({0})")]
-    NoMember(Box<tungstenite::Error>),
-}
-
-trait Stream: Read + Write {}
-
-impl<T: Read + Write> Stream for T {}
-
-/// A WebSocket that never blocks, so that it receives while it sends.
-struct Socket<'a> {
-    socket: WebSocket<Box<dyn Stream>>,
-    poll: &'a mut Poll,
-    /// The [`uptime`] at which a silent member counts as failed, so a long sleep ends the connection.
-    deadline: Duration,
-    round_trip: Duration,
-}
-
 const SILENCE_MAX: Duration = Duration::from_secs(HEARTBEAT_S + 5);
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(8);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_IF_DENIED_MAX: Duration = Duration::from_secs(3_600);
@@ -68,6 +38,7 @@ impl Connector {
     pub(crate) fn run(self, mut poll: Poll) {
         let (mut pause, mut last) = (PAUSE_MIN, None);
         let (mut round_trip, mut is_patient) = (Duration::ZERO, false);
+        let mut scout = Scout::new(&self.shared, self.proxy.clone(), &self.addresses);
         while self.shared.lock().store.is_some() {
             let mut denial = None;
             // Every second round allows for the longest line, and the others skip dead members quickly.
@@ -77,11 +48,12 @@ impl Connector {
                 round_trip
             };
             is_patient = !is_patient;
-            for address in self.candidates(last.as_ref()) {
+            let found = scout.gateways();
+            for address in self.candidates(&found, last.as_ref()) {
                 let begun = Instant::now();
                 let socket = Socket::open(&address, self.proxy.as_ref(), assumed, &mut poll);
                 round_trip = socket.as_ref().map_or(round_trip, |it| it.round_trip);
-                let Err(error) = socket.and_then(|it| self.serve(&address, it)) else {
+                let Err(error) = socket.and_then(|it| self.serve(&address, it, &mut scout)) else {
                     return;
                 };
                 let mut state = self.shared.lock();
@@ -99,14 +71,9 @@ impl Connector {
                     Some(denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string()));
                 if state.contact.member.take().is_some() {
                     // A gateway that has its majority again stays the first choice.
+                    let known = &state.device.terms.known.gateways.addresses;
                     let stays = matches!(error, Broken::Link(LinkEnd::Degraded))
-                        && state
-                            .device
-                            .terms
-                            .known
-                            .gateways
-                            .addresses
-                            .contains(&address);
+                        && (known.contains(&address) || found.contains(&address));
                     (last, denial, is_patient) = ((!stays).then_some(address), None, false);
                     pause = if begun.elapsed() > PAUSE_MAX / 6 {
                         PAUSE_MIN
@@ -123,40 +90,53 @@ impl Connector {
             // An operator may be about to hand the name over to this device.
             let lasting = denial.filter(|it| *it != Denial::NameTaken);
             pause = (2 * pause).min(lasting.map_or(PAUSE_MAX, |_| PAUSE_IF_DENIED_MAX));
-            // The jitter keeps the leaves of a failed member from returning at the same moment.
-            let jittered = |time: Duration| {
-                time * (128 + u32::from(random::<1>().unwrap_or_default()[0])) / 384
-            };
-            drop(self.shared.wait(jittered(PAUSE_IF_AWAITED), |_| false));
-            drop(self.shared.wait(jittered(pause - PAUSE_IF_AWAITED), |it| {
-                it.contact.callers > 0
-            }));
+            self.rest(pause);
         }
     }
 
+    fn rest(&self, pause: Duration) {
+        // The jitter keeps the leaves of a failed member from returning at the same moment.
+        let jittered =
+            |time: Duration| time * (128 + u32::from(random::<1>().unwrap_or_default()[0])) / 384;
+        drop(self.shared.wait(jittered(PAUSE_IF_AWAITED), |_| false));
+        drop(self.shared.wait(jittered(pause - PAUSE_IF_AWAITED), |it| {
+            it.contact.callers > 0
+        }));
+    }
+
     /// Returns the addresses in an order of this leaf, so that leaves spread over the members, and
-    /// each returns to the member that knows its position. Gateways come first. Addresses that only
-    /// the ticket names may be old, and the last member has just failed.
-    fn candidates(&self, last: Option<&String>) -> Vec<String> {
+    /// each returns to the member that knows its position. Gateways come first, beginning with
+    /// those that were just `found`. Addresses that only the ticket names may be old, and the last
+    /// member has just failed.
+    fn candidates(&self, found: &[String], last: Option<&String>) -> Vec<String> {
         let state = self.shared.lock();
         let (replica, gateways) = (&state.core.replica, &state.device.terms.known.gateways);
-        let known = [&gateways.addresses, replica.addresses()].concat();
+        let known = [found, &gateways.addresses, replica.addresses()].concat();
         let mut addresses = self.addresses.clone();
         if addresses.is_empty() {
             addresses = [known.as_slice(), &state.header.ticket.addresses].concat();
         }
         addresses.sort_by_cached_key(|it| {
             let rank = checksum(&encode(&(replica.identity().id, it)));
-            let is_remote = !gateways.addresses.contains(it);
-            (!known.contains(it), Some(it) == last, is_remote, rank)
+            let distance = [found, &gateways.addresses]
+                .iter()
+                .take_while(|near| !near.contains(it))
+                .count();
+            (!known.contains(it), Some(it) == last, distance, rank)
         });
         addresses.dedup();
         addresses
     }
 
     /// Syncs with one member until the connection breaks, or the leaf is closed.
-    fn serve(&self, address: &str, mut socket: Socket<'_>) -> Result<(), Broken> {
+    fn serve(
+        &self,
+        address: &str,
+        mut socket: Socket<'_>,
+        scout: &mut Scout,
+    ) -> Result<(), Broken> {
         let (mut channel, serving) = self.authenticate(&mut socket)?;
+        scout.handle_connected();
         loop {
             let frame = socket.try_receive()?;
             let mut state = self.shared.lock();
@@ -165,6 +145,7 @@ impl Connector {
             }
             if let Some(frame) = &frame {
                 socket.allow_silence(SILENCE_MAX);
+                scout.handle_frame(serving);
                 let Some(message) = channel.open(frame)? else {
                     continue;
                 };
@@ -174,6 +155,9 @@ impl Connector {
                 let contact = &mut state.contact;
                 (contact.member, contact.problem, contact.denial) =
                     (Some(address.into()), None, None);
+            }
+            if let Some(gateway) = scout.poll_move(&state, address, serving) {
+                return Err(Broken::Moved(gateway));
             }
             let (now_ms, report) = (state.now_ms(), state.report());
             let request = match state.core.poll_message(now_ms)? {
@@ -186,6 +170,7 @@ impl Connector {
             let due = [
                 state.core.poll_timeout(),
                 state.device.readings.poll_timeout(),
+                scout.poll_timeout(),
             ];
             drop(state);
             if let Some(request) = request {
@@ -193,23 +178,13 @@ impl Connector {
             } else if frame.is_none() {
                 let due_ms = due.into_iter().flatten().min().unwrap_or(u64::MAX);
                 let timeout = Duration::from_millis(due_ms.saturating_sub(now_ms));
-                wait(socket.poll, socket.deadline, timeout)?;
+                socket.wait(timeout)?;
             }
         }
     }
 
     fn authenticate(&self, socket: &mut Socket<'_>) -> Result<(Channel, Serving), Broken> {
-        let (handshake, first) = Handshake::begin().ok_or(Broken::Stranger)?;
-        socket.send([first])?;
-        socket.allow_silence(HANDSHAKE_TIMEOUT);
-        let mut channel = handshake
-            .finish(&socket.receive()?)
-            .ok_or(Broken::Stranger)?;
-        let proof = loop {
-            if let Some(proof) = channel.open(&socket.receive()?)? {
-                break proof;
-            }
-        };
+        let (mut channel, proof) = socket.encrypt()?;
         let state = &mut *self.shared.lock();
         let serving = check_member(state, &channel, &proof).ok_or(Broken::Stranger)?;
         state.device.reported = state.report();
@@ -270,106 +245,4 @@ fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<
     // A leaf with a full disk keeps syncing, and its status names the problem.
     drop(state.save());
     handled
-}
-
-impl<'a> Socket<'a> {
-    fn open(
-        address: &str,
-        proxy: Option<&Proxy>,
-        round_trip: Duration,
-        poll: &'a mut Poll,
-    ) -> Result<Self, Broken> {
-        let url = url_of(address)?;
-        let begun = Instant::now();
-        let stream = dial(&url, proxy, round_trip)?;
-        let round_trip = begun.elapsed().min(ROUND_TRIP_MAX);
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        let mut stream = mio::net::TcpStream::from_std(stream);
-        poll.registry().register(
-            &mut stream,
-            Token(1),
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
-        let stream: Box<dyn Stream> = match has_tls(&url) {
-            false => Box::new(stream),
-            #[cfg(feature = "tls")]
-            true => Box::new(rustls::StreamOwned::new(
-                crate::tls::client(crate::dial::host_of(&url))?,
-                stream,
-            )),
-            #[cfg(not(feature = "tls"))]
-            true => return Err(io::Error::other("this address needs the feature `tls`").into()),
-        };
-        let deadline = uptime() + HANDSHAKE_TIMEOUT + 3 * round_trip;
-        let request = ClientRequestBuilder::new(url)
-            .with_sub_protocol(PROTOCOL)
-            .with_header("User-Agent", USER_AGENT);
-        let mut upgraded = client_with_config(request, stream, Some(socket_config()));
-        loop {
-            upgraded = match upgraded {
-                Ok((socket, _)) => {
-                    return Ok(Self {
-                        socket,
-                        poll,
-                        deadline,
-                        round_trip,
-                    });
-                }
-                Err(HandshakeError::Failure(error)) => return Err(Broken::NoMember(error.into())),
-                Err(HandshakeError::Interrupted(begun)) => {
-                    wait(poll, deadline, Duration::MAX)?;
-                    begun.handshake()
-                }
-            }
-        }
-    }
-
-    fn allow_silence(&mut self, patience: Duration) {
-        self.deadline = uptime() + patience + 2 * self.round_trip;
-    }
-
-    /// Queues frames. [`try_receive`](Self::try_receive) sends the part that has to wait.
-    fn send(&mut self, frames: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
-        frames
-            .into_iter()
-            .try_for_each(|it| unless_blocked(self.socket.write(Message::binary(it))).map(drop))
-    }
-
-    fn try_receive(&mut self) -> io::Result<Option<tungstenite::Bytes>> {
-        unless_blocked(self.socket.flush())?;
-        while let Some(message) = unless_blocked(self.socket.read())? {
-            if let Message::Binary(frame) = message {
-                return Ok(Some(frame));
-            }
-        }
-        Ok(None)
-    }
-
-    fn receive(&mut self) -> io::Result<tungstenite::Bytes> {
-        loop {
-            match self.try_receive()? {
-                Some(frame) => return Ok(frame),
-                None => wait(self.poll, self.deadline, Duration::MAX)?,
-            }
-        }
-    }
-}
-
-fn unless_blocked<T>(result: tungstenite::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(tungstenite::Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-        result => result.map(Some).map_err(io::Error::other),
-    }
-}
-
-/// Waits for the socket, the waker or the timeout, and fails after the deadline.
-fn wait(poll: &mut Poll, deadline: Duration, timeout: Duration) -> io::Result<()> {
-    let left = deadline
-        .checked_sub(uptime())
-        .ok_or(io::ErrorKind::TimedOut)?;
-    match poll.poll(&mut Events::with_capacity(4), Some(left.min(timeout))) {
-        Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-        polled => polled,
-    }
 }

@@ -31,13 +31,17 @@ mod error;
 mod frames;
 mod leaf;
 mod log;
+#[doc(hidden)]
+pub mod nearby;
 mod options;
 #[doc(hidden)]
 pub mod packing;
 mod platform;
 #[doc(hidden)]
 pub mod proxy;
+mod scout;
 mod segments;
+mod socket;
 mod state;
 mod store;
 mod terms;

@@ -21,6 +21,7 @@ pub struct ProxyRules {
 }
 
 /// An HTTP proxy. Its `Debug` form has no password.
+#[derive(Clone)]
 pub struct Proxy {
     uri: Uri,
     /// The header with the user and the password, or an empty text.

@@ -5,7 +5,7 @@
 //! right after it has joined a network. Announcements are encrypted with a key that is derived from
 //! the id of the mesh, so other machines learn nothing from them. A member that hears a node to
 //! which it has no link dials the address. Both then prove their identities as usual, so a replayed
-//! announcement causes no more than a dial.
+//! announcement causes no more than a dial. A leaf that asks for this node gets an announcement.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use meshwork_base::admission::{self, MeshId};
 use meshwork_base::platform::{blocking, interface_of};
+use meshwork_leaf::nearby::{Call, CallKey, GROUP_V4, GROUP_V6, PORT};
 use meshwork_membership::NodeId;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
@@ -113,22 +114,15 @@ impl Ear {
         loop {
             tokio::select! {
                 received = socket.recv_from(&mut heard) => {
-                    let (bytes, _) = received?;
-                    let call = heard.get(..bytes).and_then(|bytes| Call::open(bytes, self.mesh));
-                    if let Some(Call { peer, address }) = call
-                        && peer != self.me
-                    {
-                        tell(&self.reports, TaskReport::Nearby { peer, address }).await;
-                    }
+                    let (bytes, from) = match received {
+                        // Windows reports here that a leaf has closed its port before the answer.
+                        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => continue,
+                        received => received?,
+                    };
+                    self.hear(&socket, heard.get(..bytes).unwrap_or_default(), from).await?;
                 }
                 () = sleep_until(next) => {
-                    let call = Call { peer: self.me, address: self.address };
-                    let salt = admission::random().map_err(io::Error::other)?;
-                    let sealed = call.seal(self.mesh, *salt);
-                    // The network may be down only for a moment.
-                    if let Err(error) = socket.send_to(&sealed, group).await {
-                        tracing::trace!(%error, "this node could not be announced in the local network");
-                    }
+                    self.announce(&socket, group).await?;
                     let now = Instant::now();
                     if now >= fresh_until && self.is_spared() {
                         return Ok(());
@@ -137,6 +131,33 @@ impl Ear {
                 }
             }
         }
+    }
+
+    async fn hear(&self, socket: &UdpSocket, heard: &[u8], from: SocketAddr) -> io::Result<()> {
+        let (mesh, me) = (self.mesh.as_bytes(), *self.me.as_bytes());
+        if let Some(Call { peer, address }) = Call::open(heard, CallKey::of_announcements(mesh))
+            && peer != me
+        {
+            let peer = NodeId::from_bytes(peer);
+            tell(&self.reports, TaskReport::Nearby { peer, address }).await;
+        } else if Call::open(heard, CallKey::of_questions(mesh))
+            .is_some_and(|it| it.peer == me && it.address.ip() == from.ip())
+        {
+            self.announce(socket, from).await?;
+        }
+        Ok(())
+    }
+
+    async fn announce(&self, socket: &UdpSocket, to: SocketAddr) -> io::Result<()> {
+        let (peer, address) = (*self.me.as_bytes(), self.address);
+        let salt = admission::random().map_err(io::Error::other)?;
+        let key = CallKey::of_announcements(self.mesh.as_bytes());
+        let sealed = Call { peer, address }.seal(key, *salt);
+        // The network may be down only for a moment.
+        if let Err(error) = socket.send_to(&sealed, to).await {
+            tracing::trace!(%error, "this node could not be announced in the local network");
+        }
+        Ok(())
     }
 }
 
@@ -169,106 +190,8 @@ fn open(interface: IpAddr) -> io::Result<(UdpSocket, SocketAddr)> {
     ))
 }
 
-/// An announcement.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Call {
-    peer: NodeId,
-    address: SocketAddr,
-}
-
-impl Call {
-    const SALT: usize = 16;
-    /// Size of the node id, the address in IPv6 form, and the port.
-    const BODY: usize = NodeId::BYTES + 16 + 2;
-    const TAG: usize = 16;
-    const BYTES: usize = Self::SALT + Self::BODY + Self::TAG;
-
-    fn seal(self, mesh: MeshId, salt: [u8; Self::SALT]) -> [u8; Self::BYTES] {
-        let ip = match self.address.ip() {
-            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-            IpAddr::V6(ip) => ip,
-        };
-        let port = self.address.port().to_be_bytes();
-        let plain = [&self.peer.as_bytes()[..], &ip.octets(), &port].concat();
-        let (pad, tag) = keys(mesh, salt, &plain);
-        let body = plain.iter().zip(pad).map(|(byte, pad)| byte ^ pad);
-        let sealed: Vec<u8> = salt.into_iter().chain(body).chain(tag).collect();
-        sealed.try_into().expect("the parts have fixed lengths")
-    }
-
-    /// Decrypts an announcement. Returns `None` if it was not made by a member of this mesh.
-    fn open(sealed: &[u8], mesh: MeshId) -> Option<Self> {
-        let (salt, rest) = sealed.split_first_chunk::<{ Self::SALT }>()?;
-        let (body, tag) = rest.split_first_chunk::<{ Self::BODY }>()?;
-        let (pad, _) = keys(mesh, *salt, &[]);
-        let plain: Vec<u8> = body.iter().zip(pad).map(|(byte, pad)| byte ^ pad).collect();
-        let (_, expected) = keys(mesh, *salt, &plain);
-        if !bool::from(subtle::ConstantTimeEq::ct_eq(tag, &expected[..])) {
-            return None;
-        }
-        let (peer, rest) = plain.split_first_chunk::<{ NodeId::BYTES }>()?;
-        let (ip, port) = rest.split_first_chunk::<16>()?;
-        let ip = Ipv6Addr::from(*ip).to_canonical();
-        let port = u16::from_be_bytes(port.try_into().ok()?);
-        Some(Self {
-            peer: NodeId::from_bytes(*peer),
-            address: SocketAddr::new(ip, port),
-        })
-    }
-}
-
-/// Returns the key stream that encrypts an announcement, and the tag that authenticates it.
-fn keys(mesh: MeshId, salt: [u8; Call::SALT], plain: &[u8]) -> ([u8; Call::BODY], [u8; Call::TAG]) {
-    let key = blake3::derive_key(
-        "meshwork 2026-12-18 calls to members nearby",
-        mesh.as_bytes(),
-    );
-    let (mut pad, mut tag) = ([0; Call::BODY], [0; Call::TAG]);
-    let hasher = |what: u8| {
-        let mut hasher = blake3::Hasher::new_keyed(&key);
-        hasher.update(&[what]).update(&salt);
-        hasher
-    };
-    hasher(0).finalize_xof().fill(&mut pad);
-    hasher(1).update(plain).finalize_xof().fill(&mut tag);
-    (pad, tag)
-}
-
-/// The multicast groups: for IPv4 within an organisation, and for IPv6 on the local link.
-const GROUP_V4: Ipv4Addr = Ipv4Addr::new(239, 255, 71, 17);
-const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff12, 0, 0, 0, 0, 0, 0, 0x7117);
-const PORT: u16 = 7116;
 /// Time after joining a network during which announcements are frequent, because other nodes may be
 /// starting as well.
 const FRESH: Duration = Duration::from_secs(60);
 const OFTEN: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(30);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_call_is_understood_by_members_alone() {
-        let mesh = MeshId::from_bytes([7; 32]);
-        for address in ["192.0.2.1:7117", "[2001:db8::1]:1"] {
-            let call = Call {
-                peer: NodeId::from_bytes([9; 32]),
-                address: address.parse().unwrap(),
-            };
-            let sealed = call.seal(mesh, [3; 16]);
-            assert_eq!(Call::open(&sealed, mesh), Some(call));
-            assert_eq!(Call::open(&sealed, MeshId::from_bytes([8; 32])), None);
-            for at in 0..sealed.len() {
-                let mut damaged = sealed;
-                damaged[at] ^= 1;
-                assert_eq!(Call::open(&damaged, mesh), None, "byte {at}");
-            }
-            assert_eq!(Call::open(&sealed[1..], mesh), None);
-            assert!(
-                !sealed.windows(8).any(|bytes| bytes == [9; 8]),
-                "it is hidden"
-            );
-        }
-    }
-}

@@ -14,7 +14,7 @@ use crate::site::{PATIENCE, Site, copy_folder, eventually, free_address, within}
 const RIGHTS: &str =
     "--append readings/{name}/ --write state/{name}/ --read config/{group}/ --read firmware/";
 
-fn does(site: &Site, line: &str) -> String {
+pub(crate) fn does(site: &Site, line: &str) -> String {
     site.ok(&Vec::from_iter(line.split(' '))).trim().to_owned()
 }
 
@@ -29,7 +29,7 @@ fn named(name: &str) -> LeafOptions {
     Leaf::options().device(name)
 }
 
-fn device(options: LeafOptions, ticket: &str) -> (Leaf, TempDir) {
+pub(crate) fn device(options: LeafOptions, ticket: &str) -> (Leaf, TempDir) {
     let folder = tempdir().unwrap();
     (options.open_or_join(&folder, ticket).unwrap(), folder)
 }

@@ -28,6 +28,7 @@ mod folder_recovery;
 mod folder_users;
 mod footprint;
 mod full_disk;
+mod gateways;
 mod gathered;
 mod generated_client;
 mod held;
