@@ -82,11 +82,17 @@ jobs:
           path: target/packages
           if-no-files-found: error
       - if: runner.os != 'Windows'
-        run: cargo test --locked --no-fail-fast --workspace
+        run: |
+          cargo test --locked --no-fail-fast --workspace
+          cargo test --locked --no-fail-fast --workspace --tests -- --ignored \
+            --skip={every_planted_bug_is_found,files::planted::,further_seeds_lose_nothing}
+      # `--lib` would build the unit tests of five cores optimized. The targets `*_units` have them.
       - if: runner.os == 'Windows'
         run: >-
           cargo test --locked --no-fail-fast --workspace --exclude meshwork-c --exclude meshwork-python
-          --lib --bins --test mesh --test http --test sim --test simulated
+          --exclude=meshwork-{crdt,membership,dht,sync,folder}
+          --lib --bins --test '*_units' --test mesh --test http --test sim --test simulated
+          -- --include-ignored --skip={every_planted_bug_is_found,files::planted::,further_seeds_lose_nothing}
 
   packages:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
