@@ -1,7 +1,7 @@
 //! The speed of a mesh with encrypted data folders, as a share of that with plain ones.
 //!
-//! `cargo bench --bench encryption -- ROUNDS`. Both meshes have three nodes, and take turns. The
-//! cache of decoded values has 1 MiB, so that nearly every read decrypts a record.
+//! `cargo bench -p meshwork --bench encryption -- ROUNDS`. Both meshes have three nodes, and take
+//! turns. The cache of decoded values has 1 MiB, so that nearly every read decrypts a record.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,

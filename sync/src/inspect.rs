@@ -235,11 +235,11 @@ const PAGE: usize = 1_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::fake::Records;
+    use crate::store::memory::MemoryStore;
 
     #[test]
     fn keys_are_counted_without_a_limit() {
-        let store = Records(std::collections::BTreeMap::new());
+        let store = MemoryStore::default();
         assert_eq!(stored_keys(&store, "notes", usize::MAX), Ok(0));
     }
 

@@ -3,8 +3,6 @@
 //! A store holds ordered records in a few spaces. The engine reads them with plain calls, and
 //! changes them with atomic batches.
 
-#[cfg(test)]
-pub(crate) mod fake;
 pub(crate) mod memory;
 
 use core::hash::Hash;
@@ -307,38 +305,13 @@ fn scan_singly(
 mod tests {
     use super::*;
 
-    /// Contains the records 1 to 9, one of which cannot be read.
-    struct Damaged(u8);
-
-    impl Store for Damaged {
-        fn get(&self, _: Space, _: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-            Ok(None)
-        }
-
-        fn scan(
-            &self,
-            space: Space,
-            _: &[u8],
-            after: Option<&[u8]>,
-            records_max: usize,
-        ) -> Result<Vec<Record>, ReadStore> {
-            let first = after.map_or(1, |after| after[0] + 1);
-            let keys = (first..10).take(records_max);
-            let records = keys.map(|key| match key == self.0 {
-                true => Err(ReadStore::Damaged {
-                    space,
-                    key: vec![key],
-                }),
-                false => Ok((vec![key], vec![])),
-            });
-            records.collect()
-        }
-    }
-
     #[test]
     fn one_damaged_record_costs_no_other() {
+        let record = |key| (vec![key], vec![]);
         for damaged in 1..10 {
-            let records = readable_records(&Damaged(damaged), Space::Members, &[]).unwrap();
+            let store = memory::MemoryStore::with(Space::Members, (1..10).map(record));
+            store.damage(Space::Members, &[damaged]);
+            let records = readable_records(&store, Space::Members, &[]).unwrap();
             let found: Vec<u8> = records.iter().map(|(key, _)| key[0]).collect();
             let others: Vec<u8> = (1..10).filter(|key| *key != damaged).collect();
             assert_eq!(found, others);

@@ -12,6 +12,7 @@ use meshwork_membership::{NodeId, Time};
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::message::{Item, Message};
+use crate::store::memory::MemoryStore;
 use crate::{Batch, Change, Config, Identity, Key, Origin, Output, ReadStore, Record};
 use crate::{Space, Store, Terms};
 
@@ -21,14 +22,13 @@ pub(crate) const WALL_MS: u64 = 1_790_000_000_000;
 /// A disk in memory, which counts its work.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
-    records: RwLock<Records>,
+    pub(crate) records: MemoryStore,
     /// The bytes that were written to each space.
     written: RwLock<BTreeMap<Space, usize>>,
+    pub(crate) gets: AtomicUsize,
     scans: AtomicUsize,
     room: RwLock<Option<u64>>,
 }
-
-type Records = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
 
 /// The state of one node, with the disk on which its batches become durable.
 pub(crate) struct TestNode {
@@ -113,8 +113,11 @@ impl TestNode {
 
     /// Removes a record from the disk. Returns whether there was one.
     pub(crate) fn lose(&self, space: Space, key: &[u8]) -> bool {
-        let mut records = self.disk.records.write().unwrap();
-        records.remove(&(space, key.to_vec())).is_some()
+        let existed = self.disk.get(space, key).unwrap().is_some();
+        let mut batch = Batch::default();
+        batch.delete(space, key);
+        self.disk.commit(&batch);
+        existed
     }
 
     pub(crate) fn connect(&mut self, peer: u8) {
@@ -174,16 +177,12 @@ impl TestNode {
 
 impl Disk {
     fn commit(&self, batch: &Batch) {
-        let mut records = self.records.write().unwrap();
+        self.records.commit(batch);
         let mut written = self.written.write().unwrap();
-        for change in batch.changes.iter().cloned() {
-            if let Change::Put { space, key, value } = &change {
+        for change in &batch.changes {
+            if let Change::Put { space, key, value } = change {
                 *written.entry(*space).or_default() += key.len() + value.len();
             }
-            match change {
-                Change::Put { space, key, value } => records.insert((space, key), value),
-                Change::Delete { space, key } => records.remove(&(space, key)),
-            };
         }
     }
 }
@@ -194,8 +193,8 @@ impl Store for Disk {
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-        let records = self.records.read().unwrap();
-        Ok(records.get(&(space, key.to_vec())).cloned())
+        self.gets.fetch_add(1, Ordering::Relaxed);
+        self.records.get(space, key)
     }
 
     fn scan(
@@ -206,15 +205,7 @@ impl Store for Disk {
         records_max: usize,
     ) -> Result<Vec<Record>, ReadStore> {
         self.scans.fetch_add(1, Ordering::Relaxed);
-        let records = self.records.read().unwrap();
-        let fits = |key: &Vec<u8>| {
-            key.starts_with(prefix) && after.is_none_or(|after| key.as_slice() > after)
-        };
-        let found = records
-            .iter()
-            .filter(|((s, key), _)| *s == space && fits(key));
-        let found = found.map(|((_, key), value)| (key.clone(), value.clone()));
-        Ok(found.take(records_max).collect())
+        self.records.scan(space, prefix, after, records_max)
     }
 }
 

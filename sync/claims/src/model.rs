@@ -24,7 +24,7 @@ use crate::planted::{ClaimBug, with};
 use crate::proposal::{Proposal, ProposalStep};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Disk(pub(crate) BTreeMap<Vec<u8>, Vec<u8>>);
+struct Disk(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Store for Disk {
     fn get(&self, _: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
@@ -57,7 +57,7 @@ enum Fate {
 }
 
 impl Disk {
-    pub(crate) fn commit(&mut self, batch: Batch) {
+    fn commit(&mut self, batch: Batch) {
         for change in batch.changes {
             if let Change::Put { key, value, .. } = change {
                 self.0.insert(key, value);

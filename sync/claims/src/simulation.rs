@@ -3,41 +3,22 @@
 //! a damaged disk.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{NodeId, Time};
-use meshwork_sync::{Batch, Identity, Key, Origin, ReadStore, Record, Space, Store, Terms};
+use meshwork_sync::internals::MemoryStore;
+use meshwork_sync::{Batch, Identity, Key, Origin, Space, Store, Terms};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::acceptor::stored_slot;
 use crate::message::{Message, Request, SlotName, decode_frame, decode_record};
-use crate::model::Disk;
 use crate::planted::{ClaimBug, with};
 use crate::{
     ClaimDone, ClaimRequest, Claims, ClaimsOutput, Epoch, GroupView, PublishedValue, RecordAnswer,
 };
-
-#[derive(Default)]
-struct SharedDisk(RwLock<Disk>);
-
-impl Store for SharedDisk {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-        self.0.read().unwrap().get(space, key)
-    }
-
-    fn scan(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        max: usize,
-    ) -> Result<Vec<Record>, ReadStore> {
-        self.0.read().unwrap().scan(space, prefix, after, max)
-    }
-}
 
 enum Event {
     Message(u8, Message),
@@ -50,7 +31,7 @@ struct Cluster {
     rng: ChaCha8Rng,
     now: Time,
     cores: BTreeMap<u8, Claims>,
-    disks: BTreeMap<u64, Arc<SharedDisk>>,
+    disks: BTreeMap<u64, Arc<MemoryStore>>,
     events: BTreeMap<(Time, u64), (u8, Event)>,
     released: Option<u8>,
     /// The leader comes first.
@@ -112,7 +93,7 @@ impl Cluster {
                 core.handle_message(node(from), message);
             }
             (Some(core), Event::Flush(batch)) => {
-                self.disks[&at.into()].0.write().unwrap().commit(batch);
+                self.disks[&at.into()].commit(&batch);
                 core.handle_stored(self.now, Ok(()));
             }
             (Some(core), Event::View) => {
@@ -211,9 +192,11 @@ impl Cluster {
             }
             212 if seed % 8 == 1 => ClaimRequest::Recover,
             212..215 if seed % 8 == 2 => {
-                let mut disk = self.disks[&at.into()].0.write().unwrap();
-                let slot = disk.0.iter_mut().find(|it| it.0.starts_with(b"claim/"));
-                return slot.into_iter().for_each(|(_, record)| record.clear());
+                let (disk, mut batch) = (&self.disks[&at.into()], Batch::default());
+                for (slot, _) in disk.scan(Space::Meta, b"claim/", None, 1).unwrap() {
+                    batch.put(Space::Meta, slot, []);
+                }
+                return disk.commit(&batch);
             }
             _ => return,
         };

@@ -234,13 +234,13 @@ pub fn stored_names(store: &dyn Store) -> Result<BTreeSet<Key>, ReadStore> {
 mod tests {
     use super::*;
     use crate::records;
-    use crate::store::fake::Records;
+    use crate::store::memory::MemoryStore;
 
-    fn store(keys: &[&str]) -> Records {
+    fn store(keys: &[&str]) -> MemoryStore {
         let keys = keys.iter().map(|key| Key::parse(key).unwrap());
         let records = keys.map(|key| (record_key(key.namespace(), key.name()), Vec::new()));
         let other = (b"copy/x".to_vec(), Vec::new());
-        Records(records.chain([other]).collect())
+        MemoryStore::with(Space::Meta, records.chain([other]))
     }
 
     fn texts(page: &NamesPage) -> Vec<&str> {
@@ -270,11 +270,11 @@ mod tests {
         let complete = |behind: &[u8]| {
             let set = PartitionSet::from(&BTreeSet::new());
             let record = [&records::encode(&set), behind].concat();
-            Records([(meta::COMPLETE.to_vec(), record)].into())
+            MemoryStore::with(Space::Meta, [(meta::COMPLETE.to_vec(), record)])
         };
-        let restored = |store: &Records| Names::restore(store).unwrap();
+        let restored = |store: &MemoryStore| Names::restore(store).unwrap();
         assert_eq!(restored(&complete(Names::Whole.mark())), Names::Whole);
-        for store in [complete(Names::Writing.mark()), Records::default()] {
+        for store in [complete(Names::Writing.mark()), MemoryStore::default()] {
             assert_eq!(restored(&store), Names::Clearing(meta::NAME.to_vec()));
         }
     }
@@ -290,12 +290,14 @@ mod tests {
 
     #[test]
     fn a_namespace_of_which_all_keys_have_expired_is_not_named() {
-        let mut store = store(&["a/1", "a/2", "b/1", "b/2", "c/1"]);
+        let mut batch = crate::Batch::default();
+        let store = store(&["a/1", "a/2", "b/1", "b/2", "c/1"]);
         let names = [("a", "1", 5_u64), ("a", "2", 7), ("b", "1", 5)];
         for (namespace, name, until) in names {
             let record = record_key(namespace, name.as_bytes());
-            store.0.insert(record, until.to_be_bytes().to_vec());
+            batch.put(Space::Meta, record, until.to_be_bytes());
         }
+        store.commit(&batch);
         let named = |now| texts(&page(&store, now, None, None, 9, |_| true).unwrap()).join(" ");
         assert_eq!([4, 6, 7].map(named), ["a b c", "a b c", "b c"]);
     }

@@ -9,17 +9,25 @@ use super::{Batch, Change, ReadStore, Record, Space, Store};
 #[derive(Debug, Default)]
 pub struct MemoryStore(RwLock<StoredValues>);
 
-/// A damaged record has no value.
-type StoredValues = BTreeMap<(Space, Vec<u8>), Option<Vec<u8>>>;
+type StoredValues = BTreeMap<(Space, Vec<u8>), StoredValue>;
+
+/// The bytes of a record, and whether they are damaged.
+type StoredValue = (Vec<u8>, bool);
 
 #[expect(clippy::missing_panics_doc, reason = "no writer panics")]
 impl MemoryStore {
+    #[cfg(test)]
+    pub(crate) fn with(space: Space, records: impl IntoIterator<Item = Record>) -> Self {
+        let stored = |(key, value)| ((space, key), (value, false));
+        Self(RwLock::new(records.into_iter().map(stored).collect()))
+    }
+
     /// Applies a batch.
     pub fn commit(&self, batch: &Batch) {
         let mut records = self.0.write().expect("no writer panics");
         for change in batch.changes.iter().cloned() {
             match change {
-                Change::Put { space, key, value } => records.insert((space, key), Some(value)),
+                Change::Put { space, key, value } => records.insert((space, key), (value, false)),
                 Change::Delete { space, key } => records.remove(&(space, key)),
             };
         }
@@ -28,7 +36,15 @@ impl MemoryStore {
     /// Makes a record fail its checksum. Returns whether the record existed.
     pub fn damage(&self, space: Space, key: &[u8]) -> bool {
         let mut records = self.0.write().expect("no writer panics");
-        records.insert((space, key.to_vec()), None).is_some()
+        let record = records.get_mut(&(space, key.to_vec()));
+        record.map(|(_, is_damaged)| *is_damaged = true).is_some()
+    }
+
+    /// Maps the key and value of each record in a space, including the damaged records.
+    pub fn map<T>(&self, space: Space, each: impl Fn(&[u8], &[u8]) -> T) -> Vec<T> {
+        let records = self.0.read().expect("no writer panics");
+        let found = records.iter().filter(|(at, _)| at.0 == space);
+        found.map(|(at, value)| each(&at.1, &value.0)).collect()
     }
 }
 
@@ -64,8 +80,9 @@ impl Store for MemoryStore {
     }
 }
 
-fn intact(space: Space, key: &[u8], value: &Option<Vec<u8>>) -> Result<Vec<u8>, ReadStore> {
-    value.clone().ok_or_else(|| ReadStore::Damaged {
+fn intact(space: Space, key: &[u8], (bytes, damaged): &StoredValue) -> Result<Vec<u8>, ReadStore> {
+    let value = (!damaged).then(|| bytes.clone());
+    value.ok_or_else(|| ReadStore::Damaged {
         space,
         key: key.to_vec(),
     })

@@ -76,7 +76,21 @@ pub use wire::RejectRaft;
 pub mod internals {
     use std::sync::Arc;
 
-    use meshwork_sync::Store;
+    use meshwork_membership::NodeId;
+    use meshwork_sync::{Origin, Store};
+
+    /// The setup of a founder that is the only voter, for tests of its disk.
+    pub fn sole_voter() -> crate::StrongSetup {
+        crate::StrongSetup {
+            me: NodeId::from_bytes([1; 32]),
+            founder: NodeId::from_bytes([1; 32]),
+            replica: meshwork_crdt::ReplicaId::from_bytes([1; 8]),
+            origin: Origin::Founder,
+            ability: crate::Ability::Votes,
+            config: crate::GroupConfig::default(),
+            random_seed: 61,
+        }
+    }
 
     /// Opens the Raft log in a store, and returns the index of its last entry, or 0 without a log.
     pub fn last_index(store: &Arc<dyn Store + Send + Sync>) -> Result<u64, crate::OpenGroup> {

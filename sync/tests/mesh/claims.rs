@@ -283,8 +283,8 @@ fn a_newcomer_that_knows_nobody_is_no_quorum() {
     assert!(sim.has_refused(1, &refused));
 }
 
-#[test]
-fn a_node_that_begins_to_leave_refuses_also_the_write_that_it_fetches_for() {
+/// Node 1 has begun a write, for which it fetches the key from the only replica.
+fn fetching_for_a_write() -> Sim {
     let mut sim = Sim::new(1, 2, Config::default());
     for n in 0..2 {
         sim.nodes[n].view = view([0]);
@@ -293,6 +293,12 @@ fn a_node_that_begins_to_leave_refuses_also_the_write_that_it_fetches_for() {
     sim.connect(0, 1);
     sim.run_for(secs(2));
     write(&mut sim, 1, "a/a", Op::Put(b"x".to_vec()), Level::One);
+    sim
+}
+
+#[test]
+fn a_node_that_begins_to_leave_refuses_also_the_write_that_it_fetches_for() {
+    let mut sim = fetching_for_a_write();
     sim.on(1, |core| core.take_no_more_writes());
     sim.run_for(secs(5));
     assert!(sim.has_refused(1, &WriteError::Leaving));
@@ -301,14 +307,7 @@ fn a_node_that_begins_to_leave_refuses_also_the_write_that_it_fetches_for() {
 
 #[test]
 fn a_write_whose_last_replica_leaves_while_it_fetches_is_refused_and_changes_nothing() {
-    let mut sim = Sim::new(1, 2, Config::default());
-    for n in 0..2 {
-        sim.nodes[n].view = view([0]);
-        sim.start(n);
-    }
-    sim.connect(0, 1);
-    sim.run_for(secs(2));
-    write(&mut sim, 1, "a/a", Op::Put(b"x".to_vec()), Level::One);
+    let mut sim = fetching_for_a_write();
     sim.set_view(1, view([]));
     sim.disconnect(0, 1);
     sim.run_for(secs(5));

@@ -54,7 +54,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Copies files with their holes, because a journal is 64 MiB long and nearly empty.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

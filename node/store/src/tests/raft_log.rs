@@ -5,25 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use meshwork_crdt::ReplicaId;
-use meshwork_membership::{NodeId, Time};
-use meshwork_strong::internals::last_index;
+use meshwork_membership::Time;
+use meshwork_strong::internals::{last_index, sole_voter};
 use meshwork_strong::*;
-use meshwork_sync::{Key, Origin};
+use meshwork_sync::Key;
 
+use super::damage::copy;
 use crate::{OpenStore, Outcome as StoreOutcome, StoreConfig};
-
-fn setup() -> StrongSetup {
-    StrongSetup {
-        me: NodeId::from_bytes([1; 32]),
-        founder: NodeId::from_bytes([1; 32]),
-        replica: ReplicaId::from_bytes([1; 8]),
-        origin: Origin::Founder,
-        ability: Ability::Votes,
-        config: GroupConfig::default(),
-        random_seed: 61,
-    }
-}
 
 fn put(number: u8) -> Request {
     Request::Transact(Transaction {
@@ -61,7 +49,7 @@ fn fill(folder: &Path, killed: &Path) -> Ends {
     let on_outcome = move |outcome| sender.send(outcome).unwrap();
     let (store, committer) = OpenStore::open(folder, StoreConfig::default(), on_outcome).unwrap();
     let mut now = Time::ZERO;
-    let mut strong = Strong::open(setup(), store.clone(), now);
+    let mut strong = Strong::open(sole_voter(), store.clone(), now);
     let (mut ends, mut batch) = (Ends::new(), 0);
     let namespace = "a".into();
     let requests = [Request::Create { namespace }];
@@ -93,24 +81,6 @@ fn fill(folder: &Path, killed: &Path) -> Ends {
     copy(folder, killed);
     committer.close().unwrap();
     ends
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let (path, target) = (
-            entry.as_ref().unwrap().path(),
-            to.join(entry.unwrap().file_name()),
-        );
-        if path.is_dir() {
-            copy(&path, &target);
-        } else if path.extension().is_some_and(|end| end == "jnl") {
-            // Most of the 64 MiB of a journal is a hole.
-            fs::write(&target, written(&path)).unwrap();
-        } else {
-            fs::copy(&path, &target).unwrap();
-        }
-    }
 }
 
 /// The state of a log after it was opened.

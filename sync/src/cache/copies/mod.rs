@@ -385,11 +385,11 @@ pub(super) struct HandoffQueue {
 mod tests {
     use super::*;
     use crate::records;
-    use crate::store::fake::Records;
+    use crate::store::memory::MemoryStore;
 
     #[test]
     fn of_keys_that_are_gone_the_last_copies_stay() {
-        let mut copies = Copies::restore(&Records(BTreeMap::new()), 1 << 30).unwrap();
+        let mut copies = Copies::restore(&MemoryStore::default(), 1 << 30).unwrap();
         let mut journal = Journal::new();
         let at = |number: usize| {
             let mut position = [0; 32];
@@ -441,7 +441,7 @@ mod tests {
             deltas: 0,
         };
         let record = |position: &Position| (log::short_key(position), records::encode(&copy));
-        let store = Records(positions.iter().map(record).collect());
+        let store = MemoryStore::with(Space::Meta, positions.iter().map(record));
         let mut copies = Copies::restore(&store, 0).unwrap();
         assert_eq!(copies.kept(), positions);
         copies.forget(&positions[0]);

@@ -72,15 +72,15 @@ fn scattered(turn: u16) -> Option<Partition> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
 
     use super::*;
-    use crate::store::fake::Records;
+    use crate::store::memory::MemoryStore;
 
     #[test]
     fn every_copy_has_its_turn_and_those_that_follow_each_other_lie_far_apart() {
         const COPIES: usize = 10_000;
-        let mut copies = Copies::restore(&Records(BTreeMap::new()), 1 << 30).unwrap();
+        let mut copies = Copies::restore(&MemoryStore::default(), 1 << 30).unwrap();
         let copy = Resting {
             deltas: 0,
             bytes: 1,

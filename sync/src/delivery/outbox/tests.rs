@@ -3,24 +3,7 @@ use meshwork_crdt::{Dot, Hlc, Merges, Op, Stamp};
 use super::*;
 
 use crate::output::Output;
-
-struct Nothing;
-
-impl Store for Nothing {
-    fn get(&self, _: Space, _: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-        Ok(None)
-    }
-
-    fn scan(
-        &self,
-        _: Space,
-        _: &[u8],
-        _: Option<&[u8]>,
-        _: usize,
-    ) -> Result<Vec<crate::Record>, ReadStore> {
-        Ok(Vec::new())
-    }
-}
+use crate::store::memory::MemoryStore;
 
 fn node(n: u8) -> NodeId {
     NodeId::from_bytes([n; 32])
@@ -70,7 +53,12 @@ const fn limits(item_bytes_max: usize) -> PushLimits<'static> {
 
 fn seqs(outbox: &mut Outbox, peer: u8, journal: &mut Journal) -> Vec<u64> {
     let taken = outbox
-        .take(node(peer), limits(usize::MAX), journal, &Nothing)
+        .take(
+            node(peer),
+            limits(usize::MAX),
+            journal,
+            &MemoryStore::default(),
+        )
         .unwrap();
     taken.items.into_iter().map(|(seq, _)| seq).collect()
 }
@@ -104,7 +92,7 @@ fn what_a_peer_does_not_take_is_set_aside_and_holds_nothing_up() {
     let short = outbox.push(item(), nodes([2]), &mut journal);
     flush(&mut journal);
     let mut take = |outbox: &mut Outbox| {
-        let taken = outbox.take(node(2), limits(40), &mut journal, &Nothing);
+        let taken = outbox.take(node(2), limits(40), &mut journal, &MemoryStore::default());
         taken.unwrap()
     };
     let taken = take(&mut outbox);
@@ -157,7 +145,7 @@ fn the_oldest_deltas_beyond_the_limit_are_folded_but_for_those_a_request_waits_f
     }
     flush(&mut journal);
     let is_first = |seq| seq == 1;
-    let folded = outbox.fold(node(2), 4, is_first, &mut journal, &Nothing);
+    let folded = outbox.fold(node(2), 4, is_first, &mut journal, &MemoryStore::default());
     assert_eq!(folded, Ok(()));
     let left = Lag {
         entries: 4 + 3,
@@ -180,7 +168,7 @@ fn who_keeps_deltas_for_others_is_owed_nothing_until_it_is_a_replica() {
         if let Some(replicas) = placed_on {
             outbox.retarget(|_| replicas.clone(), &mut journal);
         }
-        let folded = outbox.fold_entry(node(3), seq, &mut journal, &Nothing);
+        let folded = outbox.fold_entry(node(3), seq, &mut journal, &MemoryStore::default());
         assert_eq!(folded, Ok(()));
         assert_eq!(outbox.lag(&node(3)).entries, owed);
     }

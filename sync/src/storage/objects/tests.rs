@@ -1,83 +1,23 @@
-use std::collections::BTreeSet;
-
-use std::sync::RwLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use meshwork_crdt::{Dot, Hlc, Merges, Op, ReplicaId, Stamp};
 
 use super::*;
 
 use crate::output::Output;
-
-use crate::{Change, Record};
-
-#[derive(Default)]
-struct Disk {
-    records: RwLock<BTreeMap<Vec<u8>, Vec<u8>>>,
-    damaged: RwLock<BTreeSet<Vec<u8>>>,
-    gets: AtomicUsize,
-}
+use crate::tests::Disk;
 
 impl Disk {
-    /// Applies all batches of the journal to the objects on this disk.
+    /// Applies all batches of the journal to this disk.
     fn flush(&self, journal: &mut Journal) {
         while let Some(Output::Store { id, batch }) = journal.next_batch() {
-            let mut records = self.records.write().unwrap();
-            for change in Arc::unwrap_or_clone(batch).changes {
-                match change {
-                    Change::Put {
-                        space: Space::Objects,
-                        key,
-                        value,
-                    } => drop(records.insert(key, value)),
-                    Change::Delete {
-                        space: Space::Objects,
-                        key,
-                    } => drop(records.remove(&key)),
-                    Change::Put { .. } | Change::Delete { .. } => {}
-                }
-            }
+            self.records.commit(&batch);
             journal.stored(id);
         }
     }
 
     fn len(&self) -> usize {
-        self.records.read().unwrap().len()
-    }
-}
-
-impl Store for Disk {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-        self.gets.fetch_add(1, Ordering::Relaxed);
-        if self.damaged.read().unwrap().contains(key) {
-            let key = key.to_vec();
-            return Err(ReadStore::Damaged { space, key });
-        }
-        Ok(self.records.read().unwrap().get(key).cloned())
-    }
-
-    fn scan(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        records_max: usize,
-    ) -> Result<Vec<Record>, ReadStore> {
-        let records = self.records.read().unwrap();
-        let damaged = self.damaged.read().unwrap();
-        records
-            .iter()
-            .filter(|(key, _)| key.starts_with(prefix))
-            .filter(|(key, _)| after.is_none_or(|after| key.as_slice() > after))
-            .take(records_max)
-            .map(|(key, value)| match damaged.contains(key) {
-                true => Err(ReadStore::Damaged {
-                    space,
-                    key: key.clone(),
-                }),
-                false => Ok((key.clone(), value.clone())),
-            })
-            .collect()
+        self.records.map(Space::Objects, |_, _| ()).len()
     }
 }
 
@@ -205,8 +145,8 @@ fn a_damaged_object_is_an_error_until_a_merge_makes_it_whole() {
     let disk = Disk::default();
     merged(&disk, (1..=40).map(|n| insert(n, 200)));
     let position = key().position();
-    let last = disk.records.read().unwrap().keys().next_back().cloned();
-    disk.damaged.write().unwrap().extend(last);
+    let keys = disk.records.map(Space::Objects, |key, _| key.to_vec());
+    disk.records.damage(Space::Objects, keys.last().unwrap());
     let (mut objects, mut journal) = (objects(), Journal::new());
     let loaded = objects.load(&disk, &journal, &position).map(|_| ());
     assert!(matches!(loaded, Err(ReadStore::Damaged { .. })));
@@ -215,7 +155,6 @@ fn a_damaged_object_is_an_error_until_a_merge_makes_it_whole() {
         .unwrap();
     assert!(applied.damaged);
     disk.flush(&mut journal);
-    disk.damaged.write().unwrap().clear();
     assert_eq!(disk.len(), 1, "the records behind the damage are gone");
 }
 

@@ -344,30 +344,13 @@ impl Recent {
 mod tests {
     use super::changes::CHANGE_BYTES;
     use super::*;
+    use crate::store::memory::MemoryStore;
 
     const ME: ReplicaId = ReplicaId::from_bytes([1; 8]);
 
-    /// A store with a single record.
-    struct Recorded(Option<Vec<u8>>);
-
-    impl Store for Recorded {
-        fn get(&self, _: Space, _: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
-            Ok(self.0.clone())
-        }
-
-        fn scan(
-            &self,
-            _: Space,
-            _: &[u8],
-            _: Option<&[u8]>,
-            _: usize,
-        ) -> Result<Vec<crate::Record>, ReadStore> {
-            Ok(Vec::new())
-        }
-    }
-
     fn restored(record: Option<Vec<u8>>, names: &Names) -> Recent {
-        Recent::restore(&Recorded(record), ME, names, 0).unwrap()
+        let record = record.map(|value| (meta::RECENT.to_vec(), value));
+        Recent::restore(&MemoryStore::with(Space::Meta, record), ME, names, 0).unwrap()
     }
 
     /// Makes the open batch durable. Returns the stored order of changes.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use proptest::prelude::*;
 
-use super::group::{group, key, put, read};
+use super::group::{acquire, group, key, open, put, read};
 use super::net::{Net, ms};
 use super::state::{Group, any_steps};
 use crate::*;
@@ -310,22 +310,9 @@ fn fetch(net: &mut Net, n: usize) -> Vec<u8> {
     fetched
 }
 
-fn open(net: &mut Net, n: usize) -> SessionId {
-    match net.get(n, StrongRequest::Open { ttl: ms(30_000) }) {
-        Ok(StrongDone::Done(Outcome::Opened { session })) => session,
-        other => panic!("{other:?}"),
-    }
-}
-
 pub(super) fn token(net: &mut Net, n: usize) -> Token {
-    let session = open(net, n);
-    let acquire = Request::Acquire {
-        lock: key("l/l"),
-        mode: Mode::Exclusive,
-        wait: Wait::Forever,
-        note: vec![],
-    };
-    match net.get(n, StrongRequest::In(session, acquire)) {
+    let session = open(net, n, 30_000);
+    match net.get(n, acquire(session, Wait::Forever)) {
         Ok(StrongDone::Done(Outcome::Granted { token })) => token,
         other => panic!("{other:?}"),
     }
@@ -356,7 +343,7 @@ fn a_restore_outlives_the_leader_that_it_began_with() {
     net.run_for(ms(1_000));
     let first = net.leader().unwrap();
     let n = (first + 1) % 3;
-    let session = open(&mut net, n);
+    let session = open(&mut net, n, 30_000);
     let ask = |net: &mut Net, request| {
         let id = net.ask_for(n, StrongRequest::In(session, request), ms(20_000));
         net.run_until(net.now + ms(21_000), |net| net.done.contains_key(&id));

@@ -13,7 +13,7 @@ use meshwork_sync::RequestId;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::group::{group, key};
+use super::group::{group, key, open};
 use super::net::{Net, ms};
 use crate::group::Group;
 use crate::strong::Strong;
@@ -345,14 +345,6 @@ fn a_lock_has_one_holder_and_tokens_rise_however_clocks_drift() {
     }
 }
 
-fn open(net: &mut Net, n: usize, ttl: Duration) -> SessionId {
-    let done = net.get(n, StrongRequest::Open { ttl });
-    let Ok(StrongDone::Done(Outcome::Opened { session })) = done else {
-        panic!("{done:?}");
-    };
-    session
-}
-
 /// The worst clock faults for a session: the leader's clock runs fast and jumps ahead, and the
 /// leader's process is paused while its clock continues.
 #[test]
@@ -363,7 +355,7 @@ fn no_session_ends_that_is_kept_alive_in_time() {
     net.hosts[leader].clock.rate = 1_200_000;
     net.hosts[client].clock.rate = 800_000;
     net.hosts[client].clock.ahead = ms(60_000);
-    let session = open(&mut net, client, ms(2_000));
+    let session = open(&mut net, client, 2_000);
     for n in 0..60 {
         let pause = ms(net.rng.random_range(300..900));
         if n % 2 == 0 {
@@ -400,7 +392,7 @@ fn a_new_leader_gives_each_session_all_of_its_time_again() {
             host.clock.rate = rate;
             host.clock.ahead = ms(10_000);
         }
-        let session = open(&mut net, 3, ms(6_000));
+        let session = open(&mut net, 3, 6_000);
         net.split(&[&[0, 1, 2]]);
         let old = net.leader().unwrap();
         net.run_for(ms(4_000));
@@ -432,7 +424,7 @@ fn a_leader_that_cannot_say_yet_that_it_leads_no_more_does_not_spin() {
     let mut net = group(78, 3);
     let leader = net.leader().unwrap();
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
-    open(&mut net, leader, ms(8_000));
+    open(&mut net, leader, 8_000);
     let log = |net: &Net| net.group(leader).unwrap().log().last();
     let before = log(&net);
     (0..2).for_each(|_| net.add_host());

@@ -6,29 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_crdt::ReplicaId;
-use meshwork_membership::{NodeId, Time};
+use meshwork_membership::Time;
 use meshwork_sync::internals::MemoryStore;
-use meshwork_sync::{Batch, Origin, Space, Store, StoreFailure};
+use meshwork_sync::{Batch, Space, Store, StoreFailure};
 
 use super::group::{create, group, put};
 use super::net::ms;
-use crate::group::GroupConfig;
+use crate::internals::sole_voter;
 use crate::log::Log;
 use crate::records::{Blob, Body, LogEntry, encode, entry_key, part_key};
-use crate::strong::{Ability, Strong, StrongOutput, StrongSetup};
-
-fn setup() -> StrongSetup {
-    StrongSetup {
-        me: NodeId::from_bytes([1; 32]),
-        founder: NodeId::from_bytes([1; 32]),
-        replica: ReplicaId::from_bytes([1; 8]),
-        origin: Origin::Founder,
-        ability: Ability::Votes,
-        config: GroupConfig::default(),
-        random_seed: 61,
-    }
-}
+use crate::strong::{Strong, StrongOutput};
 
 fn last(strong: &Strong) -> u64 {
     strong.group().map_or(0, |group| group.log().last())
@@ -90,7 +77,7 @@ fn what_a_full_disk_kept_is_known_before_the_group_goes_on() {
     let mut disk = Disk::default();
     let store: Arc<dyn Store + Send + Sync> = disk.store.clone();
     let mut now = Time::ZERO;
-    let mut strong = Strong::open(setup(), Arc::clone(&store), now);
+    let mut strong = Strong::open(sole_voter(), Arc::clone(&store), now);
     strong.request(now, 1, create("a"), ms(5_000));
     run(&mut strong, &mut disk, &mut now, ms(3_000));
     for id in 2..6 {
@@ -118,7 +105,7 @@ fn entries_behind_a_log_s_end_are_removed_when_it_is_opened() {
     let mut disk = Disk::default();
     let store: Arc<dyn Store + Send + Sync> = disk.store.clone();
     let mut now = Time::ZERO;
-    let mut strong = Strong::open(setup(), Arc::clone(&store), now);
+    let mut strong = Strong::open(sole_voter(), Arc::clone(&store), now);
     strong.request(now, 1, create("a"), ms(5_000));
     run(&mut strong, &mut disk, &mut now, ms(3_000));
     let end = last(&strong);
@@ -133,7 +120,7 @@ fn entries_behind_a_log_s_end_are_removed_when_it_is_opened() {
     // The store also contains parts of a snapshot that was never completed.
     batch.put(Space::Strong, part_key(end + 7, 0), [1; 9]);
     assert!(disk.commit(&[Arc::new(batch)]));
-    let mut strong = Strong::open(setup(), Arc::clone(&store), now);
+    let mut strong = Strong::open(sole_voter(), Arc::clone(&store), now);
     assert_eq!(strong.group().unwrap().log().base().index, 1);
     assert!(last(&strong) < end + 10, "{}", last(&strong));
     run(&mut strong, &mut disk, &mut now, ms(3_000));

@@ -476,7 +476,7 @@ fn only_the_founder_says_who_forms_the_group() {
     assert_eq!(form(&mut net, 0), (Ok(()), true));
 }
 
-fn open(net: &mut Net, n: usize, ttl: u64) -> SessionId {
+pub(super) fn open(net: &mut Net, n: usize, ttl: u64) -> SessionId {
     let done = net.get(n, StrongRequest::Open { ttl: ms(ttl) });
     let Ok(StrongDone::Done(Outcome::Opened { session })) = done else {
         panic!("{done:?}");
@@ -484,7 +484,7 @@ fn open(net: &mut Net, n: usize, ttl: u64) -> SessionId {
     session
 }
 
-fn acquire(session: SessionId, wait: Wait) -> StrongRequest {
+pub(super) fn acquire(session: SessionId, wait: Wait) -> StrongRequest {
     let acquire = Request::Acquire {
         lock: key("l/l"),
         mode: Mode::Exclusive,

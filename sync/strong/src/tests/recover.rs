@@ -2,7 +2,7 @@
 
 use meshwork_sync::Space;
 
-use super::group::{create, group, key, put, read};
+use super::group::{create, group, key, open, put, read};
 use super::net::{Net, ms};
 use crate::records::KEPT;
 use crate::*;
@@ -29,17 +29,8 @@ fn recover(net: &mut Net, n: usize) -> Result<(), RecoverStrong> {
 
 /// Acquires a free lock, and returns its token.
 fn token(net: &mut Net, n: usize, lock: &str) -> u64 {
-    let open = StrongRequest::Open { ttl: ms(30_000) };
-    let Ok(StrongDone::Done(Outcome::Opened { session })) = net.get(n, open) else {
-        panic!("no session");
-    };
-    let acquire = Request::Acquire {
-        lock: key(lock),
-        mode: Mode::Exclusive,
-        wait: Wait::No,
-        note: vec![],
-    };
-    match net.get(n, StrongRequest::In(session, acquire)) {
+    let session = open(net, n, 30_000);
+    match net.get(n, StrongRequest::In(session, acquire(lock))) {
         Ok(StrongDone::Done(Outcome::Granted { token })) => token.0,
         other => panic!("{other:?}"),
     }
@@ -245,13 +236,6 @@ fn all_members_say_which_voters_answer() {
     assert_eq!(copy(&mut net, 1), Err(RecoverStrong::Majority));
 }
 
-fn open(net: &mut Net, n: usize) -> SessionId {
-    match net.get(n, StrongRequest::Open { ttl: ms(600_000) }) {
-        Ok(StrongDone::Done(Outcome::Opened { session })) => session,
-        other => panic!("{other:?}"),
-    }
-}
-
 fn acquire(lock: &str) -> Request {
     Request::Acquire {
         lock: key(lock),
@@ -266,7 +250,7 @@ fn a_session_lives_on_where_the_copy_has_all_that_it_did() {
     let mut net = Net::new(108, 4).asks_only(3);
     net.start_all();
     assert!(net.run_until(net.now + ms(20_000), |net| net.voters(0).len() == 3));
-    let [whole, behind] = [open(&mut net, 3), open(&mut net, 3)];
+    let [whole, behind] = [open(&mut net, 3, 600_000), open(&mut net, 3, 600_000)];
     let held = net.get(3, StrongRequest::In(whole, acquire("l/whole")));
     assert!(held.is_ok());
     net.run_for(ms(1_000));
