@@ -26,7 +26,8 @@ const OF_ONE: [OfOneNumber; 20] = [
     ("acos", f64::acos),
     ("acosh", f64::acosh),
     ("asin", f64::asin),
-    ("asinh", f64::asinh),
+    // `f64::asinh` calls `hypot`, with which the program would need glibc 2.35.
+    ("asinh", libm::asinh),
     ("atan", f64::atan),
     ("atanh", f64::atanh),
     ("cos", f64::cos),
