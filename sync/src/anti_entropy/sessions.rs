@@ -85,6 +85,8 @@ struct Session {
     rests: bool,
     /// The time of the latest step.
     active: Time,
+    /// The time without a backlog on the link, less the time with one, since the step is overdue.
+    quiet: Duration,
     deadline: Time,
 }
 
@@ -128,6 +130,9 @@ const DOUBLED_MAX: u32 = 5;
 
 /// Time without a step or a backlog on the link after which a session is aborted.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval at which a session with an overdue step checks whether its link has a backlog.
+const BACKLOG_SAMPLE: Duration = Duration::from_secs(2);
 
 impl AntiEntropy {
     /// Syncs with every connected peer on which the backfill or handoff of a partition depends,
@@ -196,6 +201,7 @@ impl AntiEntropy {
             differences: 0,
             unsettled: false,
             rests: false,
+            quiet: Duration::ZERO,
             active: node.io.now,
             deadline: node.io.now,
         };
@@ -260,7 +266,7 @@ impl AntiEntropy {
 
     fn keep_session(&mut self, mut session: Session, node: &mut LocalNode) {
         let timer = Timer::Session(session.peer, session.id);
-        session.active = node.io.now;
+        (session.active, session.quiet) = (node.io.now, Duration::ZERO);
         self.turns
             .extend((session.peer, Role::Initiator), session.id, node.io.now);
         session.deadline = node.io.set_timer_in(SESSION_TIMEOUT, timer);
@@ -301,17 +307,21 @@ impl AntiEntropy {
             return;
         };
         if self.turns.is_waiting((peer, Role::Initiator)) {
-            session.active = node.io.now;
+            (session.active, session.quiet) = (node.io.now, Duration::ZERO);
         }
-        session.deadline = node
-            .io
-            .peers
-            .flow(&peer)
-            .silent_at(session.active, SESSION_TIMEOUT);
+        // Any long frame is a brief backlog on a thin line, also one of the peer's regular syncs.
+        // Only a line that is busy most of the time explains an overdue step.
+        let flow = node.io.peers.flow(&peer);
+        session.quiet = match flow.silent_at(session.active, BACKLOG_SAMPLE) > node.io.now {
+            true => session.quiet.saturating_sub(BACKLOG_SAMPLE),
+            false => session.quiet + BACKLOG_SAMPLE,
+        };
+        let silent_at = flow.silent_at(session.active, SESSION_TIMEOUT);
+        session.deadline = silent_at.min(node.io.now + BACKLOG_SAMPLE);
         // A lost step must not hold the session for ever on a link that never rests.
         let is_moving = matches!(session.phase, Phase::Objects { .. })
             || node.io.now < session.active + WAIT_MAX;
-        if session.deadline > node.io.now && is_moving {
+        if session.deadline > node.io.now && is_moving && session.quiet < SESSION_TIMEOUT {
             return node
                 .io
                 .set_timer(session.deadline, Timer::Session(peer, id));
