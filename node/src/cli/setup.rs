@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::MemberRole;
 use meshwork::encryption::UnlockedFolder;
 use meshwork::errors::KeyFile;
 use meshwork::internals::admission::{KeyPurpose, RefuseTicket, Ticket};
 use meshwork::internals::net::{Address, JoinMesh};
 use meshwork::setup::{self, Member, SetUp, SetupOptions};
+use meshwork::{MemberRole, StoreEngine};
 use serde_json::json;
 
 use super::backup::takeover::{MeshRestore, TakeoverArgs};
@@ -104,6 +104,9 @@ struct NodeArgs {
     /// Let this node vote on strong keys and locks: for machines that are always on
     #[arg(long)]
     voter: bool,
+    /// The storage engine: fjall by default, or sled, which can lose acknowledged writes in a power cut
+    #[arg(long, value_parser = engine, value_name = "ENGINE")]
+    store: Option<StoreEngine>,
     /// Encrypt the data folder. Asks for a passphrase, unless one of the next two options names a key
     #[arg(long)]
     encrypt: bool,
@@ -125,7 +128,8 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
         Some(key_file) => setup::continue_mesh(folder, mesh, key_file, &options),
         None => setup::found(folder, mesh, &options),
     };
-    let member = member.map_err(failure)?;
+    let mut member = member.map_err(failure)?;
+    choose_engine(folder, &mut member, args.node.store)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
         return output::json(&json(folder, &member, unlocked.as_ref()));
@@ -158,7 +162,7 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
 
 fn restore(folder: &Path, planned: &MeshRestore, node: &NodeArgs) -> Result<(), Failure> {
     let unlocked = node.unlock(folder)?;
-    let (member, report) = planned.run(folder, &node.options())?;
+    let (member, report) = planned.run(folder, &node.options(), node.store)?;
     if node.json {
         output::json(&planned.json(&report, json(folder, &member, unlocked.as_ref())))?;
         return report.check();
@@ -205,7 +209,8 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
     let consent = Consent::from(args.yes);
     let has_stopped = unfounded::leave(folder, &ticket, consent)?;
     let joining = setup::join(folder, &ticket, &options, args.timeout);
-    let member = thread_runtime()?.block_on(joining).map_err(failure)?;
+    let mut member = thread_runtime()?.block_on(joining).map_err(failure)?;
+    choose_engine(folder, &mut member, args.node.store)?;
     args.node.write_role(folder, &member)?;
     if args.node.json {
         return output::json(&json(folder, &member, unlocked.as_ref()));
@@ -235,6 +240,45 @@ fn json(folder: &Path, member: &Member, unlocked: Option<&UnlockedFolder>) -> se
         node.insert("recovery_key".into(), unlocked.recovery_key().into());
     }
     node
+}
+
+fn engine(name: &str) -> Result<StoreEngine, String> {
+    match StoreEngine::try_from(name.to_owned()) {
+        Ok(StoreEngine::Memory) => Err("a node needs a durable engine: fjall or sled".into()),
+        parsed => parsed.map_err(|error| error.to_string()),
+    }
+}
+
+/// Writes the engine of `--store` to the settings of a node that has no store yet.
+pub(super) fn choose_engine(
+    folder: &Path,
+    member: &mut Member,
+    engine: Option<StoreEngine>,
+) -> Result<(), Failure> {
+    let Some(engine) = engine else {
+        return Ok(());
+    };
+    let other = if engine == StoreEngine::Fjall {
+        "sled"
+    } else {
+        "fjall"
+    };
+    if folder.join("store").join(other).exists() {
+        output::note(format_args!(
+            "# warning: --store has no effect, because this folder has a store of the engine {other}"
+        ));
+        return Ok(());
+    }
+    if engine != StoreEngine::Fjall {
+        output::note(
+            "# warning: in a power cut, sled can lose acknowledged writes or fail to open. The default engine, fjall, does not",
+        );
+    }
+    member.settings.store = engine;
+    member.settings.write(folder).map_err(|error| {
+        Failure::from(error)
+            .hint("the node is set up: set `store` in its settings.toml before it starts")
+    })
 }
 
 impl NodeArgs {

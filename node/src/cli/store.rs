@@ -34,7 +34,7 @@ pub(crate) enum StoreCommand {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Stop the node first. The exit code is 1 if a record is damaged. Works with the store engine fjall.
+Stop the node first. The exit code is 1 if a record is damaged.
 
 Example:
   meshwork store check")]
@@ -47,9 +47,9 @@ pub(crate) struct CheckArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 For a node whose `meshwork up` reports that the store does not open. The new store replaces the \
-damaged one, which is kept next to it, in the folder `store`, as fjall.damaged-1. The disk needs \
-room for both; delete the damaged one when you no longer need it. At its next start the node \
-fetches the missing data from other members. Works with the store engine fjall.
+damaged one, which is kept next to it, in the folder `store`, as fjall.damaged-1 or \
+sled.damaged-1. The disk needs room for both; delete the damaged one when you no longer need it. \
+At its next start the node fetches the missing data from other members.
 
 Example:
   meshwork store salvage

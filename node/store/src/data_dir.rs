@@ -15,6 +15,7 @@ use super::existing::if_exists;
 use super::fjall_journal::LOST;
 use super::folder_format::{FORMAT_FILE, FolderFormat};
 use super::marker::{CopySign, MARKER, Marker, STORE, witnessed};
+use super::open::ENGINE_FOLDERS;
 
 /// A data folder that this process has locked until the value is dropped.
 ///
@@ -201,13 +202,14 @@ impl DataDir {
             .map_err(|error| explained(&self.folder.join(MARKER), error))?;
         self.marked = [self.next; 2];
         self.next = draw(self.next)?;
-        let lost = self.lost_record();
-        let removed = if_exists(fs::remove_file(&lost));
-        removed.map(drop).map_err(|error| explained(&lost, error))
+        for lost in self.lost_records() {
+            if_exists(fs::remove_file(&lost)).map_err(|error| explained(&lost, error))?;
+        }
+        Ok(())
     }
 
-    fn lost_record(&self) -> PathBuf {
-        self.store_folder().join("fjall").join(LOST)
+    fn lost_records(&self) -> [PathBuf; 2] {
+        ENGINE_FOLDERS.map(|engine| self.store_folder().join(engine).join(LOST))
     }
 }
 
@@ -232,7 +234,7 @@ impl Opened {
         };
         let before: Vec<u64> = before.chunks(8).filter_map(generation).collect();
         let [marked, witnessed] = self.dir.marked;
-        let lost = self.dir.lost_record().exists();
+        let lost = self.dir.lost_records().iter().any(|it| it.exists());
         let origin = match (self.sign, stored) {
             (Some(sign), _) => Origin::Copied(sign),
             (None, _) if lost => Origin::Copied(CopySign::LostRecords),

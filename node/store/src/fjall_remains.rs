@@ -20,11 +20,8 @@ use super::engine::catch_panic;
 use super::fjall_batches::{JournalBatches, take};
 use super::fjall_journal::{journals_with, numbered, spaces};
 use super::fjall_sums;
-use super::salvage::Remains;
+use super::salvage::{AcceptChange, Remains};
 use super::seal::unseal;
-
-/// Receives each intact change.
-type AcceptChange<'a> = dyn FnMut(Change) -> io::Result<()> + 'a;
 
 /// Passes every intact record to `accept`, the oldest first. A later change of a key replaces an
 /// earlier one.
@@ -206,14 +203,9 @@ fn manifest(path: &Path) -> io::Result<Vec<u64>> {
 
 /// Records a part of a file that cannot be read. It may have contained many records.
 fn note(found: &RefCell<Remains>, path: &Path, reason: impl Display) {
-    let unreadable = &mut found.borrow_mut().unreadable;
-    if unreadable.len() < PARTS_MAX {
-        unreadable.push(format!("{}: {reason}", path.display()));
-    }
+    found.borrow_mut().note(path, reason);
 }
 
 const CACHE_BYTES: u64 = 1024 * 1024;
 /// Number of damaged blocks after which the rest of a table is skipped.
 const BLOCKS_MAX: usize = 1_000_000;
-/// Maximum number of damaged parts that are listed.
-const PARTS_MAX: usize = 100;

@@ -58,6 +58,10 @@ mod salvage;
 mod seal;
 #[cfg(feature = "sled")]
 mod sled_engine;
+#[cfg(feature = "sled")]
+mod sled_log;
+#[cfg(feature = "sled")]
+mod sled_remains;
 mod spare;
 mod storage_thread;
 #[cfg(test)]

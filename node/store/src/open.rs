@@ -89,7 +89,7 @@ pub enum EngineKind {
 
 impl EngineKind {
     /// Returns the folder of the engine inside the folder of the store, if it has one.
-    const fn folder(self) -> Option<&'static str> {
+    pub(super) const fn folder(self) -> Option<&'static str> {
         match self {
             Self::Fjall => Some("fjall"),
             #[cfg(feature = "sled")]
@@ -238,6 +238,10 @@ pub(super) fn open_engine(
     folder: &Path,
     config: &StoreConfig,
 ) -> Result<Arc<dyn Engine>, OpenStoreError> {
+    salvage::take_place(folder).map_err(|source| OpenStoreError::Folder {
+        folder: folder.to_path_buf(),
+        source,
+    })?;
     let name = config.engine.folder();
     // This also applies to `Memory`. A node with existing records would otherwise start with an
     // empty store, and lose its new records when it stops.
@@ -250,10 +254,6 @@ pub(super) fn open_engine(
     let Some(name) = name else {
         return Ok(Arc::new(Memory::new(0)));
     };
-    salvage::take_place(folder).map_err(|source| OpenStoreError::Folder {
-        folder: folder.to_path_buf(),
-        source,
-    })?;
     open_engine_in(folder.join(name), config)
 }
 

@@ -1,5 +1,6 @@
 //! Copies the intact records of a damaged store into a new one.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -9,10 +10,11 @@ use meshwork_sync::{Batch, Change};
 use serde::Serialize;
 
 use super::engine::{CommitGroup, Engine};
-use super::fjall_engine::FjallEngine;
-use super::fjall_journal::record_loss;
+use super::existing::if_exists;
+use super::fjall_journal::{LOST, record_loss};
 use super::group::{Group, batch_bytes};
-use super::{StoreConfig, fjall_remains};
+use super::open::{ENGINE_FOLDERS, open_engine_in};
+use super::{EngineKind, OpenStoreError, StoreConfig, fjall_remains};
 use meshwork_base::platform::rename;
 
 /// The readable contents of a damaged store.
@@ -35,7 +37,21 @@ impl Remains {
     pub const fn is_whole(&self) -> bool {
         self.damaged == 0 && self.unreadable.is_empty()
     }
+
+    /// Lists a part of a file as unreadable.
+    pub(super) fn note(&mut self, path: &Path, reason: impl Display) {
+        if self.unreadable.len() < PARTS_MAX {
+            self.unreadable
+                .push(format!("{}: {reason}", path.display()));
+        }
+    }
 }
+
+/// Receives each intact change.
+pub(super) type AcceptChange<'a> = dyn FnMut(Change) -> io::Result<()> + 'a;
+
+/// Reads the intact changes from the folder of an engine.
+type ReadRemains = fn(&Path, &mut AcceptChange<'_>) -> io::Result<Remains>;
 
 /// A store was not copied.
 ///
@@ -43,8 +59,8 @@ impl Remains {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SalvageStore {
-    /// The folder contains no store of the engine `fjall`.
-    #[error("there is no store of the engine fjall in {}", folder.display())]
+    /// The folder contains no store of an engine that this build has.
+    #[error("there is no store in {} that this build can read", folder.display())]
     None {
         /// The folder.
         folder: PathBuf,
@@ -82,8 +98,8 @@ pub enum SalvageStore {
 /// # Errors
 /// See [`SalvageStore`].
 pub fn check_store(folder: &Path) -> Result<Remains, SalvageStore> {
-    let damaged = engine_folder(folder)?;
-    fjall_remains::read(&damaged, &mut |_change| Ok(())).map_err(failed(&damaged))
+    let (damaged, _, read) = find_engine(folder)?;
+    read(&damaged, &mut |_change| Ok(())).map_err(failed(&damaged))
 }
 
 /// Copies every intact record of the store in `folder` into a new one, which replaces the damaged
@@ -98,7 +114,7 @@ pub fn check_store(folder: &Path) -> Result<Remains, SalvageStore> {
 /// # Errors
 /// See [`SalvageStore`].
 pub fn salvage_store(folder: &Path) -> Result<Remains, SalvageStore> {
-    let damaged = engine_folder(folder)?;
+    let (damaged, engine, read) = find_engine(folder)?;
     let bytes_needed = taken(&damaged).map_err(failed(&damaged))?;
     let bytes_free = meshwork_base::platform::available_space(folder).map_err(failed(folder))?;
     if bytes_free < bytes_needed {
@@ -107,17 +123,18 @@ pub fn salvage_store(folder: &Path) -> Result<Remains, SalvageStore> {
             bytes_needed,
         });
     }
-    let fresh = folder.join(FRESH);
-    if fresh.exists() {
-        fs::remove_dir_all(&fresh).map_err(failed(&fresh))?;
-    }
-    fs::create_dir(&fresh).map_err(failed(&fresh))?;
-    let mut filling = Filling::open(&fresh)?;
-    let remains = fjall_remains::read(&damaged, &mut |change| filling.take(change))
-        .map_err(failed(&damaged))?;
-    filling.close()?;
+    let fresh = damaged.with_extension(FRESH);
+    let discard = || if_exists(fs::remove_dir_all(&fresh)).map_err(failed(&fresh));
+    discard()?;
+    let copied = Filling::open(&fresh, engine).and_then(|mut filling| {
+        let remains =
+            read(&damaged, &mut |change| filling.take(change)).map_err(failed(&damaged))?;
+        filling.close().map(|()| remains)
+    });
+    // An incomplete copy may have filled the disk.
+    let remains = copied.inspect_err(|_| drop(discard()))?;
     record_loss(&fresh, &damaged, 0).map_err(failed(&fresh))?;
-    let set_aside = free_name(folder);
+    let set_aside = free_name(&damaged);
     rename(&damaged, &set_aside).map_err(failed(&damaged))?;
     take_place(folder).map_err(failed(&fresh))?;
     Ok(Remains {
@@ -129,12 +146,14 @@ pub fn salvage_store(folder: &Path) -> Result<Remains, SalvageStore> {
 /// Moves a new store into place if a power failure has interrupted this after the damaged store was
 /// moved aside.
 pub(super) fn take_place(folder: &Path) -> io::Result<()> {
-    let (fresh, place) = (folder.join(FRESH), folder.join(PLACE));
-    if place.exists() || !fresh.join(super::fjall_journal::LOST).exists() {
-        return Ok(());
+    for place in ENGINE_FOLDERS.map(|name| folder.join(name)) {
+        let fresh = place.with_extension(FRESH);
+        if !place.exists() && fresh.join(LOST).exists() {
+            rename(fresh, place)?;
+            sync_folder(folder)?;
+        }
     }
-    rename(fresh, place)?;
-    sync_folder(folder)
+    Ok(())
 }
 
 /// A new store that is being filled.
@@ -145,11 +164,22 @@ struct Filling {
 }
 
 impl Filling {
-    fn open(folder: &Path) -> Result<Self, SalvageStore> {
-        let engine = FjallEngine::open(folder, &StoreConfig::default())
-            .map_err(|reason| SalvageStore::Fresh { reason })?;
+    fn open(folder: &Path, engine: EngineKind) -> Result<Self, SalvageStore> {
+        let config = StoreConfig {
+            engine,
+            ..StoreConfig::default()
+        };
+        let engine = open_engine_in(folder.to_path_buf(), &config).map_err(|error| {
+            // The advice to salvage a store that does not open would be circular here.
+            let reason = if let OpenStoreError::Refused { reason, .. } = error {
+                reason
+            } else {
+                error.to_string()
+            };
+            SalvageStore::Fresh { reason }
+        })?;
         Ok(Self {
-            engine: Arc::new(engine),
+            engine,
             batch: Batch::default(),
             taken: 0,
         })
@@ -181,11 +211,18 @@ impl Filling {
     }
 }
 
-fn engine_folder(folder: &Path) -> Result<PathBuf, SalvageStore> {
+fn find_engine(folder: &Path) -> Result<(PathBuf, EngineKind, ReadRemains), SalvageStore> {
     take_place(folder).map_err(failed(folder))?;
-    let found = folder.join(PLACE);
-    if found.is_dir() {
-        return Ok(found);
+    let engines: &[(EngineKind, ReadRemains)] = &[
+        (EngineKind::Fjall, fjall_remains::read),
+        #[cfg(feature = "sled")]
+        (EngineKind::Sled, super::sled_remains::read),
+    ];
+    for &(engine, read) in engines {
+        let found = engine.folder().map(|name| folder.join(name));
+        if let Some(found) = found.filter(|it| it.is_dir()) {
+            return Ok((found, engine, read));
+        }
     }
     Err(SalvageStore::None {
         folder: folder.to_path_buf(),
@@ -193,8 +230,8 @@ fn engine_folder(folder: &Path) -> Result<PathBuf, SalvageStore> {
 }
 
 /// Returns the first unused name.
-fn free_name(folder: &Path) -> PathBuf {
-    let names = (1_u32..).map(|number| folder.join(format!("fjall.damaged-{number}")));
+fn free_name(damaged: &Path) -> PathBuf {
+    let names = (1_u32..).map(|number| damaged.with_extension(format!("damaged-{number}")));
     let mut free = names.filter(|path| !path.exists());
     free.next().expect("numbers do not end before names do")
 }
@@ -220,6 +257,8 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> SalvageStore {
     move |source| SalvageStore::Io { path, source }
 }
 
-const PLACE: &str = "fjall";
-const FRESH: &str = "fjall.fresh";
+/// The extension of the folder of a new store, until it replaces the damaged store.
+const FRESH: &str = "fresh";
+/// Maximum number of damaged parts that are listed.
+const PARTS_MAX: usize = 100;
 const GROUP_BYTES: u64 = 4 * 1024 * 1024;

@@ -56,6 +56,8 @@ mod service;
 mod sessions;
 mod sign_in;
 mod site;
+#[cfg(feature = "sled")]
+mod sled_store;
 mod standby;
 mod strong_cli;
 mod strong_faults;

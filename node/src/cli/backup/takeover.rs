@@ -13,7 +13,7 @@ use meshwork::internals::platform;
 use meshwork::internals::protocol::NodeConfig;
 use meshwork::setup::{Keypair, Member, SetupOptions};
 use meshwork::strong::Request;
-use meshwork::{Ended, Mesh, NodeId};
+use meshwork::{Ended, Mesh, NodeId, StoreEngine};
 use meshwork_base::wall_clock::now_ms;
 use meshwork_node::internals::backup::{MeshRecords, begin_restore, finish_restore};
 use meshwork_node::internals::strong::count_at;
@@ -25,7 +25,7 @@ use super::saved::{SavedBackup, SourceArgs};
 use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output;
-use crate::cli::setup::failure;
+use crate::cli::setup::{choose_engine, failure};
 use crate::cli::unfinished::UnfinishedFile;
 
 #[derive(Debug, Args)]
@@ -107,6 +107,7 @@ impl MeshRestore {
         &self,
         folder: &Path,
         options: &SetupOptions,
+        engine: Option<StoreEngine>,
     ) -> Result<(Member, RestoreReport), Failure> {
         let member = begin_restore(
             folder,
@@ -115,7 +116,9 @@ impl MeshRestore {
             self.plan.saved(),
             options,
         );
-        let (member, report) = (member.map_err(failure)?, self.fill(folder)?);
+        let mut member = member.map_err(failure)?;
+        choose_engine(folder, &mut member, engine)?;
+        let report = self.fill(folder)?;
         // Another attempt would neither find missing parts nor be allowed to write refused keys.
         match report.check() {
             Err(failure) if !matches!(failure.exit, Exit::Incomplete | Exit::Refused) => {
@@ -257,7 +260,7 @@ impl Drill {
             http: local,
             ..SetupOptions::default()
         };
-        let (_, report) = restore.run(&scratch.path().join("data"), &options)?;
+        let (_, report) = restore.run(&scratch.path().join("data"), &options, None)?;
         let took = begun.elapsed();
         scratch.close()?;
         Ok(Self {
