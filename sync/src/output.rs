@@ -1,7 +1,9 @@
 //! The outputs of the engine.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meshwork_crdt::CausalContext;
 use meshwork_membership::NodeId;
 
 use crate::key::Key;
@@ -104,6 +106,14 @@ pub enum Output {
         key: Key,
         /// Whether the history of this node has kept the value with these parts.
         is_kept: bool,
+    },
+    /// The versions of the copies of a key. The [`Output::Located`] with the same `id` follows.
+    Versions {
+        /// The request.
+        id: RequestId,
+        /// The version on each node that has answered, and on this node. It is empty if the node
+        /// has no copy.
+        versions: BTreeMap<NodeId, CausalContext>,
     },
 }
 

@@ -62,6 +62,7 @@ pub mod files {
 
 pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
+    pub use crate::fleet::inventory::leaf_writers;
     pub use crate::fleet::projects::follow::JoinedProjects;
     pub use crate::fleet::projects::record::ProjectInvitation;
     pub use crate::fleet::projects::requests::{ProjectRequests, ShareProject};
@@ -78,6 +79,10 @@ pub mod holders {
     pub use crate::holders::plan::{
         CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
     };
+}
+
+pub mod keys {
+    pub use crate::keys::receipts::locate_versions;
 }
 
 pub mod linked {

@@ -101,6 +101,7 @@ pub(crate) mod until;
 pub(crate) mod up;
 pub(crate) mod update;
 pub(crate) mod values;
+mod vectors;
 pub(crate) mod view;
 pub(crate) mod watch;
 pub(crate) mod work;

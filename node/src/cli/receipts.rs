@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
-use meshwork::internals::doors::answers::members::{DeliveryStatus, KeyPlaces, ReplicaState};
+use meshwork::internals::doors::answers::members::{DeliveryStatus, ReplicaState};
+use meshwork::internals::doors::answers::vectors::KeyCopies;
 use meshwork_sync::Key;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
+use super::vectors::vector;
 use super::{key, ls, namespace, output, progress, span, synced_folder};
 
 #[derive(Debug, Args)]
@@ -42,6 +44,10 @@ pub(crate) struct SyncArgs {
 Each key is stored on a few members, its replicas: three by default. Each of them is asked for its \
 copy. Members that mirror the namespace, by `meshwork namespace set` or `meshwork keep` on this \
 node, are listed too. A deleted key is shown until all replicas know of the deletion.
+
+The version vector of a copy has the number of the latest write that it has seen from each writer; \
+* marks a missing earlier write. A copy is `behind` if another has all its writes and more, \
+`concurrent` if it and another each lack a write, and `ahead` if it has all writes and another does not.
 
 Example:
   meshwork where notes/today")]
@@ -145,22 +151,39 @@ fn state(member: &ReplicaState) -> String {
 
 pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
     let path = ApiPath::of("where", &args.key).within(args.timeout);
-    let answer: WithJson<KeyPlaces> = NodeClient::open(folder)?.get(path)?;
+    let copies: WithJson<KeyCopies> = NodeClient::open(folder)?.get(path)?;
     if args.json {
-        return output::json(&answer);
+        return output::json(&copies);
     }
-    let mut table = output::table(["member", "has it", "state"]);
+    let (answer, mut rows) = (&copies.places, Vec::new());
     for member in &answer.replicas {
         let copy = match member.copy.as_deref() {
             Some("whole") => "yes",
             Some("behind") => "outdated",
             _ => "no answer",
         };
-        table.add_row([output::one_line(&member.name), copy.into(), state(member)]);
+        rows.push((&member.id, &member.name, copy, state(member)));
     }
     for member in &answer.keepers {
-        let copy = "mirrors it".into();
-        table.add_row([output::one_line(&member.name), copy, state(member)]);
+        rows.push((&member.id, &member.name, "mirrors it", state(member)));
+    }
+    for copy in &copies.versions {
+        if rows.iter().all(|row| *row.0 != copy.id) {
+            rows.push((&copy.id, &copy.name, "caches it", "connected".into()));
+        }
+    }
+    let mut table = output::table(["member", "has it", "state", "copy", "version vector"]);
+    for (id, name, has, state) in rows {
+        let copy = copies.versions.iter().find(|it| it.id == *id);
+        let relation = copy.and_then(|it| it.relation.as_deref()).unwrap_or("-");
+        let vector = copy.map_or_else(|| "-".into(), |it| vector(it, &copies));
+        table.add_row([
+            output::one_line(name),
+            has.into(),
+            state,
+            relation.into(),
+            vector,
+        ]);
     }
     output::line(output::spaced(table))?;
     let has = answer.replicas.len() + answer.keepers.len();

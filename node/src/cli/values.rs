@@ -25,6 +25,7 @@ use super::many_keys::ChangeSender;
 use super::missing::with_nearest;
 use super::selection::{self, Selection};
 use super::until::StaysUntil;
+use super::vectors::print_siblings;
 use super::{output, show};
 
 #[derive(Debug, Args)]
@@ -91,7 +92,7 @@ Examples:
 pub(crate) struct GetArgs {
     /// The key to read: namespace/name
     key: Key,
-    /// Show all concurrent values, in no particular order; --json also shows their times
+    /// Show all concurrent values, and their writers on standard error; --json also shows their times
     #[arg(long)]
     siblings: bool,
     #[command(flatten)]
@@ -209,8 +210,7 @@ pub(crate) fn get(folder: &Path, args: &GetArgs) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Refused, message).hint(hint));
         }
         if args.siblings && siblings.len() > 1 {
-            let mut siblings = siblings.iter();
-            siblings.try_for_each(|Bytes(sibling)| output::entry(sibling))?;
+            print_siblings(&door, &args.key, siblings, &value.written)?;
             continue;
         }
         match &*answer.values {

@@ -63,6 +63,7 @@ mod strong_cli;
 mod strong_faults;
 mod synced_folders;
 mod traces;
+mod vectors;
 mod version;
 mod wakes;
 mod watch;

@@ -73,6 +73,9 @@ pub(super) fn located(
         keepers: cache.mirrors_of(pending.key(), node),
         is_known: !all.is_empty(),
     };
+    let mut versions = pending.versions().clone();
+    versions.insert(node.io.me, here);
+    node.io.output(Output::Versions { id, versions });
     let result = Ok(located);
     node.io.output(Output::Located { id, result });
 }

@@ -40,6 +40,7 @@ fn failed(answer: Output, failure: &StoreFailure) -> Output {
         },
         other @ (Output::Listed { .. }
         | Output::Located { .. }
+        | Output::Versions { .. }
         | Output::Exported { .. }
         | Output::Send { .. }
         | Output::Store { .. }

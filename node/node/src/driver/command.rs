@@ -1,6 +1,7 @@
 //! The commands that handles of a node send to its task.
 #![allow(missing_docs, reason = "internal")]
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ use super::{Follower, InviteError, Removal, WantedInvite, reply};
 use crate::driver::changes::Changes;
 use crate::driver::listeners::Listener;
 use crate::spans::SpanContext;
+
+/// The version of a key on each node that has answered, and on this node.
+pub(crate) type CopyVersions = BTreeMap<NodeId, CausalContext>;
 
 /// A command from a handle to the driver. If its caller has gone, the answer is dropped.
 #[derive(Debug)]
@@ -105,7 +109,7 @@ pub enum NodeRequest {
     Locate {
         key: Key,
         timeout: Duration,
-        answer: oneshot::Sender<Result<Located, ReadError>>,
+        answer: oneshot::Sender<Result<(Located, CopyVersions), ReadError>>,
     },
     /// Read a page of a backup from one node.
     Export {

@@ -17,6 +17,7 @@ use meshwork_sync::{
 };
 use tokio::sync::{oneshot, watch};
 
+use super::command::CopyVersions;
 use super::followers::Followers;
 use super::leaving::Leaving;
 use super::removing::Removing;
@@ -32,7 +33,9 @@ pub struct Dispatcher {
     writes: Waiting<Written, WriteError>,
     reads: Waiting<Found, ReadError>,
     lists: Waiting<Listed, ReadError>,
-    locates: Waiting<Located, ReadError>,
+    locates: Waiting<(Located, CopyVersions), ReadError>,
+    /// The versions that precede the answers to `locates`.
+    versions: BTreeMap<RequestId, CopyVersions>,
     histories: Waiting<HistoryPage, ReadError>,
     exports: Waiting<Box<ExportPage>, ReadError>,
     claims: Waiting<ClaimDone, ClaimError>,
@@ -271,7 +274,11 @@ impl Dispatcher {
             Replicated::Written { id, result } => tell(&mut self.writes, id, result),
             Replicated::Found { id, result } => tell(&mut self.reads, id, result),
             Replicated::Listed { id, result } => tell(&mut self.lists, id, result),
-            Replicated::Located { id, result } => tell(&mut self.locates, id, result),
+            Replicated::Versions { id, versions } => drop(self.versions.insert(id, versions)),
+            Replicated::Located { id, result } => {
+                let versions = self.versions.remove(&id).unwrap_or_default();
+                tell(&mut self.locates, id, result.map(|it| (it, versions)));
+            }
             Replicated::History { id, result } => tell(&mut self.histories, id, result),
             Replicated::Exported { id, result } => tell(&mut self.exports, id, result),
             Replicated::Changed { key, .. } => {

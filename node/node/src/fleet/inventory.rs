@@ -1,9 +1,10 @@
 //! The list of leaves, for operators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_base::admission::TicketId;
+use meshwork_crdt::ReplicaId;
 use meshwork_leaf_core::{LeafId, printable};
 use meshwork_sync::ReadError;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,16 @@ impl Mesh {
         after: &str,
         count: usize,
     ) -> Result<Vec<LeafInfo>, RequestError<ReadError>> {
+        self.chosen_leaves([begin, after], count, |_| true).await
+    }
+
+    /// Lists up to `count` ids, and reads the records of the chosen leaves.
+    async fn chosen_leaves(
+        &self,
+        [begin, after]: [&str; 2],
+        count: usize,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Listed<Vec<LeafInfo>> {
         let mesh = &self.without_session();
         let sites = mesh.call(|node, _| {
             let tickets = TicketRecord::all(node, "").into_iter();
@@ -89,7 +100,9 @@ impl Mesh {
         }
         let mut leaves = Vec::new();
         for (id, sites) in areas.into_iter().take(count) {
-            leaves.push(mesh.leaf_info(id, sites));
+            if is_chosen(&id) {
+                leaves.push(mesh.leaf_info(id, sites));
+            }
         }
         stream::iter(leaves).buffered(64).try_collect().await
     }
@@ -176,4 +189,17 @@ impl Mesh {
         });
         info.await.ok_or(RequestError::Stopped)
     }
+}
+
+/// The number of leaves among which writers are sought. A replica id is a hash of the leaf's id.
+const SOUGHT_MAX: usize = 10_000;
+
+/// Returns the names of the leaves among some writers, or the ids of leaves without a name.
+pub async fn leaf_writers(mesh: &Mesh, writers: &BTreeSet<ReplicaId>) -> Vec<(ReplicaId, String)> {
+    let replica = |id: &str| Some(id.parse::<LeafId>().ok()?.replica(0));
+    let has_written = |id: &str| replica(id).is_some_and(|it| writers.contains(&it));
+    let leaves = mesh.chosen_leaves(["", ""], SOUGHT_MAX, has_written).await;
+    let named =
+        |LeafInfo { id, name, .. }| Some((replica(&id)?, if name.is_empty() { id } else { name }));
+    leaves.into_iter().flatten().filter_map(named).collect()
 }

@@ -6,6 +6,7 @@ use meshwork_sync::{Key, Located, Prefix, ReadError, Undelivered};
 use tokio::time::{Instant, sleep};
 
 use crate::driver::NodeRequest;
+use crate::driver::command::CopyVersions;
 use crate::mesh::{Mesh, RequestError};
 
 /// Some writes have not reached a quorum of their replicas yet.
@@ -114,11 +115,23 @@ impl Mesh {
         key: &Key,
         timeout: Duration,
     ) -> Result<Located, RequestError<ReadError>> {
-        let located = self.ask_patiently(timeout, |timeout, answer| NodeRequest::Locate {
-            key: key.clone(),
-            timeout,
-            answer,
-        });
-        Ok(located.await.ok_or(RequestError::Stopped)??)
+        Ok(locate_versions(self, key, timeout).await?.0)
     }
+}
+
+/// Does the same as [`Mesh::locate`], and also returns the version of each copy.
+///
+/// # Errors
+/// [`ReadError`].
+pub async fn locate_versions(
+    mesh: &Mesh,
+    key: &Key,
+    timeout: Duration,
+) -> Result<(Located, CopyVersions), RequestError<ReadError>> {
+    let located = mesh.ask_patiently(timeout, |timeout, answer| NodeRequest::Locate {
+        key: key.clone(),
+        timeout,
+        answer,
+    });
+    Ok(located.await.ok_or(RequestError::Stopped)??)
 }

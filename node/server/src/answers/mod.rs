@@ -28,6 +28,7 @@ pub mod queues;
 pub mod sagas;
 pub mod strong;
 pub mod tokens;
+pub mod vectors;
 pub mod watch;
 
 use std::time::Duration;

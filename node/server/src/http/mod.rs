@@ -89,6 +89,7 @@ mod tokens;
 mod topics;
 mod two_phase;
 mod usage;
+mod vectors;
 mod versions;
 mod watch;
 mod webdav;

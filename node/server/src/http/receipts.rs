@@ -1,6 +1,11 @@
 //! `/v1/sync` and `/v1/where`: whether writes have arrived, and at which replicas.
 
+use std::collections::BTreeMap;
+
+use axum::Extension;
 use meshwork_membership::NodeId;
+use meshwork_node::internals::access::Access;
+use meshwork_node::internals::keys::locate_versions;
 use meshwork_node::internals::mesh::copies_least;
 use meshwork_node::{RequestError, SyncError};
 use meshwork_protocol::{MemberStatus, Status};
@@ -8,9 +13,11 @@ use meshwork_sync::{Copy, Undelivered};
 use serde::Deserialize;
 
 use super::request::options;
+use super::vectors::{describe, writer_names};
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters};
 use crate::answers::members::{DeliveryStatus, KeyPlaces, ReplicaState};
+use crate::answers::vectors::KeyCopies;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -102,15 +109,25 @@ fn waiting(undelivered: Undelivered, status: &Status) -> DeliveryStatus {
 
 pub(super) async fn locate(
     door: Door,
+    Extension(access): Extension<Access>,
     KeyPath(key): KeyPath,
     Parameters(TimeQuery { timeout_ms }): Parameters<TimeQuery>,
-) -> JsonResult<KeyPlaces> {
+) -> JsonResult<KeyCopies> {
     let timeout = options(None, timeout_ms)?.timeout;
-    let located = door.mesh.locate(&key, timeout).await?;
+    let (located, mut versions) = locate_versions(&door.mesh, &key, timeout).await?;
     if !located.is_known {
         return Err(DoorFailure::not_found());
     }
     let status = door.status().await?;
+    versions.retain(|id, version| {
+        let is_replica = located.replicas.iter().any(|it| it.0 == *id);
+        is_replica || located.keepers.contains(id) || !version.is_empty()
+    });
+    let all = Vec::from_iter(versions.values());
+    let versions = Vec::from_iter(versions.iter().map(|(id, version)| {
+        let member = replica(*id, &status);
+        describe((member.id, member.name), version, &all)
+    }));
     let replicas = located.replicas.into_iter().map(|(id, copy)| ReplicaState {
         copy: Some(match copy {
             Copy::Whole => "whole".into(),
@@ -124,9 +141,16 @@ pub(super) async fn locate(
     let keepers = keepers.map(|id| replica(id, &status)).collect();
     let mut gathered = status.gathered.iter();
     let gathered = gathered.find(|of| of.namespace == key.namespace());
-    Ok(Json(KeyPlaces {
+    let places = KeyPlaces {
         replicas,
         keepers,
         copies: gathered.and_then(|of| of.copies),
-    }))
+    };
+    let mut copies = KeyCopies {
+        places,
+        versions,
+        writers: BTreeMap::new(),
+    };
+    copies.writers = writer_names(&copies, &status, &access, &door.mesh).await;
+    Ok(Json(copies))
 }

@@ -27,9 +27,11 @@ use crate::answers::keys::{
 #[cfg(test)]
 use crate::answers::logs::{AppendedEntry, EntriesPage};
 #[cfg(test)]
-use crate::answers::members::{DeliveryStatus, KeyPlaces};
+use crate::answers::members::DeliveryStatus;
 #[cfg(test)]
 use crate::answers::namespaces::{MirrorEnded, MirrorsAnswer, NamespaceAnswer};
+#[cfg(test)]
+use crate::answers::vectors::KeyCopies;
 
 routes! {
     /// Read a key
@@ -249,7 +251,7 @@ routes! {
     /// Ask the replicas of a key which version they have
     GET "/v1/where/{namespace}/{name}" => receipts::locate, Keys, Key(Read), About::default()
         .query::<receipts::TimeQuery>()
-        .answer::<KeyPlaces>("The nodes that store the key.").fails(&[404, 409, 504]);
+        .answer::<KeyCopies>("The nodes that store the key.").fails(&[404, 409, 504]);
 
     /// Wait until the writes of this node are durable on more than half of their replicas
     ///
