@@ -5,6 +5,7 @@ use core::fmt;
 use core::hash::{Hash, Hasher};
 use core::str::FromStr;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_dht::Position;
@@ -258,6 +259,29 @@ impl Prefix {
     #[must_use]
     pub fn covers(&self, key: &Key) -> bool {
         self.namespace == key.namespace() && key.name().starts_with(&self.name)
+    }
+
+    /// Whether all keys under `other` begin with this prefix.
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        self.namespace == other.namespace && other.name.starts_with(&self.name)
+    }
+
+    /// The prefix of the keys that both cover.
+    pub(crate) fn overlap(&self, other: &Self) -> Option<Self> {
+        let (wide, narrow) = (self.min(other), self.max(other));
+        wide.contains(narrow).then(|| narrow.clone())
+    }
+
+    /// Returns the prefixes that no other one contains.
+    pub(crate) fn widest(prefixes: impl Iterator<Item = Self>) -> BTreeSet<Self> {
+        let (mut all, mut widest) = (BTreeSet::new(), BTreeSet::<Self>::new());
+        all.extend(prefixes);
+        for prefix in all {
+            if !widest.last().is_some_and(|it| it.contains(&prefix)) {
+                widest.insert(prefix);
+            }
+        }
+        widest
     }
 
     /// The prefix of all keys in a namespace. It covers no key if the name is not valid.

@@ -41,9 +41,11 @@ mod link_flow;
 mod link_flows;
 mod local_node;
 mod message;
+mod neighbours;
 mod output;
 mod partitions;
 mod placement;
+mod planted;
 mod policy;
 pub mod reconcile;
 mod records;
@@ -85,6 +87,7 @@ pub use message::history::{
     DeletedKey, HistoryAnswer, HistoryOf, HistoryPage, HistoryQuestion, PastVersion,
 };
 pub use message::listing::{ListPage, NamesAnswer};
+pub use message::mirror::MirrorMessage;
 pub use message::policy::{Policy, is_own};
 pub use message::published::Published;
 pub use message::survey::{SurveyAnswer, SurveyQuestion, Surveyed};
@@ -129,6 +132,7 @@ pub use watch::topics::PublishError;
 /// Items for the other crates of Meshwork. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::planted::NeighbourBug;
     pub use crate::store::memory::MemoryStore;
 }
 

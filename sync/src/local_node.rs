@@ -56,6 +56,10 @@ pub(crate) struct LocalNode {
     pub(crate) renewals: Renewals,
 }
 
+/// Factor by which the concurrent writes of several replicas may grow an object beyond the limit
+/// that each replica enforces.
+pub(crate) const MERGED_FACTOR: usize = 4;
+
 /// The part of the acknowledged writes that a copy of a key or partition has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CopyQuality {
@@ -200,6 +204,23 @@ impl LocalNode {
             .any(|node| self.io.is_connected(node))
     }
 
+    /// Whether no replica of a position can be expected to answer soon.
+    pub(crate) fn is_unanswered(&self, position: &Position) -> bool {
+        !self
+            .holdings
+            .replicas(position)
+            .iter()
+            .any(|it| self.io.answers(it))
+    }
+
+    /// The partitions that are placed on this node, or on one of the selected connected peers.
+    pub(crate) fn reached_partitions(&self, is_meant: impl Fn(&NodeId) -> bool) -> Partitions {
+        let peers = self.io.peers.links.keys().filter(|it| is_meant(it));
+        peers.fold(self.holdings.placed().clone(), |all, it| {
+            &all | self.holdings.placement().held_by(*it)
+        })
+    }
+
     /// Whether all stores whose counter sums were removed by a deletion know of it, or are gone. A
     /// store that does not know of the deletion may still add to its sum.
     pub(crate) fn all_know(
@@ -217,9 +238,11 @@ impl LocalNode {
         sums.all(|store| stores.contains(store) || has_ended(store))
     }
 
-    /// Whether no member has this store any more.
+    /// Whether no member has this store any more, or carries its writes.
     pub(crate) fn is_gone(&self, store: &ReplicaId) -> bool {
-        !self.io.peers.stores.is_empty() && !self.io.peers.has_store(store)
+        !self.io.peers.stores.is_empty()
+            && !self.io.peers.has_store(store)
+            && !self.io.peers.carriers.may_carry(store)
     }
 
     /// Handles a peer's message that other nodes have held some of this node's partitions for a

@@ -142,6 +142,10 @@ pub(crate) mod meta {
     pub(crate) const KEEP: &[u8] = b"keep/";
     /// The mirrored prefixes, and whether each was complete.
     pub(crate) const KEPT_PREFIXES: &[u8] = b"kept-prefixes";
+    /// Followed by a mirrored prefix and a partition: a stamp, and the seen writes of the mirror.
+    pub(crate) const MIRROR_SEEN: &[u8] = b"mirror-seen/";
+    /// Prefix for the position of a key with carried changes. The record contains the key.
+    pub(crate) const CARRIED: &[u8] = b"carried/";
     /// Prefix for a namespace of which this node mirrors some partitions, because of the
     /// namespace's settings. The record also contains these partitions.
     pub(crate) const CHOSEN: &[u8] = b"chosen/";

@@ -12,7 +12,7 @@ pub struct Terms {
 impl Terms {
     /// The terms of a peer that runs this release.
     pub const NEWEST: Self = Self {
-        version: Self::V5,
+        version: Self::V6,
         message_bytes_max: usize::MAX,
     };
 
@@ -40,6 +40,9 @@ impl Terms {
     /// The first protocol version with the export of state for backups, and with paced and
     /// compressed links.
     pub const V5: u16 = 5;
+
+    /// The first protocol version in which mirrors sync with their neighbours.
+    pub const V6: u16 = 6;
 
     /// Whether the peer understands a version of the protocol.
     #[must_use]

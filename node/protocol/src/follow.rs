@@ -49,6 +49,7 @@ impl Node {
         self.follow_removals(now);
         self.follow_founder(now);
         self.tell_able(now);
+        self.follow_sites(now);
         self.follow_links(now);
         self.follow_disks(now);
     }

@@ -29,6 +29,7 @@ mod places;
 mod requests;
 mod room;
 mod servers;
+mod sites;
 mod status;
 mod steady;
 mod takeover;

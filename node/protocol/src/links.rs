@@ -540,7 +540,9 @@ impl Node {
             beside
         };
         let own = own.into_iter().filter(|it| !waiting.contains_key(it));
-        beside.near.extend(own.chain(self.guests()));
+        beside
+            .near
+            .extend(own.chain(self.guests()).chain(self.site_links()));
         self.links.set_near(now, beside, members.len());
         self.links.choose_helpers(relays, &suspects);
         self.tell_near(now, before.as_ref());

@@ -1,5 +1,6 @@
 //! The core of a node. It routes frames to its parts, and combines their outputs.
 
+use crate::sites::Sites;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -48,6 +49,7 @@ pub struct Node {
     pub(super) roster: Option<RosterStamp>,
     pub(super) batches: SharedBatches,
     pub(super) links: Links,
+    pub(super) sites: Sites,
     /// Members to which this node introduces itself when they first connect. They come from a
     /// ticket, a command line or an earlier run.
     pub(super) seeds: BTreeSet<NodeId>,
@@ -283,6 +285,7 @@ impl Node {
             roster: None,
             batches: SharedBatches::default(),
             links: Links::new(config.links, now),
+            sites: Sites::default(),
             seeds,
             wanted: BTreeMap::new(),
             barred: BTreeSet::new(),
@@ -429,6 +432,7 @@ impl Node {
         self.take_place(now);
         self.say_steady(now);
         self.publish_erasures(now);
+        self.follow_mirrors(now);
         self.say_disk(now);
         self.publish_sole_server(now);
         self.publish_voter_fields(now);

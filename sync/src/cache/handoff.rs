@@ -136,7 +136,11 @@ impl Cache {
             }
         };
         for position in positions {
-            if node.delivery.holds(&position) || self.rest_delivered(position, node) {
+            let is_carried = node
+                .storage
+                .entry(&position, &node.io)
+                .is_some_and(|it| self.carries(&it.key));
+            if is_carried || node.delivery.holds(&position) || self.rest_delivered(position, node) {
                 node.storage.index.leave_behind(partition, node.io.now);
                 continue;
             }

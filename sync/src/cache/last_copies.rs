@@ -23,6 +23,7 @@ use crate::cache::Cache;
 use crate::cache::copies::CopyRecord;
 use crate::cache::validation::ASKED_MAX;
 use crate::gc::old_copies::{Judged, without_forgotten};
+use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
@@ -119,6 +120,7 @@ impl Cache {
         node: &mut LocalNode,
     ) -> Result<(), Option<StoreFailure>> {
         let (key, position, copy) = (&record.key, record.key.position(), record.object());
+        node.io.add_task(Task::Recount(key.clone()));
         let is_absent = matches!(node.storage.load(&position, &node.io), Ok(None));
         if is_absent {
             names::note(&mut node.io.journal, key, None);
@@ -249,7 +251,7 @@ fn has_room(record: &CopyRecord, node: &LocalNode) -> bool {
 }
 
 /// Whether replicas accept this key from this node.
-fn may_send(key: &Key, node: &LocalNode) -> bool {
+pub(super) fn may_send(key: &Key, node: &LocalNode) -> bool {
     let policies = &node.policies;
     policies.rights.allow(&node.io.me, Right::Write, key)
         && !policies.is_strong(key.namespace())

@@ -44,9 +44,20 @@ impl Cache {
         !matches!(found, Ok(None))
     }
 
+    /// Reads a copy. An unreadable one is dropped, so that checksums show its absence.
+    fn read_or_drop(&mut self, position: &Position, node: &mut LocalNode) -> Option<CopyRecord> {
+        let record = self.copies.read(node.io.store(), position);
+        if record.is_none() && self.rests(position) {
+            self.copies.drop_copy(&mut node.io.journal, position);
+            self.unsee(position.partition(), &mut node.io);
+            node.io.add_task(Task::LostCopy(position.partition()));
+        }
+        record
+    }
+
     /// Returns the cached copy of a key that is not among the objects, and records the use.
     fn resting_copy(&mut self, position: &Position, node: &mut LocalNode) -> Option<Arc<Object>> {
-        let record = self.copies.read(node.io.store(), position)?;
+        let record = self.read_or_drop(position, node)?;
         if node.io.journal.failure().is_none() {
             self.copies.touch(&mut node.io.journal, position);
         }
@@ -60,12 +71,13 @@ impl Cache {
         position: &Position,
         node: &mut LocalNode,
     ) -> Result<(), Option<StoreFailure>> {
-        let record = self.copies.read(node.io.store(), position);
+        let record = self.read_or_drop(position, node);
         if let Some(record) = &record
             && node.holdings.is_whole(position.partition())
         {
             return self.adopt_copy(record, node);
         }
+
         self.copies.drop_copy(&mut node.io.journal, position);
         let Some(record) = record else {
             return Ok(());
@@ -139,7 +151,7 @@ impl Cache {
         }
     }
 
-    fn rest(
+    pub(super) fn rest(
         &mut self,
         key: Key,
         written: Option<u64>,
@@ -151,6 +163,7 @@ impl Cache {
         let stays = match self.mirrors.keeps(&key) {
             true => {
                 names::note(&mut node.io.journal, &key, Some(object));
+                node.io.add_task(Task::Recount(key.clone()));
                 let version = object.has_value().then(|| object.digest());
                 Stays::Always(version.map(|digest| node.storage.index.id(&position, &digest)))
             }
@@ -384,7 +397,8 @@ impl Cache {
     }
 
     /// Handles a damaged part of a partition.
-    pub(crate) fn found_damaged(&mut self, partition: Partition) {
+    pub(crate) fn found_damaged(&mut self, partition: Partition, node: &mut LocalNode) {
+        self.unsee(partition, &mut node.io);
         self.mirrors.roots.forget(partition);
     }
 
@@ -413,6 +427,7 @@ impl Cache {
         if rests {
             self.copies.drop_copy(&mut node.io.journal, &key.position());
             names::note(&mut node.io.journal, key, None);
+            node.io.add_task(Task::Recount(key.clone()));
         }
         rests
     }
@@ -428,6 +443,10 @@ impl Cache {
     /// Turns the copies of a namespace that is no longer mirrored on this node into evictable
     /// cache. Copies that do not fit are dropped.
     pub(super) fn release_kept(&mut self, namespace: &str, node: &mut LocalNode) {
+        self.mirrors.releases += 1;
+        self.unload(node);
+        self.unsee_released(node);
+        node.io.add_task(Task::ReviewNeighbours);
         for position in self.copies.kept_with(mark(namespace)) {
             let record = self.copies.read(node.io.store(), &position);
             let is_over = |record: &CopyRecord| {
@@ -442,7 +461,7 @@ impl Cache {
     }
 
     /// Turns an evictable copy of a key into a mirrored one.
-    pub(super) fn stay_kept(&mut self, key: &Key, node: &mut LocalNode) {
+    pub(crate) fn stay_kept(&mut self, key: &Key, node: &mut LocalNode) {
         let position = key.position();
         let copy = self.copies.resting.get(&position);
         if copy.is_some_and(|copy| copy.used < KEPT)

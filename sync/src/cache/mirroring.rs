@@ -12,6 +12,7 @@ use crate::cache::mirrors::{
     KeepNamespace, Kept, KeptNamespace, MirrorState, Mirrors, NAMESPACES_MAX, chosen_key,
     record_key,
 };
+use crate::io::tasks::Task;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
 use crate::output::Output;
@@ -127,6 +128,7 @@ impl Cache {
                 node.watch.watch(prefix, &mut node.io, &mut node.storage);
             }
             self.survey_in(Duration::ZERO, node);
+            node.io.add_task(Task::ReviewNeighbours);
         }
     }
 
@@ -183,10 +185,10 @@ impl Cache {
         }
     }
 
-    /// Watches the mirrored namespaces, so that peers report their changes.
+    /// Watches the mirrored keys, so that peers report their changes.
     pub(crate) fn watch_kept(&self, node: &mut LocalNode) {
-        for name in self.mirrors.namespaces.keys() {
-            let prefix = Prefix::whole(name);
+        let namespaces = self.mirrors.namespaces.keys().map(|it| Prefix::whole(it));
+        for prefix in namespaces.chain(self.mirrors.prefixes.keys().cloned()) {
             node.watch.watch(prefix, &mut node.io, &mut node.storage);
         }
     }
@@ -258,7 +260,7 @@ fn hears_of_all(node: &LocalNode) -> bool {
     !node.io.journal.is_stuck() && !node.io.lags()
 }
 
-fn hears_of(partition: Partition, node: &LocalNode) -> bool {
+pub(super) fn hears_of(partition: Partition, node: &LocalNode) -> bool {
     let replicas = node.holdings.placement().replicas(partition);
     let tells = |peer: &&NodeId| {
         let link = node.io.peers.links.get(*peer);
@@ -298,7 +300,10 @@ impl Cache {
         if node.holdings.is_replica(key.position().partition()) {
             return self.told_own(from, key, digest, node);
         }
-        if node.watch.is_news(&key, digest, from) {
+        let is_confirmed = self.carries(&key)
+            && node.holdings.replicas(&key.position()).contains(&from)
+            && self.confirm_carried(&key, &digest, node);
+        if node.watch.is_news(&key, digest, from) && !is_confirmed {
             // A mirrored key counts as changed once the change was fetched.
             match self.mirrors.keeps(&key) {
                 true => self.want_kept(&key, &digest, node),

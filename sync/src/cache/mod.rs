@@ -10,12 +10,14 @@
 //!    fetches the keys that differ.
 //! 5. A setting of a namespace can [assign](assigned) mirrors to members.
 //! 6. If the replicas have lost writes, the [last copies](last_copies) return them.
+//! 7. A mirror also merges the [pulled] changes of its neighbours, and [carries](carried) them home.
 //!
 //! **Invariant:** these copies never count towards a consistency level. An answer from one of them
 //! says that it may be outdated, unless the mirror has received all changes of the partition.
 
 pub(crate) mod assigned;
 pub(crate) mod assignment;
+pub(crate) mod carried;
 pub(crate) mod copies;
 pub(crate) mod handoff;
 pub(crate) mod known_writes;
@@ -25,16 +27,22 @@ pub(crate) mod mirroring;
 pub(crate) mod mirrors;
 mod prefixes;
 pub(crate) mod progress;
+mod pulled;
 pub(crate) mod surveys;
 pub(crate) mod validation;
+
+use std::collections::BTreeSet;
 
 use meshwork_dht::{Partition, Position};
 
 use crate::cache::assigned::AssignedMirrors;
+use crate::cache::carried::Carried;
 use crate::cache::copies::Copies;
 use crate::cache::last_copies::LastCopies;
 use crate::cache::mirrors::Mirrors;
+use crate::cache::mirrors::seen::MirrorSeen;
 use crate::io::Io;
+use crate::key::Prefix;
 use crate::local_node::LocalNode;
 use crate::store::ReadStore;
 
@@ -45,6 +53,10 @@ pub(crate) struct Cache {
     mirrors: Mirrors,
     assigned: AssignedMirrors,
     last_copies: LastCopies,
+    carried: Carried,
+    pub(crate) seen: MirrorSeen,
+    /// The prefixes that this node syncs with neighbours at present.
+    pub(crate) shared: BTreeSet<Prefix>,
 }
 
 impl Cache {
@@ -55,6 +67,9 @@ impl Cache {
             mirrors: Mirrors::restore(store, node.storage.names())?,
             assigned: AssignedMirrors::default(),
             last_copies: LastCopies::default(),
+            carried: Carried::restore(store)?,
+            seen: MirrorSeen::restore(store)?,
+            shared: BTreeSet::new(),
         })
     }
 

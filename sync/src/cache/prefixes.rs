@@ -31,6 +31,8 @@ impl Cache {
             }
             node.io.check_room(0)?;
             self.mirrors.prefixes.insert(prefix.clone(), false);
+            node.watch
+                .watch(prefix.clone(), &mut node.io, &mut node.storage);
             self.record_prefixes(node);
         }
         self.mirrors.unconfirmed_prefixes.insert(prefix);
@@ -55,17 +57,24 @@ impl Cache {
         self.mirrors.unconfirmed_prefixes.remove(prefix);
         let was_kept = self.mirrors.prefixes.remove(prefix).is_some();
         if was_kept {
+            node.watch.unwatch(prefix, &mut node.io);
             self.record_prefixes(node);
             self.release_kept(&prefix.namespace, node);
         }
         was_kept
     }
 
+    pub(crate) fn is_confirmed(&self, prefix: &Prefix) -> bool {
+        self.mirrors.prefixes.get(prefix) == Some(&true)
+            && !self.mirrors.unconfirmed_prefixes.contains(prefix)
+    }
+
     /// Whether a complete mirror contains all keys under a prefix.
     pub(crate) fn has_prefix(&self, asked: &Prefix) -> bool {
-        self.mirrors.prefixes.iter().any(|(kept, is_complete)| {
-            *is_complete && kept.namespace == asked.namespace && asked.name.starts_with(&kept.name)
-        })
+        self.mirrors
+            .prefixes
+            .iter()
+            .any(|(kept, is_complete)| *is_complete && kept.contains(asked))
     }
 
     fn record_prefixes(&mut self, node: &mut LocalNode) {

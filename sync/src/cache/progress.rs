@@ -61,6 +61,16 @@ impl Cache {
         self.mirrors.fetching.len() + self.mirrors.wanted.len() > FEW_KEYS
     }
 
+    /// The progress of a mirror that has its values, and still learns the deletions.
+    pub(crate) fn last_step(&self, prefix: &Prefix) -> MirrorProgress {
+        let kept = self.mirrors.namespaces.get(&prefix.namespace);
+        MirrorProgress {
+            partitions: 1,
+            bytes: kept.map_or(0, |it| it.fetched.1),
+            bytes_left: 0,
+        }
+    }
+
     pub(crate) fn mirrors_behind(&self, node: &LocalNode) -> BTreeMap<Prefix, MirrorProgress> {
         let unknown = MirrorProgress {
             partitions: Partitions::all().len(),

@@ -84,21 +84,17 @@ impl Cache {
         if !node.holdings.placement().held_by(peer).is_empty() {
             node.watch.lapse(&mut node.io);
             self.survey_soon(node);
+            self.check_carried_soon(&mut node.io);
+            node.io.add_task(Task::PullFromReplicas);
         }
     }
 
     pub(super) fn survey_in(&mut self, wait: Duration, node: &mut LocalNode) {
         self.mirrors.is_idle = false;
-        let at = node.io.now + wait;
-        if self.mirrors.namespaces.is_empty()
-            || self.mirrors.survey_at.is_some_and(|known| known <= at)
-        {
-            return;
+        if !self.mirrors.namespaces.is_empty() {
+            node.io
+                .advance_timer(&mut self.mirrors.survey_at, wait, Timer::Survey);
         }
-        if let Some(before) = self.mirrors.survey_at.replace(at) {
-            node.io.cancel_timer(before, Timer::Survey);
-        }
-        node.io.set_timer(at, Timer::Survey);
     }
 
     /// Asks one replica of each partition whether there are changes.
@@ -411,6 +407,15 @@ impl Cache {
         }
     }
 
+    /// Compares a mirrored key with a replica, unless it is being fetched anyway.
+    pub(super) fn check_kept(&mut self, key: Key, node: &mut LocalNode) {
+        if !self.mirrors.is_coming(&key) {
+            let version = self.version_kept(&key, node).unwrap_or(GONE);
+            self.mirrors.wanted.insert(key, version);
+            self.fetch_kept(node);
+        }
+    }
+
     /// The short id of this node's version of a key.
     fn version_kept(&mut self, key: &Key, node: &mut LocalNode) -> Option<u64> {
         let digest = self.copy_digest(key, node)?;
@@ -441,6 +446,7 @@ impl Cache {
             self.survey_in(Duration::ZERO, node);
         }
         if self.mirrors.fetching.is_empty() && self.mirrors.wanted.is_empty() {
+            node.io.add_task(Task::ContinuePulls);
             let changed = self.mirrors.namespaces.iter();
             let changed = changed.filter(|(_, kept)| !kept.is_recorded && kept.coming.is_empty());
             let changed: Vec<String> = changed.map(|(name, _)| name.clone()).collect();
@@ -522,7 +528,8 @@ impl Cache {
                 }
             }
         } else if !is_here && !comes_again {
-            // No survey covers a mirrored prefix, so its watch has to read the key.
+            // No survey covers a mirrored prefix, so a pull or its watch has to read the key.
+            node.io.add_task(Task::PullFromReplicas);
             node.watch.forget_told(key);
             node.watch.note_change(key, &mut node.io);
         }

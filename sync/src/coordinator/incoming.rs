@@ -6,7 +6,7 @@ use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::gc::old_copies::{Judged, without_forgotten};
-use crate::local_node::LocalNode;
+use crate::local_node::{LocalNode, MERGED_FACTOR};
 use crate::message::{Item, Message, Refusal, TAKEN};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
@@ -32,10 +32,6 @@ impl TakenItem {
         }
     }
 }
-
-/// Factor by which the concurrent writes of several replicas may grow an object beyond the limit
-/// that each replica enforces.
-const MERGED_FACTOR: usize = 4;
 
 /// Merges the items that a peer has pushed. The acknowledgement is sent once all accepted items
 /// are durable.

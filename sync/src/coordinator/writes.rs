@@ -59,7 +59,9 @@ impl Coordinator {
         let reaches = node.reaches_any(&position);
         let here = node.quality(position.partition());
         let is_short = write.work.looks() && here < CopyQuality::Current;
-        if reaches && (!is_replica || is_short) && !is_mirrored(&write, node, cache) {
+        let is_alone =
+            write.level <= Level::Any && !is_replica && cache.writes_alone(&write.key, node);
+        if reaches && (!is_replica || is_short) && !is_alone && !is_mirrored(&write, node, cache) {
             let replicas = node.holdings.replicas(&position);
             let timeout = node.io.long_enough(node.io.config.fetch_timeout, replicas);
             let timeout = timeout.min(write.timeout);

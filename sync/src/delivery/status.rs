@@ -132,6 +132,18 @@ impl Delivery {
         short.map(|short| short.copies).min()
     }
 
+    /// The keys with changes that no replica is known to have.
+    pub(crate) fn unreplicated(
+        &self,
+        io: &Io,
+        storage: &Storage,
+        holdings: &Holdings,
+    ) -> BTreeSet<Position> {
+        self.short(None, io, storage, holdings, |it| it.copies == 0)
+            .filter_map(|it| it.position)
+            .collect()
+    }
+
     fn outstanding(
         &self,
         prefix: Option<&Prefix>,

@@ -38,9 +38,6 @@ const TURN_MS: u64 = 60_000;
 /// The longest time for which an expired counter or collection waits for a renewal.
 const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
 
-/// The time within which a member begins to deliver its backlog on a new connection.
-const BACKLOG_WAIT: Duration = Duration::from_secs(60);
-
 impl Tombstones {
     /// Deletes the keys that have been expired for longer than clocks may differ.
     pub(crate) fn sweep_expired(&mut self, node: &mut LocalNode) {
@@ -144,12 +141,10 @@ fn expire(
 /// The members that may have a backlog for this node. No sync shows the end of a backlog unless the
 /// member is a replica.
 fn unheard_members(io: &Io) -> Vec<NodeId> {
-    let is_heard = |member: &NodeId| {
-        let link = io.peers.links.get(member);
-        link.is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= io.now)
-    };
     let members = io.peers.stores.keys().copied();
-    members.filter(|it| *it != io.me && !is_heard(it)).collect()
+    members
+        .filter(|it| *it != io.me && !io.is_heard(it))
+        .collect()
 }
 
 /// Whether a member may have writes of a key that it could not deliver to this node yet.

@@ -180,8 +180,17 @@ impl Tombstones {
         node: &mut LocalNode,
     ) {
         let there: BTreeSet<&ReplicaId> = stores.values().collect();
-        let mut known = node.io.peers.stores.values();
-        let is_one_gone = known.any(|store| !there.contains(store));
+        let mut is_one_gone = false;
+        for store in node
+            .io
+            .peers
+            .stores
+            .values()
+            .filter(|it| !there.contains(it))
+        {
+            node.io.peers.carriers.note_left(*store, node.io.now);
+            is_one_gone = true;
+        }
         node.io.peers.stores = stores;
         if is_one_gone {
             node.io.add_task(Task::SeekLastCopies);

@@ -19,6 +19,25 @@ impl Io {
         self.peers.links.contains_key(peer)
     }
 
+    pub(crate) fn note_heard(&mut self, peer: NodeId) {
+        if let Some(link) = self.peers.links.get_mut(&peer) {
+            link.awaited_since = None;
+        }
+    }
+
+    /// Whether a peer is not connected, or has sent nothing for some time after a request.
+    pub(crate) fn is_silent(&self, peer: &NodeId, patience: Duration) -> bool {
+        self.peers.links.get(peer).is_none_or(|link| {
+            link.awaited_since
+                .is_some_and(|since| link.flow.silent_at(since, patience) <= self.now)
+        })
+    }
+
+    /// Whether a member is this node, or can be expected to answer soon.
+    pub(crate) fn answers(&self, member: &NodeId) -> bool {
+        *member == self.me || !self.is_silent(member, STALLED_AFTER)
+    }
+
     /// Begins to measure the response time of a peer that was asked a question.
     pub(crate) fn note_asked(&mut self, peer: NodeId, id: u64) {
         if let Some(link) = self.peers.links.get_mut(&peer) {
@@ -154,3 +173,6 @@ impl Io {
 /// If syncs after a new connection come later than this, anti-entropy is practically disabled, and
 /// a connection alone counts as contact.
 const COMPARED_WITHIN_MAX: Duration = Duration::from_secs(60);
+
+/// The silence, in addition to two round trips, from which requests that have a choice do without a peer.
+const STALLED_AFTER: Duration = Duration::from_millis(250);

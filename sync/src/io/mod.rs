@@ -16,6 +16,7 @@
 //! The parts call each other in one direction only. Work for a part above becomes a [task](tasks).
 
 pub(crate) mod answers;
+pub(crate) mod carriers;
 pub(crate) mod clocks;
 pub(crate) mod contact;
 pub(crate) mod free_room;
@@ -169,6 +170,14 @@ impl Io {
             // release, which would refuse the whole frame.
             let is_unreadable = |to, message| !self.peers.can_read(to, message);
             if !matches!(&next, Output::Send { to, message } if is_unreadable(*to, message)) {
+                if let Output::Send {
+                    to,
+                    message: Message::Get { .. } | Message::Push { .. },
+                } = &next
+                    && let Some(link) = self.peers.links.get_mut(to)
+                {
+                    link.awaited_since.get_or_insert(self.now);
+                }
                 return Some(next);
             }
         }

@@ -6,6 +6,7 @@ use meshwork_crdt::ReplicaId;
 use meshwork_dht::Partitions;
 use meshwork_membership::{NodeId, Spared, Time};
 
+use crate::io::carriers::Carriers;
 use crate::io::pace::Pace;
 use crate::io::refused_keys::RefusedKeys;
 use crate::link_flow::LinkFlow;
@@ -36,6 +37,8 @@ pub(crate) struct Link {
     /// connected.
     pub(super) compared: Partitions,
     pub(super) pace: Pace,
+    /// The time of the first request since the latest message of the peer.
+    pub(super) awaited_since: Option<Time>,
     /// The number and the time of the latest answer to a background read.
     pub(crate) fetched: (u64, Time),
     pub(crate) flow: LinkFlow,
@@ -55,6 +58,7 @@ impl Link {
             unseen: Partitions::new(),
             compared: Partitions::new(),
             pace: Pace::default(),
+            awaited_since: None,
             fetched: (0, since),
             flow: LinkFlow::default(),
             refused: RefusedKeys::default(),
@@ -75,6 +79,7 @@ pub(crate) struct Peers {
     pub(crate) short: BTreeSet<NodeId>,
     /// The store of each member.
     pub(crate) stores: BTreeMap<NodeId, ReplicaId>,
+    pub(crate) carriers: Carriers,
     /// The terms that all members speak, including those that are offline.
     pub(crate) common: Terms,
 }

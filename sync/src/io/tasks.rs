@@ -18,6 +18,16 @@ pub(crate) enum Task {
     Damaged(Vec<u8>),
     /// An object has changed: take its cached copy into account, and the checksums of mirrors.
     Merged(Key, Applied),
+    /// A mirrored copy has changed, or an object was removed: update the catalogues.
+    Recount(Key),
+    /// The mirrors have changed: review the agreements with neighbours.
+    ReviewNeighbours,
+    /// The fetches of mirrors have ended, for which pulls may have waited.
+    ContinuePulls,
+    /// The mirrors may have missed deletions.
+    PullFromReplicas,
+    /// A mirrored copy is lost, so the pulls in progress prove nothing.
+    LostCopy(Partition),
     /// A peer has changed a claim: restore its decided value, or its absence.
     RestoreClaim(Key, Option<Vec<u8>>),
     /// Partitions have become complete on this node: adopt the cached copies of their keys.

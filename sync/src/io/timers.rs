@@ -50,6 +50,15 @@ pub(crate) enum Timer {
     /// Replicas were asked for superseded states.
     Asked(u64),
     Export(RequestId),
+    /// The agreements with neighbours are reviewed, and stalled pulls continue.
+    Neighbours,
+    /// Changed keys are announced to neighbours.
+    Announce,
+    /// The walk that fills catalogues continues.
+    Catalogue,
+    PullFromReplicas,
+    /// Carried changes are compared with the replicas.
+    Carried,
     /// The search for erased keys continues.
     Erase,
     Index,
@@ -66,6 +75,20 @@ impl Io {
         let at = self.now + wait;
         self.set_timer(at, timer);
         at
+    }
+
+    /// Lets a timer fire after `wait` at the latest. `set_for` remembers its time.
+    pub(crate) fn advance_timer(
+        &mut self,
+        set_for: &mut Option<Time>,
+        wait: Duration,
+        timer: Timer,
+    ) {
+        if set_for.is_none_or(|at| at > self.now + wait)
+            && let Some(before) = set_for.replace(self.set_timer_in(wait, timer))
+        {
+            self.cancel_timer(before, timer);
+        }
     }
 
     /// Cancels a timer. Returns whether it was set.

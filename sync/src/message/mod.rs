@@ -13,6 +13,7 @@ pub(crate) mod export;
 pub(crate) mod flags;
 pub(crate) mod history;
 pub(crate) mod listing;
+pub(crate) mod mirror;
 pub(crate) mod policy;
 pub(crate) mod published;
 pub(crate) mod survey;
@@ -30,6 +31,7 @@ use crate::message::displacement::Displacement;
 use crate::message::export::{ExportOf, ExportPage, ExportQuestion};
 use crate::message::history::{HistoryAnswer, HistoryQuestion};
 use crate::message::listing::{ListPage, NamesAnswer};
+use crate::message::mirror::{MirrorMessage, MirrorStep};
 use crate::message::policy::{Policy, is_sound};
 use crate::message::published::Published;
 use crate::message::survey::{SurveyAnswer, SurveyQuestion};
@@ -313,6 +315,14 @@ pub enum Message {
     /// Reports that a replica may lack items that were to be forwarded to it.
     #[doc(hidden)]
     NotForwarded { id: u64, to: NodeId },
+    /// A step in the sync of a mirror with a neighbour or a replica.
+    Mirror(MirrorMessage),
+}
+
+impl From<MirrorStep> for Message {
+    fn from(step: MirrorStep) -> Self {
+        Self::Mirror(MirrorMessage(Box::new(step)))
+    }
 }
 
 /// A step of a sync between an initiator and a responder.
@@ -411,6 +421,7 @@ impl Message {
             Self::AskExport { .. } | Self::Exported { .. } => Terms::V5,
             Self::AskNeighbors | Self::Neighbors(_) | Self::Forward { .. } => Terms::V5,
             Self::Forwarded { .. } | Self::NotForwarded { .. } => Terms::V5,
+            Self::Mirror(_) => Terms::V6,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }
@@ -525,6 +536,7 @@ impl Message {
                 limit(to.len() <= NEIGHBORS_MAX && indexes <= 1 << 17, "forward")
             }
             Self::AskNeighbors | Self::Forwarded { .. } | Self::NotForwarded { .. } => Ok(()),
+            Self::Mirror(step) => limit(step.is_sound(), "mirror"),
             Self::Published(published) => limit(published.is_sound(), "topic"),
             Self::AllKnowDeleted(known) => limit(known.is_sound(), "deleted"),
             Self::AskHistory(question) => limit(question.of.is_sound(), "history"),

@@ -70,6 +70,18 @@ impl Policies {
         self.rights.limited.get(node).map(Vec::as_slice)
     }
 
+    /// The parts of a prefix to which a member has a right.
+    #[must_use]
+    pub fn granted_within(&self, node: &NodeId, right: Right, keys: &Prefix) -> Vec<Prefix> {
+        let all = [keys.clone()];
+        let grants = self.grants_of(node).into_iter().flatten();
+        let parts = grants.filter_map(|it| it.within.as_ref()?.overlap(keys));
+        let allowed = parts
+            .chain(all)
+            .filter(|it| self.rights.allow_all(node, right, Some(it)));
+        allowed.collect()
+    }
+
     /// Describes the rights of a member in words.
     ///
     /// The text is empty if it may do everything.
@@ -108,6 +120,7 @@ impl Policies {
             Message::Push { .. }
             | Message::PushAck { .. }
             | Message::AskNeighbors
+            | Message::Mirror(_)
             | Message::Forward { .. }
             | Message::Reconcile { .. }
             | Message::Held { .. }

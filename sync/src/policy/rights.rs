@@ -164,7 +164,7 @@ impl Rights {
     }
 
     /// Whether a member has a right to all keys under a prefix. `None` stands for all keys.
-    pub(super) fn allow_all(&self, node: &NodeId, right: Right, keys: Option<&Prefix>) -> bool {
+    pub(crate) fn allow_all(&self, node: &NodeId, right: Right, keys: Option<&Prefix>) -> bool {
         let grants = self.limited.get(node);
         let is_open = keys.is_none_or(|it| it.namespace != MESH_LINKS);
         grants.is_none_or(|grants| is_open && grants.iter().any(|grant| grant.allows(right, keys)))

@@ -12,7 +12,9 @@ use crate::delivery::pushes::lane_by_size;
 use crate::delivery::status::Undelivered;
 use crate::delivery::transit::Lane;
 use crate::key::{Key, Prefix};
+use crate::message::mirror::MirrorStep;
 use crate::message::{Message, SHORT_BYTES_MAX};
+use crate::neighbours::NEARBY;
 use crate::replication::Replication;
 
 impl Replication {
@@ -182,6 +184,9 @@ impl Replication {
             }
             _ if message.is_background_read() => true,
             Message::Got { .. } | Message::Names(_) | Message::History(_) => by_size == Lane::Bulk,
+            Message::Mirror(step) if !matches!(*step.0, MirrorStep::Announce(_)) => {
+                by_size == Lane::Bulk
+            }
             Message::Surveyed(_) | Message::Exported { .. } => true,
             // The order of the other messages matters.
             _ => bytes > 4 * SHORT_BYTES_MAX,
@@ -192,7 +197,10 @@ impl Replication {
     #[doc(hidden)]
     pub fn handle_flow(&mut self, peer: NodeId, flow: crate::LinkFlow) {
         if let Some(link) = self.node.io.peers.links.get_mut(&peer) {
-            link.flow = flow;
+            let before = core::mem::replace(&mut link.flow, flow);
+            if (before.round_trip < NEARBY) != (flow.round_trip < NEARBY) {
+                self.neighbours.review_soon(&mut self.node.io);
+            }
         }
     }
 
@@ -213,12 +221,27 @@ impl Replication {
     /// because it is not known which keys of a partition differ before it is synced.
     #[must_use]
     pub fn undelivered(&self, prefix: Option<&Prefix>) -> Undelivered {
-        self.node.delivery.undelivered(
-            prefix,
-            &self.node.io,
-            &self.node.storage,
-            &self.node.holdings,
-        )
+        let node = &self.node;
+        let mut found = node
+            .delivery
+            .undelivered(prefix, &node.io, &node.storage, &node.holdings);
+        let is_counted = |position| {
+            !node
+                .delivery
+                .has_key_arrived(position, &node.io, &node.storage, &node.holdings)
+        };
+        for position in self
+            .cache
+            .owed_keys(prefix, node)
+            .map(Key::position)
+            .filter(|it| !is_counted(*it))
+        {
+            found.keys += 1;
+            for replica in node.holdings.replicas(&position) {
+                *found.waits_for.entry(*replica).or_default() += 1;
+            }
+        }
+        found
     }
 
     /// The lowest number of replicas that have a change of this node, or `None` if all changes have
@@ -240,7 +263,7 @@ impl Replication {
             &self.node.io,
             &self.node.storage,
             &self.node.holdings,
-        )
+        ) && self.cache.owed_keys(prefix, &self.node).next().is_none()
     }
 
     /// Whether all changes of one key have reached a quorum.
@@ -254,7 +277,7 @@ impl Replication {
             &self.node.io,
             &self.node.storage,
             &self.node.holdings,
-        )
+        ) && !self.cache.owes(key, &self.node)
     }
 
     /// The writes that this node has seen in a partition, if tombstones were collected in it.

@@ -96,6 +96,7 @@ impl Replication {
     /// there is something to send.
     pub fn keep_to(&mut self, near: Option<BTreeSet<NodeId>>) {
         let before = core::mem::replace(&mut self.node.io.peers.near, near);
+        self.neighbours.review_soon(&mut self.node.io);
         let was_near = |peer: &NodeId| before.as_ref().is_none_or(|near| near.contains(peer));
         for peer in self
             .node

@@ -10,6 +10,7 @@ use crate::cache::mirrors::{KeepNamespace, KeptNamespace, MirrorState};
 use crate::cache::progress::MirrorProgress;
 use crate::key::{Key, Prefix};
 use crate::replication::Replication;
+use crate::terms::Terms;
 
 impl Replication {
     /// Sets the members that are never selected, because they run on battery, or run a release
@@ -38,13 +39,21 @@ impl Replication {
     #[doc(hidden)]
     pub fn refresh_mirror(&mut self, namespace: &str) {
         self.cache.refresh_mirror(namespace, &mut self.node);
+        self.neighbours
+            .request(Prefix::whole(namespace), &mut self.node, &mut self.cache);
     }
 
     /// The mirrors that may lack writes from before their latest refresh or request.
     #[doc(hidden)]
     #[must_use]
     pub fn mirrors_behind(&self) -> BTreeMap<Prefix, MirrorProgress> {
-        self.cache.mirrors_behind(&self.node)
+        let mut behind = self.cache.mirrors_behind(&self.node);
+        for prefix in self.neighbours.awaited() {
+            behind
+                .entry(prefix.clone())
+                .or_insert_with(|| self.cache.last_step(prefix));
+        }
+        behind
     }
 
     /// The number of calls of [`keep_prefix`](Self::keep_prefix).
@@ -54,18 +63,33 @@ impl Replication {
         self.cache.prefix_requests()
     }
 
-    /// Keeps the copies of keys under a prefix once they were read, and follows their changes while
-    /// the prefix is watched.
+    /// Keeps the copies of keys under a prefix once they were read, and follows their changes.
     ///
     /// # Errors
     /// [`KeepNamespace`] if the prefix cannot be mirrored.
     pub fn keep_prefix(&mut self, prefix: Prefix) -> Result<(), KeepNamespace> {
-        self.cache.keep_prefix(prefix, &mut self.node)
+        self.cache.keep_prefix(prefix.clone(), &mut self.node)?;
+        self.neighbours
+            .request(prefix, &mut self.node, &mut self.cache);
+        Ok(())
     }
 
     /// Records that all keys under a mirrored prefix were read.
     pub fn complete_prefix(&mut self, prefix: &Prefix) {
         self.cache.complete_prefix(prefix, &mut self.node);
+    }
+
+    /// Whether the engine keeps a mirrored prefix up to date by itself. Otherwise, the caller has to
+    /// read its keys after each absence.
+    #[must_use]
+    pub fn pulls_prefix(&self, prefix: &Prefix) -> bool {
+        self.cache.is_confirmed(prefix)
+            && self.common_terms().speaks(Terms::V6)
+            && self
+                .neighbours
+                .mirrored()
+                .iter()
+                .any(|it| it.contains(prefix))
     }
 
     /// Stops mirroring a prefix, and returns whether it was mirrored.

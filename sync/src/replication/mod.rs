@@ -3,7 +3,7 @@
 //! The parts import each other in one direction only. From the bottom to the top, these are `io`,
 //! `policy`, `placement`, `storage`, `delivery`, `watch` and `history`, which
 //! [`LocalNode`](crate::local_node::LocalNode) combines, and then `gc`, `anti_entropy`, `cache`,
-//! `coordinator` and `export`. A part calls the parts below it, and leaves
+//! `neighbours`, `coordinator` and `export`. A part calls the parts below it, and leaves
 //! [tasks](crate::io::tasks) for the others.
 
 mod backups;
@@ -11,6 +11,7 @@ mod erasure;
 pub(crate) mod figures;
 mod members;
 mod mirrors;
+mod neighbours;
 mod node;
 mod requests;
 mod tasks;
@@ -40,6 +41,7 @@ use crate::identity::Identity;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::{Message, RejectMessage};
+use crate::neighbours::Neighbours;
 use crate::output::Output;
 use crate::replication::erasure::ErasureProgress;
 use crate::request::StoreFailure;
@@ -58,6 +60,7 @@ pub struct Replication {
     gc: Tombstones,
     anti_entropy: AntiEntropy,
     cache: Cache,
+    neighbours: Neighbours,
     coordinator: Coordinator,
     exports: Exports,
     erasure: ErasureProgress,
@@ -76,15 +79,17 @@ impl Replication {
         now: Time,
     ) -> Result<Self, ReadStore> {
         let node = LocalNode::open(identity, config, store, now)?;
-        let engine = Self {
+        let mut engine = Self {
             gc: Tombstones::restore(node.io.store())?,
             anti_entropy: AntiEntropy::default(),
             cache: Cache::open(&node)?,
+            neighbours: Neighbours::default(),
             coordinator: Coordinator::new(merges, now),
             exports: Exports::default(),
             erasure: ErasureProgress::default(),
             node,
         };
+        engine.cache.doubt_seen(identity.origin, &mut engine.node);
         let mut engine = engine.begun();
         engine.carry_out();
         Ok(engine)
@@ -155,6 +160,8 @@ impl Replication {
         node.record_complete();
         cache.survey_moved(&before, node);
         cache.assign_mirrors(node);
+        cache.check_carried_soon(&mut node.io);
+        self.neighbours.handle_placement(node, cache);
         // A sync session is only valid under the view in which it began.
         self.anti_entropy.end_sessions(node);
         self.anti_entropy.sync_where_due(node, &self.gc);
@@ -179,6 +186,7 @@ impl Replication {
         // or another disk.
         offer_again(peer, &mut node.io);
         cache.catch_up_with(peer, node);
+        self.neighbours.review_soon(&mut node.io);
         node.watch.report_lost_subscription(peer, &mut node.io);
         node.watch.send_subscription(peer, &mut node.io);
         if node.io.peers.is_near(&peer) {
@@ -211,6 +219,7 @@ impl Replication {
         self.coordinator.ask_instead_of(peer, node, cache);
         self.coordinator.list_without(peer, node, cache);
         cache.survey_without(peer, node);
+        self.neighbours.forget_peer(peer, &mut node.io);
         self.coordinator.ask_history_without(peer, node);
         self.exports.forget_peer(peer, &mut node.io);
         self.carry_out();
@@ -230,6 +239,7 @@ impl Replication {
         bytes: &[u8],
     ) -> Result<(), RejectMessage> {
         self.node.io.look_at_clock(now, wall_ms);
+        self.node.io.note_heard(from);
         let message = Message::decode(bytes).inspect_err(|_| self.node.io.counts.malformed += 1)?;
         if !self.node.policies.heeds(&from, &message)? {
             return Ok(());
@@ -297,6 +307,11 @@ impl Replication {
                     cache.catch_up_with(from, node);
                 }
             }
+            Message::Mirror(step) => self.neighbours.receive(from, *step.0, node, cache),
+            // A neighbour announces the same change, which the replicas may not have yet.
+            Message::Changed { key, .. }
+                if self.neighbours.takes(&from, &key)
+                    && !node.holdings.replicas(&key.position()).contains(&from) => {}
             Message::Changed { key, digest } => cache.receive_changed(from, key, digest, node),
             Message::Expired { key } => cache.receive_expired(from, key, node),
             Message::SameNamespaces { digest, wall_ms } => {
@@ -352,6 +367,7 @@ impl Replication {
         let node = &mut self.node;
         node.stored(id);
         self.cache.stored(&node.io);
+        self.neighbours.advance(node, &mut self.cache);
         self.exports.release(&mut node.io);
         self.coordinator.answer_lists(node, &self.cache);
         self.coordinator.answer_histories(node);
@@ -441,6 +457,11 @@ impl Replication {
             Timer::Asked(id) => self.coordinator.end_history(id, node),
             Timer::Export(id) => self.exports.timed_out(id, &mut node.io),
             Timer::Erase => self.continue_erasure(),
+            Timer::Neighbours => self.neighbours.review(node, cache),
+            Timer::Announce => self.neighbours.send_announcements(node),
+            Timer::Catalogue => self.neighbours.walk(node, cache),
+            Timer::PullFromReplicas => self.neighbours.pull_from_replicas(node, cache),
+            Timer::Carried => cache.check_carried(node),
             Timer::Index => node.index_more(),
         }
     }
@@ -492,6 +513,7 @@ impl Replication {
     pub fn hand_over(&mut self, now: Time) {
         self.node.io.now = now;
         let node = &mut self.node;
+        self.cache.unload(node);
         for partition in &node.storage.index.resting(now, Duration::ZERO) {
             node.holdings.leave_at_rest(partition);
         }
@@ -522,6 +544,7 @@ impl Replication {
             .change_log
             .take_if(|log| log.is_idle(node.io.now));
         node.policies.forget_old_tokens(&mut node.io);
+        node.io.review_carriers();
         node.storage.reservations_mut().end_unused_reservation();
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.superseded.repeat_displaced(io, holdings);
@@ -531,6 +554,7 @@ impl Replication {
         cache.check_copies(node);
         cache.refresh_copies(node);
         cache.pack_at_rest(node);
+        self.neighbours.sweep(node, cache);
         node.history.collect_history(&mut node.io, &node.policies);
         let idle = node.io.config.stray_idle;
         let mut resting = node.storage.index.resting(node.io.now, idle);

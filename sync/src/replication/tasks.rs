@@ -15,6 +15,7 @@ impl Replication {
                 gc,
                 anti_entropy,
                 cache,
+                neighbours,
                 coordinator,
                 ..
             } = self;
@@ -22,19 +23,34 @@ impl Replication {
                 Task::Damaged(record) => self.handle_damaged(&record),
                 Task::Merged(key, applied) => {
                     cache.merged(&key, &applied, node);
+                    neighbours.handle_change(&key, node, cache);
                     self.erase_merged(&key);
+                }
+                Task::Recount(key) => neighbours.handle_change(&key, node, cache),
+                Task::ReviewNeighbours => neighbours.review(node, cache),
+                Task::ContinuePulls => neighbours.advance(node, cache),
+                Task::PullFromReplicas => neighbours.pull_from_replicas_soon(&mut node.io),
+                Task::LostCopy(partition) => {
+                    neighbours.handle_damage(partition, node, cache);
+                    neighbours.restart(&mut node.io);
                 }
                 Task::Erase => self.begin_erasure(),
                 Task::RestoreClaim(key, value) => {
                     coordinator.restore_claim(key, value, node, cache)
                 }
                 Task::AdoptCopies => cache.adopt_copies(node),
-                Task::SeekLastCopies => cache.seek_last_copies(node),
+                Task::SeekLastCopies => {
+                    cache.seek_last_copies(node);
+                    neighbours.seek_last_copies(&mut node.io);
+                }
                 Task::NameMirrored => cache.name_all_kept(node),
                 Task::SyncWhereDue => anti_entropy.sync_where_due(node, gc),
                 Task::EndSyncs => anti_entropy.end_sessions(node),
                 Task::SeekContact => anti_entropy.seek_contact(node),
-                Task::EndSync(peer) => anti_entropy.end_session(peer, node),
+                Task::EndSync(peer) => {
+                    anti_entropy.end_session(peer, node);
+                    neighbours.review_soon(&mut node.io);
+                }
                 Task::AssignMirrors => cache.assign_mirrors(node),
                 Task::ReviewHistory => node.history.review_history(&mut node.io),
                 Task::Expired(key) => self.report_expired(key),
@@ -68,7 +84,9 @@ impl Replication {
         self.node.found_damaged(record);
         if let Some((position, _)) = records::parse_object_key(record) {
             let partition = position.partition();
-            self.cache.found_damaged(partition);
+            self.cache.found_damaged(partition, &mut self.node);
+            self.neighbours
+                .handle_damage(partition, &self.node, &self.cache);
             self.node.storage.recount(partition, &mut self.node.io);
         }
     }

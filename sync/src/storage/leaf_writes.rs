@@ -72,6 +72,29 @@ impl LeafWrites {
         records_of(partition, self.slots(partition, io))
     }
 
+    /// Joins the records of a partition. It stops reading when they exceed a size.
+    pub(super) fn joined(
+        &self,
+        partition: Partition,
+        mut bytes_max: usize,
+        io: &Io,
+    ) -> Option<CausalContext> {
+        let (prefix, mut all) = (prefix_of(partition), CausalContext::new());
+        let stored = all_slots(io.store(), Space::Meta, &prefix, 16)
+            .filter(|it| !it.as_ref().is_ok_and(|it| self.0.contains_key(&it.0)));
+        let later = self
+            .0
+            .range(prefix.clone()..)
+            .take_while(|it| it.0.starts_with(&prefix));
+        let later = later.filter_map(|(_, (bytes, _))| bytes.clone().map(Some));
+        for bytes in stored.map(|it| it.ok()?.1).chain(later) {
+            let bytes = bytes?;
+            bytes_max = bytes_max.checked_sub(bytes.len())?;
+            all.join(&CausalContext::decode(&bytes, &Limits::LOCAL).ok()?);
+        }
+        Some(all)
+    }
+
     fn slots(&self, partition: Partition, io: &mut Io) -> Slots {
         let stored = stored_slots(io.store(), partition);
         let mut slots = stored.map_err(|it| io.store_broke(it)).unwrap_or_default();

@@ -148,6 +148,20 @@ impl Storage {
         self.objects.entries.get(position)
     }
 
+    /// Returns the digest of an intact object, without loading it into the cache.
+    pub(crate) fn digest_at(&self, position: &Position, io: &Io) -> Option<[u8; 32]> {
+        match self.cached(position) {
+            Some(entry) => Some(entry.mark.digest),
+            None if self.objects.is_removed(position) => None,
+            None => Some(
+                self.objects
+                    .load_durable(io.store(), position)
+                    .ok()??
+                    .digest(),
+            ),
+        }
+    }
+
     /// Returns the durable state of an object, whatever is in memory.
     pub(crate) fn durable(&self, position: &Position, io: &Io) -> Result<Arc<Object>, ReadStore> {
         let found = self.objects.load_durable(io.store(), position)?;
@@ -216,6 +230,9 @@ impl Storage {
         position: &Position,
         io: &mut Io,
     ) -> Result<Option<[u8; 32]>, ReadStore> {
+        if let Some(entry) = self.entry(position, io) {
+            io.add_task(Task::Recount(entry.key.clone()));
+        }
         let (store, journal) = io.disk();
         let digest = self.objects.remove(store, journal, position)?;
         if digest.is_some() {

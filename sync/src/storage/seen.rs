@@ -346,6 +346,16 @@ impl Storage {
         with_removals(found).common(dots)
     }
 
+    /// Returns the seen writes of leaves in a partition, unless they exceed a size.
+    pub(crate) fn few_leaf_writes(
+        &self,
+        partition: Partition,
+        bytes_max: usize,
+        io: &Io,
+    ) -> Option<CausalContext> {
+        self.leaf_writes.joined(partition, bytes_max, io)
+    }
+
     /// Returns the seen writes of leaves in a partition, for a peer that takes over its data.
     pub(crate) fn leaf_records(
         &self,

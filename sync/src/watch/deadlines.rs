@@ -108,14 +108,7 @@ impl Watch {
     }
 
     fn report_deadlines_in(&mut self, wait: Duration, io: &mut Io) {
-        let at = io.now + wait;
-        match self.deadlines.timer {
-            Some(before) if before <= at => return,
-            Some(before) => drop(io.cancel_timer(before, Timer::Deadline)),
-            None => {}
-        }
-        self.deadlines.timer = Some(at);
-        io.set_timer(at, Timer::Deadline);
+        io.advance_timer(&mut self.deadlines.timer, wait, Timer::Deadline);
     }
 
     pub(crate) fn report_expired(

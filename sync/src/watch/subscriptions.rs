@@ -27,18 +27,23 @@ impl Watch {
         storage: &mut Storage,
         policies: &Policies,
     ) {
-        self.note_change(key, io);
+        self.report_here(key, digest, io);
         if self.feed.is_watched() {
             self.expect_deadline(key, io, storage);
-        }
-        if self.feed.is_watched_here(key) {
-            let key = key.clone();
-            io.journal.hold(Output::Changed { key, digest });
         }
         for to in self.subscribed_readers(key, policies) {
             let key = key.clone();
             let message = Message::Changed { key, digest };
             io.send_durable(to, message);
+        }
+    }
+
+    /// Does the same only for the watchers on this node.
+    pub(crate) fn report_here(&mut self, key: &Key, digest: [u8; 32], io: &mut Io) {
+        self.note_change(key, io);
+        if self.feed.is_watched_here(key) {
+            let key = key.clone();
+            io.journal.hold(Output::Changed { key, digest });
         }
     }
 

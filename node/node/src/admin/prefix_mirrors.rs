@@ -1,4 +1,7 @@
-//! Prefixes that a node mirrors. It reads each key when it changes, and all keys after an absence.
+//! Prefixes that a node mirrors. It reads all keys once, and the engine then pulls their changes.
+//!
+//! Beside members of earlier releases, the node reads each key when it changes, and all keys after
+//! an absence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,8 +21,7 @@ const RETRY_MAX: Duration = Duration::from_secs(300);
 impl Mesh {
     /// Mirrors the keys under a prefix, as [`keep`](Self::keep) does with a namespace.
     ///
-    /// A limited member needs only the right to read these keys. After an absence, the node asks
-    /// for each key, so a mirror of the namespace is cheaper for very many keys.
+    /// A limited member needs only the right to read these keys.
     ///
     /// # Errors
     /// [`KeepNamespace`]. Nothing has changed then.
@@ -67,7 +69,6 @@ impl Mesh {
     }
 
     async fn mirror(&self, prefix: &Prefix) {
-        let _reports = self.watch(prefix.clone()).await;
         let mut pause = RETRY_MIN;
         loop {
             let begun = tokio::time::Instant::now();
@@ -82,7 +83,15 @@ impl Mesh {
         }
     }
 
+    /// Returns `None` if the engine keeps the prefix up to date, or the node has stopped.
+    async fn unless_pulled(&self, prefix: &Prefix) -> Option<()> {
+        let prefix = prefix.clone();
+        let is_pulled = self.call(move |node, _| node.replication().pulls_prefix(&prefix));
+        (!is_pulled.await?).then_some(())
+    }
+
     async fn mirror_until_lapse(&self, prefix: &Prefix) -> Option<()> {
+        self.unless_pulled(prefix).await?;
         let requests = self.prefix_requests().await?;
         let mut cursor = self.changed_since(prefix, Since::Now).await?.ok()?.upto;
         let (mut keys, mut missing) = (BTreeSet::new(), 0);
@@ -112,6 +121,7 @@ impl Mesh {
         })
         .await?;
         loop {
+            self.unless_pulled(prefix).await?;
             let changed = self
                 .changed_since(prefix, Since::Next(cursor))
                 .await?

@@ -49,6 +49,8 @@ pub(super) struct Copies {
     pub(super) turns: Turns,
     /// Number of copies that were dropped since the node was started.
     dropped: u64,
+    /// Whether a copy of an earlier run was unreadable.
+    pub(super) has_lost_any: bool,
     pub(super) bytes: usize,
     pub(super) bytes_max: usize,
 }
@@ -127,6 +129,7 @@ impl Copies {
             let position = key.strip_prefix(meta::COPY);
             let position = position.and_then(|position| <[u8; 32]>::try_from(position).ok());
             let copy = value.and_then(|value| Resting::decode(&value));
+            copies.has_lost_any |= copy.is_none();
             if let (Some(position), Some(copy)) = (position, copy) {
                 let recorded = copy.used;
                 copies.insert(Position::from_bytes(position), Resting { recorded, ..copy });

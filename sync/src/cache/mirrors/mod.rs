@@ -9,6 +9,7 @@
 
 pub(crate) mod checksums;
 pub(crate) mod due;
+pub(crate) mod seen;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +54,8 @@ pub(super) struct Mirrors {
     pub(super) is_idle: bool,
     /// Grows whenever a namespace is mirrored to another extent.
     pub(super) revision: u64,
+    /// Grows whenever mirrored copies become evictable.
+    pub(super) releases: u64,
 }
 
 #[derive(Debug, Default)]
@@ -219,6 +222,10 @@ impl Mirrors {
         let kept = self.namespaces.get(key.namespace());
         kept.is_some_and(|kept| kept.covers(key.position().partition()))
             || self.prefixes.keys().any(|prefix| prefix.covers(key))
+    }
+
+    pub(super) fn is_coming(&self, key: &Key) -> bool {
+        self.wanted.contains_key(key) || self.fetching.contains_key(key)
     }
 
     /// Whether this node mirrors a whole namespace.

@@ -7,7 +7,9 @@ use crate::cache::Cache;
 use crate::cache::last_copies::CopyStanding;
 use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
+use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
+use crate::terms::Terms;
 
 /// Ends the fetch of a mirrored key.
 pub(super) fn end_mirroring(
@@ -21,7 +23,7 @@ pub(super) fn end_mirroring(
         if asks_all {
             repair_after_read(&key.position(), pending, node);
         }
-        let is_dropped = standing == CopyStanding::Outdated && cache.drop_kept(key, node);
+        let is_dropped = standing == CopyStanding::Outdated && drop_outdated(pending, node, cache);
         if !is_dropped || (asks_all && !pending.merged.is_empty()) {
             cache.keep_found(key, &pending.merged, node);
         }
@@ -35,6 +37,46 @@ pub(super) fn end_mirroring(
                 cache.accept_kept(key, node);
             }
         }
+    }
+    cache.fetched_kept(key, pending.needed, node);
+}
+
+/// Drops a copy with deleted writes, and returns whether it did.
+///
+/// A tombstone stays until a pull has brought the seen writes, because a neighbour could bring the
+/// key back in between.
+fn drop_outdated(pending: &PendingRead, node: &mut LocalNode, cache: &mut Cache) -> bool {
+    let key = &pending.key;
+    let is_collected = |(peer, version): (&NodeId, &CausalContext)| {
+        version.is_empty() && node.io.peers.speaks(*peer, Terms::V6)
+    };
+    let is_pulled = cache.keeps_all(key.namespace()) || cache.has_prefix(&key.into());
+    if is_pulled && pending.versions.iter().all(is_collected) && !cache.rests_with_value(key, node)
+    {
+        node.io.add_task(Task::PullFromReplicas);
+        return false;
+    }
+    cache.unsee(key.position().partition(), &mut node.io);
+    node.io.add_task(Task::LostCopy(key.position().partition()));
+    cache.drop_kept(key, node)
+}
+
+/// Ends the fetch of a key with carried changes. The replicas have the `known` writes.
+pub(super) fn end_carrying(
+    pending: &PendingRead,
+    known: &CausalContext,
+    node: &mut LocalNode,
+    cache: &mut Cache,
+) {
+    let key = &pending.key;
+    if pending.answered > 0 {
+        cache.keep_found(key, &pending.merged, node);
+        cache.count_fetched(key, pending.bytes, pending.merged.version(), node);
+        // A replica in backfill may not know yet which writes were deleted.
+        if pending.has_complete_answer {
+            cache.settle_carried(key, known, node);
+        }
+        cache.accept_kept(key, node);
     }
     cache.fetched_kept(key, pending.needed, node);
 }
@@ -78,9 +120,7 @@ pub(super) fn compare_copy(pending: &PendingRead, node: &LocalNode, cache: &Cach
         _ => cache.resting_version(key, node).unwrap_or_default(),
     };
     let mut lacking = copy.clone();
-    for known in pending.versions.values().chain(pending.forgotten.values()) {
-        lacking.subtract(known);
-    }
+    lacking.subtract(&pending.known_writes());
     let is_absent =
         pending.has_complete_answer && pending.versions.values().all(CausalContext::is_empty);
     if CausalContext::new().has_writes_of(&lacking)

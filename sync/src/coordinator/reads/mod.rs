@@ -23,7 +23,9 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
 use crate::coordinator::reads::collected::{gone_since, take_out_deleted, with_gone};
-use crate::coordinator::reads::fetches::{compare_copy, compare_renewed, end_mirroring};
+use crate::coordinator::reads::fetches::{
+    compare_copy, compare_renewed, end_carrying, end_mirroring,
+};
 use crate::coordinator::reads::pending::{Announced, Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
 use crate::coordinator::waiting::Postponed;
@@ -77,7 +79,7 @@ impl Coordinator {
                 Level::Local => is_placed || is_here,
                 Level::Any | Level::One | Level::Quorum | Level::All => !asks && is_here,
             };
-            if answers {
+            if answers || (!is_placed && cache.reads_alone(&read.key, node)) {
                 return answer_here(id, &read, node, cache);
             }
             if !asks {
@@ -422,6 +424,7 @@ impl Coordinator {
         let asked = pending.replicas_asked();
         let gone = pending.gone();
         let standing = compare_copy(&pending, node, cache);
+        let delivered = cache.carries(&pending.key).then(|| pending.known_writes());
         take_out_deleted(&mut pending, node, cache);
         let teller = node.watch.teller(&pending.key);
         if teller.is_some_and(|teller| !pending.versions.contains_key(&teller)) {
@@ -457,9 +460,10 @@ impl Coordinator {
                 node.io
                     .add_task(Task::Settled(writer, pending.merged.into()));
             }
-            ReadPurpose::Fetch(FetchPurpose::Mirror) => {
-                end_mirroring(&pending, standing, node, cache)
-            }
+            ReadPurpose::Fetch(FetchPurpose::Mirror) => match delivered {
+                Some(known) => end_carrying(&pending, &known, node, cache),
+                None => end_mirroring(&pending, standing, node, cache),
+            },
             ReadPurpose::Answer(request) if pending.hides_damage() => {
                 node.io.output(not_found(request, ReadError::Damaged));
             }

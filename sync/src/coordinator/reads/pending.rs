@@ -198,6 +198,16 @@ impl PendingRead {
         deleted.collect()
     }
 
+    /// The writes that at least one of the replicas has, or has deleted.
+    pub(super) fn known_writes(&self) -> CausalContext {
+        let mut known = CausalContext::new();
+        self.versions
+            .values()
+            .chain(self.forgotten.values())
+            .for_each(|it| known.join(it));
+        known
+    }
+
     /// Returns the writes in the caller's copy that were deleted since, and that no longer have a
     /// tombstone on the replicas.
     pub(super) fn gone(&self) -> CausalContext {
