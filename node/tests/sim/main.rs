@@ -19,6 +19,7 @@ mod leaves;
 mod lines;
 mod linked;
 mod long_life;
+mod neighbours;
 mod offline;
 mod oracle;
 #[cfg(feature = "planted")]

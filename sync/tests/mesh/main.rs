@@ -58,6 +58,8 @@ mod names;
 #[cfg(test)]
 mod namespaces;
 #[cfg(test)]
+mod neighbours;
+#[cfg(test)]
 mod offline;
 #[cfg(test)]
 mod pace;

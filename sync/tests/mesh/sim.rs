@@ -79,6 +79,10 @@ pub(crate) struct Sent {
     pub(crate) lists: u64,
     /// The size of the answers to reads and listings.
     pub(crate) answer_bytes: usize,
+    /// The size of the pulls and announcements of mirrors.
+    pub(crate) mirror_bytes: usize,
+    /// The number of pushes with items from each of the first nodes.
+    pub(crate) pushers: [u64; 6],
 }
 
 pub(crate) struct Node {
@@ -476,7 +480,7 @@ impl Sim {
 
     fn send(&mut self, from: usize, to: NodeId, message: &Message) {
         let bytes = message.encode();
-        self.count(message, bytes.len());
+        self.count(from, message, bytes.len());
         let to = usize::from(to.as_bytes()[0]) - 1;
         let bytes_max = self.takes.get(&to).copied().unwrap_or(FRAME_BYTES_MAX);
         assert!(bytes.len() <= bytes_max, "a frame of {}", bytes.len());
@@ -523,7 +527,7 @@ impl Sim {
         at.since(self.now)
     }
 
-    fn count(&mut self, message: &Message, bytes: usize) {
+    fn count(&mut self, from: usize, message: &Message, bytes: usize) {
         self.sent.messages += 1;
         if matches!(message, Message::Got { .. } | Message::Names(_)) {
             self.sent.answer_bytes += bytes;
@@ -531,11 +535,15 @@ impl Sim {
         match message {
             Message::Push { items, .. } => {
                 self.sent.pushed_items += items.len() as u64;
+                if let Some(pushed) = self.sent.pushers.get_mut(from) {
+                    *pushed += u64::from(!items.is_empty());
+                }
                 for item in items {
                     self.check_dots(&item.object);
                 }
             }
             Message::List(_) => self.sent.lists += 1,
+            Message::Mirror(_) => self.sent.mirror_bytes += bytes,
             Message::Surveyed(answer) => {
                 let keys = answer.found.iter().map(|found| found.keys.len() as u64);
                 self.sent.surveyed_keys += keys.sum::<u64>();

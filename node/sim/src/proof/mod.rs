@@ -23,6 +23,7 @@ mod run;
 mod sagas;
 mod schedule;
 mod shrink;
+mod sites;
 mod tokens;
 mod transfers;
 
@@ -35,3 +36,4 @@ pub use linked::LinkedPlan;
 pub use run::{Keep, Outcome, Plan};
 pub use schedule::{FaultKind, Planned, UnknownFault, schedule};
 pub use shrink::Shrunken;
+pub use sites::{make_till, run_sites};

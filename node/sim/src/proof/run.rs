@@ -430,6 +430,9 @@ impl Plan {
         if self.seed % 3 == 1 {
             world.reckon_tokens(&world.members()).await?;
         }
+        if self.seed % 11 == 5 {
+            super::run_sites(self.seed)?;
+        }
         if let Some(job) = BulkJob::of_seed(self.seed) {
             // The bounds hold only without faults and other load, so the job gets its own mesh.
             world.note(job.run(self.seed)?);
@@ -448,7 +451,9 @@ impl Plan {
     /// Starts the additional clients of some seeds.
     async fn begin_beside(&self, world: &World) -> BesideLoad {
         if self.seed.is_multiple_of(3) {
-            world.begin_to_keep(self.nodes - 1).await;
+            for machine in (0..self.nodes).rev().take(2) {
+                world.begin_to_keep(machine).await;
+            }
         }
         if let Some(job) = BulkJob::of_seed(self.seed) {
             job.begin_beside(world, self.nodes - 1);
