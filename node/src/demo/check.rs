@@ -207,7 +207,7 @@ fn path(of: &str, level: &str) -> ApiPath {
 
 /// The values that a node shows for one key: the value of a counter, the elements of a set, or the
 /// concurrent values of a register. The result is empty if the key does not exist.
-fn shown(
+pub(super) fn shown(
     door: &NodeClient,
     name: &str,
     kind: &str,

@@ -5,8 +5,9 @@
 //! two of the nodes. One client at each node adds to counters, inserts into sets and writes
 //! registers, at different consistency levels. Meanwhile, one node is killed and restarted, the
 //! network is split and healed, a sixth node joins, and another one leaves. At the end, every node
-//! must show everything that was acknowledged, and nothing that was never written. Then one node
-//! becomes a server, all others fall asleep, and the server alone must show the same.
+//! must show everything that was acknowledged, and nothing that was never written. Then two laptops
+//! work on without their servers. At last, all nodes but one server fall asleep, and that server
+//! alone must show the same.
 
 mod author;
 mod check;
@@ -18,6 +19,7 @@ mod replay;
 mod report;
 pub(crate) mod stage;
 mod story;
+mod train;
 mod typing;
 
 use std::fs;
@@ -46,7 +48,8 @@ use typing::Typist;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Six nodes run as processes on 127.0.0.1 while two authors type into one document. One node is \
-killed, the network is split, a node joins and another leaves. At the end every node must have \
+killed, the network is split, a node joins and another leaves. Two laptops then work on without \
+their servers. At the end every node must have \
 exactly the acknowledged writes, and so must a server after all laptops have fallen asleep: only \
 then is the exit code 0. Your own nodes are not touched, and \
 all files are in a temporary folder.
@@ -142,6 +145,7 @@ fn perform(play: Play, nodes: &[Node], stage: &Stage) -> Result<DemoReport, Fail
     stage.tell("all writes are done; comparing the nodes");
     let findings = compare(story, expected)?;
     times.settled_at_the_end = quiet.elapsed().as_secs_f64();
+    times.synced_without_servers = story.ride_train()?;
     let alone = check::examine(story.sleep()?, &ledger.books(), expected, "local")?;
     times.total = stage.elapsed().as_secs_f64();
     let written = DocumentReport {

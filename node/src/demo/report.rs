@@ -135,6 +135,10 @@ impl DemoReport {
                 seconds.joined_and_filled, seconds.handed_over_and_left
             ),
             format!(
+                "train         two laptops without servers had each other's writes after {:.2} s",
+                seconds.synced_without_servers
+            ),
+            format!(
                 "laptops       asleep; the server n{SERVER} alone {}",
                 if self.server_has_all {
                     "still has everything"

@@ -44,6 +44,8 @@ pub(super) struct Times {
     pub(super) handed_over_and_left: f64,
     /// From the last write until all nodes showed the same.
     pub(super) settled_at_the_end: f64,
+    /// From the writes of two laptops without their servers until each showed both.
+    pub(super) synced_without_servers: f64,
     pub(super) total: f64,
 }
 
@@ -232,18 +234,40 @@ impl<'a> Story<'a> {
         Ok(left)
     }
 
-    /// Makes one node a server, and lets all others fall asleep like laptops. Returns the server.
+    /// Gives some nodes a role, and waits until the partitions have moved.
+    pub(super) fn assign(&self, role: &str, nodes: &[&Node]) -> Result<(), Failure> {
+        for node in nodes {
+            let body = json!({"member": node.id(), "role": role});
+            let NamedMember { .. } = node.door()?.post("members/role", &body)?;
+        }
+        let has_role = |report: &NodeReport, node: &Node| {
+            report
+                .availability
+                .members
+                .get(node.id())
+                .is_some_and(|it| it.role.to_string() == role)
+        };
+        let knows = |at: &&Node| {
+            at.status()
+                .is_ok_and(|report| nodes.iter().all(|it| has_role(&report, it)))
+        };
+        self.stage.until("all nodes know the roles", PATIENCE, || {
+            self.open().iter().all(knows).then_some(())
+        })?;
+        self.settle("the servers have all partitions")
+    }
+
+    /// Keeps one node as a server, and lets all others fall asleep like laptops. Returns the server.
     pub(super) fn sleep(&self) -> Result<&'a Node, Failure> {
         let (stage, server) = (self.stage, self.node(SERVER)?);
         stage.tell(format_args!(
-            "{} becomes a server; the others are laptops",
+            "{} stays the only server; the others are laptops",
             server.name()
         ));
-        let body = json!({"member": server.id(), "role": "server"});
-        let NamedMember { .. } = server.door()?.post("members/role", &body)?;
-        self.settle("the server has all partitions")?;
+
         let mut laptops = self.open();
         laptops.retain(|node| node.number != SERVER);
+        self.assign("member", &laptops)?;
         // To the server, a closed lid is a process that no longer answers.
         server.cut(&laptops)?;
         laptops.iter().try_for_each(|laptop| laptop.kill())?;
@@ -255,7 +279,7 @@ impl<'a> Story<'a> {
     }
 
     /// Tells how long something took, and returns the time in seconds.
-    fn took(&self, since: Instant, what: &str) -> f64 {
+    pub(super) fn took(&self, since: Instant, what: &str) -> f64 {
         let seconds = since.elapsed().as_secs_f64();
         self.stage.tell(format_args!("{what} after {seconds:.2} s"));
         seconds
