@@ -49,6 +49,7 @@ mod values;
 pub use access::{AccessToken, CreateToken};
 pub use admin::doctor::{Diagnosis, TriedMember};
 pub use admin::keeping::KeepFiles;
+pub use admin::neighbours::Neighbours;
 pub use driver::changes::WatchEvent;
 pub use driver::listeners::Listening;
 pub use driver::{Ended, InviteError, RemoveError};

@@ -65,6 +65,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     let version = format!("version {}{}", answer.version, commit.unwrap_or_default());
     output::line(output::one_line(&version))?;
     summary(&answer.status)?;
+    neighbours(&answer)?;
     availability(&answer.availability)?;
     super::zones::print_backlogs(&answer.zones)?;
     for archive in &answer.archives {
@@ -341,6 +342,29 @@ pub(crate) fn dash(text: String) -> String {
     if text.is_empty() { "-".into() } else { text }
 }
 
+fn neighbours(report: &NodeReport) -> Result<(), Failure> {
+    for (state, words) in [(true, "in sync"), (false, "syncing")] {
+        let members = report
+            .status
+            .members
+            .iter()
+            .filter(|it| report.neighbours.get(&it.id) == Some(&state));
+        let names = Vec::from_iter(members.map(|it| output::one_line(&it.name)));
+        if !names.is_empty() {
+            output::line(format_args!(
+                "neighbours {words} with this node: {}",
+                names.join(", ")
+            ))?;
+        }
+    }
+    match report.unreplicated {
+        0 => Ok(()),
+        keys => output::line(format_args!(
+            "no replica has the changes of {} yet",
+            output::counted(keys, "key")
+        )),
+    }
+}
 #[cfg(test)]
 mod tests {
     use meshwork::internals::protocol::LinkStatus;

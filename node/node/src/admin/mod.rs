@@ -5,6 +5,7 @@ pub(crate) mod erasures;
 pub(crate) mod keeping;
 pub(crate) mod link_rates;
 pub(crate) mod namespace_settings;
+pub(crate) mod neighbours;
 mod prefix_mirrors;
 pub(crate) mod roles;
 pub(crate) mod zones;

@@ -78,6 +78,12 @@ pub struct NodeReport {
     /// The backlog on this node for each zone. Absent unless several zones hold replicas.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub zones: BTreeMap<String, ZoneBacklog>,
+    /// The ids of the connected members that mirror the same keys, and whether each is in sync with this node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub neighbours: BTreeMap<String, bool>,
+    /// The number of keys with own or carried changes that no replica is known to have.
+    #[serde(default)]
+    pub unreplicated: usize,
 }
 
 /// The bytes per second of the latest transfers on a link, after compression.

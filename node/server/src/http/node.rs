@@ -51,6 +51,7 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
     let mesh = &door.mesh;
     let status = door.status().await?;
     let me = status.members.iter().find(|member| member.me);
+    let neighbours = mesh.neighbours().await.unwrap_or_default();
     Ok(Json(NodeReport {
         id: mesh.id().to_string(),
         name: me.map(|me| me.name.clone()).unwrap_or_default(),
@@ -67,6 +68,12 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         archives: door.archives.statuses(),
         mesh_links: super::links::statuses(&door).await,
         zones: zone_backlogs(mesh).await,
+        neighbours: neighbours
+            .in_sync
+            .iter()
+            .map(|(id, it)| (id.to_string(), *it))
+            .collect(),
+        unreplicated: neighbours.unreplicated,
         link_rates: link_rates(&door.mesh)
             .map(|(id, up, down)| (id.to_string(), LinkRates { up, down }))
             .collect(),

@@ -6,7 +6,7 @@ const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [] }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], neighbours = {}, unreplicated = 0 }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
@@ -14,7 +14,7 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
   shares = availability?.members ?? {};
-  const problems = findProblems(status, there, failing, availability, archives).sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  const problems = [...findProblems(status, there, failing, availability, archives), ...neighbourNotes(there, neighbours, unreplicated)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;
@@ -77,6 +77,15 @@ function findProblems(status, there, failing, availability, archives) {
   there.filter(member => member.state === 'alive').forEach(({ name, release = '0.1.0' }) => releases.set(release, [...releases.get(release) ?? [], name]));
   add(releases.size > 1, 'note', `Members run different releases: ${[...releases].sort().map(([release, names]) => `${release} on ${listed(names.slice(0, 4))}${names.length > 4 ? ' and others' : ''}`).join('; ')}.`);
   return found;
+}
+
+/** The neighbours, and the changes that no replica has yet. */
+function neighbourNotes(there, neighbours, unreplicated) {
+  const notes = [[true, 'In sync'], [false, 'Syncing']].flatMap(([state, words]) => {
+    const names = there.filter(({ id }) => neighbours[id] === state).map(({ name }) => name);
+    return names.length ? { level: 'note', text: `${words} with the ${names.length > 1 ? 'neighbours' : 'neighbour'} ${listed(names)}.` } : [];
+  });
+  return unreplicated ? [...notes, { level: 'busy', text: `No replica has the changes of ${many(unreplicated, 'key')} yet.` }] : notes;
 }
 
 /** The time since which changes wait for each member. The page reports only those that wait for more than 3 s. */
