@@ -56,7 +56,7 @@ pub mod files {
     pub use crate::files::entry::{FileEntry, FileRule, FoundFile, NewVersion, files_in};
     pub use crate::files::info::time_of;
     pub use crate::files::paths::{content_type_of, is_of_desktop};
-    pub use crate::files::references::{HeldReferences, new_reference};
+    pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
     pub use crate::files::upload::{FileUpload, ReceivedFile};
 }
 
@@ -101,7 +101,8 @@ pub mod mesh {
     pub use crate::mesh::serving::{
         ClaimsStatus, OtherMembers, claims_status, client_limits, copies_least, data_files,
         derive_key, export_span, exports_spans, file_contents, has_writes, is_encrypted,
-        is_mirror_synced, other_members, responds, store_failure, unused_name, wake_link,
+        is_mirror_synced, mirror_for, other_members, responds, store_failure, unused_name,
+        wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};
 }

@@ -24,6 +24,7 @@ mod erase;
 mod expiry;
 mod files;
 mod fleet;
+mod folder_neighbours;
 mod folder_recovery;
 mod folder_users;
 mod footprint;

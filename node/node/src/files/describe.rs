@@ -7,9 +7,10 @@ use futures::{StreamExt, stream};
 use meshwork_crdt::CausalContext;
 use meshwork_membership::NodeId;
 use meshwork_store::file_value::{FileBody, FileValue, INLINE_BYTES_MAX, is_content_type};
-use meshwork_sync::{Grant, Key, Level, Prefix, Right};
+use meshwork_sync::{Key, Level, Right};
 
 use super::entry::{FoundFile, files_in};
+use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, Options};
 use crate::transfer::DESCRIBED_MAX;
 
@@ -67,10 +68,7 @@ impl Mesh {
 
     async fn describe_one(&self, member: NodeId, key: Key) -> Option<FileValue> {
         let readable = self.call(move |node, _| {
-            let allows = |grant: &Grant| grant.allows(Right::Read, Some(&Prefix::from(&key)));
-            let may_read = node
-                .grants_of(member)
-                .is_none_or(|it| it.iter().any(allows));
+            let may_read = member_may(node, member, Right::Read, &key);
             (may_read && node.replication().reaches(&key, Level::Quorum)).then_some(key)
         });
         // A quorum has the member's own writes.

@@ -14,7 +14,7 @@ use meshwork_sync::{Expires, Found, Key, Level, ReadError, WriteError, Written};
 use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
-use super::references::{ContentUse, key_of, new_reference, uses_in};
+use super::references::{ContentUse, key_of, new_reference, uses_in, would_wait};
 use super::upload::{FileUpload, ReceivedFile};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
@@ -84,7 +84,7 @@ enum FileChange {
 
 /// The size above which a value is not read, because it can be no file. It has room for many
 /// concurrent versions.
-const VALUE_BYTES_MAX: usize = 8 << 20;
+pub(crate) const VALUE_BYTES_MAX: usize = 8 << 20;
 /// The length from which a content is worth a query for the history of its file.
 const HISTORY_BYTES_MIN: u64 = 512 << 10;
 
@@ -103,7 +103,11 @@ impl Mesh {
         if here.is_some() || id.bytes < HISTORY_BYTES_MIN || !contents.may_reuse() {
             return here;
         }
-        let history = self.history(file, None, history?.timeout).await;
+        let (key, timeout) = (file.clone(), history?.timeout);
+        if self.call(move |node, _| would_wait(node, &key)).await? {
+            return None;
+        }
+        let history = self.history(file, None, timeout).await;
         let past = history.ok()?.versions.into_iter();
         let past = past.filter_map(|it| Object::decode(&it.object, &Limits::DEFAULT).ok());
         let past = past
@@ -284,7 +288,7 @@ impl FileEntry {
                 let id = file.content_id();
                 let reader = self
                     .mesh
-                    .open_content(id, Some(reference.replica()))
+                    .open_content(id, Some((self.key.clone(), reference.replica())))
                     .await?;
                 let earlier = match reader.is_here() {
                     true => None,

@@ -9,12 +9,14 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use meshwork_crdt::ReplicaId;
 use meshwork_store::content::ContentId;
+use meshwork_sync::{Key, Right};
 use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
 
 use super::error::FileError;
 use super::info::{FileInfo, FileProgress};
 use crate::mesh::Mesh;
-use crate::transfer::{ContentReader, FetchProgress};
+use crate::mesh::serving::member_may;
+use crate::transfer::{ContentReader, FetchProgress, FetchedFile};
 
 /// The content of a file, for reading from any position.
 ///
@@ -59,7 +61,7 @@ impl Mesh {
     pub(crate) async fn open_content(
         &self,
         id: ContentId,
-        writer: Option<ReplicaId>,
+        version: Option<(Key, ReplicaId)>,
     ) -> Result<ContentReader, FileError> {
         let contents = self.running.contents.as_ref().ok_or(FileError::Simulated)?;
         let reader = contents.open(id).await?;
@@ -67,14 +69,26 @@ impl Mesh {
             return Ok(reader);
         }
         let mut holders = contents.likely_holders(id).await;
+        let (key, writer) = version.unzip();
         let woken = self.call(move |node, clock| {
             for holder in &holders {
                 node.wake(clock.now, *holder);
             }
             holders.extend(writer.and_then(|it| node.wake_replica(clock.now, it)));
-            holders
+            let file = key.map(|key| {
+                let members = node.members().map(|it| it.id);
+                FetchedFile {
+                    readers: members
+                        .filter(|it| member_may(node, *it, Right::Read, &key))
+                        .collect(),
+                    is_cut_off: node.replication().is_stalled(&key),
+                    key,
+                }
+            });
+            (holders, file)
         });
-        Ok(reader.expected_at(woken.await.unwrap_or_default()))
+        let (holders, file) = woken.await.unwrap_or_default();
+        Ok(reader.expected_at(holders).of_file(file))
     }
 }
 

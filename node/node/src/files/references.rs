@@ -7,7 +7,9 @@
 //! * A reference is written before the version of the file that needs it. If this node lacks the
 //!   content, a quorum must have the reference first, because the holders of the content look there
 //!   before they delete it.
-//! * Each version has a reference of its own, which is written once. A node that replaces or deletes
+//! * A node that cannot write a reference at once owes it: the node notes it durably, keeps the
+//!   content, and adds the reference later. A neighbour that carries the file does the same.
+//! * Each version has a reference of its own. A node that replaces or deletes
 //!   a file retires the references of exactly those versions that its write has replaced. A
 //!   concurrent version, which this node has not seen, thus keeps its reference and its content.
 //! * A retired reference keeps its content for as long as the version can be restored.
@@ -15,17 +17,23 @@
 //!   the node has crashed, only this node can know that. After it has left the mesh, the reference
 //!   is not needed any more.
 
+use std::io;
 use std::time::Duration;
 
 use meshwork_base::platform::blocking;
 use meshwork_crdt::{ApplyOp, CausalContext, Draft, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
-use meshwork_store::content::PinnedContent;
+use meshwork_protocol::Node;
+use meshwork_store::content::{ContentId, ContentStore, PinnedContent};
 use meshwork_store::file_value::{FileReference, FileValue, ReferenceId};
-use meshwork_sync::{Expires, Key, KeyChange, Level, WorkFunction, WriteError};
+use meshwork_sync::{
+    Expires, Key, KeyChange, Level, Right, StoreFailure, WorkFunction, WriteError,
+};
 
 use crate::driver::SharedRunning;
+use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, Options, RequestError};
+use crate::transfer::WrittenReference;
 
 /// The namespace with the references to each content.
 pub(crate) const CONTENT: &str = "meshwork.content";
@@ -65,6 +73,10 @@ const PAST: u8 = 2;
 
 /// The time in which another member writes a reference for a limited one.
 const REFERS_WITHIN: Duration = Duration::from_secs(10);
+const NO_MEMBER: WriteError = WriteError::Unavailable {
+    reachable: 0,
+    needed: 1,
+};
 
 impl HeldReferences {
     fn new(running: &SharedRunning, references: &[FileReference]) -> Self {
@@ -150,15 +162,9 @@ impl Mesh {
             self.call(move |node, _| node.replication().reaches(&key_of(&root), Level::Quorum));
         (!reaches.await?).then_some(())?;
         let pin = move || {
-            let [first, ..] = root;
-            let find = || {
-                store
-                    .list(first)
-                    .into_iter()
-                    .find(|it| it.id.root == root && it.is_whole)
-            };
+            let find = || whole_content(&store, &root);
             // The content may have been removed just before it was pinned.
-            let pinned = store.pin(find()?.id);
+            let pinned = store.pin(find()?);
             find().map(|_| pinned)
         };
         blocking(pin).await.ok()?
@@ -173,7 +179,7 @@ impl Mesh {
     ) -> Result<HeldReferences, RequestError<WriteError>> {
         let held = HeldReferences::new(&self.running, references);
         for reference in references {
-            if let Err(error) = self.add_reference(file, *reference, options).await {
+            if let Err(error) = self.add_or_owe(file, *reference, options).await {
                 self.withdraw_references(file, references, options).await;
                 held.settle();
                 return Err(error);
@@ -192,6 +198,10 @@ impl Mesh {
         references: &[FileReference],
         options: Options,
     ) {
+        if let Some(contents) = &self.running.contents {
+            let unwritten = references.iter().map(|it| WrittenReference::new(file, *it));
+            contents.owed().remove(unwritten.collect()).await;
+        }
         for reference in references {
             let op = Op::Remove(ContentUse::present(file, reference.id).encode());
             let removed = self.write_reference(&reference.root, op, options).await;
@@ -218,7 +228,10 @@ impl Mesh {
         });
         let now_ms = now_ms.await.unwrap_or_default();
         for reference in references {
-            let id = reference.id;
+            let (id, key) = (reference.id, key_of(&reference.root));
+            if self.call(move |node, _| would_wait(node, &key)).await == Some(true) {
+                continue;
+            }
             let retired = vec![ContentUse::present(file, id)];
             let past = vec![ContentUse::past(file, id, now_ms)];
             let changed = self.exchange_uses(&reference.root, retired, past, options);
@@ -268,6 +281,36 @@ impl Mesh {
         added.await.is_ok()
     }
 
+    /// Adds a reference, or owes it if the level allows this and the write would fail or wait.
+    async fn add_or_owe(
+        &self,
+        file: &Key,
+        reference: FileReference,
+        options: Options,
+    ) -> Result<(), RequestError<WriteError>> {
+        let may_owe = matches!(options.level, Level::Local | Level::Any);
+        let Some(contents) = self.running.contents.as_ref().filter(|_| may_owe) else {
+            return self.add_reference(file, reference, options).await;
+        };
+        let (me, written) = (self.id(), file.clone());
+        let owes = self.call(move |node, _| match node.is_limited() {
+            true => member_may(node, me, Right::Write, &written),
+            false => would_wait(node, &key_of(&reference.root)),
+        });
+        if !owes.await.ok_or(RequestError::Stopped)? {
+            return self.add_reference(file, reference, options).await;
+        }
+        let owed = vec![WrittenReference::new(file, reference)];
+        let refusal = |error: io::Error| match error.kind() == io::ErrorKind::StorageFull {
+            true => WriteError::Store(StoreFailure::Full),
+            false => {
+                tracing::warn!(%file, %error, "a reference was not added to `owed-references`");
+                NO_MEMBER
+            }
+        };
+        Ok(contents.owed().add(owed).await.map_err(refusal)?)
+    }
+
     pub(crate) async fn add_reference(
         &self,
         file: &Key,
@@ -280,14 +323,18 @@ impl Mesh {
             return added;
         };
         // Other members refuse such a write of a limited one. One of them writes it instead.
+        let partition = key_of(&reference.root).position().partition();
+        let woken = self.call(move |node, clock| {
+            let replicas = node.placement().replicas(partition).to_vec();
+            replicas.into_iter().for_each(|it| node.wake(clock.now, it));
+        });
+        woken.await.ok_or(RequestError::Stopped)?;
         let asked = self.running.contents.as_ref();
         let is_added = match asked {
             Some(contents) => contents.ask_to_refer(file, reference, REFERS_WITHIN).await,
             None => false,
         };
-        let (reachable, needed) = (0, 1);
-        let missing = WriteError::Unavailable { reachable, needed };
-        is_added.then_some(()).ok_or(missing.into())
+        is_added.then_some(()).ok_or(NO_MEMBER.into())
     }
 
     async fn write_reference(
@@ -308,6 +355,24 @@ pub fn new_reference(mesh: &Mesh) -> ReferenceId {
     let number = &running.next_session;
     let number = number.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     ReferenceId::new(running.replica, number)
+}
+
+/// Whether requests about a key would wait for replicas that are connected, but silent.
+pub(crate) fn would_wait(node: &Node, key: &Key) -> bool {
+    node.replication().reaches(key, Level::Quorum) && node.replication().is_stalled(key)
+}
+
+/// Whether too many replicas of a file for a quorum are unreachable or silent.
+pub async fn is_file_cut_off(mesh: &Mesh, file: Key) -> bool {
+    let is_stalled = mesh.call(move |node, _| node.replication().is_stalled(&file));
+    is_stalled.await == Some(true)
+}
+
+/// Returns the content with a hash if the store has all of it. This blocks.
+pub(crate) fn whole_content(store: &ContentStore, root: &[u8; 32]) -> Option<ContentId> {
+    let [first, ..] = *root;
+    let mut listed = store.list(first).into_iter();
+    Some(listed.find(|it| it.id.root == *root && it.is_whole)?.id)
 }
 
 /// Returns the key with the references to a content.

@@ -67,6 +67,7 @@ pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
             () = mesh.running.stop.cancelled() => {}
             () = feeds => {}
             () = mesh.admit_members() => {}
+            _ = mesh.carry_files() => {}
             _ = mesh.mirror_prefixes() => {}
             _ = mesh.mirror_sites() => {}
             _ = server.accept(&mut connections) => {}

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, stream};
 use meshwork_sync::{Key, List, Listed, Prefix};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::tasks::HolderTools;
@@ -18,8 +19,9 @@ use crate::{FileError, Watch, WatchEvent};
 const FILES_AT_ONCE: usize = 16;
 /// The number of keys in each part of a listing, and of changes that are handled together.
 const KEYS_AT_ONCE: usize = 256;
-/// The pause after which missing files are fetched again.
-const RETRY_AFTER: Duration = Duration::from_mins(1);
+/// The pause after which missing files are fetched again. It doubles up to the maximum.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_mins(1);
 /// The pause after an incomplete listing. It doubles up to the maximum.
 const LIST_AFTER: Duration = Duration::from_secs(1);
 const LIST_AFTER_MAX: Duration = Duration::from_mins(10);
@@ -75,17 +77,12 @@ async fn mirror(tools: HolderTools, namespace: String) {
         let Some(mut watch) = watch else {
             return;
         };
-        let ended = match fetch_listed(&tools, &prefix).await {
-            Some(missing) => {
-                pause = LIST_AFTER;
-                follow(&tools, &namespace, &mut watch, missing).await
-            }
-            None => {
-                sleep(pause).await;
-                pause = (2 * pause).min(LIST_AFTER_MAX);
-                ControlFlow::Continue(())
-            }
-        };
+        let mut missing = BTreeSet::new();
+        let is_listed = fetch_listed(&tools, &prefix, &mut missing).await.is_some();
+        // Neighbours bring files while no replica can complete the listing.
+        let list_at = (!is_listed).then(|| Instant::now() + pause);
+        pause = list_at.map_or(LIST_AFTER, |_| (2 * pause).min(LIST_AFTER_MAX));
+        let ended = follow(&tools, &namespace, &mut watch, missing, list_at).await;
         tools.contents.kept().note_missing(&namespace);
         if ended.is_break() {
             return;
@@ -93,10 +90,14 @@ async fn mirror(tools: HolderTools, namespace: String) {
     }
 }
 
-/// Fetches all files of a namespace. Returns those that are still missing, or `None` if the listing
+/// Fetches all files of a namespace. Notes the missing files, and returns `None` if the listing
 /// was incomplete, because too few replicas can be reached.
-async fn fetch_listed(tools: &HolderTools, prefix: &Prefix) -> Option<BTreeSet<Key>> {
-    let (mut after, mut missing, mut is_complete) = (None, BTreeSet::new(), true);
+async fn fetch_listed(
+    tools: &HolderTools,
+    prefix: &Prefix,
+    missing: &mut BTreeSet<Key>,
+) -> Option<()> {
+    let (mut after, mut is_complete) = (None, true);
     loop {
         let options = Options::default();
         let list = List {
@@ -113,7 +114,7 @@ async fn fetch_listed(tools: &HolderTools, prefix: &Prefix) -> Option<BTreeSet<K
         missing.extend(fetch(tools, keys.flatten().collect()).await);
         after = next;
         if after.is_none() {
-            return is_complete.then_some(missing);
+            return is_complete.then_some(());
         }
     }
 }
@@ -125,18 +126,31 @@ async fn follow(
     namespace: &str,
     watch: &mut Watch,
     mut missing: BTreeSet<Key>,
+    list_at: Option<Instant>,
 ) -> ControlFlow<()> {
+    let mut members = tools.contents.follow_members();
+    let (mut pause, mut retry_at) = (RETRY_FIRST, Instant::now() + RETRY_FIRST);
     loop {
-        match missing.is_empty() {
+        match missing.is_empty() && list_at.is_none() {
             true => tools.contents.kept().note_complete(namespace),
             false => tools.contents.kept().note_missing(namespace),
         }
         let mut changed = BTreeSet::new();
-        match timeout(RETRY_AFTER, watch.next()).await {
-            Ok(Some(WatchEvent::Changed(key))) => changed.extend([key]),
-            Ok(Some(WatchEvent::Missed)) => return ControlFlow::Continue(()),
-            Ok(None) => return ControlFlow::Break(()),
-            Err(_) => changed.append(&mut missing),
+        tokio::select! {
+            event = watch.next() => match event {
+                Some(WatchEvent::Changed(key)) => changed.extend([key]),
+                Some(WatchEvent::Missed) => return ControlFlow::Continue(()),
+                None => return ControlFlow::Break(()),
+            },
+            Some(()) = OptionFuture::from(list_at.map(sleep_until)) => return ControlFlow::Continue(()),
+            Ok(()) = members.changed(), if !missing.is_empty() => {
+                (pause, retry_at) = (RETRY_FIRST, retry_at.min(Instant::now() + RETRY_FIRST));
+            }
+            () = sleep_until(retry_at), if !missing.is_empty() => {
+                missing = fetch(tools, missing).await.into_iter().collect();
+                pause = (2 * pause).min(RETRY_MAX);
+                retry_at = Instant::now() + pause;
+            }
         }
         while changed.len() < KEYS_AT_ONCE
             && let Some(Some(event)) = watch.next().now_or_never()

@@ -30,11 +30,14 @@
 #![allow(missing_docs, reason = "internal")]
 
 mod backlog;
+mod carried;
 mod count;
 pub(crate) mod map;
 mod mirror;
 pub(crate) mod need;
+mod owed;
 pub(crate) mod plan;
+mod readers;
 mod schedule;
 mod service;
 mod space;
@@ -61,6 +64,7 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         contents,
     };
     tokio::spawn(verify::verify_all(tools.clone()));
+    tokio::spawn(owed::add_owed(tools.clone()));
     tokio::spawn(mirror::mirror_all(tools.clone()));
     tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
 }

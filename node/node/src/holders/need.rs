@@ -11,6 +11,7 @@ use meshwork_sync::{Erasures, Key, Level, ReadError};
 
 use super::map::COPIES;
 use super::plan::ContentNeed;
+use crate::files::entry::VALUE_BYTES_MAX;
 use crate::files::files_in;
 use crate::files::references::{ContentUse, ReferringFile, key_of, uses_in};
 use crate::mesh::{Mesh, Options, RequestError};
@@ -46,8 +47,6 @@ enum ReferredFile {
 const EXAMINED_MAX: usize = 32;
 /// The time after which the next references of a content are examined, in milliseconds.
 const NEXT_AFTER_MS: u64 = 600_000;
-/// Maximum size of the value of a file. It has room for many concurrent versions.
-const VALUE_BYTES_MAX: usize = 8 << 20;
 
 /// Reads the need for a content, and examines its references. Contents of the namespaces in `kept`
 /// must stay on this node.
@@ -133,10 +132,22 @@ pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
     u8::try_from(copies_for(mesh, namespaces_of(&uses)).await).ok()
 }
 
-/// Returns a file that refers to a content.
-pub(super) async fn file_of(mesh: &Mesh, root: &[u8; 32]) -> Option<Key> {
-    let uses = read_uses_at(mesh, root, Level::Any).await?;
-    uses.iter().find_map(|it| Some(it.file()?.key.clone()))
+/// Returns the files that refer to a content, as far as this node can find out.
+pub(super) async fn files_of(mesh: &Mesh, root: &[u8; 32]) -> Vec<Key> {
+    let uses = read_uses_at(mesh, root, Level::Any).await;
+    let files = uses.iter().flatten().filter_map(ContentUse::file);
+    files.map(|file| file.key.clone()).collect()
+}
+
+/// Whether a version exists and may lack its reference, or `None` if this is unknown.
+pub(super) async fn lacks_reference(mesh: &Mesh, written: &WrittenReference) -> Option<bool> {
+    let present = ContentUse::present(&written.file, written.reference.id);
+    let uses = read_uses(mesh, &written.reference.root).await;
+    if uses.is_some_and(|it| it.contains(&present)) {
+        return Some(false);
+    }
+    let state = settled_state_of(mesh, present.file()?).await;
+    (state != ReferredFile::Unknown).then_some(state == ReferredFile::Live)
 }
 
 fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
@@ -147,6 +158,11 @@ fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
 /// Whether this node may still write a file, or has done so, for a reference of its own.
 pub async fn may_need(mesh: &Mesh, written: &WrittenReference) -> bool {
     let WrittenReference { file, reference } = written;
+    // The old reference of a renamed file keeps the content until the new reference is added.
+    let contents = mesh.running.contents.as_ref();
+    if contents.is_some_and(|it| it.owed().covers(&reference.root)) {
+        return true;
+    }
     // If the write ends after this check, the checks below see the file.
     if mesh.running.unsettled.contains(reference.id) || !has_arrived(mesh, file).await {
         return true;
@@ -235,10 +251,7 @@ async fn examine_present(
     root: &[u8; 32],
     file: &ReferringFile,
 ) -> Option<(NodeId, WrittenReference)> {
-    // Most files are found without a quorum.
-    if state_of(mesh, file, Level::Any).await == ReferredFile::Live
-        || state_of(mesh, file, Level::Quorum).await != ReferredFile::Gone
-    {
+    if settled_state_of(mesh, file).await != ReferredFile::Gone {
         return None;
     }
     let written = WrittenReference {
@@ -277,6 +290,14 @@ async fn end_past(mesh: &Mesh, root: &[u8; 32], past: &ContentUse) -> Option<()>
         tracing::debug!(file = %file.key, %error, "a retired reference was not removed");
     });
     exchanged.ok()
+}
+
+/// Most files are found without a quorum, but only a quorum shows that a version is gone.
+async fn settled_state_of(mesh: &Mesh, file: &ReferringFile) -> ReferredFile {
+    match state_of(mesh, file, Level::Any).await {
+        ReferredFile::Live => ReferredFile::Live,
+        ReferredFile::Gone | ReferredFile::Unknown => state_of(mesh, file, Level::Quorum).await,
+    }
 }
 
 async fn state_of(mesh: &Mesh, file: &ReferringFile, level: Level) -> ReferredFile {

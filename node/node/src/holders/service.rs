@@ -414,6 +414,9 @@ impl HolderService {
             HolderErrand::Describe(from, keys, answer) => {
                 self.tasks.spawn(tools.describe(from, keys, answer));
             }
+            HolderErrand::Permit(asked, claim, answer) => {
+                self.tasks.spawn(tools.permit(asked, claim, answer));
+            }
             HolderErrand::Resume => self.schedule.retry(Instant::now()),
             HolderErrand::Alone(answer) => reply(answer, self.schedule.alone()),
             HolderErrand::Reserve(id, answer) => reply(answer, self.plan.reserve(id)),

@@ -6,16 +6,18 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::{MemberRoom, RoomSurvey};
 use meshwork_store::content::{ContentId, ContentStore, ListedContent};
 use meshwork_store::file_value::{FileReference, FileValue};
-use meshwork_sync::{Key, Prefix, Right};
+use meshwork_sync::{Key, Right};
 use tokio::sync::oneshot;
 
 use super::count::SpaceCount;
-use super::need::{copies_of, file_of, may_need, read_references, retire};
+use super::need::{copies_of, files_of, may_need, read_references, retire};
 use super::plan::{CareResult, ContentNeed, HeldPart};
+use super::readers::check_reader;
 use crate::driver::reply;
+use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, WeakMesh};
 use crate::transfer::{
-    Contents, DeletedContent, FetchContent, KeepAnswer, KeepWish, WrittenReference,
+    ContentClaim, Contents, DeletedContent, FetchContent, KeepAnswer, KeepWish, WrittenReference,
 };
 
 /// The result of some work.
@@ -98,8 +100,17 @@ impl HolderTools {
 
     /// Reads the references of a content.
     pub(super) async fn read_need(self, id: ContentId) -> ServiceEvent {
+        // The read may miss a reference that is added meanwhile.
+        let was_owed = self.contents.owed().covers(&id.root);
         let need = self.need(id).await;
-        ServiceEvent::Needed(id, need.unwrap_or(ContentNeed::Unknown))
+        let is_owed = was_owed || self.contents.owed().covers(&id.root);
+        let need = match need {
+            Some(ContentNeed::Unused) if is_owed => ContentNeed::Unknown,
+            Some(ContentNeed::Copies(copies)) if is_owed => ContentNeed::CopiesAndHere(copies),
+            Some(need) => need,
+            None => ContentNeed::Unknown,
+        };
+        ServiceEvent::Needed(id, need)
     }
 
     async fn need(&self, id: ContentId) -> Option<ContentNeed> {
@@ -183,7 +194,7 @@ impl HolderTools {
         taken: &mut Vec<(ContentId, u64)>,
     ) -> Option<ContentId> {
         let mesh = self.mesh.upgrade().filter(|_| self.contents.may_reuse())?;
-        let file = file_of(&mesh, &id.root).await?;
+        let file = files_of(&mesh, &id.root).await.into_iter().next()?;
         let earlier = mesh
             .earlier_content(&file, id, Some(crate::mesh::Options::default()))
             .await?;
@@ -265,6 +276,18 @@ impl HolderTools {
         ServiceEvent::Served
     }
 
+    pub(super) async fn permit(
+        self,
+        (id, from): (ContentId, NodeId),
+        claim: ContentClaim,
+        answer: oneshot::Sender<Option<ContentClaim>>,
+    ) -> ServiceEvent {
+        if let Some(mesh) = self.mesh.upgrade() {
+            reply(answer, check_reader(&mesh, from, &id.root, claim).await);
+        }
+        ServiceEvent::Served
+    }
+
     pub(super) async fn describe(
         self,
         from: NodeId,
@@ -297,13 +320,7 @@ impl HolderTools {
 
 /// Whether a member may write a file.
 async fn may_write(mesh: &Mesh, member: NodeId, file: &Key) -> bool {
-    let file = Prefix::from(file);
-    let allowed = mesh.call(move |node, _| {
-        let grants = node.grants_of(member);
-        grants.is_none_or(|grants| {
-            let mut grants = grants.iter();
-            grants.any(|grant| grant.allows(Right::Write, Some(&file)))
-        })
-    });
+    let file = file.clone();
+    let allowed = mesh.call(move |node, _| member_may(node, member, Right::Write, &file));
     allowed.await.unwrap_or_default()
 }

@@ -52,13 +52,23 @@ impl Mesh {
         }
     }
 
-    /// Contents have no names, so they count only without a prefix.
+    /// Contents have no names, so they count only without a prefix, or while their references are owed.
     async fn undelivered_files(&self, prefix: Option<&Prefix>) -> usize {
         let has_servers = self.call(|node, _| !node.placement().servers().is_empty());
-        match self.running.contents.as_ref().filter(|_| prefix.is_none()) {
+        let owed = self
+            .running
+            .contents
+            .as_ref()
+            .map_or(0, |it| it.owed().count(prefix));
+        match self
+            .running
+            .contents
+            .as_ref()
+            .filter(|_| prefix.is_none() && owed == 0)
+        {
             Some(contents) if has_servers.await == Some(true) => contents.undelivered().await,
             Some(contents) => contents.copying().await,
-            None => 0,
+            None => owed,
         }
     }
 

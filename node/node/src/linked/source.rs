@@ -265,7 +265,7 @@ impl Mesh {
             .find(|it| it.content_id() == id)?
             .reference()?;
         let reader = self
-            .open_content(id, Some(reference.id.replica()))
+            .open_content(id, Some((file.clone(), reference.id.replica())))
             .await
             .ok()?;
         while piece.len() < 4 * ANSWER_BYTES {

@@ -9,7 +9,7 @@ use meshwork_crdt::CausalContext;
 use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
 use meshwork_store::encryption::DataFiles;
-use meshwork_sync::{Key, Prefix, StoreFailure};
+use meshwork_sync::{Key, Prefix, Right, StoreFailure};
 
 use crate::driver::limits::Limits;
 use crate::mesh::Mesh;
@@ -66,17 +66,33 @@ pub async fn copies_least(mesh: &Mesh, prefix: Option<Prefix>) -> Option<usize> 
         .await?
 }
 
+/// Whether a member has a right to a file.
+pub(crate) fn member_may(node: &Node, member: NodeId, right: Right, file: &Key) -> bool {
+    let grants = node.grants_of(member);
+    grants.is_none_or(|all| all.iter().any(|it| it.allows(right, Some(&file.into()))))
+}
+
+/// Returns the keys that a synced folder mirrors: its namespace, or only its target if this node may
+/// not read all of the namespace.
+pub async fn mirror_for(mesh: &Mesh, target: &Prefix) -> Prefix {
+    let (whole, grants) = (Prefix::whole(&target.namespace), mesh.own_grants().await);
+    match grants.is_none_or(|all| all.iter().any(|it| it.allows(Right::Read, Some(&whole)))) {
+        true => whole,
+        false => target.clone(),
+    }
+}
+
 /// Whether the mirror of a prefix is current, and this node's writes to it are delivered. A
 /// server does not wait for sleeping members.
 pub async fn is_mirror_synced(mesh: &Mesh, prefix: Prefix) -> bool {
-    let me = mesh.id();
+    if file_contents(mesh).is_some_and(|it| it.owed().count(Some(&prefix)) > 0) {
+        return false;
+    }
+    let (me, mirror) = (mesh.id(), mirror_for(mesh, &prefix).await);
     let is_synced = mesh.call(move |node, _| {
         let is_current = match node.members().any(|it| it.state == State::Alive) {
             // After a restart, a complete mirror still lacks the latest changes.
-            true => {
-                let mut behind = node.replication().mirrors_behind().into_keys();
-                !behind.any(|it| it.namespace == prefix.namespace && it.name.is_empty())
-            }
+            true => !node.replication().mirrors_behind().contains_key(&mirror),
             false => may_others_sleep(node, me),
         };
         is_current && node.has_arrived(Some(&prefix))

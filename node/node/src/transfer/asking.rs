@@ -169,7 +169,20 @@ impl Contents {
         Some(())
     }
 
-    pub(super) async fn stream_to(&self, member: NodeId) -> Option<ContentStream> {
+    /// Opens a stream for the content of a file.
+    pub(super) async fn stream_for(
+        &self,
+        member: NodeId,
+        file: Option<Key>,
+    ) -> Option<ContentStream> {
+        let mut stream = self.stream_to(member).await?;
+        if let Some(request) = file.map(ContentRequest::File) {
+            stream.sender.send(&request.encode()).await.ok()?;
+        }
+        Some(stream)
+    }
+
+    async fn stream_to(&self, member: NodeId) -> Option<ContentStream> {
         let stream = self.0.net.open_content_stream(member);
         timeout(WAKES_WITHIN, stream).await.ok()?.ok()
     }

@@ -62,7 +62,7 @@ impl Contents {
     /// failure, the fetch asks for the missing groups as usual.
     pub(super) async fn reuse(
         self,
-        peer: NodeId,
+        source: (NodeId, Option<Key>),
         content: Arc<StoredContent>,
         (earlier, section): (ContentId, u64),
     ) -> Option<()> {
@@ -75,22 +75,24 @@ impl Contents {
         let sums = |page| ContentRequest::Sums(id, page);
         let mut requests = Vec::from_iter(reuse.upper_pages().into_iter().map(page));
         requests.extend(reuse.open_pages().into_iter().map(sums));
-        self.exchange(peer, requests, &content, &mut reuse).await?;
+        self.exchange(source.clone(), requests, &content, &mut reuse)
+            .await?;
         let (pages, mut reuse) = blocking(move || (reuse.search(), reuse)).await.ok()?;
         let requests = pages.ok()?.into_iter().map(page).collect();
-        self.exchange(peer, requests, &content, &mut reuse).await?;
+        self.exchange(source, requests, &content, &mut reuse)
+            .await?;
         blocking(move || reuse.copy()).await.ok()?.ok()
     }
 
     /// Fetches pages and sums in one round trip.
     async fn exchange(
         &self,
-        peer: NodeId,
+        (peer, file): (NodeId, Option<Key>),
         requests: Vec<ContentRequest>,
         content: &Arc<StoredContent>,
         reuse: &mut ContentReuse,
     ) -> Option<()> {
-        let mut stream = self.stream_to(peer).await?;
+        let mut stream = self.stream_for(peer, file).await?;
         for request in &requests {
             stream.sender.send(&request.encode()).await.ok()?;
         }

@@ -44,6 +44,12 @@ pub(crate) enum HolderErrand {
         roots: Vec<[u8; 32]>,
         answer: oneshot::Sender<Vec<Option<u8>>>,
     },
+    /// A member wants to fetch a content. The answer is `None` if it may not.
+    Permit(
+        (ContentId, NodeId),
+        ContentClaim,
+        oneshot::Sender<Option<ContentClaim>>,
+    ),
     /// A file of this node refers to a content.
     Protect(ContentId),
     /// A member asks for the descriptions of files.
@@ -73,6 +79,16 @@ pub(crate) enum HolderErrand {
         patience: Duration,
         answer: oneshot::Sender<usize>,
     },
+}
+
+/// The file that gives a member the right to a content.
+#[derive(Clone, Debug)]
+pub(crate) enum ContentClaim {
+    None,
+    /// The member has named this file.
+    Named(Key),
+    /// This file had the content. A transfer continues after the version was replaced.
+    Proven(Key),
 }
 
 /// Maximum number of errands that wait.

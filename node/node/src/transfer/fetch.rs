@@ -11,13 +11,14 @@ use meshwork_store::content::{
     ContentId, ContentPart, GROUP_BYTES, SECTION_GROUPS, StoredContent, Urgency,
 };
 use meshwork_store::internals::TransferPlan;
+use meshwork_sync::{Key, Terms};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Contents;
 use super::holder::{AskedPart, HolderEnd, HolderEvent, HolderTask};
 use super::links::{FetchCredit, HolderLink};
+use super::{Contents, FetchedFile};
 
 /// The handle of a fetch, which ends when its last handle is dropped.
 #[derive(Debug)]
@@ -60,6 +61,7 @@ struct FetchWant {
 pub(super) struct Fetch {
     contents: Contents,
     content: Arc<StoredContent>,
+    file: Option<Arc<FetchedFile>>,
     plan: TransferPlan,
     /// The permit to fetch, or `None` while the fetch rests.
     slot: Option<OwnedSemaphorePermit>,
@@ -161,7 +163,11 @@ impl FetchHandle {
 
 impl Fetch {
     /// Starts the task of a fetch.
-    pub(super) fn begin(contents: Contents, content: Arc<StoredContent>) -> Arc<FetchHandle> {
+    pub(super) fn begin(
+        contents: Contents,
+        content: Arc<StoredContent>,
+        file: Option<Arc<FetchedFile>>,
+    ) -> Arc<FetchHandle> {
         let (wants, wanted) = mpsc::channel(WANTS_MAX);
         let (state, told) = watch::channel(FetchState::default());
         let (reports, events) = mpsc::channel(EVENTS_MAX);
@@ -171,6 +177,7 @@ impl Fetch {
             slot: None,
             contents,
             content,
+            file,
             urgency: Urgency::Later,
             since: now,
             search_at: now,
@@ -401,12 +408,20 @@ impl Fetch {
                 content: Arc::clone(&self.content),
                 contents: self.contents.clone(),
                 urgency: self.urgency,
+                file: self.file_for(peer),
                 is_presumed,
                 events: self.reports.clone(),
             };
             self.tasks
                 .spawn(async move { (peer, task.run(link, wanted).await) });
         }
+    }
+
+    /// Returns the key of the file if a member may learn it.
+    fn file_for(&self, peer: NodeId) -> Option<Key> {
+        let file = self.file.as_ref().filter(|it| it.readers.contains(&peer))?;
+        let terms = self.contents.0.net.terms(peer);
+        terms.speaks(Terms::V6).then(|| file.key.clone())
     }
 
     /// Closes useless streams, and requests credit for the holders that can send more.
@@ -435,8 +450,10 @@ impl Fetch {
 
     /// Whether neither the earlier version nor a much better member may provide the next parts.
     fn may_ask(&self, peer: NodeId) -> bool {
+        let is_cut_off = self.file.as_ref().is_some_and(|it| it.is_cut_off);
         let is_better = |(other, it): (&NodeId, &HolderStream)| {
-            !it.is_stuck && it.stage != HolderStage::Busy && self.contents.prefers(*other, peer)
+            let is_silent = it.is_stuck || is_cut_off && it.stage == HolderStage::Asked;
+            !is_silent && it.stage != HolderStage::Busy && self.contents.prefers(*other, peer)
         };
         self.reuse.is_empty() && !self.asked.iter().any(is_better)
     }
@@ -452,8 +469,9 @@ impl Fetch {
         } / SECTION_GROUPS;
         self.searched.insert(section).then_some(())?;
         let (contents, content) = (self.contents.clone(), Arc::clone(&self.content));
+        let source = (peer, self.file_for(peer));
         self.reuse
-            .spawn(contents.reuse(peer, content, (earlier, section)));
+            .spawn(contents.reuse(source, content, (earlier, section)));
         Some(())
     }
 

@@ -13,6 +13,7 @@ use meshwork_net::{ContentReceiver, ContentSender, ContentStream};
 use meshwork_store::content::{
     AddContent, ContentPart, GroupRanges, PageId, StoredContent, Urgency,
 };
+use meshwork_sync::Key;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
@@ -27,6 +28,7 @@ pub(super) struct HolderTask {
     pub(super) peer: NodeId,
     pub(super) contents: Contents,
     pub(super) content: Arc<StoredContent>,
+    pub(super) file: Option<Key>,
     pub(super) urgency: Urgency,
     /// Whether the member is presumed to have all groups, until it answers that it lacks some.
     pub(super) is_presumed: bool,
@@ -118,7 +120,7 @@ impl HolderTask {
     /// Opens a stream, and returns it with the groups that the member has.
     async fn open(&self) -> Option<Result<(ContentStream, GroupRanges), HolderEnd>> {
         let (contents, id) = (&self.contents, self.content.id());
-        let mut stream = contents.stream_to(self.peer).await?;
+        let mut stream = contents.stream_for(self.peer, self.file.clone()).await?;
         if self.is_presumed {
             return Some(Ok((stream, GroupRanges::of(0..id.shape().groups()))));
         }

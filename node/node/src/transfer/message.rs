@@ -38,6 +38,9 @@ pub(super) enum ContentRequest {
     Sums(ContentId, u64),
     /// Read these files at a quorum, and return them without their content. Since version 5.
     Describe(Vec<Key>),
+    /// The next requests of the stream are for a content of this file. There is no answer. Since
+    /// version 6.
+    File(Key),
 }
 
 /// The reference of a version of a file, for the member that has written it.
@@ -118,6 +121,13 @@ pub(super) const PIECE_GROUPS: u64 = 16;
 /// Maximum number of groups in one request: 16 MiB.
 const GROUPS_MAX: u64 = 1_024;
 
+impl WrittenReference {
+    pub(crate) fn new(file: &Key, reference: FileReference) -> Self {
+        let file = file.clone();
+        Self { file, reference }
+    }
+}
+
 impl ContentRequest {
     /// Returns the request for a part of a content.
     pub(super) const fn of(id: ContentId, part: ContentPart) -> Self {
@@ -153,7 +163,7 @@ impl ContentRequest {
             Self::Describe(keys) => {
                 keys.len() <= DESCRIBED_MAX && keys.iter().all(|key| key.check().is_ok())
             }
-            Self::Refer(file, _) => file.check().is_ok(),
+            Self::Refer(file, _) | Self::File(file) => file.check().is_ok(),
             Self::Copies(roots) => roots.len() <= REFERENCES_MAX,
         };
         fits.then_some(request).ok_or(MalformedContent)

@@ -5,8 +5,7 @@
 //! [plan](meshwork_store::internals::TransferPlan) divides the work between them, and each piece is verified
 //! before it is stored, so that a member cannot do more than waste time.
 //!
-//! A content is served to every member that knows its address. An address cannot be guessed, and only
-//! readers of a file learn it.
+//! A content is served only to members that may read a file with this content.
 //!
 //! Questions about the members that should keep a content, and about its references, are
 //! [passed on](errand) to the part of the node that looks after contents.
@@ -24,6 +23,7 @@ pub(crate) mod figures;
 mod holder;
 mod links;
 pub(crate) mod message;
+mod owed;
 mod reader;
 mod serve;
 pub(crate) mod traffic;
@@ -34,7 +34,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use errand::ERRANDS_MAX;
-pub(crate) use errand::HolderErrand;
+pub(crate) use errand::{ContentClaim, HolderErrand};
 use fetch::{Fetch, FetchHandle};
 use figures::ContentFigures;
 pub(crate) use figures::{ContentTotals, DeletedContent};
@@ -51,9 +51,10 @@ use meshwork_store::encryption::DataFiles;
 use meshwork_sync::Key;
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{DESCRIBED_MAX, KeepAnswer, KeepWish, WrittenReference};
-pub(crate) use reader::{ContentReader, FetchContent, FetchProgress};
+use owed::OwedReferences;
+pub(crate) use reader::{ContentReader, FetchContent, FetchProgress, FetchedFile};
 use serve::{ContentServer, ServedContents};
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -90,6 +91,8 @@ struct ContentsState {
     traffic: Arc<ContentTraffic>,
     /// The namespaces whose files are all stored on this node.
     kept: KeptNamespaces,
+    owed: Arc<OwedReferences>,
+    missed: broadcast::Sender<(Key, ContentId)>,
     /// Notified when the node has received news about a member.
     members_changed: Notify,
     /// The same news for any number of synced folders.
@@ -129,10 +132,12 @@ impl Contents {
         let (errands, new_errands) = mpsc::channel(ERRANDS_MAX);
         let figures = Arc::new(ContentFigures::default());
         let traffic = Arc::new(ContentTraffic::new(settings));
+        let missed = broadcast::Sender::new(FETCHES_MAX);
         if let Some(requests) = net.take_content_requests() {
             let server = ContentServer::new(ServedContents {
                 store: Arc::clone(&store),
                 errands: errands.clone(),
+                missed: missed.clone(),
                 figures: Arc::clone(&figures),
                 traffic: Arc::clone(&traffic),
             });
@@ -153,6 +158,8 @@ impl Contents {
             figures,
             traffic,
             kept: KeptNamespaces::read(&files.folder),
+            owed: Arc::new(OwedReferences::read(files)),
+            missed,
             members_changed: Notify::new(),
             member_news: watch::Sender::new(()),
             stop,
@@ -179,6 +186,15 @@ impl Contents {
     /// Returns the namespaces whose files are all stored on this node.
     pub fn kept(&self) -> &KeptNamespaces {
         &self.0.kept
+    }
+
+    pub(crate) fn owed(&self) -> &Arc<OwedReferences> {
+        &self.0.owed
+    }
+
+    /// Reports the files that members have asked for, and of which the store has no content.
+    pub fn follow_missed(&self) -> broadcast::Receiver<(Key, ContentId)> {
+        self.0.missed.subscribe()
     }
 
     /// Notes that the node has received news about a member.
@@ -318,7 +334,11 @@ impl Contents {
         if let Some(fetch) = fetches.get(&id).and_then(Weak::upgrade) {
             return fetch;
         }
-        let fetch = Fetch::begin(self.clone(), Arc::clone(reader.content()));
+        let fetch = Fetch::begin(
+            self.clone(),
+            Arc::clone(reader.content()),
+            reader.file.clone(),
+        );
         fetches.insert(id, Arc::downgrade(&fetch));
         fetch
     }

@@ -12,6 +12,7 @@ use meshwork_membership::NodeId;
 use meshwork_store::content::{
     ContentId, GROUP_BYTES, ReadContent, StoreContent, StoredContent, Urgency,
 };
+use meshwork_sync::Key;
 
 use super::Contents;
 use super::fetch::{FetchHandle, FetchProblem, FetchState};
@@ -26,8 +27,19 @@ pub(crate) struct ContentReader {
     /// Members that probably have the content.
     hints: Vec<NodeId>,
     earlier: Option<ContentId>,
+    pub(super) file: Option<Arc<FetchedFile>>,
     /// Begun when this node lacks a part that is read.
     fetch: Arc<OnceLock<Arc<FetchHandle>>>,
+}
+
+/// The file for which a content is fetched.
+#[derive(Debug)]
+pub(crate) struct FetchedFile {
+    pub(crate) key: Key,
+    /// The members that may learn the key.
+    pub(crate) readers: Vec<NodeId>,
+    /// Whether the replicas of the key are unreachable or silent, as the usual holders then are.
+    pub(crate) is_cut_off: bool,
 }
 
 /// A part of a content could not be read.
@@ -62,6 +74,7 @@ impl ContentReader {
             content,
             hints: Vec::new(),
             earlier: None,
+            file: None,
             fetch: Arc::default(),
         }
     }
@@ -75,6 +88,12 @@ impl ContentReader {
     pub(crate) fn expected_at(mut self, members: Vec<NodeId>) -> Self {
         self.hints = members;
         self
+    }
+
+    /// Names the file, by which holders check the rights of this node.
+    pub(crate) fn of_file(self, file: Option<FetchedFile>) -> Self {
+        let file = file.map(Arc::new);
+        Self { file, ..self }
     }
 
     /// Names an earlier version of the file, which may have most of the bytes.

@@ -12,10 +12,10 @@ use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, ContentStream};
 use meshwork_store::content::{ContentId, ContentStore, ReadContent, StoredContent};
 use meshwork_sync::Key;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
 
-use super::errand::{HolderErrand, run_errand};
+use super::errand::{ContentClaim, HolderErrand, run_errand};
 use super::figures::ContentFigures;
 use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
 use super::traffic::ContentTraffic;
@@ -31,6 +31,10 @@ pub(super) struct ContentServer {
     listings: Arc<Semaphore>,
     /// The last content that the stream has asked for, so that its file stays open.
     last: Option<Arc<StoredContent>>,
+    /// The file that the stream has named.
+    file: Option<Key>,
+    /// The last content that the member was allowed to fetch, and the time of this check.
+    permit: Option<(ContentId, ContentClaim, Instant)>,
     turns: Arc<Locked<FetchTurns>>,
     /// Closes its entry in `turns` when the stream ends.
     turn: Option<watch::Receiver<()>>,
@@ -45,6 +49,7 @@ type FetchTurns = BTreeMap<(ContentId, NodeId), watch::Sender<()>>;
 pub(super) struct ServedContents {
     pub(super) store: Arc<ContentStore>,
     pub(super) errands: mpsc::Sender<HolderErrand>,
+    pub(super) missed: broadcast::Sender<(Key, ContentId)>,
     pub(super) figures: Arc<ContentFigures>,
     pub(super) traffic: Arc<ContentTraffic>,
 }
@@ -54,6 +59,8 @@ pub(super) struct ServedContents {
 const READS_MAX: usize = 8;
 /// The time without a request after which a stream is closed.
 const IDLE_MAX: Duration = Duration::from_mins(2);
+/// The time after which the rights of a member are checked again.
+const PERMIT_LASTS: Duration = Duration::from_millis(200);
 
 impl ContentServer {
     pub(super) fn new(served: ServedContents) -> Self {
@@ -62,6 +69,8 @@ impl ContentServer {
             reads: Arc::new(Semaphore::new(READS_MAX)),
             listings: Arc::new(Semaphore::new(READS_MAX)),
             last: None,
+            file: None,
+            permit: None,
             turns: Arc::default(),
             turn: None,
             sending: None,
@@ -98,18 +107,16 @@ impl ContentServer {
         sender: &mut ContentSender,
     ) -> io::Result<()> {
         match request {
-            ContentRequest::Held(contents) => {
-                let it = Arc::clone(&self.served);
-                let held = move || held_here(&it.store, &contents, |id| it.traffic.may_send(id));
-                let held = self.read(held).await?;
-                let answer = ContentAnswer::held(held.iter()).encode();
-                sender.send(&answer).await
+            ContentRequest::File(file) => {
+                self.file = Some(file);
+                Ok(())
             }
+            ContentRequest::Held(contents) => self.send_held(from, contents, sender).await,
             ContentRequest::Turn(id, preferred) => {
                 self.give_turn((id, from), &preferred, sender).await
             }
             ContentRequest::Sums(id, page) => {
-                let sums = match self.find(id).await? {
+                let sums = match self.find(id, from).await? {
                     Some(content) => self.read(move || content.sums(page).ok()).await?,
                     None => None,
                 };
@@ -117,7 +124,7 @@ impl ContentServer {
                 sender.send(&answer.encode()).await
             }
             ContentRequest::Page(id, page) => {
-                let found = match self.find(id).await? {
+                let found = match self.find(id, from).await? {
                     Some(content) => self.read(move || content.read_page(page)).await?,
                     None => None,
                 };
@@ -127,7 +134,8 @@ impl ContentServer {
                 sender.send(&answer.encode()).await
             }
             ContentRequest::Groups(id, first, count) => {
-                self.send_groups(id, first..first + count, sender).await
+                self.send_groups((id, from), first..first + count, sender)
+                    .await
             }
             ContentRequest::Keep(wishes) => {
                 let errand = |answer| HolderErrand::Keep {
@@ -158,6 +166,30 @@ impl ContentServer {
         }
     }
 
+    async fn send_held(
+        &mut self,
+        from: NodeId,
+        contents: Vec<ContentId>,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let it = Arc::clone(&self.served);
+        let held = match (&self.file, contents.as_slice()) {
+            (Some(_), &[id]) => vec![
+                self.find(id, from)
+                    .await?
+                    .map(|it| it.present())
+                    .unwrap_or_default(),
+            ],
+            _ => {
+                self.read(move || held_here(&it.store, &contents, |id| it.traffic.may_send(id)))
+                    .await?
+            }
+        };
+        sender
+            .send(&ContentAnswer::held(held.iter()).encode())
+            .await
+    }
+
     async fn describe(
         &self,
         from: NodeId,
@@ -182,7 +214,7 @@ impl ContentServer {
         sender: &mut ContentSender,
     ) -> io::Result<()> {
         let held = self
-            .find(id)
+            .find(id, from)
             .await?
             .map(|it| it.present())
             .unwrap_or_default();
@@ -214,7 +246,7 @@ impl ContentServer {
 
     async fn send_groups(
         &mut self,
-        id: ContentId,
+        (id, from): (ContentId, NodeId),
         groups: Range<u64>,
         sender: &mut ContentSender,
     ) -> io::Result<()> {
@@ -223,7 +255,7 @@ impl ContentServer {
         while next < groups.end {
             let piece = next..groups.end.min(next + PIECE_GROUPS);
             next = piece.end;
-            let content = self.find(id).await?;
+            let content = self.find(id, from).await?;
             let content = content.filter(|content| content.has(&piece));
             let Some(content) = content else {
                 return sender.send(&ContentAnswer::Lacks.encode()).await;
@@ -257,8 +289,12 @@ impl ContentServer {
         sender.send(&answer.encode()).await
     }
 
-    /// Returns a content if this node has any of it, and may send it.
-    async fn find(&mut self, id: ContentId) -> io::Result<Option<Arc<StoredContent>>> {
+    /// Returns a content if this node has any of it, and may send it to this member.
+    async fn find(
+        &mut self,
+        id: ContentId,
+        from: NodeId,
+    ) -> io::Result<Option<Arc<StoredContent>>> {
         if !self.served.traffic.may_send(id) {
             return Ok(None);
         }
@@ -266,7 +302,37 @@ impl ContentServer {
             let store = Arc::clone(self.store());
             self.last = self.read(move || store.find(id)).await??;
         }
-        Ok(self.last.clone())
+        if self.last.is_none() {
+            self.note_missed(id, from).await;
+            return Ok(None);
+        }
+        Ok(self.permit(id, from).await.and(self.last.clone()))
+    }
+
+    /// Lets synced folders supply a content that the store lacks. The member asks again.
+    async fn note_missed(&mut self, id: ContentId, from: NodeId) -> Option<usize> {
+        let file = self
+            .file
+            .clone()
+            .filter(|_| self.served.missed.receiver_count() > 0)?;
+        self.permit(id, from).await?;
+        self.served.missed.send((file, id)).ok()
+    }
+
+    /// Returns `None` unless a member may fetch a content.
+    async fn permit(&mut self, id: ContentId, from: NodeId) -> Option<()> {
+        let claim = match self.permit.as_ref().filter(|(known, ..)| *known == id) {
+            Some((.., at)) if at.elapsed() < PERMIT_LASTS => return Some(()),
+            Some((_, claim, _)) => claim.clone(),
+            None => self
+                .file
+                .clone()
+                .map_or(ContentClaim::None, ContentClaim::Named),
+        };
+        let errand = |answer| HolderErrand::Permit((id, from), claim, answer);
+        let claim = run_errand(&self.served.errands, errand).await??;
+        self.permit = Some((id, claim, Instant::now()));
+        Some(())
     }
 
     /// Reads from the disk when it is this stream's turn.

@@ -4,9 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, stream};
 use meshwork_folder::{Content, FileVersion, FolderPath};
-use meshwork_node::{CursorEvent, CursorWatch, FileError, WatchStart};
+use meshwork_node::internals::files::{FileEntry, is_file_cut_off};
+use meshwork_node::internals::mesh::mirror_for;
+use meshwork_node::{
+    CursorEvent, CursorWatch, FileError, Mesh, Options, RequestError, Watch, WatchEvent, WatchStart,
+};
+use meshwork_sync::{KeepNamespace, Prefix, ReadError};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -63,26 +69,38 @@ impl MeshFollower {
         }
     }
 
-    /// Waits until this node has all keys of the namespace. From then on, it knows which files
+    /// Waits until this node has all keys of the folder. From then on, it knows which files
     /// exist, also without a network.
     async fn mirror(&self) {
-        let (mesh, namespace) = (&self.folder.mesh, &self.folder.target.namespace);
-        while let Err(error) = mesh.keep(namespace).await {
-            tracing::debug!(namespace, %error, "a folder waits for its namespace");
-            sleep(RETRY_AFTER).await;
-        }
+        let (mesh, target) = (&self.folder.mesh, &self.folder.target);
         loop {
-            let kept = mesh.kept().await.unwrap_or_default();
-            let mut kept = kept.iter().filter(|kept| kept.name == *namespace);
-            if kept.any(|kept| kept.missing == 0) {
-                return;
+            match keep_mirror(mesh, target).await {
+                // A node that has just joined may still learn of its limits.
+                Ok(mirror) => {
+                    while mirror_for(mesh, target).await == mirror {
+                        if is_complete(mesh, &mirror).await == Some(true) {
+                            return;
+                        }
+                        sleep(LOOK_EVERY).await;
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(namespace = target.namespace, %error, "a folder waits for its namespace");
+                    sleep(RETRY_AFTER).await;
+                }
             }
-            sleep(LOOK_EVERY).await;
         }
     }
 
     /// Follows a watch to its end.
     async fn follow(&mut self, watch: &mut CursorWatch) {
+        let (mesh, target) = (self.folder.mesh.clone(), self.folder.target.clone());
+        // The cursor for a mirrored prefix lapses with each new link, and snapshots have long pauses.
+        // The changes of neighbours must not wait for them.
+        let mut live = match mirror_for(&mesh, &target).await.name.is_empty() {
+            true => None,
+            false => mesh.watch(target).await,
+        };
         let mut next = None;
         loop {
             let has_written = !self.folder.state.lock().written.is_empty();
@@ -95,6 +113,10 @@ impl MeshFollower {
                 Some(event) => Some(event),
                 None => tokio::select! {
                     event = watch.next() => event,
+                    Some(Some(event)) = OptionFuture::from(live.as_mut().map(Watch::next)) => {
+                        self.read_if_cut_off(event).await;
+                        continue;
+                    }
                     () = self.folder.written.notified() => continue,
                     () = sleep(pause), if has_rest => {
                         let mut unread = std::mem::take(&mut self.unread);
@@ -134,6 +156,15 @@ impl MeshFollower {
                 }
                 Some(_) => unreachable!("the layers have the same version"),
             }
+        }
+    }
+
+    async fn read_if_cut_off(&mut self, event: WatchEvent) {
+        if let WatchEvent::Changed(key) = event
+            && let Some(name) = self.folder.name_of(&key)
+            && is_file_cut_off(&self.folder.mesh, key).await
+        {
+            self.read([name].into()).await;
         }
     }
 
@@ -206,6 +237,27 @@ impl MeshFollower {
     }
 }
 
+/// Mirrors the keys of a folder, and returns the prefix of the mirror.
+pub(super) async fn keep_mirror(
+    mesh: &Mesh,
+    target: &Prefix,
+) -> Result<Prefix, RequestError<KeepNamespace>> {
+    let mirror = mirror_for(mesh, target).await;
+    match mirror.name.is_empty() {
+        true => mesh.keep(&mirror.namespace).await?,
+        false => mesh.keep_prefix(mirror.clone()).await?,
+    }
+    Ok(mirror)
+}
+
+async fn is_complete(mesh: &Mesh, mirror: &Prefix) -> Option<bool> {
+    if !mirror.name.is_empty() {
+        return mesh.kept_prefixes().await?.remove(mirror);
+    }
+    let mut kept = mesh.kept().await?.into_iter();
+    Some(kept.find(|it| it.name == mirror.namespace)?.missing == 0)
+}
+
 /// Reads the versions of a file, the latest first, and the parts that any of them marks as private.
 async fn read_versions(
     folder: &OpenFolder,
@@ -215,6 +267,14 @@ async fn read_versions(
     let versions = match entry.versions().await {
         // The folder shows no other values.
         Err(FileError::NotAFile | FileError::LaterRelease) => Vec::new(),
+        // A neighbour may have made the mirror drop a version that the session has seen.
+        Err(FileError::Read(RequestError::Refused(ReadError::NotHere))) => {
+            let (mesh, key) = (folder.mesh.without_session(), entry.key().clone());
+            FileEntry::new(mesh, key, Options::default())
+                .versions()
+                .await?;
+            return Err(FileError::Read(ReadError::Behind.into()).into());
+        }
         read => read?.0,
     };
     let is_directory = name.marked_directory().is_some();

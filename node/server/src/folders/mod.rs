@@ -198,8 +198,8 @@ impl SyncedFolders {
         self.restore(mesh).await;
         let _turn = self.changing.lock().await;
         let target = target_of(&new.target)?;
-        match mesh.keep(&target.namespace).await {
-            Ok(()) => {}
+        match follow::keep_mirror(mesh, &target).await {
+            Ok(_) => {}
             Err(RequestError::Refused(error)) => return Err(error.into()),
             Err(RequestError::Stopped | RequestError::Group(_)) => {
                 return Err(FolderFailure::Stopped);

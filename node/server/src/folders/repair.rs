@@ -1,11 +1,15 @@
-//! Repairs damaged contents of the node with the files of a folder.
+//! Restores damaged and evicted contents of the node with the files of a folder.
 //!
 //! The file may be the only intact copy. It also saves a transfer if other members have the content.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use meshwork_folder::FolderPath;
+use meshwork_node::internals::files::is_file_cut_off;
 use meshwork_store::content::ContentId;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::task::spawn_blocking;
 
 use super::content::id_of;
 use super::open::OpenFolder;
@@ -36,6 +40,36 @@ pub(super) fn repair_contents(folder: &OpenFolder) -> Result<(), SyncFailure> {
         }
     }
     Ok(())
+}
+
+/// Copies the files into the store that members ask for while the usual holders are unreachable.
+/// Runs until the folder stops.
+pub(super) async fn supply_neighbours(folder: Arc<OpenFolder>) -> Option<()> {
+    let contents = folder.contents().ok()?;
+    let mut missed = contents.follow_missed();
+    loop {
+        let (key, id) = match folder.stop.run_until_cancelled(missed.recv()).await? {
+            Err(RecvError::Lagged(_)) => continue,
+            asked => asked.ok()?,
+        };
+        if !folder.target.covers(&key) || !is_file_cut_off(&folder.mesh, key).await {
+            continue;
+        }
+        let (folder, store) = (Arc::clone(&folder), Arc::clone(contents.store()));
+        let supply = move || {
+            let state = folder.state.lock();
+            let path = state
+                .whole_files()
+                .find(|it| id_of(&it.content) == id)?
+                .path
+                .clone();
+            drop(state);
+            (!store.has_whole(id)).then(|| copy(&folder, &path, id))
+        };
+        if let Some(Err(error)) = spawn_blocking(supply).await.ok()? {
+            tracing::debug!(content = %id, %error, "a content was not supplied to a neighbour");
+        }
+    }
 }
 
 /// Copies a file into the store. If the file has changed, the copy has another hash and repairs

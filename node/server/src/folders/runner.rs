@@ -199,6 +199,7 @@ impl FolderRunner {
         let mut damaged = contents.map(|it| it.store().follow_damaged());
         self.checks.note_members(&self.folder).await;
         let mut erasures = follow_erasures(&self.folder.mesh);
+        let supplier = tokio::spawn(repair::supply_neighbours(Arc::clone(&self.folder)));
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -240,7 +241,7 @@ impl FolderRunner {
         self.folder.stop.cancel();
         self.follower.abort();
         // The follower uses the folder until it has ended, and keeps it locked.
-        drop(self.follower.await);
+        drop((self.follower.await, supplier.await));
         while self.steps.join_next().await.is_some() {}
         self.checks.running.shutdown().await;
         failure

@@ -4,11 +4,12 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use meshwork_crdt::Merges;
+use meshwork_node::internals::files::FileEntry;
 use meshwork_node::internals::holders::{HeldPart, HolderPlan};
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::setup::{self, SetupOptions};
-use meshwork_node::{ByteSize, NetworkCost, Settings};
-use meshwork_sync::{Grant, Prefix, Right};
+use meshwork_node::{ByteSize, FileError, NetworkCost, Options, Settings};
+use meshwork_sync::{Grant, Key, Prefix, Right};
 use serde_json::{Value, json};
 
 use crate::{Home, until};
@@ -218,9 +219,8 @@ async fn a_node_can_store_all_files_of_a_namespace() {
     }
 }
 
-#[tokio::test]
-async fn a_limited_member_stores_long_files() {
-    let host = node(None, offer).await;
+/// Starts a member that may write only the films.
+async fn limited_member(host: &Home) -> Home {
     let grant = Grant {
         right: Right::Write,
         within: Some(Prefix::parse("films/").unwrap()),
@@ -232,6 +232,39 @@ async fn a_limited_member_stores_long_files() {
     let settings = joined.unwrap().settings;
     let limited = Home::start(folder, settings, Merges::default(), |_| {}).await;
     assert!(limited.mesh.connected().await);
+    limited
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn a_limited_member_gets_only_the_contents_of_its_files() {
+    let host = node(None, offer).await;
+    let limited = limited_member(&host).await;
+    host.put("/v1/files/private/a", film()).await;
+    let entry = |node: &Home, key| {
+        FileEntry::new(
+            node.mesh.clone(),
+            Key::parse(key).unwrap(),
+            Options::default(),
+        )
+    };
+    let found = entry(&host, "private/a").read().await.unwrap().unwrap();
+    let fetch = async |key| {
+        let reader = entry(&limited, key).open_new(found.latest()).await?;
+        reader.fetch(|_| ()).await
+    };
+    for key in ["private/a", "films/a"] {
+        assert_eq!(fetch(key).await, Err(FileError::Unreachable), "{key}");
+    }
+    // The references show the right, even if the member names another file.
+    host.put(FILE, film()).await;
+    assert_eq!(fetch("films/b").await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_limited_member_stores_long_files() {
+    let host = node(None, offer).await;
+    let limited = limited_member(&host).await;
     let put = async || limited.send("PUT", FILE, film()).await.status == 200;
     until("the limited member cannot store the file", put).await;
     let is_copied = async || host.places().await[0] == BYTES as u64;

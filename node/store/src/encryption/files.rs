@@ -178,5 +178,5 @@ impl DataFile {
 
 /// Whether the node appends to a file.
 fn is_log(name: &str) -> bool {
-    name == "webdav-reads.jsonl" || name.starts_with(VERSIONS)
+    matches!(name, "webdav-reads.jsonl" | "owed-references") || name.starts_with(VERSIONS)
 }
