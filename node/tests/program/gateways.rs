@@ -1,16 +1,17 @@
 //! The tills of a shop, while its uplink fails and its gateways move or are lost.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::thread;
 
 use meshwork_leaf::{Leaf, LeafOptions};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use tempfile::TempDir;
+use tempfile::{TempDir, tempdir};
 
 use crate::bridge::Bridge;
 use crate::fleet::{device, does, logged};
-use crate::site::{PATIENCE, Site, eventually, within};
+use crate::leaves::reopen;
+use crate::site::{PATIENCE, Site, copy_folder, eventually, within};
 
 const INVITE_GATEWAY: &str = "invite --write shop/ --write readings/";
 const INVITE_TILLS: &str = "invite --leaf --uses 9 --write shop/ --append readings/{id}/";
@@ -155,5 +156,77 @@ fn an_administrator_without_replicas_serves_its_leaves_offline_and_after_a_power
     assert_eq!(
         logged(&cloud[0], &format!("readings/{}/sales", one.id())),
         [1]
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn a_gateway_holds_sales_before_it_misses_its_uplink_and_still_finds_a_restored_till() {
+    let (cloud, [gateway], ticket) = shop();
+    let [(till, folder), (other, _folder)] = [(); 2].map(|()| device(at(&gateway), &ticket));
+    [&till, &other].into_iter().for_each(sync);
+    drop(till);
+    let backup = tempdir().unwrap();
+    copy_folder(folder.path(), backup.path());
+    let till = reopen(&folder, &at(&gateway));
+    sell(&till, 1);
+    until_saved(&till);
+    drop(till);
+    fs::remove_dir_all(&folder).unwrap();
+    copy_folder(backup.path(), folder.path());
+    let till = reopen(&folder, &at(&gateway));
+    until_served(&till, &address(&gateway));
+
+    cloud.signal("-STOP");
+    sell(&till, 2);
+    eventually("the gateway holds the sale", || {
+        let status = till.status();
+        assert_eq!(status.problem, None, "the gateway denies no request");
+        (status.waiting == 0 && status.held > 0).then_some(())
+    });
+    until_counted(&other, 2);
+    cloud.signal("-CONT");
+    until_saved(&till);
+    assert_eq!(does(&cloud, "get shop/sold"), "2");
+    assert_eq!(
+        logged(&cloud, &format!("readings/{}/sales", till.id())),
+        [1, 2]
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn two_gateways_share_their_sales_offline_and_either_brings_them_home() {
+    let (mut cloud, [mut lost, kept], ticket) = shop();
+    let [(burnt, _first), (moving, folder), (staying, _third)] =
+        [&lost, &lost, &kept].map(|it| device(at(it), &ticket));
+    let tills = [&burnt, &moving, &staying];
+    tills.into_iter().for_each(sync);
+    cloud.kill();
+    tills.into_iter().zip(1..).for_each(|it| sell(it.0, it.1));
+    tills.into_iter().for_each(|it| until_counted(it, 3));
+
+    // The gateway may or may not have passed this sale on.
+    sell(&moving, 4);
+    lost.kill();
+    drop((burnt, moving));
+    let moved = reopen(&folder, &at(&kept));
+    sell(&moved, 5);
+    eventually("the other gateway serves the till", || {
+        staying.get::<String>("shop/order/5").unwrap()
+    });
+    cloud.up();
+    for till in [&moved, &staying] {
+        until_saved(till);
+        until_counted(till, 5);
+        assert!(till.refused().is_empty());
+    }
+    within(3 * PATIENCE, "the sale of the lost till is home", || {
+        let orders = does(&cloud, "ls shop/order/").lines().count();
+        (does(&cloud, "get shop/sold") == "5" && orders == 5).then_some(())
+    });
+    assert_eq!(
+        logged(&cloud, &format!("readings/{}/sales", moved.id())),
+        [2, 4, 5]
     );
 }

@@ -18,7 +18,8 @@ use meshwork_sync::{Expires, Grant, Key, Level, ReadError, WorkFunction, WriteEr
 use serde::{Deserialize, Serialize};
 
 use super::feeds::LeafHub;
-use super::records::{best_level, unavailable, unwritten};
+use super::records::{unavailable, unwritten};
+use super::uplink::QuorumWait;
 use crate::files::entry::FileEntry;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
@@ -42,6 +43,7 @@ pub(super) struct DeviceLink {
     /// The hash of the last terms.
     told: Option<blake3::Hash>,
     streams: BTreeMap<u8, Key>,
+    pub(super) has_held_readings: bool,
     pub(super) answers: VecDeque<ToDevice>,
     pub(super) download: Arc<OpenDownload>,
 }
@@ -63,6 +65,7 @@ pub(super) struct Appender<'a> {
     pub(super) grants: Vec<Grant>,
     pub(super) allowance: Allowance,
     pub(super) wall_ms: u64,
+    pub(super) wait: QuorumWait,
 }
 
 /// The clock of a device drifts, so it gets the terms with the time at least this often.
@@ -152,19 +155,12 @@ impl Appender<'_> {
         if planted(NodeBug::LeafBatchDoubled) {
             record.positions = RunPositions::default();
         }
-        let mut entries = Vec::new();
+        let mut writes = Vec::new();
         for (id, json) in batch.entries_after(&record.positions) {
             let Ok(key) = id.key_in(stream) else {
                 return Ok(Outcome::Refused(Refusal::Invalid));
             };
-            entries.push((key, json.to_vec()));
-        }
-        let entries = mesh.call(move |node, _| {
-            Vec::from_iter(entries.into_iter().map(|it| (best_level(node, &it.0), it)))
-        });
-        let mut writes = Vec::new();
-        for (level, (key, json)) in entries.await.ok_or(Denial::Unavailable)? {
-            writes.push(self.write(key, json, level));
+            writes.push(self.write(key, json.to_vec()));
         }
         let (mut outcome, count) = (Outcome::Saved, writes.len() as u64);
         let mut writes = stream::iter(writes).buffered(ENTRIES_AT_ONCE);
@@ -182,7 +178,9 @@ impl Appender<'_> {
             record.positions.confirm(batch);
         }
         (record.contact_ms, record.report.readings_waiting) = (self.wall_ms, batch.waiting);
-        let level = mesh.write_leaf(&self.record, &record, read).await?;
+        let level = mesh
+            .write_leaf(&self.record, &record, read, self.wait)
+            .await?;
         Ok(if level < Level::Quorum {
             Outcome::Held
         } else {
@@ -191,16 +189,16 @@ impl Appender<'_> {
     }
 
     /// Writes an entry, unless it was deleted or has expired. Writing it again repeats its value.
-    async fn write(&self, key: Key, json: Vec<u8>, level: Level) -> Result<Outcome, Denial> {
+    async fn write(&self, key: Key, json: Vec<u8>) -> Result<Outcome, Denial> {
         let put = Op::Put(json);
         let work = WorkFunction::new(move |draft| match draft.object().is_deleted() {
             true => Ok(()),
             false => draft.apply(&put).map(drop),
         });
-        let written = self
-            .hub
-            .mesh
-            .write_at(&key, work.into(), Expires::AsItsNamespace, level);
+        let written =
+            self.hub
+                .mesh
+                .write_waiting(&key, work.into(), Expires::AsItsNamespace, self.wait);
         match written.await {
             Ok(Level::Quorum)
             | Err(RequestError::Refused(WriteError::WrittenOnce | WriteError::Apply(_))) => {
@@ -230,7 +228,8 @@ impl Mesh {
     pub(super) async fn note_report(&self, key: &Key, report: DeviceReport) -> Result<(), Denial> {
         let (record, read) = self.read_device(key).await?;
         if record.report != report {
-            self.write_leaf(key, &DeviceRecord { report, ..record }, read)
+            let record = DeviceRecord { report, ..record };
+            self.write_leaf(key, &record, read, QuorumWait::UntilStalled)
                 .await?;
         }
         Ok(())
@@ -242,9 +241,7 @@ impl Mesh {
         range: FileRange,
         open: &OpenDownload,
     ) -> Result<FilePiece, NoFile> {
-        let key = range.key.clone();
-        let level = self.call(move |node, _| best_level(node, &key)).await;
-        let level = level.ok_or(NoFile::Unavailable)?;
+        let level = self.best_level(&range.key).await;
         let entry = FileEntry::new(self.clone(), range.key, Options::level(level));
         let failed = |error| {
             tracing::debug!(%error, "a leaf cannot download a file");

@@ -209,21 +209,15 @@ impl LeafHub {
     }
 
     pub(super) async fn read(&self, key: Key) -> Arc<Update> {
-        Arc::new(
-            match self
-                .mesh
-                .read(&key, CausalContext::new(), Options::default())
-                .await
-            {
-                Ok(found) => Update::new(key, &found.object),
-                // No leaf has this version, so each of them asks for the key.
-                Err(_) => Update {
-                    id: Some(key.position().short()),
-                    key,
-                    object: None,
-                },
+        Arc::new(match self.mesh.read_any(&key, CausalContext::new()).await {
+            Ok(found) => Update::new(key, &found),
+            // No leaf has this version, so each of them asks for the key.
+            Err(_) => Update {
+                id: Some(key.position().short()),
+                key,
+                object: None,
             },
-        )
+        })
     }
 
     /// Adds the versions under a subscribed prefix, and returns whether these are all.

@@ -41,6 +41,12 @@ fn site_of(grant: &Grant) -> Option<&str> {
     area.strip_prefix(SITE)?.strip_suffix('/')
 }
 
+/// Whether a member is the gateway of any ticket.
+pub(super) fn is_gateway(node: &Node, member: NodeId) -> bool {
+    let mut grants = node.grants_of(member).into_iter().flatten();
+    grants.any(|it| site_of(it).is_some())
+}
+
 /// Returns the part of a prefix before its first placeholder.
 fn fixed_part(prefix: &Prefix) -> Prefix {
     let fixed = prefix.name.split(|it| *it == b'{').next();

@@ -2,7 +2,8 @@
 //!
 //! A [`session`] serves one leaf. It merges [`uploads`], and sends the changes that the [`feeds`]
 //! report. All lasting state is in ordinary keys ([`records`]), so any member can continue. Only
-//! [`sockets`] uses the network and timers; the simulator drives the same sessions.
+//! [`sockets`] uses the network, and only it and [`uplink`] use timers; the simulator drives the
+//! same sessions.
 //!
 //! A [`device`] also sends readings and reads files. The [`roster`] gives each name to one leaf, and
 //! [`gateways`] are limited members that serve the leaves of a site. Signed-in users share
@@ -20,5 +21,6 @@ pub(crate) mod roster;
 pub(crate) mod session;
 pub(crate) mod sockets;
 pub(crate) mod tickets;
+mod uplink;
 mod uploads;
 mod visitors;

@@ -8,7 +8,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::record::{InvitationFact, ProjectInvitation, ProjectRecord};
 use super::user::{ProjectUser, project_key};
-use crate::fleet::records::best_level;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
 
@@ -247,9 +246,7 @@ impl Mesh {
         ops: Vec<Op>,
         read: &CausalContext,
     ) -> Result<Level, RequestError<WriteError>> {
-        let asked = key.clone();
-        let level = self.call(move |node, _| best_level(node, &asked)).await;
-        let level = level.ok_or(RequestError::Stopped)?;
+        let level = self.best_level(&key).await;
         let work =
             WorkFunction::new(move |draft| ops.iter().try_for_each(|op| draft.apply(op).map(drop)));
         let change = KeyChange {

@@ -13,8 +13,8 @@ use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId, NoFile,
-    OBJECT_BYTES_MAX, ReadingBatch, Summary, ToDevice, ToLeaf, ToMember, Update, WANTS_MAX, decode,
-    encode,
+    OBJECT_BYTES_MAX, Outcome, ReadingBatch, Summary, ToDevice, ToLeaf, ToMember, Update, Upload,
+    WANTS_MAX, decode, encode,
 };
 use meshwork_membership::Time;
 use meshwork_sync::{Grant, Key, Level, Prefix};
@@ -27,8 +27,8 @@ use super::positions::{Comparison, FeedCursors};
 use super::quotas::ReplicaQuota;
 use super::records::{REVOKED, key_of};
 use super::roster::roster_key;
+use super::uplink::QuorumWait;
 use super::uploads::Uploader;
-use crate::mesh::Options;
 use crate::planted::{NodeBug, planted};
 
 /// The state of a connected leaf. Send all [messages](Self::poll_message) after each other call.
@@ -75,6 +75,8 @@ pub struct LeafSession {
 
 /// A device with fewer keys compares them each time, and so need not store a position.
 const POSITION_FROM_KEYS: usize = 256;
+/// A backlog fills a slow uplink. If it were held for this reason, it would cross the uplink twice.
+const BACKLOG_FROM_READINGS: u64 = 100;
 const RECORDED_EVERY_MS: u64 = 3_600_000;
 /// A small object replaces the copy of a leaf, which may have corrected the timestamp of a retry.
 const WHOLE_BYTES_MAX: usize = 4 << 10;
@@ -149,30 +151,7 @@ impl LeafSession {
         let _uploading = Arc::clone(&self.uploading).lock_owned().await;
         let _turn = hub.turns.acquire().await;
         let answer = match message {
-            ToMember::Upload(upload) => {
-                let Reviewed {
-                    ticket,
-                    welcome,
-                    instance,
-                    ..
-                } = self.review().await?;
-                let (grants, wall_ms) = (welcome.grants, welcome.wall_ms);
-                (self.heard_ms, self.recorded_ms) = (wall_ms, wall_ms);
-                let link = (hub.mesh.id(), instance, self.number);
-                let uploader = Uploader {
-                    hub: &hub,
-                    id: self.id,
-                    record: self.record_key(),
-                    grants,
-                    allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
-                    quota: self.quota.as_ref(),
-                    wall_ms,
-                    link,
-                    upload,
-                    corrections: &self.corrections,
-                };
-                ToLeaf::Outcomes(uploader.run(self.ticket).await?)
-            }
+            ToMember::Upload(upload) => ToLeaf::Outcomes(self.upload(upload).await?),
             ToMember::Compare(summary) => {
                 self.begin_sync().await?;
                 self.compare(&summary).await
@@ -194,6 +173,44 @@ impl LeafSession {
         Ok(())
     }
 
+    async fn upload(&mut self, upload: Upload) -> Result<Vec<Outcome>, Denial> {
+        let Reviewed {
+            ticket,
+            welcome,
+            instance,
+            is_gateway,
+            ..
+        } = self.review().await?;
+        let (grants, wall_ms) = (welcome.grants, welcome.wall_ms);
+        (self.heard_ms, self.recorded_ms) = (wall_ms, wall_ms);
+        let link = (self.hub.mesh.id(), instance, self.number);
+        let wait = match upload.changes.iter().any(|it| it.is_held) {
+            true => self.hub.mesh.wait_of_retry(&self.record_key()).await,
+            false => QuorumWait::UntilStalled,
+        };
+        let uploader = Uploader {
+            hub: &self.hub,
+            id: self.id,
+            record: self.record_key(),
+            grants,
+            allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
+            quota: self.quota.as_ref(),
+            wall_ms,
+            link,
+            upload,
+            wait,
+            corrections: &self.corrections,
+        };
+        let outcomes = uploader.run(self.ticket).await?;
+        // The leaf then stays connected, and sends its held changes after a later heartbeat.
+        if is_gateway && outcomes.contains(&Outcome::Held) {
+            self.answers.push_back(ToLeaf::Heartbeat {
+                has_majority: false,
+            });
+        }
+        Ok(outcomes)
+    }
+
     /// Reviews the terms, because a device that sleeps after its sync has to know the new members by
     /// then. A leaf that only reads has its contact recorded here.
     async fn begin_sync(&mut self) -> Result<(), Denial> {
@@ -203,7 +220,8 @@ impl LeafSession {
             let (key, mesh) = (self.record_key(), &self.hub.mesh);
             if let (Some(mut record), read) = mesh.read_leaf(&key).await? {
                 record.contact_ms = self.heard_ms;
-                mesh.write_leaf(&key, &record, read).await?;
+                mesh.write_leaf(&key, &record, read, QuorumWait::UntilStalled)
+                    .await?;
             }
         }
         Ok(())
@@ -219,6 +237,11 @@ impl LeafSession {
             ticket, welcome, ..
         } = self.review().await?;
         self.heard_ms = welcome.wall_ms;
+        let is_retry = self.device.as_ref().is_some_and(|it| it.has_held_readings);
+        let wait = match is_retry || batch.waiting >= BACKLOG_FROM_READINGS {
+            true => hub.mesh.wait_of_retry(&self.device_key()).await,
+            false => QuorumWait::UntilStalled,
+        };
         let appender = Appender {
             hub: &hub,
             id: self.id,
@@ -226,10 +249,12 @@ impl LeafSession {
             grants: welcome.grants,
             allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
             wall_ms: welcome.wall_ms,
+            wait,
         };
-        let answer = ToDevice::Stored(appender.run(&stream, &batch).await?);
+        let outcome = appender.run(&stream, &batch).await?;
         let device = self.device.as_mut().ok_or(Denial::Malformed)?;
-        device.answers.push_back(answer);
+        device.has_held_readings = outcome == Outcome::Held || !batch.is_next;
+        device.answers.push_back(ToDevice::Stored(outcome));
         Ok(())
     }
 
@@ -398,11 +423,9 @@ impl LeafSession {
             return Some(Fetched::Whole(Default::default()));
         }
         let mesh = &self.hub.mesh;
-        let read = |since, level| mesh.read(&key, since, Options::level(level));
-        let object = read(CausalContext::new(), Level::Any)
-            .await
-            .map(|it| it.object)
-            .unwrap_or_default();
+        let read = |level| mesh.read_replicas(&key, CausalContext::new(), level);
+        let object = mesh.read_any(&key, CausalContext::new()).await;
+        let object = object.unwrap_or_default();
         if !object.is_empty() && object.version().is_superset(&version) {
             return Some(match object.encode().len() <= WHOLE_BYTES_MAX {
                 true => Fetched::Whole(object),
@@ -410,21 +433,15 @@ impl LeafSession {
             });
         }
         // This member is behind, or the writes have expired, were collected or were lost.
-        if mesh.reaches(&key, Level::All).await
-            && let Ok(found) = read(CausalContext::new(), Level::All).await
-        {
-            return self.replacement(key, &version, found.object).await;
+        if let Some(Ok(found)) = read(Level::All).await {
+            return self.replacement(key, &version, found).await;
         }
-        if mesh.reaches(&key, Level::Quorum).await
-            && read(CausalContext::new(), Level::Quorum)
-                .await
-                .ok()?
-                .object
-                .is_empty()
+        if let Some(found) = read(Level::Quorum).await
+            && found.ok()?.is_empty()
         {
             return self.replacement(key, &version, Object::new()).await;
         }
-        let delta = read(version, Level::Any).await.ok()?.object;
+        let delta = mesh.read_any(&key, version).await.ok()?;
         (!delta.is_empty()).then_some(Fetched::Delta(delta))
     }
 
@@ -490,7 +507,7 @@ impl LeafSession {
             .take_if(|it| (it.0, it.2) == (hub.mesh.id(), number))?;
         record.contact_ms = record.contact_ms.max(heard_ms);
         hub.mesh
-            .write_leaf(&key, &record, read)
+            .write_leaf(&key, &record, read, QuorumWait::UntilStalled)
             .await
             .ok()
             .map(drop)

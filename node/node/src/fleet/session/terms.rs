@@ -14,10 +14,12 @@ use meshwork_sync::{Grant, Key, Level};
 use super::LeafSession;
 use crate::fleet::device::{DeviceLink, DigestedRevocations};
 use crate::fleet::feeds::{LeafHub, SESSIONS_OF_LEAF_MAX};
+use crate::fleet::gateways;
 use crate::fleet::quotas::ReplicaQuota;
 use crate::fleet::records::{BROWSER, DEVICE, LEAF, REVOKED, WITH_LEAVES, key_of, unavailable};
 use crate::fleet::roster::roster_key;
 use crate::fleet::tickets::{TicketRecord, fits_leaf, mark_namespaces, serving_addresses};
+use crate::fleet::uplink::{QuorumWait, reaches};
 
 /// The present terms of a leaf.
 pub(super) struct Reviewed {
@@ -28,6 +30,7 @@ pub(super) struct Reviewed {
     revocations: Arc<DigestedRevocations>,
     /// The instance of this process.
     pub(super) instance: u64,
+    pub(super) is_gateway: bool,
 }
 
 impl LeafSession {
@@ -160,7 +163,9 @@ impl LeafSession {
         // The operator also sees a leaf that waits for its name.
         let served = session.apply(terms).await.map(drop);
         (record.contact_ms, record.link) = (wall_ms, served.is_ok().then_some(link));
-        hub.mesh.write_leaf(&key, &record, read).await?;
+        hub.mesh
+            .write_leaf(&key, &record, read, QuorumWait::UntilStalled)
+            .await?;
         // This also caches the record of the device, with which its readings continue offline.
         if let Some(Greeting { report, .. }) = greeting {
             hub.mesh.note_report(&session.device_key(), report).await?;
@@ -248,7 +253,7 @@ impl LeafSession {
                 grants,
                 addresses,
                 wall_ms: clock.wall_ms,
-                has_majority: node.replication().reaches(&key, Level::Quorum)
+                has_majority: reaches(node, me, &key, Level::Quorum)
                     && node.store_failure().is_none(),
             };
             let device = DeviceTerms {
@@ -265,6 +270,7 @@ impl LeafSession {
                 device,
                 revocations: revocations.of(node, clock),
                 instance: node.meta().instance,
+                is_gateway: gateways::is_gateway(node, me),
             })
         });
         found.await.ok_or(Denial::Unavailable)?

@@ -148,7 +148,11 @@ impl Uploader<'_> {
         } = checked;
         let written = match merged.is_empty() {
             true => Ok(Level::Quorum),
-            false => self.hub.mesh.write_best(key, Work::Merge(merged)).await,
+            false => {
+                let (mesh, work) = (&self.hub.mesh, Work::Merge(merged));
+                mesh.write_waiting(key, work, Expires::Never, self.wait)
+                    .await
+            }
         };
         let outcome = match written {
             Ok(Level::Quorum) => Outcome::Saved,

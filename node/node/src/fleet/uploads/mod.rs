@@ -3,6 +3,7 @@
 mod merging;
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
@@ -20,6 +21,7 @@ use self::merging::{CheckedKey, Transactions, header_of};
 use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
 use super::records::{LeafRecord, unwritten};
+use super::uplink::QuorumWait;
 use crate::mesh::Options;
 use crate::planted::{NodeBug, planted};
 
@@ -33,6 +35,7 @@ pub(super) struct Uploader<'a> {
     pub(super) wall_ms: u64,
     pub(super) link: (NodeId, u64, u64),
     pub(super) upload: Upload,
+    pub(super) wait: QuorumWait,
     /// The keys in which a retry differs from its first attempt, as after a corrected clock. The
     /// leaf needs them before the outcomes, because their versions will look equal.
     pub(super) corrections: &'a Locked<Vec<Update>>,
@@ -173,7 +176,9 @@ impl Uploader<'_> {
         });
         record.waiting = waiting
             .saturating_sub(self.upload.changes.iter().filter(|it| !it.is_held).count() as u64);
-        let level = mesh.write_leaf(&self.record, &record, read).await?;
+        let level = mesh
+            .write_leaf(&self.record, &record, read, self.wait)
+            .await?;
         // Of two clones that claim a dot at the same time, at least one sees the other.
         let claims: Claims = mesh
             .read_leaf(&self.record)
@@ -208,7 +213,8 @@ impl Uploader<'_> {
         changes: &[&SentChange],
     ) -> Result<(CheckedKey<'a>, Object), Denial> {
         let (mut merged, mut refusal) = (Object::new(), None);
-        let mut object = self.read(key, Level::Any).await.unwrap_or_default();
+        let found = self.hub.mesh.read_any(key, CausalContext::new()).await;
+        let mut object = found.unwrap_or_default();
         if object.is_empty() && may_write(&self.grants, self.id, key) {
             object = self.delete_if_expired(key).await.unwrap_or_default();
         }
@@ -266,27 +272,18 @@ impl Uploader<'_> {
             true => draft.apply(&Op::Delete).map(|_| draft.object().clone()),
             false => Ok(Object::new()),
         };
-        let options = Options {
-            timeout: std::time::Duration::from_secs(1),
+        let options = |timeout| Options {
+            timeout,
             ..Options::level(Level::Local)
         };
-        Some(
-            self.hub
-                .mesh
-                .change(key, delete, options)
-                .await
-                .ok()?
-                .answer,
-        )
-    }
-
-    async fn read(&self, key: &Key, level: Level) -> Option<Object> {
-        let found = self
-            .hub
-            .mesh
-            .read(key, CausalContext::new(), Options::level(level))
-            .await;
-        Some(found.ok()?.object)
+        let mesh = &self.hub.mesh;
+        // Each new key would wait for the replicas. The read waits only for the disk.
+        if mesh.has_only_mirror(key).await {
+            drop(mesh.change(key, delete, options(Duration::ZERO)).await);
+            return mesh.read_any(key, CausalContext::new()).await.ok();
+        }
+        let deleted = mesh.change(key, delete, options(Duration::from_secs(1)));
+        Some(deleted.await.ok()?.answer)
     }
 
     /// Returns the delta to merge for a change. `object` gains the writes that had to be looked up.
@@ -332,9 +329,11 @@ impl Uploader<'_> {
             return Ok(Ok(delta));
         }
         let mut is_whole = false;
-        if self.hub.mesh.reaches(key, Level::All).await
-            && let Some(whole) = self.read(key, Level::All).await
-        {
+        let read = self
+            .hub
+            .mesh
+            .read_replicas(key, CausalContext::new(), Level::All);
+        if let Some(Ok(whole)) = read.await {
             object.join(&whole);
             is_whole = true;
         }
@@ -370,10 +369,8 @@ impl Uploader<'_> {
         else {
             return Ok(());
         };
-        let object = self
-            .read(key, Level::Local)
-            .await
-            .ok_or(Denial::Unavailable)?;
+        let found = mesh.read(key, CausalContext::new(), Options::level(Level::Local));
+        let object = found.await.or(Err(Denial::Unavailable))?.object;
         if object.has_value() && object.expires_ms().is_none() {
             let deadline = Op::Expire {
                 at_ms: self.wall_ms + lifetime.ms(),
