@@ -107,13 +107,33 @@ impl Node {
                 .is_some_and(|it: &Member| it.state.is_live())
         };
         let mut links = BTreeSet::new();
-        for site in self.sites.members.values() {
+        for (published, site) in &self.sites.members {
             // Without the replicas, no gossip tells this node that a neighbour has returned.
             let is_sought = |id: &&NodeId| match site.len() < SITE_MAX {
                 true => is_cut_off || (is_awake(id) && is_live(id)),
                 false => is_cut_off && is_live(id),
             };
-            let sought = site.iter().filter(is_sought).copied().collect();
+            // Only a member with the same prefix and rights can pass on all changes of another.
+            let prefix = self
+                .sites
+                .prefixes
+                .iter()
+                .find(|it| code(it, it.name.len()) == *published);
+            let written = |id: &NodeId| {
+                prefix.map(|it| {
+                    self.replication
+                        .policies()
+                        .granted_within(id, Right::Write, it)
+                })
+            };
+            let is_alike = |id: &&NodeId| prefix.is_some() && written(id) == written(&self.me);
+            let (sought, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+                site.iter().filter(is_sought).partition(is_alike);
+            links.extend(
+                others
+                    .into_iter()
+                    .take(if is_cut_off { SITE_MAX } else { 0 }),
+            );
             let reach = if is_cut_off { SITE_MAX / 2 } else { 1 };
             links.extend(beside(self.me, &sought, 2, reach, |id| self.links.is_up(*id)).near);
         }

@@ -10,7 +10,7 @@ use super::{at, check_seeds, run, secs, start_all};
 
 #[test]
 fn each_connected_group_converges() {
-    check_seeds("MESHWORK_SITE_SEEDS", "0..1", |seed| {
+    check_seeds("MESHWORK_SITE_SEEDS", "3..4", |seed| {
         Some(format!("seed {seed}: {}", run_sites(seed).err()?))
     });
 }

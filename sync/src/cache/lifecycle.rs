@@ -163,6 +163,7 @@ impl Cache {
         let stays = match self.mirrors.keeps(&key) {
             true => {
                 names::note(&mut node.io.journal, &key, Some(object));
+                node.watch.expect_deadline(object, &mut node.io);
                 node.io.add_task(Task::Recount(key.clone()));
                 let version = object.has_value().then(|| object.digest());
                 Stays::Always(version.map(|digest| node.storage.index.id(&position, &digest)))

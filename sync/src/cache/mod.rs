@@ -18,6 +18,7 @@
 pub(crate) mod assigned;
 pub(crate) mod assignment;
 pub(crate) mod carried;
+mod carrying;
 pub(crate) mod copies;
 pub(crate) mod handoff;
 pub(crate) mod known_writes;

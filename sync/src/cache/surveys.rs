@@ -71,6 +71,7 @@ impl Cache {
 
     /// Sets the timer for a survey, because the disk may have room again.
     pub(crate) fn survey_later(&mut self, node: &mut LocalNode) {
+        node.io.add_task(Task::PullFromReplicas);
         self.survey_in(SURVEY_RETRY, node);
     }
 

@@ -50,8 +50,8 @@ pub(crate) enum Task {
     ReviewHistory,
     /// Search the store for erased keys, because the erased paths have changed.
     Erase,
-    /// Report the expiry of a key to its watchers, if this node has the key.
-    Expired(Key),
+    /// Report the expiry of a key to its watchers, if its copy on this node has this deadline.
+    Expired(Position, u64),
     /// A replica has acknowledged this delta of the outbox.
     Acknowledged(NodeId, u64, Position),
     /// The peer has answered a push of this sync session, which this node has started. It has not

@@ -104,6 +104,8 @@ pub(crate) struct ListedPartition {
     pub(crate) standing: SourceStanding,
     /// The encoded seen writes. They hold for a mirror that has merged all of `others`.
     pub(crate) seen: ByteBuf,
+    /// Further seen writes, which hold only under longer prefixes.
+    pub(crate) seen_below: Vec<(Prefix, ByteBuf)>,
     /// A number that changes when a replica collects tombstones under the prefix.
     pub(crate) stamp: u32,
     /// Whether the seen writes cover all collected tombstones under the prefix.
@@ -150,9 +152,14 @@ impl MirrorMessage {
             MirrorStep::Ask(_, PullQuestion::Fetch(keys)) => {
                 keys.len() <= ENTRIES_MAX && are_sound(keys)
             }
-            MirrorStep::Answer(_, PullAnswer::Listed(partitions)) => partitions
-                .iter()
-                .all(|it| are_sound(&it.others) && it.seen.len() <= SEEN_BYTES_MAX),
+            MirrorStep::Answer(_, PullAnswer::Listed(partitions)) => partitions.iter().all(|it| {
+                are_sound(&it.others)
+                    && it.seen.len() <= SEEN_BYTES_MAX
+                    && it.seen_below.len() <= ENTRIES_MAX
+                    && it.seen_below.iter().all(|(prefix, seen)| {
+                        prefix.check().is_ok() && seen.len() <= SEEN_BYTES_MAX
+                    })
+            }),
             MirrorStep::Answer(_, PullAnswer::Compared(groups, _)) => groups.len() <= ENTRIES_MAX,
             MirrorStep::Answer(_, PullAnswer::Fetched(_)) | MirrorStep::CaughtUp(_) => true,
         }

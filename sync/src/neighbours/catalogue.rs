@@ -193,7 +193,13 @@ impl Catalogues {
                 Ok((keys, next)) => {
                     walk.stages.extend(next);
                     for key in keys {
-                        self.update(&key, node, cache);
+                        // A damaged object must not look like a deleted one.
+                        if self.update(&key, node, cache).is_none()
+                            && matches!(stage, WalkStage::Names(..))
+                            && let Err(error) = node.storage.load(&key.position(), &node.io)
+                        {
+                            node.io.store_broke(error);
+                        }
                     }
                 }
                 Err(error) => {

@@ -27,6 +27,8 @@ pub(super) struct Intake<'a> {
 #[derive(Debug)]
 pub(super) struct SourceSeen {
     pub(super) writes: CausalContext,
+    /// Further seen writes under longer prefixes.
+    pub(super) below: Vec<(Prefix, CausalContext)>,
     pub(super) stamp: u32,
     pub(super) covers_all: bool,
     pub(super) standing: SourceStanding,
@@ -37,7 +39,7 @@ pub(super) struct SourceSeen {
 impl SourceSeen {
     /// Whether it matters which keys the source lacks.
     pub(super) fn judges(&self) -> bool {
-        !self.writes.is_empty() || self.standing != SourceStanding::Mirror
+        !self.writes.is_empty() || !self.below.is_empty() || self.standing != SourceStanding::Mirror
     }
 }
 
@@ -66,7 +68,12 @@ impl Intake<'_> {
         listed: &ListedPartition,
     ) -> Option<SourceSeen> {
         let is_replica = self.node.holdings.placement().holds(self.source, partition);
+        let below = listed
+            .seen_below
+            .iter()
+            .map(|(prefix, seen)| Some((prefix.clone(), self.node.io.decode_context(seen).ok()?)));
         Some(SourceSeen {
+            below: below.collect::<Option<_>>()?,
             writes: self.node.io.decode_context(&listed.seen).ok()?,
             stamp: listed.stamp,
             covers_all: listed.covers_all,
@@ -146,7 +153,12 @@ impl Intake<'_> {
 
     /// Examines the writes of this node's copy that are not in the source's version.
     fn judge(&mut self, key: &Key, theirs: &CausalContext, seen: &SourceSeen) {
-        let deleted = deleted_beside(seen.writes.clone(), theirs);
+        let mut writes = seen.writes.clone();
+        seen.below
+            .iter()
+            .filter(|it| it.0.covers(key))
+            .for_each(|it| writes.join(&it.1));
+        let deleted = deleted_beside(writes, theirs);
         if self.cache.omit_deleted(key, &deleted, self.node) {
             self.contacts.ask_to_compare(None, &mut self.node.io);
         }
@@ -188,6 +200,9 @@ impl Intake<'_> {
                 .allow_all(&self.source, Right::Write, Some(prefix))
         {
             return;
+        }
+        for (longer, writes) in seen.below.iter().filter(|it| prefix.contains(&it.0)) {
+            self.cache.seen.join(longer, partition, writes, io);
         }
         match seen.standing {
             SourceStanding::Current => {

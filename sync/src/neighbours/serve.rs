@@ -59,7 +59,8 @@ pub(super) fn answer(
             let mut keys = 0;
             let listed = partitions.iter().map_while(|theirs| {
                 (keys < LISTED_MAX).then_some(())?;
-                list(prefix, theirs, catalogue, node, cache).inspect(|it| keys += it.others.len())
+                list(prefix, theirs, catalogue, node, cache)
+                    .inspect(|it| keys += it.others.len() + it.seen_below.len())
             });
             let journal = &node.io.journal;
             let batch = journal.failure().map_or(journal.latest(), |_| 0);
@@ -162,6 +163,11 @@ fn list(
         standing,
         covers_all: covers_all && seen.is_some(),
         seen: seen.unwrap_or_else(|| CausalContext::new().encode()).into(),
+        seen_below: cache
+            .seen
+            .below(prefix, partition)
+            .filter(|_| is_intact && standing == SourceStanding::Mirror)
+            .collect(),
         stamp: stamp(prefix, partition, catalogue, node),
     })
 }
@@ -226,4 +232,47 @@ fn copy_of(
             || !(cache.carries(key) || node.delivery.holds(&position)),
     };
     Some((copy, batch))
+}
+
+#[cfg(test)]
+mod tests {
+    use meshwork_crdt::Op;
+
+    use super::*;
+    use crate::policy::Administration;
+    use crate::policy::tokens::Grant;
+    use crate::tests::{TestNode, WALL_MS, id, key};
+
+    #[test]
+    fn a_limited_member_gets_neither_names_nor_values_beyond_its_rights() {
+        let mut here = TestNode::new(1, 1..=1);
+        let (policies, io) = (&mut here.node.policies, &mut here.node.io);
+        let grants = [Grant {
+            right: Right::Read,
+            within: "a/open".parse().ok(),
+        }];
+        Administration { policies, io }
+            .limit_member(WALL_MS, id(2), Some(&grants))
+            .unwrap();
+        let (mut cache, mut catalogues) = (Cache::open(&here.node).unwrap(), Catalogues::default());
+        for (name, is_allowed) in [("a/open", true), ("a/secret", false)] {
+            here.merge(name, (3, 1), &Op::Add(1));
+            here.outputs();
+            let (node, prefix) = (&mut here.node, Prefix::from(&key(name)));
+            catalogues.request(&prefix, id(1), &mut node.io);
+            assert!((0..10).any(|_| catalogues.walk(node, &cache)));
+            let mut ask = |question| {
+                answer(id(2), &question, &mut catalogues, node, &mut cache).map(|it| it.0)
+            };
+            assert_eq!(
+                ask(PullQuestion::List(prefix, Vec::new())).is_some(),
+                is_allowed
+            );
+            let fetched = ask(PullQuestion::Fetch(vec![(
+                key(name),
+                CausalContext::new().encode().into(),
+            )]));
+            assert_eq!(fetched != Some(PullAnswer::Fetched(vec![None])), is_allowed);
+        }
+    }
 }

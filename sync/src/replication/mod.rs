@@ -298,8 +298,9 @@ impl Replication {
                     .receive_step(from, session, step, node, gc);
             }
             Message::Subscribe { prefixes } => {
-                let (io, storage) = (&mut node.io, &mut node.storage);
-                return node.watch.receive_subscription(from, prefixes, io, storage);
+                return node
+                    .watch
+                    .receive_subscription(from, prefixes, &mut node.io);
             }
             Message::Subscribed { prefixes } => node.watch.receive_subscribed(from, &prefixes),
             Message::SubscriptionLost => {
@@ -444,7 +445,7 @@ impl Replication {
                 self.sweep();
             }
             Timer::Expire => self.gc.expire_more(node),
-            Timer::Deadline => node.watch.report_deadlines(&mut node.io, &mut node.storage),
+            Timer::Deadline => node.watch.report_deadlines(&mut node.io),
             Timer::Answers => node.io.answer_overdue(),
             Timer::RetryStore => {
                 node.io.journal.retry();

@@ -1,7 +1,8 @@
 //! Carries out the tasks that one part of the engine leaves to others.
 
+use meshwork_dht::Position;
+
 use crate::io::tasks::Task;
-use crate::key::Key;
 use crate::local_node::LocalNode;
 use crate::records;
 use crate::replication::Replication;
@@ -53,7 +54,7 @@ impl Replication {
                 }
                 Task::AssignMirrors => cache.assign_mirrors(node),
                 Task::ReviewHistory => node.history.review_history(&mut node.io),
-                Task::Expired(key) => self.report_expired(key),
+                Task::Expired(position, at_ms) => self.report_expired(&position, at_ms),
                 Task::Acknowledged(peer, seq, position) => {
                     coordinator.write_acknowledged(peer, seq, node);
                     let is_delivered = || !node.delivery.is_owed(&position, seq);
@@ -92,7 +93,17 @@ impl Replication {
     }
 
     /// Reports the expiry of a key if this node is a replica of it, or mirrors it.
-    fn report_expired(&mut self, key: Key) {
+    fn report_expired(&mut self, position: &Position, at_ms: u64) {
+        let Some(key) = self.cache.key_at(position, &self.node) else {
+            return;
+        };
+        let is_meant =
+            self.node.holdings.is_replica(position.partition()) || self.cache.keeps(&key);
+        let is_over = is_meant
+            && self
+                .cache
+                .shown(position, &mut self.node)
+                .is_ok_and(|it| it.0.expires_ms() == Some(at_ms));
         let LocalNode {
             io,
             policies,
@@ -100,8 +111,7 @@ impl Replication {
             watch,
             ..
         } = &mut self.node;
-        let is_replica = holdings.is_replica(key.position().partition());
-        if is_replica || self.cache.keeps(&key) {
+        if is_over {
             watch.report_expired(key, io, policies, holdings);
         }
     }

@@ -7,6 +7,7 @@
 
 use core::time::Duration;
 
+use meshwork_crdt::Object;
 use meshwork_membership::Time;
 
 use crate::io::Io;
@@ -18,7 +19,7 @@ use crate::output::Output;
 use crate::placement::holdings::Holdings;
 use crate::policy::Policies;
 use crate::records::meta;
-use crate::storage::Storage;
+
 use crate::storage::expiries::{deadline_of, records_after};
 use crate::store::Space;
 use crate::terms::Terms;
@@ -50,7 +51,7 @@ pub(crate) const EXPIRED: [u8; 32] = [0xff; 32];
 
 impl Watch {
     /// Reports the deadlines that have passed, and sets the timer for the next one.
-    pub(crate) fn report_deadlines(&mut self, io: &mut Io, storage: &mut Storage) {
+    pub(crate) fn report_deadlines(&mut self, io: &mut Io) {
         if let Some(at) = self.deadlines.timer.take() {
             io.cancel_timer(at, Timer::Deadline);
         }
@@ -78,12 +79,7 @@ impl Watch {
                 break;
             }
             reached = record;
-            let entry = storage.load(&position, io);
-            let expired = entry.ok().flatten();
-            let expired = expired.filter(|entry| entry.object.expires_ms() == Some(at_ms));
-            if let Some(key) = expired.map(|entry| entry.key.clone()) {
-                io.add_task(Task::Expired(key));
-            }
+            io.add_task(Task::Expired(position, at_ms));
         }
         self.deadlines.reached = Some(reached);
         if let Some(wait) = wait {
@@ -93,13 +89,8 @@ impl Watch {
 
     /// Adapts the timer after a write to a watched key, because its deadline may come before the
     /// others.
-    pub(super) fn expect_deadline(&mut self, key: &Key, io: &mut Io, storage: &mut Storage) {
-        let entry = storage.load(&key.position(), io);
-        let at_ms = entry
-            .ok()
-            .flatten()
-            .and_then(|entry| entry.object.expires_ms());
-        let Some(at_ms) = at_ms else {
+    pub(crate) fn expect_deadline(&mut self, object: &Object, io: &mut Io) {
+        let Some(at_ms) = object.expires_ms() else {
             return;
         };
         let left = (at_ms + MARGIN_MS).saturating_sub(io.day_ms());

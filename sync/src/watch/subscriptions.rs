@@ -28,8 +28,10 @@ impl Watch {
         policies: &Policies,
     ) {
         self.report_here(key, digest, io);
-        if self.feed.is_watched() {
-            self.expect_deadline(key, io, storage);
+        if self.feed.is_watched()
+            && let Some(entry) = storage.entry(&key.position(), io)
+        {
+            self.expect_deadline(&entry.object, io);
         }
         for to in self.subscribed_readers(key, policies) {
             let key = key.clone();
@@ -62,7 +64,7 @@ impl Watch {
         if self.feed.watch(prefix, since) {
             self.send_subscriptions(io);
         }
-        self.report_deadlines(io, storage);
+        self.report_deadlines(io);
     }
 
     pub(crate) fn unwatch(&mut self, prefix: &Prefix, io: &mut Io) {
@@ -129,7 +131,6 @@ impl Watch {
         from: NodeId,
         prefixes: Vec<Prefix>,
         io: &mut Io,
-        storage: &mut Storage,
     ) -> Result<(), RejectMessage> {
         if prefixes.len() > io.config.watches_per_peer_max {
             let what = "watched prefixes";
@@ -142,7 +143,7 @@ impl Watch {
         }
         let until = (!lasts).then(|| io.now + SUBSCRIPTION_LEASE);
         self.feed.subscribe(from, prefixes, until);
-        self.report_deadlines(io, storage);
+        self.report_deadlines(io);
         Ok(())
     }
 }

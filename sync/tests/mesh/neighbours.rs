@@ -83,6 +83,19 @@ fn change(sim: &mut Sim, n: usize, name: &str, op: Op) {
     sim.run_for(secs(1));
 }
 
+fn put_expiring(sim: &mut Sim, n: usize, name: &str) {
+    let put = write_of(key(name), Op::Put(vec![1]), Level::Local, secs(2));
+    let expires = Expires::After(meshwork_sync::Lifetime::new(secs(20)).unwrap());
+    sim.write(
+        n,
+        1,
+        KeyChange {
+            expires,
+            ..put.into()
+        },
+    );
+}
+
 fn limit(sim: &mut Sim, n: usize, grants: &[(Right, &str)]) {
     let grants = Vec::from_iter(grants.iter().map(|(right, it)| Grant {
         right: *right,
@@ -202,15 +215,7 @@ fn old_copies_revive_nothing_and_keep_their_own_writes() {
         for name in ["shop/deleted", "shop/erased/1", "shop/anew"] {
             put(&mut sim, 0, name, b"old");
         }
-        let expiring = write_of(key("shop/expired"), Op::Put(vec![1]), Level::Local, secs(2));
-        sim.write(
-            0,
-            1,
-            KeyChange {
-                expires: Expires::After(meshwork_sync::Lifetime::new(secs(20)).unwrap()),
-                ..expiring.into()
-            },
-        );
+        put_expiring(&mut sim, 0, "shop/expired");
         change(&mut sim, 0, "shop/set", Op::Insert(b"old".into()));
         change(&mut sim, B, "shop/uncollected", Op::Add(1));
         place(&mut sim, [side, 1, 2], 1);
@@ -353,9 +358,9 @@ fn carried_changes_outlive_the_mirror() {
 #[test]
 fn neighbours_converge_after_lost_messages_a_full_disk_and_long_values() {
     let mut sim = start(&[A, B, C]);
-    place(&mut sim, [1, 1, 2], 1);
-    for n in 0..9 {
-        change(&mut sim, A, "shop/long", Op::Insert(vec![n; 60_000]));
+    place(&mut sim, [1, 2, 3], 1);
+    for n in [A, C] {
+        change(&mut sim, n, "shop/long", Op::Put(vec![7; n << 20]));
     }
     (sim.loss, sim.nodes[B].full) = (300, true);
     place(&mut sim, [1; 3], 0);
@@ -367,9 +372,9 @@ fn neighbours_converge_after_lost_messages_a_full_disk_and_long_values() {
         assert_eq!(
             (
                 names(&sim, n).len(),
-                elements(&stored(&sim, n, "shop/long")).len()
+                siblings(&stored(&sim, n, "shop/long")).len()
             ),
-            (41, 9)
+            (41, 2)
         );
         assert_eq!(
             Vec::from_iter(sim.core(n).neighbours().into_values()),
@@ -423,4 +428,37 @@ fn a_late_carrier_brings_no_deleted_sum_of_a_removed_author_back() {
     change(&mut sim, 0, "shop/sold", Op::Delete);
     sim.run_for(secs(200));
     assert!(stored(&sim, 0, "shop/sold").is_empty());
+}
+
+#[test]
+fn a_deletion_that_a_prefix_has_taught_passes_between_mirrors_of_the_namespace() {
+    let mut sim = start(&[B, C]);
+    change(&mut sim, 0, "shop/own/1", Op::Put(vec![1]));
+    place(&mut sim, [0, 1, 2], 1);
+    change(&mut sim, 0, "shop/own/1", Op::Delete);
+    sim.run_for(secs(60));
+    let prefix: Prefix = "shop/own/".parse().unwrap();
+    sim.on(A, |core| {
+        core.keep_prefix(prefix.clone()).unwrap();
+        core.complete_prefix(&prefix);
+    });
+    for sides in [[0, 1, 2], [1, 1, 2], [1, 2, 2]] {
+        place(&mut sim, sides, 5);
+    }
+    assert!((A..=C).all(|n| names(&sim, n).is_empty()));
+}
+
+#[test]
+fn a_watch_reports_the_expiry_of_a_key_from_a_neighbour() {
+    let mut sim = start(&[A, B]);
+    place(&mut sim, [1; 3], 1);
+    put_expiring(&mut sim, A, "shop/offer");
+    sim.run_for(secs(2));
+    sim.answers.clear();
+    sim.run_for(secs(30));
+    assert!(
+        sim.answers
+            .iter()
+            .any(|it| matches!(it, (B, Output::Changed { .. })))
+    );
 }

@@ -48,7 +48,7 @@ pub struct BulkJob {
     pub value_bytes: usize,
 }
 
-type Worked<T = ()> = Result<T, Box<dyn Error>>;
+pub(super) type Worked<T = ()> = Result<T, Box<dyn Error>>;
 
 impl BulkJob {
     /// The job of every thirteenth seed.

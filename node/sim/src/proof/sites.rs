@@ -4,7 +4,6 @@
 //! the writes of its members, and no machine may ever show a value that it knows to be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::time::Duration;
 
 use meshwork_crdt::{Object, Op};
@@ -17,11 +16,10 @@ use rand::seq::IteratorRandom;
 use rand_chacha::ChaCha8Rng;
 
 use crate::judge::CONVERGE_MAX;
+use crate::proof::bulk::Worked;
 use crate::simulation::Simulation;
 use crate::violation::Violation;
 use crate::world::{Setup, World, random_stream};
-
-type Worked<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The writes that a machine has learned, by their numbers.
 #[derive(Clone, Debug, Default)]
@@ -83,8 +81,19 @@ pub fn run_sites(seed: u64) -> Result<(), Violation> {
 }
 
 impl World {
+    /// Replaces a split by another one, without a moment in which waiting frames can cross.
+    fn regroup(&self, sides: &[Vec<usize>]) {
+        let pairs = (0..MACHINES).flat_map(|a| (0..MACHINES).map(move |b| (a, b)));
+        let blocked =
+            Vec::from_iter(pairs.filter(|(a, b)| !self.inner.borrow().network.reaches(*a, *b)));
+        self.split(&Vec::from_iter(sides.iter().map(Vec::as_slice)));
+        for (a, b) in blocked {
+            self.inner.borrow_mut().unblock(a, b);
+        }
+    }
+
     /// Limits a member to writing under a prefix, on behalf of the first machine.
-    pub(crate) fn limit_to(&self, machine: usize, prefix: Prefix) {
+    fn limit_to(&self, machine: usize, prefix: Prefix) {
         let mut inner = self.inner.borrow_mut();
         let (id, clock) = (inner.machines[machine].id, inner.clock(CLOUD));
         let grants = [Grant {
@@ -97,7 +106,7 @@ impl World {
     }
 
     /// Mirrors a prefix. Simulated nodes run no task that reads it, so the pull brings all keys.
-    pub(crate) fn mirror_prefix(&self, machine: usize, prefix: &Prefix) {
+    fn mirror_prefix(&self, machine: usize, prefix: &Prefix) {
         self.inner.borrow_mut().on(machine, |process| {
             let replication = process.node.replication_mut();
             drop(replication.keep_prefix(prefix.clone()));
@@ -190,9 +199,7 @@ impl SiteRun {
             .iter_mut()
             .take(1)
             .for_each(|it| it.extend(others.clone()));
-        self.world.heal();
-        self.world
-            .split(&Vec::from_iter(sides.iter().map(Vec::as_slice)));
+        self.world.regroup(&sides);
         groups.iter().flatten().for_each(|it| self.world.start(*it));
         // The first writes happen while the machines still look for each other.
         for is_first in [true, false] {

@@ -50,6 +50,21 @@ impl MirrorSeen {
         all
     }
 
+    /// The records of a partition for longer prefixes.
+    pub(crate) fn below(
+        &self,
+        prefix: &Prefix,
+        partition: Partition,
+    ) -> impl Iterator<Item = (Prefix, ByteBuf)> {
+        let longer = self
+            .0
+            .iter()
+            .filter(move |it| it.0 != prefix && prefix.contains(it.0));
+        longer.filter_map(move |(prefix, records)| {
+            Some((prefix.clone(), records.get(&partition)?.1.clone()))
+        })
+    }
+
     pub(crate) fn has(&self, partition: Partition) -> bool {
         self.0.values().any(|it| it.contains_key(&partition))
     }
