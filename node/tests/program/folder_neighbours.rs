@@ -237,6 +237,7 @@ fn a_folder_that_was_away_revives_no_file_and_loses_no_edit() {
     eventually("the old key is dropped", || {
         (!desks[1].site.ok(&["ls", "photos/"]).contains("deleted")).then_some(())
     });
+    until_equal("the old file is deleted", &desks, &["edited", "kept"]);
     server.up();
     desks.iter().for_each(Desk::wait);
     until_equal("the server has returned", &desks, &["edited", "kept"]);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshwork_crdt::CausalContext;
 use meshwork_membership::{NodeId, Time};
 
 use crate::key::{Key, Prefix};
@@ -54,6 +55,13 @@ impl Replication {
     #[must_use]
     pub fn carries(&self, key: &Key) -> bool {
         self.cache.carries(key)
+    }
+
+    /// Whether the mirror of a key has merged these writes, or knows that they were deleted.
+    #[must_use]
+    pub fn has_mirror_seen(&self, key: &Key, writes: &CausalContext) -> bool {
+        let seen = self.cache.seen.of(&key.into(), key.position().partition());
+        seen.has_writes_of(writes)
     }
 
     /// The number of keys with own or carried changes that no replica is known to have.

@@ -55,9 +55,12 @@ pub async fn store_failure(mesh: &Mesh) -> Option<StoreFailure> {
 
 /// Whether this node's copy of a key has seen these writes, even if they have expired.
 pub async fn has_writes(mesh: &Mesh, key: &Key, writes: CausalContext) -> Option<bool> {
-    let short = key.position().short();
-    mesh.call(move |node, _| node.replication_mut().has_writes(short, &writes))
-        .await
+    let (key, short) = (key.clone(), key.position().short());
+    mesh.call(move |node, _| {
+        node.replication().has_mirror_seen(&key, &writes)
+            || node.replication_mut().has_writes(short, &writes)
+    })
+    .await
 }
 
 /// Returns the fewest replicas that have a write of this node, or `None` if all have a quorum.

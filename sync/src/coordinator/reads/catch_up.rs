@@ -90,6 +90,7 @@ pub(super) fn lacks(
         if node.holdings.is_whole(partition) {
             has.join(&node.storage.forgotten_among(partition, seen, &node.io));
         }
+        has.join(&cache.seen.of(&key.into(), partition));
         has.has_writes_of(seen)
     })
 }
