@@ -78,6 +78,8 @@ fn a_limited_member_writes_a_long_file_offline() {
     fs::write(&log, [fs::read(&log).unwrap(), b"\nBnBo".into()].concat()).unwrap();
     ann.up();
     put(&ann, "dog", 2);
+    let waited = ann.run(&["sync", "--wait", "3s", "--json"]);
+    assert!(String::from_utf8_lossy(&waited.stdout).contains(r#""synced""#));
     ann.kill();
     server.up();
     ann.up();

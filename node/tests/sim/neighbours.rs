@@ -75,7 +75,8 @@ fn an_idle_site_costs_little_more_than_with_the_previous_release() {
             bytes(&world, 3..23) - before
         })
     });
-    assert!(now * 2 <= before * 3, "{now} bytes instead of {before}");
+    println!("{now} bytes instead of {before}");
+    assert!(now * 2 <= before * 3);
 }
 
 #[test]
@@ -93,10 +94,8 @@ fn a_site_of_a_large_mesh_hears_only_its_own_sales_and_works_alone() {
             world.sleep(until.saturating_sub(world.now())).await;
             costs.push(bytes(&world, 3..6) - before);
         }
-        assert!(
-            costs[1] * 2 <= costs[0] * 3,
-            "idle, beside other sites, and selling: {costs:?}"
-        );
+        println!("bytes when idle, beside other sites, and selling: {costs:?}");
+        assert!(costs[1] * 2 <= costs[0] * 3);
         world.split(&[&[3, 4, 5], &Vec::from_iter((0..3).chain(6..all))]);
         for (sales, restart) in [(18, None), (21, Some(5))] {
             if let Some(till) = restart {

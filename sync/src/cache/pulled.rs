@@ -40,7 +40,7 @@ impl Cache {
     }
 
     /// Whether a complete mirror covers a key, and syncs it with a neighbour.
-    fn shares(&self, key: &Key) -> bool {
+    pub(crate) fn shares(&self, key: &Key) -> bool {
         self.shared.iter().any(|it| it.covers(key)) && self.has_mirrored(key)
     }
 

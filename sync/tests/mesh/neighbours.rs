@@ -208,6 +208,14 @@ fn a_silent_uplink_delays_only_the_first_write() {
 }
 
 #[test]
+fn the_read_that_reveals_a_silent_uplink_finds_an_absent_key_absent() {
+    let mut sim = start(&[A, B]);
+    sim.far.extend((0..3).map(|server| (server, secs(1_000))));
+    let found = read(&mut sim, A, &key("shop/new"), Level::Any).unwrap();
+    assert!(found.stale && found.object.is_empty());
+}
+
+#[test]
 fn old_copies_revive_nothing_and_keep_their_own_writes() {
     // The current mirror has seen the deletions, was away during them, or has begun afterwards.
     for (mirrors, side) in [(&[A, B, C][..], 0), (&[A, B, C], 3), (&[B, C], 0)] {
@@ -405,7 +413,8 @@ fn the_traffic_of_a_meeting_follows_the_difference() {
         )
     });
     let bytes = sim.sent.mirror_bytes - before;
-    assert!(bytes <= 100_000, "{bytes}");
+    println!("{bytes} bytes");
+    assert!(bytes <= 100_000);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 #![allow(clippy::missing_panics_doc, reason = "internal")]
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use bytes::Bytes;
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Limits, Object, Op};
@@ -88,8 +87,6 @@ enum FileChange {
 pub(crate) const VALUE_BYTES_MAX: usize = 8 << 20;
 /// The length from which a content is worth a query for the history of its file.
 const HISTORY_BYTES_MIN: u64 = 512 << 10;
-/// The interval at which a slow read checks whether the replicas are silent.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 impl Mesh {
     /// Returns an earlier content of a file, if possible one that this node has.
@@ -260,46 +257,13 @@ impl FileEntry {
     }
 
     async fn found(&self) -> Result<Found, FileError> {
-        let read = || {
-            self.mesh.read_up_to(
-                &self.key,
-                CausalContext::new(),
-                self.options,
-                VALUE_BYTES_MAX,
-            )
-        };
-        // The read that reveals the silence of the replicas waits for its timeout. A mirror answers
-        // a second read by itself.
-        let again = async {
-            self.until_mirror_stalls().await?;
-            Box::pin(read()).await.ok()
-        };
-        let found = tokio::select! {
-            biased;
-            found = read() => found,
-            Some(found) = again => Ok(found),
-        };
-        match found {
+        let since = CausalContext::new();
+        let read = self
+            .mesh
+            .read_up_to(&self.key, since, self.options, VALUE_BYTES_MAX);
+        match read.await {
             Err(RequestError::Refused(ReadError::TooLong { .. })) => Err(FileError::NotAFile),
             found => Ok(found?),
-        }
-    }
-
-    /// Waits until the replicas are silent. Returns `None` if no mirror can answer in their place.
-    async fn until_mirror_stalls(&self) -> Option<()> {
-        // Simulated nodes have no timers.
-        (self.options.level == Level::Any && self.mesh.running.net.is_some()).then_some(())?;
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let key = self.key.clone();
-            let is_stalled = self.mesh.call(move |node, _| {
-                let engine = node.replication();
-                (engine.keeps(&key) && !engine.neighbours().is_empty())
-                    .then(|| engine.is_stalled(&key))
-            });
-            if is_stalled.await?? {
-                return Some(());
-            }
         }
     }
 

@@ -142,7 +142,9 @@ impl HolderTools {
         let copies = self.contents.ask_for_copies(id).await?;
         Some(match copies {
             0 => ContentNeed::Unused,
-            copies => ContentNeed::Copies(copies.into()),
+            copies if self.contents.kept().names().is_empty() => ContentNeed::Copies(copies.into()),
+            // The answer names no namespace, so the content may belong to a mirrored one.
+            copies => ContentNeed::CopiesAndHere(copies.into()),
         })
     }
 

@@ -31,6 +31,8 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
     let authority = || {
         let access = access.clone()?;
         let need = route.need(&uri).ok().flatten();
+        // A limited member may wait for all its own writes, although it may not read all keys.
+        let need = need.filter(|it| it.within.is_some() || uri.path() != "/v1/sync");
         Some(Authority::new(access, need, &door.mesh))
     };
     let response = tokio::select! {

@@ -100,6 +100,8 @@ impl Coordinator {
         let mut timeout = read.timeout;
         if is_behind {
             pending.seen = seen;
+        } else if alone && cache.shares(&pending.key) {
+            timeout = timeout.min(node.io.config.fetch_timeout);
         } else if alone && cache.is_here(&position, node) {
             timeout = timeout.min(node.io.config.patience);
         }
@@ -376,8 +378,9 @@ impl Coordinator {
             ReadPurpose::Answer(request) => {
                 let is_behind = !pending.seen.is_empty();
                 if pending.alone && !is_behind {
-                    let is_here =
-                        !pending.merged.is_empty() || cache.is_here(&pending.key.position(), node);
+                    let is_here = !pending.merged.is_empty()
+                        || cache.is_here(&pending.key.position(), node)
+                        || cache.shares(&pending.key);
                     if is_here {
                         return self.end_read(id, node, cache);
                     }
