@@ -273,7 +273,6 @@ impl Node {
             members.seek_list();
         }
         members.restore(now, remembered);
-        let lineages = Lineages::restore(&*store, setup.mesh_key)?;
 
         let mut node = Self {
             me: setup.id,
@@ -289,7 +288,7 @@ impl Node {
             seeds,
             wanted: BTreeMap::new(),
             barred: BTreeSet::new(),
-            lineages,
+            lineages: Lineages::restore(&*store, setup.mesh_key)?,
             departures: Departures::new(setup.founder, now),
             knocks: BTreeMap::new(),
             outputs: VecDeque::new(),

@@ -3,13 +3,10 @@
 //! The version of a tombstone also covers dots of other keys, and the sums of its writers. If it
 //! were collected, a carried write could count as deleted, or bring a deleted sum back.
 
-use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{NodeId, Time};
-
-use crate::io::Io;
 
 #[derive(Debug, Default)]
 pub(crate) struct Carriers {
@@ -20,8 +17,6 @@ pub(crate) struct Carriers {
     floor: Time,
 }
 
-/// The time within which a member begins to deliver its backlog on a new connection.
-const BACKLOG_WAIT: Duration = Duration::from_secs(60);
 const LEFT_MAX: usize = 4_096;
 
 impl Carriers {
@@ -43,24 +38,14 @@ impl Carriers {
         let time = self.left.get(store).copied().unwrap_or(self.floor);
         self.heard.values().any(|it| *it < Some(time))
     }
-}
 
-impl Io {
-    /// Whether a member has had the time to deliver its backlog to this node.
-    pub(crate) fn is_heard(&self, member: &NodeId) -> bool {
-        let link = self.peers.links.get(member);
-        link.is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= self.now)
-    }
-
-    pub(crate) fn review_carriers(&mut self) {
-        let mut carriers = core::mem::take(&mut self.peers.carriers);
-        for (_, until) in carriers.heard.iter_mut().filter(|it| self.is_heard(it.0)) {
-            *until = Some(self.now - BACKLOG_WAIT);
+    /// Records that the selected mirrors have delivered all that they carried at `until`.
+    pub(super) fn note_heard(&mut self, is_heard: impl Fn(&NodeId) -> bool, until: Time) {
+        for (_, heard) in self.heard.iter_mut().filter(|it| is_heard(it.0)) {
+            *heard = Some(until);
         }
-        let all = carriers.heard.values().copied().min();
-        carriers
-            .left
+        let all = self.heard.values().copied().min();
+        self.left
             .retain(|_, at| all.is_some_and(|all| all < Some(*at)));
-        self.peers.carriers = carriers;
     }
 }

@@ -38,6 +38,18 @@ impl Io {
         *member == self.me || !self.is_silent(member, STALLED_AFTER)
     }
 
+    /// Whether a member has had the time to deliver its backlog to this node.
+    pub(crate) fn is_heard(&self, member: &NodeId) -> bool {
+        let link = self.peers.links.get(member);
+        link.is_some_and(|it| it.since.max(it.flow.receiving_at) + BACKLOG_WAIT <= self.now)
+    }
+
+    pub(crate) fn review_carriers(&mut self) {
+        let mut carriers = core::mem::take(&mut self.peers.carriers);
+        carriers.note_heard(|it| self.is_heard(it), self.now - BACKLOG_WAIT);
+        self.peers.carriers = carriers;
+    }
+
     /// Begins to measure the response time of a peer that was asked a question.
     pub(crate) fn note_asked(&mut self, peer: NodeId, id: u64) {
         if let Some(link) = self.peers.links.get_mut(&peer) {
@@ -176,3 +188,6 @@ const COMPARED_WITHIN_MAX: Duration = Duration::from_secs(60);
 
 /// The silence, in addition to two round trips, from which requests that have a choice do without a peer.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
+
+/// The time within which a member begins to deliver its backlog on a new connection.
+const BACKLOG_WAIT: Duration = Duration::from_secs(60);

@@ -54,7 +54,7 @@ struct OpenQuestion {
 
 #[derive(Debug)]
 enum Subject {
-    Groups(PullScope, Partitions),
+    Groups(PullScope, Box<Partitions>),
     Partitions(usize),
     Keys(BTreeMap<Key, ShortId>),
 }
@@ -185,7 +185,7 @@ impl Pull {
         let groups = groups.iter().map(GroupSums::checksum).collect();
         let question = PullQuestion::Compare(scope.clone(), PartitionSet::of(partitions), groups);
         let (scope, partitions) = self.due.pop_first()?;
-        Some((Subject::Groups(scope, partitions), question))
+        Some((Subject::Groups(scope, Box::new(partitions)), question))
     }
 
     /// Handles an answer. A late one is ignored, and one that does not fit ends the pull.

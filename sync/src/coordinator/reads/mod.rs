@@ -423,7 +423,6 @@ impl Coordinator {
         let Some(mut pending) = self.take_read(id, node, cache) else {
             return;
         };
-        let position = pending.key.position();
         let asked = pending.replicas_asked();
         let gone = pending.gone();
         let standing = compare_copy(&pending, node, cache);
@@ -472,7 +471,7 @@ impl Coordinator {
             }
             ReadPurpose::Answer(request) => {
                 node.io.counts.reads += 1;
-                let batch = repair_after_read(&position, &pending, node);
+                let batch = repair_after_read(&pending.key.position(), &pending, node);
                 if whole && completes_copy(&pending, node, cache) {
                     cache.keep_found(&pending.key, &pending.merged, node);
                 }
