@@ -62,9 +62,7 @@ enum Background {
 impl FjallEngine {
     /// Opens or creates the database in `folder`.
     pub(super) fn open(folder: &Path, config: &StoreConfig) -> Result<Self, String> {
-        if meshwork_base::platform::available_space(folder).is_ok_and(|free| free < spare::BYTES) {
-            spare::give(folder);
-        }
+        spare::give_if_short(folder);
         let open = OpenDatabase::new(folder, config, Background::Works)?;
         spare::keep(folder);
         let due = Arc::new(Due::default());

@@ -22,6 +22,7 @@ use super::existing::if_exists;
 use super::fjall_engine::is_full_disk;
 use super::group::Group;
 use super::seal::space_byte;
+use super::{sled_remains, spare};
 use meshwork_base::platform::open_to_flush;
 
 /// `sled` in a folder of its own.
@@ -39,6 +40,7 @@ pub struct SledEngine {
 impl SledEngine {
     /// Opens or creates the database in `folder`.
     pub(super) fn open(folder: &Path, cache_bytes: u64) -> Result<Self, String> {
+        sled_remains::check_before_open(folder).map_err(|error| error.to_string())?;
         let open = open_engine(folder, cache_bytes)?;
         let engine = Self {
             folder: folder.to_path_buf(),
@@ -172,16 +174,36 @@ impl Engine for SledEngine {
         })?
         .map_err(|error| error.to_string())?;
         self.wait_until_unlocked();
-        self.sync_all_files().map_err(|error| error.to_string())
+        self.sync_all_files().map_err(|error| error.to_string())?;
+        if let Err(error) = sled_remains::note_closed(&self.folder) {
+            tracing::debug!(%error, "the length of the log was not recorded");
+        }
+        spare::keep(&self.folder);
+        Ok(())
     }
 }
 
 fn open_engine(folder: &Path, cache_bytes: u64) -> Result<sled::Db, String> {
+    spare::give_if_short(folder);
+    remove_torn_snapshots(folder).map_err(|error| error.to_string())?;
     let config = sled::Config::new()
         .path(folder)
         .cache_capacity(cache_bytes)
         .flush_every_ms(None);
-    catch_panic(|| config.open())?.map_err(|error| error.to_string())
+    let open = catch_panic(|| config.open())?.map_err(|error| error.to_string())?;
+    spare::keep(folder);
+    Ok(open)
+}
+
+/// `sled` would take such a file for its latest snapshot, and refuse the store.
+fn remove_torn_snapshots(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if sled_remains::is_torn_snapshot(&path) {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
 }
 
 fn commit(tree: &sled::Tree, group: &Group) -> sled::Result<()> {

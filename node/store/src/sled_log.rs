@@ -34,7 +34,7 @@ pub(super) struct SledLog {
     gaps: Vec<(u64, u64)>,
 }
 
-/// The place of an intact message about a page.
+/// The place of a message about a page.
 #[derive(Clone, Copy)]
 pub(super) struct Fragment {
     page: u64,
@@ -42,13 +42,15 @@ pub(super) struct Fragment {
     pub(super) lsn: u64,
     pub(super) body_at: u64,
     pub(super) body_bytes: usize,
+    is_intact: bool,
 }
 
 struct LogMessage<'a> {
     kind: u8,
     segment: u64,
     page: u64,
-    header_bytes: usize,
+    sum: u32,
+    header: &'a [u8],
     body: &'a [u8],
 }
 
@@ -136,10 +138,17 @@ impl SledLog {
             }
             if next.as_ref().is_none_or(|(at, _)| *at != expected) {
                 self.gaps.push((self.end, start + expected as u64));
+                // Each value has its own checksum, so a damaged node still yields most of them.
+                let node = LogMessage::unchecked(bytes, expected, Some(first / SEGMENT));
+                let node = node.filter(|it| it.kind == NODE);
+                self.pending.extend(node.map(|it| Fragment {
+                    is_intact: false,
+                    ..it.fragment(self.end, start + expected as u64)
+                }));
             }
             let Some((at, message)) = next else { return };
-            let (lsn, body_at) = (first + at as u64, at + message.header_bytes);
-            expected = body_at + message.body.len();
+            let lsn = first + at as u64;
+            expected = at + message.header.len() + SUM_BYTES + message.body.len();
             match message.kind {
                 CANCELED => {}
                 SEGMENT_END => break,
@@ -148,13 +157,7 @@ impl SledLog {
                     self.commit(lsn, found);
                     self.batch = (lsn, SledBytes(message.body).fixed().unwrap_or(lsn));
                 }
-                kind => self.pending.push(Fragment {
-                    page: message.page,
-                    kind,
-                    lsn,
-                    body_at: start + body_at as u64,
-                    body_bytes: message.body.len(),
-                }),
+                _ => self.pending.push(message.fragment(lsn, start + at as u64)),
             }
         }
         self.end = first + SEGMENT;
@@ -179,6 +182,13 @@ impl SledLog {
         }
         for fragment in self.pending.drain(..).filter(|it| it.lsn < until) {
             let page = self.pages.entry(fragment.page).or_default();
+            if !fragment.is_intact
+                && page
+                    .first()
+                    .is_some_and(|it| matches!(it.kind, NODE | BLOB_NODE))
+            {
+                continue;
+            }
             if !matches!(fragment.kind, LINK | BLOB_LINK) {
                 page.clear();
             }
@@ -190,6 +200,26 @@ impl SledLog {
 impl<'a> LogMessage<'a> {
     /// Returns the message at a place, if it is intact and not from another use of the segment.
     fn at(bytes: &'a [u8], at: usize, expected: Option<u64>) -> Option<Self> {
+        Self::unchecked(bytes, at, expected).filter(|it| {
+            let mut hasher = crc32fast::Hasher::new();
+            hasher.update(it.body);
+            hasher.update(it.header);
+            !hasher.finalize() == it.sum
+        })
+    }
+
+    const fn fragment(&self, lsn: u64, at: u64) -> Fragment {
+        Fragment {
+            page: self.page,
+            kind: self.kind,
+            lsn,
+            body_at: at + (SUM_BYTES + self.header.len()) as u64,
+            body_bytes: self.body.len(),
+            is_intact: true,
+        }
+    }
+
+    fn unchecked(bytes: &'a [u8], at: usize, expected: Option<u64>) -> Option<Self> {
         let (sum, summed) = bytes.get(at..)?.split_first_chunk()?;
         let mut rest = SledBytes(summed);
         let kind = rest
@@ -201,14 +231,12 @@ impl<'a> LogMessage<'a> {
         }
         let header = summed.get(..summed.len() - rest.0.len())?;
         let body = rest.take(length)?;
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(body);
-        hasher.update(header);
-        (!hasher.finalize() == u32::from_le_bytes(*sum)).then_some(Self {
+        Some(Self {
             kind,
             segment,
             page,
-            header_bytes: sum.len() + header.len(),
+            sum: u32::from_le_bytes(*sum),
+            header,
             body,
         })
     }
@@ -258,5 +286,6 @@ const SEGMENT_BYTES: usize = 512 * 1024;
 const SEGMENT: u64 = SEGMENT_BYTES as u64;
 const SEGMENT_HEADER_BYTES: usize = 20;
 const MESSAGE_HEADER_BYTES_MAX: usize = 32;
+const SUM_BYTES: usize = 4;
 const BLOCK_BYTES: usize = 4096;
 const LSN_MAX: u64 = u64::MAX >> 1;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
-use meshwork_base::platform::read_at;
+use meshwork_base::platform::{read_at, write_atomically};
 use meshwork_sync::{Change, Space};
 
 use super::existing::if_exists;
@@ -23,7 +23,10 @@ pub(super) fn read(folder: &Path, accept: &mut AcceptChange<'_>) -> io::Result<R
         found.note(&settings, WRONG_SUM);
     }
     let snapshot = SledSnapshot::read(folder, &mut found)?;
-    let Some(log) = if_exists(SledLog::read(&path, snapshot.stable, &mut found))? else {
+    let closed = if_exists(fs::read(folder.join(CLOSED_AT)))?;
+    let closed = closed.and_then(|it| SledBytes(checked(&it, 0)?).fixed());
+    let stable = snapshot.stable.max(closed.unwrap_or_default());
+    let Some(log) = if_exists(SledLog::read(&path, stable, &mut found))? else {
         found.note(&path, "the file is missing");
         return Ok(found);
     };
@@ -52,6 +55,33 @@ pub(super) fn read(folder: &Path, accept: &mut AcceptChange<'_>) -> io::Result<R
     Ok(found)
 }
 
+/// Refuses a damaged store, because `sled` would overwrite the intact records behind the damage.
+pub(super) fn check_before_open(folder: &Path) -> io::Result<()> {
+    let found = read(folder, &mut |_change| Ok(()))?;
+    match found.unreadable.first() {
+        // The first start may have been interrupted.
+        Some(part) if found.sound > 0 || folder.join(CLOSED_AT).exists() => {
+            Err(io::Error::other(part.clone()))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Records the length of a closed log, so that a later loss of its end does not look like a crash.
+pub(super) fn note_closed(folder: &Path) -> io::Result<()> {
+    let log = SledLog::read(&folder.join("db"), 0, &mut Remains::default())?;
+    let end = log.pages.values().flatten().map(|it| it.lsn + 1).max();
+    let mut bytes = end.unwrap_or_default().to_le_bytes().to_vec();
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    write_atomically(&folder.join(CLOSED_AT), &bytes)
+}
+
+/// Whether a crash or a full disk has interrupted the writing of this snapshot.
+pub(super) fn is_torn_snapshot(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "generating")
+        && fs::read(path).is_ok_and(|it| checked(&it, 8).is_none_or(<[u8]>::is_empty))
+}
+
 /// The page table that `sled` wrote when it last opened the store.
 #[derive(Default)]
 struct SledSnapshot {
@@ -65,7 +95,9 @@ impl SledSnapshot {
         let mut latest = None;
         for entry in fs::read_dir(folder)? {
             let name = entry?.file_name().into_string().ok();
-            latest = latest.max(name.filter(|it| it.starts_with("snap.")));
+            latest = latest.max(
+                name.filter(|it| it.starts_with("snap.") && !is_torn_snapshot(&folder.join(it))),
+            );
         }
         let Some(path) = latest.map(|name| folder.join(name)) else {
             return Ok(Self::default());
@@ -217,6 +249,7 @@ fn checked(file: &[u8], unsummed: usize) -> Option<&[u8]> {
     (crc32fast::hash(contents) == u32::from_le_bytes(*sum)).then_some(contents)
 }
 
+const CLOSED_AT: &str = "closed-at";
 const SET: u8 = 0;
 const DELETE: u8 = 1;
 /// The checksum and the kind of the message.

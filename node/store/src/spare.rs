@@ -34,6 +34,13 @@ fn fill(engine: &Path, mut bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Deletes the reserve if the disk is nearly full.
+pub(super) fn give_if_short(engine: &Path) {
+    if meshwork_base::platform::available_space(engine).is_ok_and(|free| free < BYTES) {
+        give(engine);
+    }
+}
+
 /// Deletes the reserve.
 pub(super) fn give(engine: &Path) {
     if let Err(error) = if_exists(fs::remove_file(path(engine))) {

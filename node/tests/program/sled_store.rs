@@ -14,15 +14,18 @@ use crate::site::{Site, copy_folder};
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 type Damage = fn(&mut Vec<u8>);
 
-/// Opens a store, commits some batches, and returns its records as `sled` reads them.
-fn commit(folder: &Path, batches: impl IntoIterator<Item = Batch>) -> Contents {
-    let config = StoreConfig {
+fn config() -> StoreConfig {
+    StoreConfig {
         engine: EngineKind::Sled,
         ..StoreConfig::default()
-    };
+    }
+}
+
+/// Opens a store, commits some batches, and returns its records as `sled` reads them.
+fn commit(folder: &Path, batches: impl IntoIterator<Item = Batch>) -> Contents {
     let (sender, outcomes) = std::sync::mpsc::sync_channel(1);
     let report = move |outcome| sender.send(outcome).unwrap();
-    let (store, committer) = OpenStore::open(folder, config, report).unwrap();
+    let (store, committer) = OpenStore::open(folder, config(), report).unwrap();
     for (id, batch) in (1..).zip(batches) {
         committer.submit(id, batch).unwrap();
         assert_eq!(outcomes.recv().unwrap(), Outcome::Stored { id });
@@ -100,6 +103,10 @@ fn damage_is_found_and_costs_only_the_records_near_it() {
         copy_folder(&original, &folder);
         damage(&folder, file, change);
         let log = fs::read(folder.join("sled/db")).unwrap();
+        assert!(
+            OpenStore::open(&folder, config(), drop).is_err(),
+            "case {case}"
+        );
         assert!(!check_store(&folder).unwrap().is_whole(), "case {case}");
         let aside = salvage_store(&folder).unwrap().set_aside.unwrap();
         assert!(fs::read(aside.join("db")).unwrap() == log);
@@ -127,11 +134,39 @@ fn a_torn_last_batch_is_no_damage_and_is_left_out_as_a_whole() {
     damage(folder.path(), "db", |it| {
         it.truncate(it.windows(3).rposition(|it| it == b"new").unwrap());
     });
+    // Only a crash can tear a batch.
+    assert!(!check_store(folder.path()).unwrap().is_whole());
+    fs::remove_file(folder.path().join("sled/closed-at")).unwrap();
     assert!(salvage_store(folder.path()).unwrap().is_whole());
     assert_eq!(
         Vec::from_iter(commit(folder.path(), []).into_values()),
         [b"old"; 2]
     );
+}
+
+#[test]
+fn a_damaged_node_costs_only_its_damaged_value_and_a_torn_snapshot_none() {
+    let root = tempfile::tempdir().unwrap();
+    let batches = (0..40).map(|number| {
+        let mut batch = Batch::default();
+        batch.put(
+            Space::Objects,
+            [number],
+            format!("<{number:02}>").into_bytes(),
+        );
+        batch
+    });
+    let (folder, written) = (root.path(), commit(root.path(), batches));
+    fs::write(folder.join("sled/snap.FFFF.generating"), "").unwrap();
+    assert!(commit(folder, []) == written);
+    damage(folder, "db", |it| {
+        let places = Vec::from_iter((0..it.len()).filter(|at| it[*at..].starts_with(b"<12>")));
+        for at in places {
+            it[at] ^= 1;
+        }
+    });
+    salvage_store(folder).unwrap();
+    assert_eq!(commit(folder, []).len(), 39);
 }
 
 #[test]

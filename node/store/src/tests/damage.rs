@@ -140,7 +140,7 @@ impl Answers {
         }
         let reported = folder.join("fjall/lost").exists();
         assert!(
-            kind != EngineKind::Fjall || self.missing == 0 || reported,
+            self.missing == 0 || reported,
             "{} records vanished without a word: {}",
             self.missing,
             name.display()
