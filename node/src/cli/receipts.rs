@@ -173,14 +173,18 @@ pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
         }
     }
     let mut table = output::table(["member", "has it", "state", "copy", "version vector"]);
-    for (id, name, has, state) in rows {
+    for &(id, name, has, ref state) in &rows {
+        let name = match rows.iter().any(|it| it.1 == name && it.0 != id) {
+            true => &format!("{name}#{id:.6}"),
+            false => name,
+        };
         let copy = copies.versions.iter().find(|it| it.id == *id);
         let relation = copy.and_then(|it| it.relation.as_deref()).unwrap_or("-");
         let vector = copy.map_or_else(|| "-".into(), |it| vector(it, &copies));
         table.add_row([
             output::one_line(name),
             has.into(),
-            state,
+            state.clone(),
             relation.into(),
             vector,
         ]);

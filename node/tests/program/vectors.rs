@@ -39,6 +39,17 @@ fn concurrent_values_name_their_writers_also_after_a_writer_has_left() {
 }
 
 #[test]
+fn members_with_the_same_name_are_told_apart() {
+    let first = Site::founded("pi");
+    let second = Site::joined("pi", &first.invite());
+    second.ok(&["put", "n/a", "tea"]);
+    let status = second.json(&["status", "--json"]);
+    let name = format!("pi#{:.6}", status["id"].as_str().unwrap());
+    first.until_shown(&WHERE, &format!(" {name}:"));
+    first.until_shown(&WHERE, &format!("\n{name} "));
+}
+
+#[test]
 fn a_mirror_shows_its_own_copy_while_it_is_offline() {
     let mut ann = Site::founded("ann");
     ann.ok(&["put", "n/a", "tea"]);

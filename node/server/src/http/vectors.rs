@@ -71,7 +71,15 @@ pub(super) async fn writer_names(
     let mut names = BTreeMap::new();
     for member in &status.members {
         if (may_list || shown.contains(&member.id)) && unnamed.remove(&member.replica) {
-            names.insert(member.replica.clone(), member.name.clone());
+            let name = match status
+                .members
+                .iter()
+                .any(|it| it.name == member.name && it.id != member.id)
+            {
+                true => format!("{}#{:.6}", member.name, member.id),
+                false => member.name.clone(),
+            };
+            names.insert(member.replica.clone(), name);
         }
     }
     let unnamed: BTreeSet<ReplicaId> = unnamed.iter().filter_map(|it| it.parse().ok()).collect();
