@@ -77,7 +77,7 @@ impl Cache {
             .any(|(kept, is_complete)| *is_complete && kept.contains(asked))
     }
 
-    fn record_prefixes(&mut self, node: &mut LocalNode) {
+    pub(super) fn record_prefixes(&mut self, node: &mut LocalNode) {
         self.mirrors.revision += 1;
         node.io
             .put_meta(meta::KEPT_PREFIXES, records::encode(&self.mirrors.prefixes));

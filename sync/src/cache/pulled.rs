@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_dht::{Partition, Position};
+use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::NodeId;
 
 use crate::cache::Cache;
@@ -48,6 +48,49 @@ impl Cache {
         self.keeps(key)
             && (self.has_all(key.namespace(), key.position().partition())
                 || self.has_prefix(&key.into()))
+    }
+
+    /// Whether this node has all keys under a prefix in these partitions, as of its last reports.
+    pub(crate) fn is_complete(
+        &self,
+        prefix: &Prefix,
+        partitions: &Partitions,
+        node: &LocalNode,
+    ) -> bool {
+        let is_here = |it| match node.holdings.is_replica(it) {
+            true => node.holdings.is_whole(it),
+            false => self.has_all(&prefix.namespace, it) || self.has_prefix(prefix),
+        };
+        node.io.journal.failure().is_none() && partitions.iter().all(is_here)
+    }
+
+    /// Lets a new mirror count as complete after a pull from a complete one, where no replica can
+    /// fill it. Like any mirror that was offline, it is compared with the replicas when they return.
+    pub(crate) fn complete_offline(
+        &mut self,
+        prefix: &Prefix,
+        pulled: &Partitions,
+        node: &mut LocalNode,
+    ) {
+        let reached = node.reached_partitions(|it| node.io.answers(it));
+        let filled = pulled - &reached;
+        if filled.is_empty() || node.io.journal.failure().is_some() {
+            return;
+        }
+        if let Some(is_complete @ false) = self.mirrors.prefixes.get_mut(prefix)
+            && Partition::all().all(|it| pulled.contains(it) || node.holdings.is_whole(it))
+        {
+            *is_complete = true;
+            self.record_prefixes(node);
+        }
+        if prefix.name.is_empty()
+            && self.keeps_all(&prefix.namespace)
+            && let Some(kept) = self.mirrors.namespaces.get_mut(&prefix.namespace)
+            && !(&filled - &kept.seen).is_empty()
+        {
+            kept.seen.extend(&filled);
+            self.record_kept(&prefix.namespace, node);
+        }
     }
 
     /// Whether a read without a consistency level does better with this node's copy than by waiting.

@@ -71,8 +71,14 @@ pub(crate) struct OwnVersions {
 /// Listings and copies answer the first entries of their question, in the same order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PullAnswer {
-    /// Contains the groups that differ, and the worst standing of the compared partitions.
-    Compared(Vec<GroupSums>, SourceStanding),
+    Compared {
+        /// The groups that differ.
+        groups: Vec<GroupSums>,
+        /// The worst standing of the compared partitions.
+        standing: SourceStanding,
+        /// Whether the source has a complete mirror of these partitions.
+        is_complete: bool,
+    },
     Listed(Vec<ListedPartition>),
     /// A key that the source cannot supply has no copy.
     Fetched(Vec<Option<PulledCopy>>),
@@ -160,7 +166,9 @@ impl MirrorMessage {
                         prefix.check().is_ok() && seen.len() <= SEEN_BYTES_MAX
                     })
             }),
-            MirrorStep::Answer(_, PullAnswer::Compared(groups, _)) => groups.len() <= ENTRIES_MAX,
+            MirrorStep::Answer(_, PullAnswer::Compared { groups, .. }) => {
+                groups.len() <= ENTRIES_MAX
+            }
             MirrorStep::Answer(_, PullAnswer::Fetched(_)) | MirrorStep::CaughtUp(_) => true,
         }
     }

@@ -62,6 +62,14 @@ impl Intake<'_> {
             && node.policies.rights.allow(&self.source, Right::Write, key)
     }
 
+    /// Whether the source may write, and thus vouch for, all keys under a prefix.
+    pub(super) fn trusts(&self, prefix: &Prefix) -> bool {
+        self.node
+            .policies
+            .rights
+            .allow_all(&self.source, Right::Write, Some(prefix))
+    }
+
     pub(super) fn read_seen(
         &self,
         partition: Partition,
@@ -188,19 +196,10 @@ impl Intake<'_> {
                 self.judge(key, &CausalContext::new(), seen);
             }
         }
-        let LocalNode {
-            io,
-            policies,
-            holdings,
-            ..
-        } = &mut *self.node;
-        if holdings.is_replica(partition)
-            || !policies
-                .rights
-                .allow_all(&self.source, Right::Write, Some(prefix))
-        {
+        if self.node.holdings.is_replica(partition) || !self.trusts(prefix) {
             return;
         }
+        let io = &mut self.node.io;
         for (longer, writes) in seen.below.iter().filter(|it| prefix.contains(&it.0)) {
             self.cache.seen.join(longer, partition, writes, io);
         }

@@ -43,6 +43,8 @@ struct Comparison {
     /// The listed partitions. Their seen writes hold once the `awaited` keys are merged.
     listed: BTreeMap<Partition, SourceSeen>,
     awaited: BTreeSet<Key>,
+    /// The partitions that are complete here at the end, because they are at the source.
+    fills: Option<Box<Partitions>>,
 }
 
 #[derive(Debug)]
@@ -176,6 +178,13 @@ impl Pull {
             if !comparison.differing.is_empty() {
                 return comparison.next_listing(intake);
             }
+            if let Some(filled) = &comparison.fills
+                && intake.trusts(&comparison.scope.prefix)
+            {
+                intake
+                    .cache
+                    .complete_offline(&comparison.scope.prefix, filled, intake.node);
+            }
             self.comparison = None;
         }
         let (scope, partitions) = self.due.first_key_value()?;
@@ -194,10 +203,19 @@ impl Pull {
             return;
         };
         let taken = match (asked.subject, answer) {
-            (Subject::Groups(scope, partitions), PullAnswer::Compared(groups, standing)) => {
+            (
+                Subject::Groups(scope, partitions),
+                PullAnswer::Compared {
+                    groups,
+                    standing,
+                    is_complete,
+                },
+            ) => {
                 self.has_failed |= scope.is_of_replica && standing != SourceStanding::Current;
-                Comparison::begin(scope, &partitions, &groups, intake)
-                    .map(|it| self.comparison = Some(it))
+                Comparison::begin(scope, &partitions, &groups, intake).map(|it| {
+                    let fills = is_complete.then_some(partitions);
+                    self.comparison = Some(Comparison { fills, ..it });
+                })
             }
             (Subject::Partitions(count), PullAnswer::Listed(listed))
                 if (1..=count).contains(&listed.len()) =>
@@ -310,6 +328,7 @@ impl Comparison {
             differing,
             listed: BTreeMap::new(),
             awaited: BTreeSet::new(),
+            fills: None,
         })
     }
 
@@ -344,6 +363,7 @@ impl Comparison {
     fn end(&mut self, key: &Key, taken: Option<()>) {
         if self.awaited.remove(key) && taken.is_none() {
             self.listed.remove(&key.position().partition());
+            self.fills = None;
         }
     }
 }

@@ -49,10 +49,13 @@ pub(super) fn answer(
             let mut groups = catalogue.groups(&partitions, &stamps);
             groups.retain(|it| theirs.get(it.group) != Some(&it.checksum()));
             let worst = stamped.map(|it| standing(it, node)).min();
-            Some((
-                PullAnswer::Compared(groups, worst.unwrap_or(SourceStanding::Mirror)),
-                0,
-            ))
+            let compared = PullAnswer::Compared {
+                groups,
+                standing: worst.unwrap_or(SourceStanding::Mirror),
+                is_complete: !scope.is_of_replica
+                    && cache.is_complete(&scope.prefix, &partitions, node),
+            };
+            Some((compared, 0))
         }
         PullQuestion::List(prefix, partitions) if may_read(prefix) => {
             let catalogue = catalogues.request(prefix, from, &mut node.io)?;

@@ -216,6 +216,20 @@ fn the_read_that_reveals_a_silent_uplink_finds_an_absent_key_absent() {
 }
 
 #[test]
+fn only_a_complete_neighbour_completes_a_new_mirror() {
+    let mut sim = start(&[A]);
+    change(&mut sim, 0, "shop/early", Op::Add(1));
+    place(&mut sim, [1, 2, 2], 1);
+    change(&mut sim, 0, "shop/late", Op::Add(1));
+    (B..=C).for_each(|n| sim.keep(n, "shop"));
+    for (sides, missing, keys) in [([1, 2, 2], 4_096, 0), ([1, 1, 2], 0, 1), ([1, 0, 2], 0, 2)] {
+        place(&mut sim, sides, 10);
+        let state = sim.core(B).mirror_state("shop").unwrap();
+        assert_eq!((state.missing, names(&sim, B).len()), (missing, keys));
+    }
+}
+
+#[test]
 fn old_copies_revive_nothing_and_keep_their_own_writes() {
     // The current mirror has seen the deletions, was away during them, or has begun afterwards.
     for (mirrors, side) in [(&[A, B, C][..], 0), (&[A, B, C], 3), (&[B, C], 0)] {
