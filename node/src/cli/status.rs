@@ -343,7 +343,11 @@ pub(crate) fn dash(text: String) -> String {
 }
 
 fn neighbours(report: &NodeReport) -> Result<(), Failure> {
-    for (state, words) in [(true, "in sync"), (false, "syncing")] {
+    let contents = match report.unreplicated > 0 && report.status.files.contents > 0 {
+        true => " (keys only; contents of files may still be on their way)",
+        false => "",
+    };
+    for (state, words, remark) in [(true, "in sync", contents), (false, "syncing", "")] {
         let members = report
             .status
             .members
@@ -352,7 +356,7 @@ fn neighbours(report: &NodeReport) -> Result<(), Failure> {
         let names = Vec::from_iter(members.map(|it| output::one_line(&it.name)));
         if !names.is_empty() {
             output::line(format_args!(
-                "neighbours {words} with this node: {}",
+                "neighbours {words} with this node: {}{remark}",
                 names.join(", ")
             ))?;
         }

@@ -103,6 +103,73 @@ fn a_member_with_a_part_of_a_namespace_syncs_a_folder() {
     until_stored(&server, 2);
 }
 
+#[test]
+fn a_mirror_of_keys_carries_the_content_of_a_file_too() {
+    let mut server = server();
+    let [ann, bob] = ["ann", "bob"].map(|it| laptop(&server, it, NAMESPACE));
+    for site in [&ann, &bob] {
+        site.ok(&["keep", "photos/", "--wait", "1m"]);
+    }
+    ann.until_shown(&["status"], "with this node: bob");
+    server.stop();
+    put(&ann, "cat", 1);
+    until_stored(&bob, 1);
+    drop(ann);
+    server.up();
+    until_stored(&server, 1);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_new_folder_begins_with_the_files_of_its_neighbour() {
+    for rights in [NAMESPACE, ALBUM] {
+        let mut server = server();
+        put(&server, "cat", 1);
+        let [ann] = desks(&server, rights);
+        let site = laptop(&server, "bob", rights);
+        eventually("the laptops meet", || (site.alive() > 2).then_some(()));
+        server.stop();
+        let bob = Desk {
+            album: site.root.path().join("Album"),
+            site,
+        };
+        bob.site.ok(&["folder", "sync", bob.path(), "photos/album"]);
+        bob.until_only("the first file arrives", "cat");
+        bob.write("dog", photo(2));
+        let desks = [ann, bob];
+        until_equal("the files pass", &desks, &["cat", "dog"]);
+        server.up();
+        until_stored(&server, 2);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn an_old_copy_that_joins_at_a_neighbour_revives_no_file() {
+    let mut server = server();
+    server.ok(&["namespace", "set", "photos", "--history", "1d"]);
+    put(&server, "cat", 1);
+    put(&server, "dog", 2);
+    server.ok(&["del", "photos/album/dog"]);
+    let [ann] = desks(&server, NAMESPACE);
+    let site = laptop(&server, "bob", NAMESPACE);
+    eventually("the laptops meet", || (site.alive() > 2).then_some(()));
+    server.stop();
+    site.ok(&["keep", "photos/", "--wait", "1m"]);
+    let bob = Desk {
+        album: site.root.path().join("Album"),
+        site,
+    };
+    fs::create_dir(&bob.album).unwrap();
+    bob.write("dog", photo(2));
+    let waited = bob
+        .site
+        .run(&["folder", "sync", bob.path(), "photos/album", "--wait", "5s"]);
+    assert!(!waited.status.success());
+    server.up();
+    until_equal("the old file is deleted", &[ann, bob], &["cat"]);
+}
+
 fn work_on_a_train(rights: &[&str]) {
     let mut server = server();
     let mut desks = desks(&server, rights);

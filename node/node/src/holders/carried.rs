@@ -7,8 +7,10 @@ use futures::future::join_all;
 use meshwork_crdt::CausalContext;
 use meshwork_store::file_value::FileValue;
 use meshwork_sync::{Key, Level, Prefix, ReadError, Right};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
+use super::mirror::fetch;
+use super::tasks::HolderTools;
 use crate::driver::Since;
 use crate::files::entry::VALUE_BYTES_MAX;
 use crate::files::files_in;
@@ -19,6 +21,48 @@ use crate::transfer::WrittenReference;
 
 /// The least time between two searches of a whole mirror.
 const SEARCH_AGAIN: Duration = Duration::from_secs(1);
+
+/// The pause before contents are fetched. It doubles up to the maximum while no file is added.
+const FETCH_AFTER: Duration = Duration::from_secs(1);
+const FETCH_AFTER_MAX: Duration = Duration::from_secs(30);
+
+/// Fetches the contents of carried files while their replicas are silent, until the node stops.
+/// A name without its content would hide the readable version, if the author is lost.
+pub(super) async fn fetch_carried(tools: HolderTools) -> Option<()> {
+    let (owed, own) = (tools.contents.owed(), tools.mesh.upgrade()?.replica());
+    let (mut fetched, mut pause) = (BTreeSet::new(), FETCH_AFTER);
+    let work = async {
+        loop {
+            // A synced folder goes first, because it can reuse its earlier version of a file.
+            sleep(FETCH_AFTER).await;
+            let mut due = owed.list();
+            fetched = &fetched & &due.iter().map(|it| it.reference.root).collect();
+            due.retain(|it| {
+                it.reference.id.replica() != own && !fetched.contains(&it.reference.root)
+            });
+            for some in due.chunks(256) {
+                let mut some = some.to_vec();
+                let stalled = tools
+                    .mesh
+                    .upgrade()?
+                    .call(move |node, _| {
+                        some.retain(|it| node.replication().is_stalled(&it.file));
+                        some
+                    })
+                    .await?;
+                let missing =
+                    fetch(&tools, stalled.iter().map(|it| it.file.clone()).collect()).await;
+                let here = stalled.iter().filter(|it| !missing.contains(&it.file));
+                fetched.extend(here.map(|it| it.reference.root));
+            }
+            pause = tokio::select! {
+                () = owed.to_fetch.notified() => FETCH_AFTER,
+                () = sleep(pause), if !due.is_empty() => FETCH_AFTER_MAX.min(2 * pause),
+            };
+        }
+    };
+    tools.contents.stopping().run_until_cancelled(work).await?
+}
 
 impl Mesh {
     /// Follows all mirrors until the node stops.

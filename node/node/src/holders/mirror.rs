@@ -166,7 +166,7 @@ async fn follow(
 }
 
 /// Fetches files that this node lacks. Returns those that are still missing.
-async fn fetch(tools: &HolderTools, files: BTreeSet<Key>) -> Vec<Key> {
+pub(super) async fn fetch(tools: &HolderTools, files: BTreeSet<Key>) -> Vec<Key> {
     let fetched = stream::iter(files).map(|key| async move {
         match fetch_file(tools, &key).await {
             Ok(()) => None,

@@ -65,6 +65,7 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
     };
     tokio::spawn(verify::verify_all(tools.clone()));
     tokio::spawn(owed::add_owed(tools.clone()));
+    tokio::spawn(carried::fetch_carried(tools.clone()));
     tokio::spawn(mirror::mirror_all(tools.clone()));
     tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
 }

@@ -26,6 +26,8 @@ pub(crate) struct OwedReferences {
     /// If the file was unreadable at the start, any content may have an owed reference.
     is_unreadable: bool,
     pub(crate) added: Notify,
+    /// The same signal for the task that fetches carried contents.
+    pub(crate) to_fetch: Notify,
 }
 
 /// The files by the hash and the id of their references.
@@ -55,6 +57,7 @@ impl OwedReferences {
             file: Locked::new(file),
             is_unreadable: log.is_err(),
             added: Notify::new(),
+            to_fetch: Notify::new(),
         }
     }
 
@@ -79,6 +82,7 @@ impl OwedReferences {
                 .lock()
                 .extend(new.into_iter().map(|it| (place_of(&it), it.file)));
             owed.added.notify_one();
+            owed.to_fetch.notify_one();
             Ok(())
         };
         blocking(add).await?

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, stream};
-use meshwork_folder::{Content, FileVersion, FolderPath};
+use meshwork_folder::{Content, FileVersion, FolderAge, FolderPath};
 use meshwork_node::internals::files::{FileEntry, is_file_cut_off};
 use meshwork_node::internals::mesh::mirror_for;
 use meshwork_node::{
     CursorEvent, CursorWatch, FileError, Mesh, Options, RequestError, Watch, WatchEvent, WatchStart,
 };
-use meshwork_sync::{KeepNamespace, Prefix, ReadError};
+use meshwork_sync::{KeepNamespace, Key, Level, Prefix, ReadError};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -57,7 +57,12 @@ impl MeshFollower {
 
     /// Runs until the task is aborted.
     pub(super) async fn run(mut self) {
+        let may_be_old = self.may_be_old_copy().await;
         self.mirror().await;
+        // Only the history on the replicas tells deleted files from new ones.
+        while may_be_old && self.reaches_replica().await == Some(false) {
+            sleep(LOOK_EVERY).await;
+        }
         loop {
             let (mesh, target) = (&self.folder.mesh, self.folder.target.clone());
             let watch = mesh.watch_from(target, WatchStart::All).await;
@@ -67,6 +72,22 @@ impl MeshFollower {
             }
             sleep(RETRY_AFTER).await;
         }
+    }
+
+    /// Whether the folder joins with more than its control directory.
+    async fn may_be_old_copy(&self) -> bool {
+        let folder = Arc::clone(&self.folder);
+        let is_joining = folder.state.lock().past.age == FolderAge::Joining;
+        let has_files =
+            move || std::fs::read_dir(folder.folder.path()).is_ok_and(|mut it| it.nth(1).is_some());
+        is_joining && spawn_blocking(has_files).await.unwrap_or(true)
+    }
+
+    async fn reaches_replica(&self) -> Option<bool> {
+        let Prefix { namespace, name } = &self.folder.target;
+        let any = Key::new(namespace, &[name.as_slice(), b"."].concat()).ok()?;
+        let entry = FileEntry::new(self.folder.mesh.clone(), any, Options::level(Level::One));
+        Some(!matches!(entry.versions().await, Err(FileError::Read(_))))
     }
 
     /// Waits until this node has all keys of the folder. From then on, it knows which files
