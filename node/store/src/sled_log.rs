@@ -97,6 +97,12 @@ impl SledLog {
         Ok(log)
     }
 
+    /// Returns the file that the body of a message names.
+    pub(super) fn blob(&self, body: &[u8]) -> PathBuf {
+        let name = SledBytes(body).fixed().unwrap_or_default().to_string();
+        self.path.with_file_name("blobs").join(name)
+    }
+
     /// Returns the LSN of a segment, and the durable length of the log when the segment began.
     fn header(&self, at: u64) -> Option<(u64, u64)> {
         let mut header = [0; SEGMENT_HEADER_BYTES];
@@ -141,10 +147,8 @@ impl SledLog {
                 // Each value has its own checksum, so a damaged node still yields most of them.
                 let node = LogMessage::unchecked(bytes, expected, Some(first / SEGMENT));
                 let node = node.filter(|it| it.kind == NODE);
-                self.pending.extend(node.map(|it| Fragment {
-                    is_intact: false,
-                    ..it.fragment(self.end, start + expected as u64)
-                }));
+                self.pending
+                    .extend(node.map(|it| it.fragment(self.end, start + expected as u64)));
             }
             let Some((at, message)) = next else { return };
             let lsn = first + at as u64;
@@ -157,7 +161,10 @@ impl SledLog {
                     self.commit(lsn, found);
                     self.batch = (lsn, SledBytes(message.body).fixed().unwrap_or(lsn));
                 }
-                _ => self.pending.push(message.fragment(lsn, start + at as u64)),
+                kind => self.pending.push(Fragment {
+                    is_intact: kind != BLOB_NODE || self.blob(message.body).exists(),
+                    ..message.fragment(lsn, start + at as u64)
+                }),
             }
         }
         self.end = first + SEGMENT;
@@ -182,14 +189,11 @@ impl SledLog {
         }
         for fragment in self.pending.drain(..).filter(|it| it.lsn < until) {
             let page = self.pages.entry(fragment.page).or_default();
-            if !fragment.is_intact
-                && page
-                    .first()
-                    .is_some_and(|it| matches!(it.kind, NODE | BLOB_NODE))
-            {
-                continue;
-            }
-            if !matches!(fragment.kind, LINK | BLOB_LINK) {
+            // The earlier state supplies the values that a damaged node has lost.
+            let has_node = page
+                .first()
+                .is_some_and(|it| matches!(it.kind, NODE | BLOB_NODE));
+            if !matches!(fragment.kind, LINK | BLOB_LINK) && (fragment.is_intact || !has_node) {
                 page.clear();
             }
             page.push(fragment);
@@ -215,7 +219,7 @@ impl<'a> LogMessage<'a> {
             lsn,
             body_at: at + (SUM_BYTES + self.header.len()) as u64,
             body_bytes: self.body.len(),
-            is_intact: true,
+            is_intact: false,
         }
     }
 

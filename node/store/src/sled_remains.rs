@@ -42,7 +42,11 @@ pub(super) fn read(folder: &Path, accept: &mut AcceptChange<'_>) -> io::Result<R
         let mut leaf = TreeLeaf::default();
         let mut is_whole = leaf.load(&body(&log, base, &mut found)).is_some();
         for link in links {
-            is_whole &= leaf.apply(&body(&log, link, &mut found)).is_some();
+            let body = body(&log, link, &mut found);
+            is_whole &= match link.kind {
+                NODE | BLOB_NODE => leaf.load(&body).is_some(),
+                _ => leaf.apply(&body).is_some(),
+            };
         }
         incomplete += u64::from(!is_whole);
         found.damaged += leaf.damaged;
@@ -229,8 +233,7 @@ fn body(log: &SledLog, fragment: &Fragment, found: &mut Remains) -> Vec<u8> {
     if !matches!(fragment.kind, BLOB_NODE | BLOB_LINK) {
         return bytes;
     }
-    let name = SledBytes(&bytes).fixed().unwrap_or_default().to_string();
-    let path = log.path.with_file_name("blobs").join(name);
+    let path = log.blob(&bytes);
     let Ok(mut blob) = fs::read(&path).map_err(|error| found.note(&path, error)) else {
         return Vec::new();
     };

@@ -170,6 +170,29 @@ fn a_damaged_node_costs_only_its_damaged_value_and_a_torn_snapshot_none() {
 }
 
 #[test]
+fn missing_blobs_cost_no_value_that_the_log_still_has() {
+    let root = tempfile::tempdir().unwrap();
+    // The changes of the last key make `sled` write the whole page as a blob.
+    let values = [(b"a", 1), (b"b", 200_000)]
+        .into_iter()
+        .chain((1..30).map(|it| (b"c", it)));
+    let batches = values.map(|(key, bytes)| {
+        let mut batch = Batch::default();
+        batch.put(Space::Objects, key, vec![7; bytes]);
+        batch
+    });
+    commit(root.path(), batches);
+    for blob in files(root.path(), "blobs/") {
+        fs::remove_file(blob).unwrap();
+    }
+    assert!(!salvage_store(root.path()).unwrap().is_whole());
+    assert_eq!(
+        Vec::from_iter(commit(root.path(), []).into_keys()),
+        [b"a", b"c"]
+    );
+}
+
+#[test]
 fn an_interrupted_salvage_loses_nothing() {
     let root = tempfile::tempdir().unwrap();
     let (folder, written) = (root.path(), fill(root.path()));
