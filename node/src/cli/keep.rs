@@ -148,6 +148,7 @@ fn wait_for(door: &NodeClient, namespace: &str, wait: Duration) -> Result<(), Fa
         line.set_position(behind.bytes);
         let kept = kept(answer, namespace);
         let lacks_files = kept.as_ref().is_some_and(|kept| kept.files == Some(false));
+        let is_complete = kept.as_ref().is_some_and(|kept| kept.missing == 0);
         let missing = kept.map_or(0, |kept| kept.missing.max(behind.partitions));
         if missing == 0 && !lacks_files {
             return Ok(());
@@ -155,6 +156,9 @@ fn wait_for(door: &NodeClient, namespace: &str, wait: Duration) -> Result<(), Fa
         if Instant::now() >= until {
             let message = match missing {
                 0 => format!("some files of {namespace} are not here yet"),
+                _ if is_complete => format!(
+                    "{namespace} is mirrored, but the latest writes of its replicas are not confirmed yet"
+                ),
                 _ => format!("{missing} of 4096 partitions of {namespace} are not here yet"),
             };
             return Err(Failure::new(Exit::Unavailable, message)

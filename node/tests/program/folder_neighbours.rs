@@ -155,7 +155,11 @@ fn an_old_copy_that_joins_at_a_neighbour_revives_no_file() {
     let site = laptop(&server, "bob", NAMESPACE);
     eventually("the laptops meet", || (site.alive() > 2).then_some(()));
     server.stop();
-    site.ok(&["keep", "photos/", "--wait", "1m"]);
+    site.ok(&["keep", "photos/"]);
+    eventually("the mirror is complete", || {
+        (site.ok(&["keep"]).trim() == "photos/").then_some(())
+    });
+    site.refuses(&["keep", "photos/", "--wait", "1s"], 5, "not confirmed");
     let bob = Desk {
         album: site.root.path().join("Album"),
         site,
