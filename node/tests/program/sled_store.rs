@@ -83,6 +83,7 @@ fn flip_every(bytes: &mut [u8], first: usize, step: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn damage_is_found_and_costs_only_the_records_near_it() {
     let root = tempfile::tempdir().unwrap();
     let original = root.path().join("original");

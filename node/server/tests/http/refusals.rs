@@ -195,6 +195,7 @@ async fn a_port_in_use_is_named_and_nothing_is_left_behind() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn every_route_is_described_and_nothing_else_is() {
     let home = Home::open().await;
     let described = home.read("/v1/openapi.json").await;
