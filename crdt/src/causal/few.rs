@@ -295,8 +295,10 @@ impl<K: Ord, V, E: OnlyEntry<K, V>> FromIterator<(K, V)> for Few<K, V, E> {
         match entries.next() {
             None => Self::one(key, value),
             Some(second) => {
-                // `BTreeMap::from_iter` instantiates a sort for each type of iterator.
-                let all: Vec<_> = [(key, value), second].into_iter().chain(entries).collect();
+                let all = [(key, value), second].into_iter().chain(entries);
+                // A B-tree instantiates a sort for each type of iterator. A flat map has no sort.
+                #[cfg(not(target_arch = "wasm32"))]
+                let all = Vec::from_iter(all);
                 Self::Many(BTreeMap::from_iter(all))
             }
         }
