@@ -37,6 +37,8 @@ struct LeafServer {
 type FileRead = BoxFuture<'static, ToDevice>;
 
 const HEARTBEAT: Duration = Duration::from_secs(HEARTBEAT_S);
+/// The interval without a majority. A leaf sends its held changes again only after a heartbeat.
+const HEARTBEAT_OFFLINE: Duration = Duration::from_secs(10);
 /// The time for each round trip of the handshake, and again for opening the session.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
 /// The time for one piece of a message. A proxy before a slow line may hold many pieces.
@@ -163,6 +165,10 @@ impl LeafServer {
             (Vec::new(), Instant::now());
         let mut piece: Option<FileRead> = None;
         loop {
+            if session.reports_no_majority() {
+                let soon = heartbeat.deadline().min(Instant::now() + HEARTBEAT_OFFLINE);
+                heartbeat.as_mut().reset(soon);
+            }
             while let Some(message) = next_message(session) {
                 self.send(socket, channel, message).await?;
             }

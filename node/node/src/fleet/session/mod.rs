@@ -133,6 +133,18 @@ impl LeafSession {
         Ok(())
     }
 
+    /// Whether the leaf is about to hear that this member reaches no majority.
+    pub(super) fn reports_no_majority(&self) -> bool {
+        self.answers.iter().any(|it| {
+            matches!(
+                it,
+                ToLeaf::Heartbeat {
+                    has_majority: false
+                }
+            )
+        })
+    }
+
     pub async fn handle_heartbeat(&mut self) -> Result<(), Denial> {
         let has_majority = self.review().await?.welcome.has_majority;
         self.prefixes.iter().for_each(|it| self.hub.release(it));
