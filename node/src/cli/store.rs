@@ -107,7 +107,7 @@ fn tell(remains: &Remains) -> Result<(), Failure> {
     }
     if let Some(aside) = &remains.set_aside {
         output::line(format_args!(
-            "the damaged store is kept in {}",
+            "the previous store is kept in {}",
             aside.display()
         ))?;
     }

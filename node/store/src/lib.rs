@@ -62,6 +62,8 @@ mod sled_engine;
 mod sled_log;
 #[cfg(feature = "sled")]
 mod sled_remains;
+#[cfg(feature = "sled")]
+mod sled_replay;
 mod spare;
 mod storage_thread;
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub(super) struct SledLog {
     pub(super) file: File,
     /// The last whole state of each page, and the changes after it.
     pub(super) pages: BTreeMap<u64, Vec<Fragment>>,
+    /// The earlier fragments that the log still has, if the caller wants them.
+    pub(super) superseded: Option<Vec<Fragment>>,
     /// The log was durable below this LSN.
     stable: u64,
     /// The LSN behind the last intact message.
@@ -37,12 +39,12 @@ pub(super) struct SledLog {
 /// The place of a message about a page.
 #[derive(Clone, Copy)]
 pub(super) struct Fragment {
-    page: u64,
+    pub(super) page: u64,
     pub(super) kind: u8,
     pub(super) lsn: u64,
     pub(super) body_at: u64,
     pub(super) body_bytes: usize,
-    is_intact: bool,
+    pub(super) is_intact: bool,
 }
 
 struct LogMessage<'a> {
@@ -59,11 +61,17 @@ pub(super) struct SledBytes<'a>(pub(super) &'a [u8]);
 
 impl SledLog {
     /// Reads the log at `path`, which was durable at least below the LSN `stable`.
-    pub(super) fn read(path: &Path, stable: u64, found: &mut Remains) -> io::Result<Self> {
+    pub(super) fn read(
+        path: &Path,
+        stable: u64,
+        superseded: Option<Vec<Fragment>>,
+        found: &mut Remains,
+    ) -> io::Result<Self> {
         let mut log = Self {
             path: path.to_path_buf(),
             file: File::open(path)?,
             pages: BTreeMap::new(),
+            superseded,
             stable,
             end: 0,
             batch: (0, 0),
@@ -161,8 +169,8 @@ impl SledLog {
                     self.commit(lsn, found);
                     self.batch = (lsn, SledBytes(message.body).fixed().unwrap_or(lsn));
                 }
-                kind => self.pending.push(Fragment {
-                    is_intact: kind != BLOB_NODE || self.blob(message.body).exists(),
+                _ => self.pending.push(Fragment {
+                    is_intact: true,
                     ..message.fragment(lsn, start + at as u64)
                 }),
             }
@@ -189,11 +197,10 @@ impl SledLog {
         }
         for fragment in self.pending.drain(..).filter(|it| it.lsn < until) {
             let page = self.pages.entry(fragment.page).or_default();
-            // The earlier state supplies the values that a damaged node has lost.
-            let has_node = page
-                .first()
-                .is_some_and(|it| matches!(it.kind, NODE | BLOB_NODE));
-            if !matches!(fragment.kind, LINK | BLOB_LINK) && (fragment.is_intact || !has_node) {
+            if !matches!(fragment.kind, LINK | BLOB_LINK) {
+                if let Some(superseded) = &mut self.superseded {
+                    superseded.append(page);
+                }
                 page.clear();
             }
             page.push(fragment);
@@ -283,7 +290,7 @@ const SEGMENT_END: u8 = 2;
 const BATCH: u8 = 3;
 pub(super) const NODE: u8 = 8;
 pub(super) const BLOB_NODE: u8 = 9;
-const LINK: u8 = 10;
+pub(super) const LINK: u8 = 10;
 pub(super) const BLOB_LINK: u8 = 11;
 
 const SEGMENT_BYTES: usize = 512 * 1024;

@@ -194,6 +194,37 @@ fn missing_blobs_cost_no_value_that_the_log_still_has() {
 }
 
 #[test]
+fn a_lost_half_of_a_split_page_costs_no_value_that_the_log_still_has() {
+    for long in [5, 12, 29] {
+        let root = tempfile::tempdir().unwrap();
+        let batches = (0..60).map(|number| {
+            let mut batch = Batch::default();
+            let count = if number == long { 50_000 } else { 1 };
+            batch.put(
+                Space::Objects,
+                format!("key/{number:02}").into_bytes(),
+                format!("<{number:02}>").repeat(count).into_bytes(),
+            );
+            if number == long + 2 {
+                batch.delete(Space::Objects, format!("key/{:02}", long - 1).into_bytes());
+            }
+            batch
+        });
+        let mut written = commit(root.path(), batches);
+        for blob in files(root.path(), "blobs/") {
+            fs::remove_file(blob).unwrap();
+        }
+        // A change that makes `sled` write its whole page was only in the blob.
+        let log = fs::read(root.path().join("sled/db")).unwrap();
+        written
+            .retain(|_, value| value.len() < 99 && log.windows(value.len()).any(|it| it == value));
+        salvage_store(root.path()).unwrap();
+        assert_eq!(commit(root.path(), []), written, "{long}");
+        assert!(written.len() >= 55);
+    }
+}
+
+#[test]
 fn an_interrupted_salvage_loses_nothing() {
     let root = tempfile::tempdir().unwrap();
     let (folder, written) = (root.path(), fill(root.path()));
