@@ -9,6 +9,8 @@
 use std::fs::{self, File, TryLockError};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -20,6 +22,7 @@ use meshwork_sync::{Record, Space};
 use super::engine::{CommitGroup, Engine, ReadEngine, catch_panic};
 use super::existing::if_exists;
 use super::fjall_engine::is_full_disk;
+use super::fjall_journal::record_loss;
 use super::group::Group;
 use super::seal::space_byte;
 use super::{sled_remains, spare};
@@ -35,6 +38,8 @@ pub struct SledEngine {
     open: RwLock<Option<sled::Db>>,
     /// The greatest name of the synced value files. `sled` names them by ascending log positions.
     synced_file_last: Locked<i64>,
+    /// Whether `sled` has failed to write a value file. It then waits forever in its next flush.
+    is_stuck: AtomicBool,
 }
 
 impl SledEngine {
@@ -47,6 +52,7 @@ impl SledEngine {
             cache_bytes,
             open: RwLock::new(Some(open)),
             synced_file_last: Locked::new(i64::MIN),
+            is_stuck: AtomicBool::new(false),
         };
         engine.sync_all_files().map_err(|error| error.to_string())?;
         Ok(engine)
@@ -80,6 +86,25 @@ impl SledEngine {
                 Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => return,
             }
         }
+    }
+
+    fn commit_failure(&self, tree: &sled::Db, error: &sled::Error) -> CommitGroup {
+        let mut reason = error.to_string();
+        if tree.context.global_error().is_ok() {
+            // The last handle would flush when it is dropped.
+            std::mem::forget(tree.clone());
+            self.is_stuck.store(true, Ordering::Relaxed);
+            // `sled` cancels only the manifest of the batch, so the log may keep a part of it.
+            spare::give(&self.folder);
+            if let Err(error) = record_loss(&self.folder, &self.folder.join("db"), 0) {
+                tracing::error!(%error, "run `meshwork store salvage` before the next start");
+            }
+            reason
+                .push_str("; sled cannot continue: make room on the disk, and restart the program");
+        } else if matches!(error, sled::Error::Io(cause) if is_full_disk(cause)) {
+            return CommitGroup::Full;
+        }
+        CommitGroup::Fatal { reason }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -123,7 +148,7 @@ impl Engine for SledEngine {
         };
         catch_panic(|| commit(tree, group))
             .map_err(|reason| CommitGroup::Fatal { reason })?
-            .map_err(|error| commit_failure(&error))?;
+            .map_err(|error| self.commit_failure(tree, &error))?;
         self.sync().map_err(|error| CommitGroup::Fatal {
             reason: error.to_string(),
         })
@@ -152,6 +177,11 @@ impl Engine for SledEngine {
             .map_err(|error| read_failure(&error))
     }
 
+    /// Opens the store again, because reads would fail or show the failed group.
+    fn rest(&self) -> Result<(), String> {
+        self.recover()
+    }
+
     fn recover(&self) -> Result<(), String> {
         let mut guard = self.open.write().unwrap_or_else(PoisonError::into_inner);
         let closed = guard.take();
@@ -164,7 +194,10 @@ impl Engine for SledEngine {
 
     fn close(&self) -> Result<(), String> {
         let mut guard = self.open.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(tree) = guard.take() else {
+        let Some(tree) = guard
+            .take()
+            .filter(|_| !self.is_stuck.load(Ordering::Relaxed))
+        else {
             return Ok(());
         };
         catch_panic(|| {
@@ -206,7 +239,7 @@ fn remove_torn_snapshots(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn commit(tree: &sled::Tree, group: &Group) -> sled::Result<()> {
+fn commit(tree: &sled::Db, group: &Group) -> sled::Result<()> {
     let mut batch = sled::Batch::default();
     for (space, key, value) in group.changes() {
         match value {
@@ -215,7 +248,18 @@ fn commit(tree: &sled::Tree, group: &Group) -> sled::Result<()> {
         }
     }
     tree.apply_batch(batch)?;
-    tree.flush().map(|_bytes| ())
+    thread::scope(|scope| {
+        let (_flushing, flushed) = sync_channel::<()>(0);
+        // If `sled` fails to write the manifest, only another flush wakes the waiting one.
+        scope.spawn(move || {
+            while flushed.recv_timeout(FLUSH_POLL) == Err(RecvTimeoutError::Timeout) {
+                if tree.context.global_error().is_err() {
+                    drop(tree.flush());
+                }
+            }
+        });
+        tree.flush().map(|_bytes| ())
+    })
 }
 
 fn scan(
@@ -250,17 +294,6 @@ fn tree_key(space: Space, key: &[u8]) -> Vec<u8> {
     tree_key
 }
 
-fn commit_failure(error: &sled::Error) -> CommitGroup {
-    if let sled::Error::Io(cause) = error
-        && is_full_disk(cause)
-    {
-        return CommitGroup::Full;
-    }
-    CommitGroup::Fatal {
-        reason: error.to_string(),
-    }
-}
-
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "a foreign enum with a hidden variant"
@@ -276,3 +309,4 @@ fn read_failure(error: &sled::Error) -> ReadEngine {
 /// Maximum time to wait. After that, the next open reports the problem.
 const UNLOCK_MAX: Duration = Duration::from_secs(5);
 const UNLOCK_POLL: Duration = Duration::from_millis(5);
+const FLUSH_POLL: Duration = Duration::from_millis(100);

@@ -113,7 +113,7 @@ fn start_without_room(folder: &Path, config: StoreConfig) {
 
 /// Runs the child on a tmpfs of 24 MiB in its own mount namespace. Returns `None` if this is not
 /// permitted.
-fn on_small_disk(kind: EngineKind, reserve_bytes: u64) -> Option<bool> {
+fn on_small_disk(child: &str, kind: EngineKind, reserve_bytes: u64) -> Option<bool> {
     let folder = tempfile::tempdir().unwrap();
     let script = format!(
         "mount -t tmpfs -o size=24m none \"${FOLDER}\" || exit {NO_MOUNT}; exec \"$0\" \"$@\""
@@ -123,7 +123,7 @@ fn on_small_disk(kind: EngineKind, reserve_bytes: u64) -> Option<bool> {
         .args(["-m", "sh", "-c", &script])
         .arg(std::env::current_exe().unwrap())
         .env(RESERVE, reserve_bytes.to_string());
-    let test = "tests::full_disk::child_fills_the_disk";
+    let test = &format!("tests::full_disk::child_{child}");
     let status = as_child(&mut unshare, test, folder.path(), kind).status();
     let status = status.ok()?;
     match status.code() {
@@ -143,7 +143,7 @@ fn can_mount() -> bool {
 #[test]
 fn a_full_disk_refuses_writes_and_takes_them_again() {
     for kind in durable_kinds() {
-        match on_small_disk(kind, 4 << 20) {
+        match on_small_disk("fills_the_disk", kind, 4 << 20) {
             Some(passed) => assert!(passed, "{kind:?}: see the child's output"),
             None => println!("SKIPPED: no mount namespaces here"),
         }
@@ -153,7 +153,54 @@ fn a_full_disk_refuses_writes_and_takes_them_again() {
 /// Without a reserve, the engine itself finds the disk full, stops, and is opened again.
 #[test]
 fn fjall_recovers_from_running_into_the_end_of_the_disk() {
-    match on_small_disk(EngineKind::Fjall, 0) {
+    match on_small_disk("fills_the_disk", EngineKind::Fjall, 0) {
+        Some(passed) => assert!(passed, "see the child's output"),
+        None => println!("SKIPPED: no mount namespaces here"),
+    }
+}
+
+/// Another program fills the disk between the check of the free space and the commit.
+#[cfg(feature = "sled")]
+#[test]
+fn child_surprises_sled() {
+    use crate::engine::{CommitGroup, Engine};
+    let Some((folder, _)) = given_to_child() else {
+        return;
+    };
+    std::thread::spawn(|| {
+        std::thread::sleep(std::time::Duration::from_mins(1));
+        std::process::abort()
+    });
+    let group = |key: usize, bytes| put(Space::Objects, &key.to_be_bytes(), &vec![5; bytes]).into();
+    // The longest values go to files of their own.
+    for bytes in (1..40).step_by(4).chain([5_000, 200_000]) {
+        let store = folder.join(format!("{bytes}/sled"));
+        std::fs::create_dir_all(&store).unwrap();
+        let engine = crate::sled_engine::SledEngine::open(&store, 1 << 20).unwrap();
+        let mut rest = tempfile::tempfile_in(&folder).unwrap();
+        while rest.write_all(&[1; 65_536]).is_ok() {}
+        let (stored, failure) = (0..)
+            .find_map(|key| Some((key, engine.commit(&group(key, bytes)).err()?)))
+            .unwrap();
+        if bytes < 200_000 {
+            assert!(matches!(failure, CommitGroup::Full), "{failure}");
+            engine.rest().unwrap();
+        } else {
+            assert!(failure.to_string().contains("make room"), "{failure}");
+        }
+        assert_eq!(
+            engine.scan(Space::Objects, b"", None, 9_999).unwrap().len(),
+            stored
+        );
+        drop(rest);
+        engine.close().unwrap();
+    }
+}
+
+#[cfg(feature = "sled")]
+#[test]
+fn sled_reads_and_stops_after_the_disk_has_filled_during_a_commit() {
+    match on_small_disk("surprises_sled", EngineKind::Sled, 0) {
         Some(passed) => assert!(passed, "see the child's output"),
         None => println!("SKIPPED: no mount namespaces here"),
     }
