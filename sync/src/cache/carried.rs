@@ -26,7 +26,7 @@ pub(super) struct Carried {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Parcel {
     /// The neighbour that brought the first undelivered change, unless this node has restarted.
-    giver: Option<NodeId>,
+    pub(super) giver: Option<NodeId>,
     since: Time,
 }
 

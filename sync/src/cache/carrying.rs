@@ -43,6 +43,15 @@ impl Cache {
         self.carried.keys.get(key).is_some_and(is_left) && may_send(key, node)
     }
 
+    /// Stops relying on the givers of the present changes. Later changes are left to their givers.
+    pub(crate) fn adopt_carried(&mut self, prefix: Option<&Prefix>) {
+        for (key, parcel) in &mut self.carried.keys {
+            parcel
+                .giver
+                .take_if(|_| prefix.is_none_or(|it| it.covers(key)));
+        }
+    }
+
     /// Marks a key with the open batch.
     pub(crate) fn carry(&mut self, key: &Key, giver: Option<NodeId>, io: &mut Io) {
         self.carried.begin(key, giver, io);

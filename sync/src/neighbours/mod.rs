@@ -49,6 +49,8 @@ pub(crate) struct Neighbours {
     releases: u64,
     /// Whether no replica of some partition answers.
     is_cut_off: bool,
+    /// The number of partitions that a replica could fill at the last review.
+    fillable: usize,
     contacts: Contacts,
     catalogues: Catalogues,
     pulls: BTreeMap<NodeId, Pull>,
@@ -187,6 +189,7 @@ impl Neighbours {
         let answers = |peer: &NodeId| !node.io.is_silent(peer, CUT_OFF_AFTER);
         self.is_cut_off =
             !self.mirrored.is_empty() && node.reached_partitions(answers).len() < Partition::COUNT;
+        self.complete_from_neighbours(node, cache);
         for peer in &self.site {
             if node.io.peers.speaks(*peer, Terms::V6) && node.io.peers.is_near(peer) {
                 self.contacts.peers.entry(*peer).or_default();
@@ -202,6 +205,25 @@ impl Neighbours {
         }
         self.publish(node, cache);
         self.advance(node, cache);
+    }
+
+    /// Repeats the comparisons of incomplete mirrors that have counted on a replica that is now gone.
+    fn complete_from_neighbours(&mut self, node: &LocalNode, cache: &Cache) {
+        let fillable = match self.is_cut_off {
+            true => node.reached_partitions(|it| node.io.answers(it)).len(),
+            false => Partition::COUNT,
+        };
+        if core::mem::replace(&mut self.fillable, fillable) > fillable {
+            for contact in self.contacts.peers.values_mut() {
+                if !contact
+                    .takes
+                    .iter()
+                    .all(|it| cache.is_complete(it, &Partitions::all(), node))
+                {
+                    contact.retry_at = Some(node.io.now);
+                }
+            }
+        }
     }
 
     fn follow_mirrors(&mut self, node: &mut LocalNode, cache: &Cache) {

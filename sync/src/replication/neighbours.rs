@@ -57,6 +57,12 @@ impl Replication {
         self.cache.carries(key)
     }
 
+    /// Delivers the carried changes itself, because a caller waits for them and their authors may
+    /// have failed. [`has_arrived`](Self::has_arrived) counts them from now on.
+    pub fn adopt_carried(&mut self, prefix: Option<&Prefix>) {
+        self.cache.adopt_carried(prefix);
+    }
+
     /// Whether the mirror of a key has merged these writes, or knows that they were deleted.
     #[must_use]
     pub fn has_mirror_seen(&self, key: &Key, writes: &CausalContext) -> bool {

@@ -485,3 +485,29 @@ fn a_watch_reports_the_expiry_of_a_key_from_a_neighbour() {
             .any(|it| matches!(it, (B, Output::Changed { .. })))
     );
 }
+
+#[test]
+fn a_mirror_that_begins_before_the_outage_is_noticed_becomes_complete() {
+    let mut sim = start(&[A]);
+    change(&mut sim, 0, "shop/early", Op::Add(1));
+    sim.far.extend((0..3).map(|server| (server, secs(1_000))));
+    sim.keep(B, "shop");
+    sim.run_for(secs(3));
+    place(&mut sim, [1; 3], 3);
+    assert_eq!(sim.core(B).mirror_state("shop").unwrap().missing, 0);
+}
+
+#[test]
+fn a_carrier_that_waits_for_its_writes_does_not_rely_on_their_author() {
+    let mut sim = start(&[A, B]);
+    place(&mut sim, [1; 3], 1);
+    change(&mut sim, A, "shop/sold", Op::Add(5));
+    // The author is frozen, and still looks connected.
+    sim.far.insert(A, secs(1_000));
+    place(&mut sim, [0; 3], 1);
+    sim.on(B, |core| core.adopt_carried(None));
+    assert!(!sim.core(B).has_arrived(None));
+    sim.run_for(secs(2));
+    assert!(sim.core(B).has_arrived(None));
+    assert_eq!(sum(&stored(&sim, 0, "shop/sold")), 5);
+}

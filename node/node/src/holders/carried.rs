@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meshwork_crdt::CausalContext;
 use meshwork_store::file_value::FileValue;
-use meshwork_sync::{Key, Level, Prefix, ReadError, Right};
+use meshwork_sync::{Key, Level, Prefix, ReadError, Right, is_own};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::mirror::fetch;
@@ -90,10 +90,7 @@ impl Mesh {
             .into_iter()
             .map(|it| Prefix::whole(&it.name));
         let all = whole.chain(self.kept_prefixes().await?.into_keys());
-        Some(
-            all.filter(|it| !it.namespace.starts_with("meshwork."))
-                .collect(),
-        )
+        Some(all.filter(|it| !is_own(&it.namespace)).collect())
     }
 
     async fn carry_under(&self, prefix: &Prefix) {

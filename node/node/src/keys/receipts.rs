@@ -99,6 +99,9 @@ impl Mesh {
         patience: Duration,
     ) -> Result<(), RequestError<SyncError>> {
         let (until, mut pause) = (Instant::now() + patience, LOOK_EVERY);
+        let carried = prefix.clone();
+        self.call(move |node, _| node.replication_mut().adopt_carried(carried.as_ref()))
+            .await;
         loop {
             let asked = prefix.clone();
             let arrived = self.call(move |node, _| node.has_arrived(asked.as_ref()));
