@@ -179,6 +179,10 @@ fn child_surprises_sled() {
         let engine = crate::sled_engine::SledEngine::open(&store, 1 << 20).unwrap();
         let mut rest = tempfile::tempfile_in(&folder).unwrap();
         while rest.write_all(&[1; 65_536]).is_ok() {}
+        if bytes == 200_000 {
+            rest.set_len(rest.metadata().unwrap().len() - 65_536)
+                .unwrap();
+        }
         let (stored, failure) = (0..)
             .find_map(|key| Some((key, engine.commit(&group(key, bytes)).err()?)))
             .unwrap();
