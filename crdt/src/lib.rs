@@ -30,8 +30,10 @@ extern crate alloc;
 extern crate std;
 
 mod causal;
+mod divergence;
 mod dot;
 mod draft;
+mod fork;
 mod hidden_map;
 mod hlc;
 mod kinds;
@@ -77,3 +79,10 @@ pub use text::{
     ActorSeed, EditText, RefuseSync, SyncClient, SyncReceived, SyncedDocument, Text, UnknownHead,
 };
 pub use wire::{Bound, DecodeObject, Limits};
+
+/// Items for the other crates of Meshwork. They may change in any release.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::divergence::repair;
+    pub use crate::fork::{Fork, replaced_sums};
+}

@@ -55,6 +55,18 @@ impl Receipt {
         Dot::new(turned_over(digit.replica), counter)
     }
 
+    /// Returns the lowest dot for the receipts of this sum and of later ones.
+    pub(crate) fn first_dot(sum: Dot) -> Dot {
+        Dot::new(turned_over(sum.replica), first_of(sum.counter))
+    }
+
+    /// Returns the counter of the first entry of the sum, which identifies it.
+    pub(crate) fn start(&self) -> u64 {
+        self.dot
+            .counter
+            .saturating_sub(self.numbers.first().copied().unwrap_or(0))
+    }
+
     /// Adds the receipt to the dots that a removal replaces, if all of it fits into the format.
     pub(crate) fn write(&self, dots: &mut CausalContext) {
         let digits = digits(&self.numbers);

@@ -47,6 +47,14 @@ impl Expiry {
         deadlines.filter_map(move |(dot, (_, covers))| Some((dot, decode(covers)?)))
     }
 
+    /// Returns the last deadline of a single writer, with other covered writes.
+    pub(crate) fn with_covers(&self, change: impl Fn(&CausalContext) -> CausalContext) -> Self {
+        let last = self.covered().last().zip(self.latest_ms());
+        last.map_or_else(Self::default, |((dot, covers), at_ms)| {
+            Self(DotFun::of(dot, (at_ms, change(&covers).encode())))
+        })
+    }
+
     /// Returns whether one deadline covers everything that an object has seen. The dots of its
     /// values then need not be compared with the deadlines.
     pub(crate) fn covers_all(&self, seen: &CausalContext) -> bool {

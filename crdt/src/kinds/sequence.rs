@@ -171,6 +171,15 @@ impl Sequence {
         }
     }
 
+    /// Returns the list with other ids of its elements.
+    pub(crate) fn with_ids(&self, new_id: impl Fn(Dot) -> Dot) -> Self {
+        let elements = self
+            .0
+            .iter()
+            .map(|(id, cells)| (new_id(*id), cells.clone()));
+        Self(DotMap::from_entries(elements), None)
+    }
+
     fn replace(&self, dot: Dot, element: Dot, cell: Cell) -> Edit<Self> {
         let seen = self.0.get(&element).cloned().unwrap_or_default();
         let changed = DotMap::of(element, DotFun::of(dot, cell));
