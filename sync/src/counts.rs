@@ -35,6 +35,8 @@ meshwork_membership::counters! {
         pub listings: u64,
         /// Damaged records that were found.
         pub damaged: u64,
+        /// Keys that had other contents on another replica, although their versions were equal.
+        pub divergent_keys: u64,
         /// Messages refused as malformed.
         pub malformed: u64,
         /// Expired keys that this node has deleted.

@@ -51,12 +51,14 @@ pub mod reconcile;
 mod records;
 mod replication;
 mod request;
+mod rollback;
 mod storage;
 mod store;
 mod terms;
 mod version_limits;
 mod watch;
 
+pub use anti_entropy::audit::AuditProgress;
 pub use cache::assigned::GatheredNamespace;
 pub use cache::mirrors::{KeepNamespace, KeptNamespace, MirrorState, keep_from_start};
 pub use cache::progress::MirrorProgress;
@@ -80,6 +82,7 @@ pub use key::{InvalidKey, Key, Prefix};
 pub use link_flow::LinkFlow;
 #[doc(hidden)]
 pub use link_flows::{Deadline, LinkFlows};
+pub use message::audit::AuditMessage;
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
 pub use message::export::{ChangeLogPlace, ExportOf, ExportPage, ExportQuestion};
@@ -119,6 +122,7 @@ pub use request::{
     Found, KeyChange, Level, ParseLevel, Read, ReadError, RequestId, StoreFailure, Write,
     WriteError, Written,
 };
+pub use rollback::Rollback;
 pub use storage::dots::{stored_dots, stored_writes};
 pub use storage::names::stored_names;
 pub use storage::objects::FILE_MARK;

@@ -31,6 +31,7 @@ use crate::policy::Policies;
 use crate::records;
 use crate::records::meta;
 use crate::request::{Level, StoreFailure};
+use crate::rollback::witnesses::Witnesses;
 use crate::storage::Storage;
 use crate::storage::objects::CachedObject;
 use crate::store::{ReadStore, Space, Store};
@@ -54,6 +55,7 @@ pub(crate) struct LocalNode {
     pub(crate) watch: Watch,
     pub(crate) history: History,
     pub(crate) renewals: Renewals,
+    pub(crate) witnesses: Witnesses,
 }
 
 /// Factor by which the concurrent writes of several replicas may grow an object beyond the limit
@@ -467,6 +469,17 @@ impl LocalNode {
         }
     }
 
+    /// Keeps the present state of a key in the history. Returns whether the history has taken it.
+    pub(crate) fn keep_whole(&mut self, key: &Key) -> bool {
+        let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
+        !is_own(key.namespace())
+            && !policies.is_erased(key)
+            && !policies.history(key.namespace()).is_zero()
+            && self
+                .history
+                .keep_superseded(key, &Object::new(), Supersession::Repair, io, storage)
+    }
+
     /// Checks a claim after a peer's change. `before` is its earlier decided value.
     fn check_claim(&mut self, key: &Key, before: Option<Vec<u8>>) {
         let position = key.position();
@@ -515,6 +528,7 @@ impl LocalNode {
             watch: Watch::open(identity, &storage, &io)?,
             history: History::default(),
             renewals: Renewals::restore(io.store())?,
+            witnesses: Witnesses::restore(io.store())?,
             storage,
             io,
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_membership::NodeId;
 
 use crate::key::Key;
@@ -114,6 +114,27 @@ pub enum Output {
         /// The version on each node that has answered, and on this node. It is empty if the node
         /// has no copy.
         versions: BTreeMap<NodeId, CausalContext>,
+    },
+    /// A peer has shown that this store is an old snapshot or a clone.
+    RolledBack {
+        /// The replica id of all further writes.
+        writer: ReplicaId,
+    },
+    /// Two replicas of a key had equal versions and different contents, which they now repair.
+    Differed {
+        /// The key.
+        key: Key,
+        /// The other replica.
+        peer: NodeId,
+        /// Whether the history of this node has kept its own state.
+        is_kept: bool,
+    },
+    /// After a rollback, a key may count a write twice, or lack one.
+    DoubtfulKey {
+        /// The key.
+        key: Key,
+        /// Whether the history of this node has kept its own state.
+        is_kept: bool,
     },
 }
 

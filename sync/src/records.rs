@@ -173,4 +173,12 @@ pub(crate) mod meta {
     /// Prefix for the position of a key that this node has renewed. The record contains the time by
     /// which the replicas must have the renewal.
     pub(crate) const RENEWED: &[u8] = b"renewed/";
+    /// The position of this store, by which it notices a rollback.
+    pub(crate) const TIMELINE: &[u8] = b"timeline";
+    /// Prefix for the id of a peer. The record contains its latest position.
+    pub(crate) const WITNESSED: &[u8] = b"witnessed/";
+    /// Followed by a position and a dot: the sums that an offline write has continued.
+    pub(crate) const SUM_BASE: &[u8] = b"sum-base/";
+    /// The latest rollback, with the replica id of the writes since then.
+    pub(crate) const ROLLBACK: &[u8] = b"rollback";
 }

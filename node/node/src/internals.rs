@@ -13,6 +13,7 @@ pub mod admin {
         erase, erasures, follow_erasures, pending_erasers, reopen_erased,
     };
     pub use crate::admin::link_rates::link_rates;
+    pub use crate::admin::rollback::{audit_progress, begin_audit, describe_rollback};
     pub use crate::admin::zones::{plan_failover, remove_zones, zone_backlogs, zone_risks};
 }
 

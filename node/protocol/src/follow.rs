@@ -13,6 +13,7 @@ use super::config::roles;
 use super::links::spoken_version;
 use super::members::publishes_release;
 use super::node::Node;
+use super::writer::writer_of;
 
 impl Node {
     /// Updates placement and connections after a change of the members.
@@ -59,7 +60,7 @@ impl Node {
         let members = || self.present_members();
         match members().all(publishes_release) {
             true => members()
-                .map(|member| (member.id, ReplicaId::from_bytes(member.meta.replica)))
+                .map(|member| (member.id, writer_of(member)))
                 .collect(),
             false => BTreeMap::new(),
         }

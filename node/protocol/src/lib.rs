@@ -36,6 +36,7 @@ mod takeover;
 #[cfg(feature = "query")]
 mod views;
 mod voter_fields;
+mod writer;
 mod zones;
 
 pub use availability::{Availability, MemberShare, ReplicaProblem};

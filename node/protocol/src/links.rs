@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
-use meshwork_sync::Terms;
+use meshwork_sync::{Message, Terms};
 
 use super::class::Class;
 use super::near::{Beside, RELAYS, beside, relays_of};
 use super::node::{Node, Output};
 use super::pacing::{DialPacer, WAKES_WITHIN};
+use super::writer::has_replica;
 
 /// Settings that determine when links may rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +94,11 @@ pub(super) fn spoken_version(meta: &Meta) -> u16 {
         None => Terms::FIRST.version,
     };
     meta.protocol().unwrap_or_else(by_release)
+}
+
+/// Returns the message in a frame of the replication engine.
+fn replicated(class: Class, frame: &[u8]) -> Option<Message> {
+    (class != Class::Gossip).then(|| Message::decode(frame).ok())?
 }
 
 impl FarEnd {
@@ -174,6 +180,19 @@ impl Links {
             helpers: BTreeSet::new(),
             spared: Spared::default(),
             refusing: BTreeSet::new(),
+        }
+    }
+
+    /// Drops the waiting frames of the replication engine, because a rollback has outdated their dots.
+    pub(super) fn drop_waiting(&mut self) {
+        for waking in self
+            .resting
+            .values_mut()
+            .filter_map(|it| it.waking.as_mut())
+        {
+            waking
+                .frames
+                .retain(|(class, frame)| replicated(*class, frame).is_none());
         }
     }
 
@@ -308,13 +327,16 @@ impl Node {
             let was_slow = was_slow.is_some_and(|waking| waking.is_slow);
             // Frames for an earlier process of the member are dropped.
             if same && let Some(waking) = rested.and_then(|rested| rested.waking) {
-                let frames = waking.frames.into_iter();
-                let frames = frames.map(|(class, frame)| Output::Send {
-                    to: peer,
-                    class,
-                    frame,
-                });
-                self.outputs.extend(frames);
+                for (class, frame) in waking.frames {
+                    match replicated(class, &frame) {
+                        Some(message) => self.replication.send_again(peer, message),
+                        None => self.outputs.push_back(Output::Send {
+                            to: peer,
+                            class,
+                            frame,
+                        }),
+                    }
+                }
             }
             // On battery, the connections to the relays that helped to find the member are closed
             // at once.
@@ -326,6 +348,9 @@ impl Node {
                 // The driver closes this connection after a while without traffic.
                 self.unwant(peer);
             }
+        }
+        if terms.speaks(Terms::V6) {
+            self.replication.await_testimony(now, peer);
         }
         self.after(now);
     }
@@ -587,7 +612,7 @@ impl Node {
 
     /// Returns the member with a replica id, and wakes its link if that rests.
     pub fn wake_replica(&mut self, now: Time, replica: ReplicaId) -> Option<NodeId> {
-        let is_it = |member: &&Member| ReplicaId::from_bytes(member.meta.replica) == replica;
+        let is_it = |member: &&Member| has_replica(member, replica);
         let peer = self.membership.members().find(is_it)?.id;
         self.wake(now, peer);
         Some(peer)

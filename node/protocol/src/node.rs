@@ -264,8 +264,7 @@ impl Node {
         )?;
 
         remembered.retain(|other| other.id != setup.id);
-        let known = lasting(&remembered);
-        let seeds = setup.seeds.keys().chain(known).copied().collect();
+        let seeds = BTreeSet::from_iter(setup.seeds.keys().chain(lasting(&remembered)).copied());
         if is_newcomer {
             members.await_list();
         } else if setup.origin == Origin::Restored || has_lost_list {
@@ -304,6 +303,7 @@ impl Node {
         for (peer, addresses) in setup.seeds {
             node.want(peer, addresses);
         }
+        node.watch_for_rollbacks(now, setup.random_seed);
         node.follow_members(now);
         node.open_takeover(now);
         Ok(node)
@@ -431,6 +431,7 @@ impl Node {
         self.take_place(now);
         self.say_steady(now);
         self.publish_erasures(now);
+        self.publish_writer(now);
         self.follow_mirrors(now);
         self.say_disk(now);
         self.publish_sole_server(now);
@@ -629,6 +630,10 @@ impl Node {
                 id: self.batches.hand_over(Whose::Replication(id)),
                 batch,
             },
+            output @ meshwork_sync::Output::RolledBack { .. } => {
+                self.links.drop_waiting();
+                Output::Replication(output)
+            }
             output => Output::Replication(output),
         })
     }

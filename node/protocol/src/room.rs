@@ -10,6 +10,7 @@ use meshwork_membership::{Member, Meta, NodeId, State, Time};
 use super::battery::uses_battery;
 use super::config::roles;
 use super::node::Node;
+use super::writer::has_replica;
 
 /// The room of a member for the content of files, as it publishes it.
 ///
@@ -114,7 +115,7 @@ impl Node {
 
     /// Returns the member that has the store with this replica id.
     pub fn owner_of(&self, store: ReplicaId) -> StoreOwner {
-        let is_it = |member: &&Member| ReplicaId::from_bytes(member.meta.replica) == store;
+        let is_it = |member: &&Member| has_replica(member, store);
         if is_it(&self.membership.me()) {
             return StoreOwner::Myself;
         }

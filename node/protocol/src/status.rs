@@ -2,7 +2,6 @@
 
 use core::time::Duration;
 
-use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Counters, Meta, NodeId, State, Time};
 use meshwork_strong::StrongStatus;
 use meshwork_sync::{Counts, Grant, Lag, StoreFailure};
@@ -11,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::battery::uses_battery;
 use super::node::Node;
 use super::room::MemberRoom;
+use super::writer::writer_of;
 
 /// A member, as this node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -401,7 +401,7 @@ impl Node {
                 let room = MemberRoom::of(&member.meta);
                 MemberStatus {
                     id: id.to_string(),
-                    replica: ReplicaId::from_bytes(member.meta.replica).to_string(),
+                    replica: writer_of(member).to_string(),
                     name: member.meta.name.clone(),
                     state: if self.is_removed(id) {
                         "removed"

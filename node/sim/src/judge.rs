@@ -35,6 +35,11 @@ impl Inner {
                 self.promise(machine, &asked.key, asked.level, written);
                 self.judge_dot(machine, asked.key, written);
             }
+        } else if let Output::Replication(Replicated::Differed { key, .. }) = output {
+            self.violate(Violation::ContentsDiffer {
+                machine,
+                key: key.clone(),
+            });
         } else if let Output::Replication(Replicated::Found { id, result }) = output {
             let Some(asked) = process.reads.remove(id) else {
                 return;

@@ -63,7 +63,7 @@ impl Inner {
             files: None,
             mesh_key: self.mesh_key,
             merges: self.merges.clone(),
-            replica: target.replica,
+            writer: watch::Sender::new(node.replication().writer()),
             next_session: first_session.into(),
             copies,
             net: None,
@@ -310,6 +310,9 @@ impl Inner {
                 self.note(format_args!(
                     "n{machine}: data refused by {by:?}, peer {peer:?}: {reason}"
                 ));
+            }
+            Output::Replication(Replicated::RolledBack { .. }) => {
+                self.violate(Violation::TakenForCopy { machine })
             }
             // The dispatcher takes the answers. Simulated nodes store no records of a driver, and
             // exchange no certificates.

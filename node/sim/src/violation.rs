@@ -160,6 +160,12 @@ pub enum Violation {
     /// A node panicked. Any panic is a bug of Meshwork.
     #[error("a node panicked: {0}")]
     Panicked(String),
+    /// A store has failed the comparison with its witness, although it was not rolled back.
+    #[error("n{machine} takes its store for an old copy")]
+    TakenForCopy { machine: usize },
+    /// Equal versions must mean equal states.
+    #[error("n{machine} and another replica have one version of {key} with different contents")]
+    ContentsDiffer { machine: usize, key: Key },
 }
 
 impl Violation {
@@ -168,6 +174,8 @@ impl Violation {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::NotDurable { .. } => "not durable",
+            Self::TakenForCopy { .. } => "taken for a copy",
+            Self::ContentsDiffer { .. } => "contents differ",
             Self::DotTwice { .. } => "dot used twice",
             Self::CountsTooEarly { .. } => "counts too early",
             Self::WentBack { .. } => "went back",

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use meshwork::internals::doors::answers::members::DoctorReport;
+use meshwork::internals::doors::answers::members::{AuditReport, DoctorReport};
 use meshwork::{Diagnosis, TriedMember};
 
 use super::api_path::ApiPath;
@@ -30,12 +30,17 @@ pub(crate) struct DoctorArgs {
     /// Print all results as JSON
     #[arg(long)]
     json: bool,
+    /// Also compare the contents of this node's keys with their other replicas, and repair differences
+    #[arg(long)]
+    deep: bool,
 }
 
 pub(crate) fn run(folder: &Path, args: &DoctorArgs) -> Result<(), Failure> {
+    let node = NodeClient::open(folder)?;
+    let audit = args.deep.then(|| audit(&node)).transpose()?;
     // The node tries all members in parallel.
     let path = ApiPath::from("doctor").patient(Duration::from_secs(15));
-    let report: WithJson<DoctorReport> = NodeClient::open(folder)?.get(path)?;
+    let report: WithJson<DoctorReport> = node.get(path)?;
     if args.json {
         return output::json(&report);
     }
@@ -44,7 +49,17 @@ pub(crate) fn run(folder: &Path, args: &DoctorArgs) -> Result<(), Failure> {
         output::line(table(&found.members))?;
         output::line("")?;
     }
-    for (what, is) in facts(found) {
+    let audit = audit.map(|it| {
+        (
+            "contents",
+            format!(
+                "{} read on this node, {} differed",
+                output::counted(it.keys, "key"),
+                it.differing.len()
+            ),
+        )
+    });
+    for (what, is) in facts(found).into_iter().chain(audit) {
         output::line(format_args!("{what:<18}{is}"))?;
     }
     output::line("")?;
@@ -54,6 +69,23 @@ pub(crate) fn run(folder: &Path, args: &DoctorArgs) -> Result<(), Failure> {
     }
     let mut advice = found.advice.iter();
     advice.try_for_each(|line| output::line(format_args!("* {}", output::one_line(line))))
+}
+
+/// Runs an audit to its end. The advice of the node then has its findings.
+fn audit(node: &NodeClient) -> Result<AuditReport, Failure> {
+    let mut report: AuditReport = node.post("audit", &serde_json::json!({}))?;
+    let bar = indicatif::ProgressBar::new(report.partitions_left as u64);
+    while report.partitions_left > 0 {
+        std::thread::sleep(Duration::from_millis(200));
+        let before = std::mem::replace(&mut report, node.get("audit")?);
+        bar.inc(
+            before
+                .partitions_left
+                .saturating_sub(report.partitions_left) as u64,
+        );
+    }
+    bar.finish_and_clear();
+    Ok(report)
 }
 
 fn table(members: &[TriedMember]) -> String {

@@ -66,6 +66,9 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     output::line(output::one_line(&version))?;
     summary(&answer.status)?;
     neighbours(&answer)?;
+    if let Some(rollback) = &answer.rollback {
+        output::line(output::one_line(rollback))?;
+    }
     availability(&answer.availability)?;
     super::zones::print_backlogs(&answer.zones)?;
     for archive in &answer.archives {

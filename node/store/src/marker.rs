@@ -25,9 +25,8 @@
 //! * the use of a backup by hard links
 //! * the disk in another machine, or cloned with another machine id
 //!
-//! Two cases **cannot be detected,** and the folder counts as the same:
+//! In two cases the folder counts as the same, and only peers reveal the copy (`docs/rollbacks.md`):
 //! * A snapshot of the whole file system or virtual machine is restored with the same machine id.
-//!   Such a node must join again, unless nothing was written since the snapshot.
 //! * After a crash, all files including the marker are reset in place to a state of the very run
 //!   that wrote last. After an orderly stop, this is detected as a copy.
 //!

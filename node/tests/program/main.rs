@@ -52,6 +52,7 @@ mod recovery;
 mod released;
 mod restore_strong;
 mod roles;
+mod rollbacks;
 mod routers;
 mod service;
 mod sessions;

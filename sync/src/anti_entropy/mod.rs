@@ -15,6 +15,7 @@
 //! an object has changed in the meantime, was refused or is too long for the peer, the set is
 //! synced again.
 
+pub(crate) mod audit;
 pub(crate) mod contact;
 pub(crate) mod rounds;
 pub(crate) mod serve;

@@ -296,6 +296,8 @@ impl Coordinator {
             check_size(&object, &delta, node)?;
         }
         let old_ms = deadline_of_parts(&object, &node.io).filter(|_| !work.is_deletion());
+        node.witnesses
+            .note_write(position, [&object, &delta], dot, &mut node.io);
         drop(object);
         node.merge(key, &delta, Some(dot.counter))
             .map_err(not_merged)?;

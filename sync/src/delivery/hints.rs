@@ -30,7 +30,7 @@ use crate::store::Space;
 /// The hints for all peers.
 #[derive(Debug)]
 pub(super) struct Hints {
-    own: ReplicaId,
+    pub(super) own: ReplicaId,
     keys_max: usize,
     peers: BTreeMap<NodeId, Owed>,
     /// The number of the latest hint. It tells which hints were added after a delivery or a sync

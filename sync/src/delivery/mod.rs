@@ -31,6 +31,7 @@ pub(crate) mod transit;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_dht::{Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
@@ -167,6 +168,27 @@ impl Delivery {
         self.wake();
         let (store, journal) = io.disk();
         self.outbox.fold_values(position, journal, store)
+    }
+
+    pub(crate) const fn set_writer(&mut self, writer: ReplicaId) {
+        self.outbox.hints.own = writer;
+    }
+
+    /// Sends the whole object to its replicas in place of the waiting deltas, because its dots have moved.
+    pub(crate) fn send_anew(
+        &mut self,
+        position: Position,
+        version: &CausalContext,
+        io: &mut Io,
+        holdings: &Holdings,
+    ) {
+        self.outbox.drop_key(position, &mut io.journal);
+        for peer in holdings.others(position.partition()) {
+            self.outbox.hints.date(peer, Some(io.now));
+            self.outbox
+                .hints
+                .owe(peer, position, version, &mut io.journal);
+        }
     }
 
     /// Redirects the waiting changes to the present replicas.

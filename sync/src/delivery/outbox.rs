@@ -366,6 +366,19 @@ impl Outbox {
         Ok(())
     }
 
+    /// Drops the deltas of a key. The caller adds hints instead.
+    pub(super) fn drop_key(&mut self, position: Position, journal: &mut Journal) {
+        for seq in Vec::from_iter(self.seqs_at(position)) {
+            for peer in self
+                .waiting(seq)
+                .map(|it| it.1.to_vec())
+                .unwrap_or_default()
+            {
+                self.acknowledge(peer, seq, journal);
+            }
+        }
+    }
+
     /// Replaces an entry by a hint for `peer`. A node that was to hold the delta in a hinted
     /// handoff gets no hint.
     fn fold_entry(

@@ -63,6 +63,8 @@ pub(crate) enum Supersession {
     Ordinary,
     /// The change may be an expiry that has missed a renewal. It has the pace of a deletion.
     LateExpiry,
+    /// The state is about to be merged with one that has used the same dots. No pace applies.
+    Repair,
 }
 
 /// The record of a superseded state.
@@ -284,7 +286,9 @@ impl History {
         let deleted = !delta.has_value() && object.is_ended_by(delta) && !io.is_expired(object);
         let bytes_max = io.config.history_bytes_max / 4;
         let stays_outlined = || {
-            !is_late && bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX) && !removes(object, delta)
+            cause == Supersession::Ordinary
+                && bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX)
+                && !removes(object, delta)
         };
         let misses = || may_miss_renewal(object, delta);
         // Each delta of a long backlog may bring a deadline that has passed.
@@ -293,7 +297,7 @@ impl History {
                 && !io.is_expired(object)
                 && next.take_late_expiry(minute);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
-        let is_wanted = (deleted || is_late_expiry || is_due)
+        let is_wanted = (deleted || is_late_expiry || is_due || cause == Supersession::Repair)
             && !io.is_expired(object)
             && bytes as u64 <= bytes_max
             // On a disk that is nearly full, no state is kept, so that deleting a key makes room.

@@ -46,6 +46,9 @@ fn failed(answer: Output, failure: &StoreFailure) -> Output {
         | Output::Store { .. }
         | Output::Kept { .. }
         | Output::LateRenewal { .. }
+        | Output::RolledBack { .. }
+        | Output::Differed { .. }
+        | Output::DoubtfulKey { .. }
         | Output::Refused { .. }
         | Output::Changed { .. }
         | Output::Published(_)) => other,

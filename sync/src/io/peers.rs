@@ -17,7 +17,7 @@ use crate::terms::Terms;
 /// The state of the connection to one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
-    terms: Terms,
+    pub(crate) terms: Terms,
     pub(crate) since: Time,
     pub(super) refusals_told: BTreeSet<(Refuser, Refusal)>,
     /// Whether the peer found the timestamps of this node's latest changes ahead of its own clock.

@@ -61,6 +61,13 @@ pub(crate) enum Timer {
     Carried,
     /// The search for erased keys continues.
     Erase,
+    /// Peers that have not testified are asked again.
+    Testimony,
+    /// The position of this store goes to its witnesses.
+    Witness,
+    /// The writes of a rolled-back store move on, if this batch is durable.
+    Fork(u64),
+    Audit,
     Index,
 }
 

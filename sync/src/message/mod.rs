@@ -7,6 +7,7 @@
 //! The recipe "Add a message between replicas" in `docs/recipes.md` shows how to add a message.
 
 pub(crate) mod admitted;
+pub(crate) mod audit;
 pub(crate) mod deletions;
 pub(crate) mod displacement;
 pub(crate) mod export;
@@ -317,6 +318,14 @@ pub enum Message {
     NotForwarded { id: u64, to: NodeId },
     /// A step in the sync of a mirror with a neighbour or a replica.
     Mirror(MirrorMessage),
+    /// The position of the sender's store, which the receiver keeps.
+    Witness(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The latest [`Message::Witness`] of the receiver, or nothing. It opens each connection.
+    Testimony(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Asks for a lost testimony.
+    AskTestimony,
+    /// A comparison of the contents of equal versions.
+    Audit(audit::AuditMessage),
 }
 
 impl From<MirrorStep> for Message {
@@ -421,7 +430,8 @@ impl Message {
             Self::AskExport { .. } | Self::Exported { .. } => Terms::V5,
             Self::AskNeighbors | Self::Neighbors(_) | Self::Forward { .. } => Terms::V5,
             Self::Forwarded { .. } | Self::NotForwarded { .. } => Terms::V5,
-            Self::Mirror(_) => Terms::V6,
+            Self::Mirror(_) | Self::Audit(_) => Terms::V6,
+            Self::Witness(_) | Self::Testimony(_) | Self::AskTestimony => Terms::V6,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }
@@ -536,6 +546,8 @@ impl Message {
                 limit(to.len() <= NEIGHBORS_MAX && indexes <= 1 << 17, "forward")
             }
             Self::AskNeighbors | Self::Forwarded { .. } | Self::NotForwarded { .. } => Ok(()),
+            Self::Witness(it) | Self::Testimony(it) => limit(it.len() <= 512, "position"),
+            Self::Audit(step) => limit(step.is_sound(), "audit"),
             Self::Mirror(step) => limit(step.is_sound(), "mirror"),
             Self::Published(published) => limit(published.is_sound(), "topic"),
             Self::AllKnowDeleted(known) => limit(known.is_sound(), "deleted"),
@@ -559,6 +571,7 @@ impl Message {
             | Self::Outdated { .. }
             | Self::History(_)
             | Self::SubscriptionLost
+            | Self::AskTestimony
             | Self::DisplacementKnown => Ok(()),
         }
     }

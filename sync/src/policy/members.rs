@@ -121,6 +121,9 @@ impl Policies {
             | Message::PushAck { .. }
             | Message::AskNeighbors
             | Message::Mirror(_)
+            | Message::Witness(_)
+            | Message::Testimony(_)
+            | Message::AskTestimony
             | Message::Forward { .. }
             | Message::Reconcile { .. }
             | Message::Held { .. }
@@ -153,6 +156,7 @@ impl Policies {
             | Message::AllKnowDeleted(_)
             | Message::History(_)
             | Message::Exported { .. }
+            | Message::Audit(_)
             | Message::Displaced { .. } => return Ok(false),
         };
         may.then_some(true).ok_or(RejectMessage::NotAllowed)

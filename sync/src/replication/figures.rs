@@ -187,7 +187,7 @@ impl Replication {
             Message::Mirror(step) if !matches!(*step.0, MirrorStep::Announce(_)) => {
                 by_size == Lane::Bulk
             }
-            Message::Surveyed(_) | Message::Exported { .. } => true,
+            Message::Surveyed(_) | Message::Exported { .. } | Message::Audit(_) => true,
             // The order of the other messages matters.
             _ => bytes > 4 * SHORT_BYTES_MAX,
         }

@@ -1,7 +1,7 @@
 //! The replication engine: it owns all parts, routes events to them, and carries out their tasks.
 //!
 //! The parts import each other in one direction only. From the bottom to the top, these are `io`,
-//! `policy`, `placement`, `storage`, `delivery`, `watch` and `history`, which
+//! `policy`, `placement`, `storage`, `delivery`, `watch`, `history` and `rollback`, which
 //! [`LocalNode`](crate::local_node::LocalNode) combines, and then `gc`, `anti_entropy`, `cache`,
 //! `neighbours`, `coordinator` and `export`. A part calls the parts below it, and leaves
 //! [tasks](crate::io::tasks) for the others.
@@ -14,11 +14,12 @@ mod mirrors;
 mod neighbours;
 mod node;
 mod requests;
+mod rollback;
 mod tasks;
 mod watches;
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meshwork_crdt::Merges;
@@ -27,6 +28,7 @@ use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
 use crate::anti_entropy::AntiEntropy;
+use crate::anti_entropy::audit::Audit;
 use crate::cache::Cache;
 use crate::config::Config;
 use crate::coordinator::Coordinator;
@@ -45,6 +47,7 @@ use crate::neighbours::Neighbours;
 use crate::output::Output;
 use crate::replication::erasure::ErasureProgress;
 use crate::request::StoreFailure;
+use crate::rollback::RollbackRecord;
 use crate::store::{ReadStore, Space, Store};
 use crate::terms::Terms;
 
@@ -59,11 +62,15 @@ pub struct Replication {
     node: LocalNode,
     gc: Tombstones,
     anti_entropy: AntiEntropy,
+    audit: Audit,
     cache: Cache,
     neighbours: Neighbours,
     coordinator: Coordinator,
     exports: Exports,
     erasure: ErasureProgress,
+    rollback: Option<RollbackRecord>,
+    /// The connections that wait while the writes of a rolled-back store move.
+    paused: Option<BTreeMap<NodeId, Terms>>,
 }
 
 impl Replication {
@@ -78,15 +85,28 @@ impl Replication {
         store: Arc<dyn Store + Send + Sync>,
         now: Time,
     ) -> Result<Self, ReadStore> {
-        let node = LocalNode::open(identity, config, store, now)?;
+        let rollback = RollbackRecord::read(&*store, identity.replica)?;
+        let replica = rollback.as_ref().map_or(identity.replica, |it| it.writer);
+        let node = LocalNode::open(
+            &Identity {
+                replica,
+                ..*identity
+            },
+            config,
+            store,
+            now,
+        )?;
         let mut engine = Self {
             gc: Tombstones::restore(node.io.store())?,
             anti_entropy: AntiEntropy::default(),
+            audit: Audit::default(),
             cache: Cache::open(&node)?,
             neighbours: Neighbours::default(),
             coordinator: Coordinator::new(merges, now),
             exports: Exports::default(),
             erasure: ErasureProgress::default(),
+            rollback,
+            paused: None,
             node,
         };
         engine.cache.doubt_seen(identity.origin, &mut engine.node);
@@ -110,6 +130,9 @@ impl Replication {
         cache.watch_kept(node);
         node.begin_index();
         self.begin_erasure();
+        if self.rollback.as_ref().is_some_and(|it| it.next.is_some()) {
+            self.pause_links();
+        }
         self
     }
 
@@ -172,13 +195,17 @@ impl Replication {
 
     /// Handles a new connection to a peer.
     pub fn handle_connected(&mut self, now: Time, peer: NodeId, terms: Terms) {
+        self.node.io.now = now;
+        if let Some(paused) = &mut self.paused {
+            paused.insert(peer, terms);
+            return;
+        }
         if self.node.io.is_connected(&peer) {
             // The end of the old connection was not noticed. Everything that was in transit on it
             // is lost.
-            self.handle_disconnected(now, peer);
+            self.end_link(peer);
         }
         let (node, cache) = (&mut self.node, &mut self.cache);
-        node.io.now = now;
         node.io.peers.connect(peer, terms, now);
         node.policies.send_reopened(peer, &mut node.io);
         self.coordinator.note_link(now);
@@ -205,8 +232,18 @@ impl Replication {
     ///
     /// Everything that was in transit to the peer waits for the next connection.
     pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
-        let (node, cache) = (&mut self.node, &mut self.cache);
-        node.io.now = now;
+        self.node.io.now = now;
+        if let Some(paused) = &mut self.paused {
+            paused.remove(&peer);
+        }
+        self.end_link(peer);
+        let node = &mut self.node;
+        node.witnesses
+            .forget_peer(&peer, node.storage.last_dot(), &mut node.io);
+    }
+
+    fn end_link(&mut self, peer: NodeId) {
+        let (now, node, cache) = (self.node.io.now, &mut self.node, &mut self.cache);
         if node.io.peers.disconnect(&peer) {
             self.coordinator.note_link(now);
             node.delivery.drop_pushes(peer, &mut node.io);
@@ -241,11 +278,32 @@ impl Replication {
         self.node.io.look_at_clock(now, wall_ms);
         self.node.io.note_heard(from);
         let message = Message::decode(bytes).inspect_err(|_| self.node.io.counts.malformed += 1)?;
+        if !self.holds(&from, &message) {
+            return self.receive(from, message);
+        }
+        if self.paused.as_ref().is_none_or(|it| it.contains_key(&from)) {
+            self.node
+                .witnesses
+                .hold_incoming(from, message, bytes.len());
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, from: NodeId, message: Message) -> Result<(), RejectMessage> {
         if !self.node.policies.heeds(&from, &message)? {
             return Ok(());
         }
+        let is_work = !matches!(
+            message,
+            Message::Witness(_) | Message::Testimony(_) | Message::AskTestimony
+        );
         let handled = self.route(from, message);
         self.carry_out();
+        if is_work {
+            let node = &mut self.node;
+            node.witnesses
+                .hear(from, node.storage.last_dot(), &mut node.io);
+        }
         handled
     }
 
@@ -308,6 +366,10 @@ impl Replication {
                     cache.catch_up_with(from, node);
                 }
             }
+            Message::Witness(position) => node.witnesses.witness(from, position, &mut node.io),
+            Message::Testimony(position) => return self.receive_testimony(from, &position),
+            Message::AskTestimony => node.witnesses.testify(from, &mut node.io),
+            Message::Audit(step) => drop(self.audit.receive(from, step.0, node)),
             Message::Mirror(step) => self.neighbours.receive(from, *step.0, node, cache),
             // A neighbour announces the same change, which the replicas may not have yet.
             Message::Changed { key, .. }
@@ -463,6 +525,10 @@ impl Replication {
             Timer::Catalogue => self.neighbours.walk(node, cache),
             Timer::PullFromReplicas => self.neighbours.pull_from_replicas(node, cache),
             Timer::Carried => cache.check_carried(node),
+            Timer::Testimony => node.witnesses.ask_again(&mut node.io),
+            Timer::Witness => node.witnesses.tell(&mut node.io),
+            Timer::Fork(batch) => self.continue_fork(batch),
+            Timer::Audit => self.audit.step(node),
             Timer::Index => node.index_more(),
         }
     }
@@ -479,9 +545,18 @@ impl Replication {
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             self.carry_out();
-            if let Some(output) = self.node.io.next_output() {
-                self.coordinator.end_request(&output);
-                return Some(output);
+            match self.node.io.next_output() {
+                Some(Output::Send { to, message }) if self.holds(&to, &message) => {
+                    if self.paused.is_none() {
+                        self.node.witnesses.hold_outgoing(to, message);
+                    }
+                    continue;
+                }
+                Some(output) => {
+                    self.coordinator.end_request(&output);
+                    return Some(output);
+                }
+                None => {}
             }
             let node = &mut self.node;
             if node.delivery.take_due() {
@@ -546,6 +621,7 @@ impl Replication {
             .take_if(|log| log.is_idle(node.io.now));
         node.policies.forget_old_tokens(&mut node.io);
         node.io.review_carriers();
+        node.witnesses.sweep(&mut node.io);
         node.storage.reservations_mut().end_unused_reservation();
         let (io, holdings) = (&mut node.io, &node.holdings);
         node.superseded.repeat_displaced(io, holdings);
@@ -565,6 +641,7 @@ impl Replication {
         cache.begin_handoff(&resting, node);
         self.anti_entropy.sync_where_due(node, &self.gc);
         self.gc.sweep_expired(node);
+        self.audit.sweep(node);
     }
 }
 

@@ -23,6 +23,18 @@ impl Replication {
         self.node.io.stamp(wall_ms)
     }
 
+    /// Begins to compare the contents of all partitions of this node with their other replicas.
+    pub fn begin_audit(&mut self, now: Time) {
+        self.node.io.now = now;
+        self.audit.begin(&mut self.node);
+    }
+
+    /// The state of that comparison.
+    #[must_use]
+    pub fn audit(&self) -> crate::anti_entropy::audit::AuditProgress {
+        self.audit.progress()
+    }
+
     /// Prepares an orderly stop.
     ///
     /// This includes [`Replication::write_down_changes`]. Deferred writes are pushed at once. The
@@ -33,6 +45,7 @@ impl Replication {
         for peer in node.io.peers.links.keys() {
             node.delivery.release_deferred(*peer, node.io.now);
         }
+        node.witnesses.stop(node.storage.last_dot(), &mut node.io);
         node.storage.reservations_mut().end_reservation();
     }
 

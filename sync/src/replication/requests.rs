@@ -86,8 +86,9 @@ impl Replication {
         (now, wall_ms): (Time, u64),
         id: RequestId,
         write: impl Into<KeyChange>,
-        seen: CausalContext,
+        mut seen: CausalContext,
     ) {
+        self.drop_moved(&mut seen);
         self.node.io.look_at_clock(now, wall_ms);
         let mut write = write.into();
         write.timeout = self
@@ -114,7 +115,15 @@ impl Replication {
     ///
     /// The answer contains all of these writes, whatever the level. Otherwise it is
     /// [`ReadError::Behind`].
-    pub fn read_after(&mut self, now: Time, id: RequestId, mut read: Read, seen: CausalContext) {
+    pub fn read_after(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        mut read: Read,
+        mut seen: CausalContext,
+    ) {
+        self.drop_moved(&mut seen);
+        self.drop_moved(&mut read.since);
         self.node.io.now = now;
         read.timeout = self
             .coordinator

@@ -51,6 +51,15 @@ impl Dots {
 }
 
 impl Storage {
+    /// Continues under a new replica id, without the seen writes, which name dots of the old one.
+    pub(crate) fn become_writer(&mut self, replica: ReplicaId, io: &mut Io) {
+        (self.dots.replica, self.objects.own) = (replica, replica);
+        self.dots.reservations.clear();
+        self.change_log = None;
+        self.seen.forget_all(self.dots.last);
+        self.record_since(io);
+    }
+
     /// The first dot that this store has not drawn yet.
     pub(crate) const fn free_dot(&self) -> Dot {
         Dot::new(self.dots.replica, self.dots.last + 1)

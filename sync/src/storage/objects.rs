@@ -31,7 +31,7 @@ use crate::store::{ReadStore, Space, Store, scan_slots};
 #[derive(Debug)]
 pub(crate) struct Objects {
     /// The replica id of this store.
-    own: ReplicaId,
+    pub(super) own: ReplicaId,
     pub(super) entries: BTreeMap<Position, CachedObject>,
     /// Each entry with the number of the use for which it was queued. An entry that was used since
     /// then moves to the end of the queue instead of being evicted.

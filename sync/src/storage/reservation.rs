@@ -167,6 +167,11 @@ impl Reservations {
         }
     }
 
+    /// Drops the reservation and the gaps, because no peer has a dot of a new replica id.
+    pub(super) fn clear(&mut self) {
+        *self = Self::with(Vec::new());
+    }
+
     /// The first and the last dot of each gap, in ascending order.
     pub(super) fn gaps(&self) -> impl Iterator<Item = (u64, u64)> {
         // Planted bug: the puts that a crash has undone count as seen, and therefore as deleted.

@@ -174,6 +174,17 @@ impl SeenPartitions {
         })
     }
 
+    /// Lets no write up to the present one count as seen.
+    pub(super) fn forget_all(&mut self, last: u64) {
+        self.seen.values_mut().for_each(|it| {
+            *it = Seen {
+                last,
+                ..Seen::default()
+            }
+        });
+        (self.since, self.is_anew) = (last, true);
+    }
+
     /// Copies the seen writes, so that they lie together in memory.
     pub(super) fn pack(&mut self) {
         let seen = self.seen.iter();

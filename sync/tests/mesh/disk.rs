@@ -23,6 +23,21 @@ impl Disk {
         }
     }
 
+    pub(crate) fn snapshot(&self) -> Self {
+        let (copy, mut batch) = (Self::default(), Batch::default());
+        for space in Space::ALL {
+            batch
+                .changes
+                .extend(self.records.map(space, |key, value| Change::Put {
+                    space,
+                    key: key.into(),
+                    value: value.into(),
+                }));
+        }
+        copy.commit(&batch);
+        copy
+    }
+
     /// Damages the `nth` record of a space. The count continues at the first record after the last
     /// one.
     pub(crate) fn damage(&self, space: Space, nth: usize) -> Option<Vec<u8>> {

@@ -70,6 +70,8 @@ mod retention;
 #[cfg(test)]
 mod rights;
 #[cfg(test)]
+mod rollbacks;
+#[cfg(test)]
 mod seen;
 #[cfg(test)]
 mod sessions;

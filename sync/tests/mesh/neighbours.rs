@@ -60,7 +60,7 @@ fn place(sim: &mut Sim, sides: [u32; 3], seconds: u64) {
     sim.run_for(secs(seconds));
 }
 
-fn stored(sim: &Sim, n: usize, name: &str) -> Object {
+pub(crate) fn stored(sim: &Sim, n: usize, name: &str) -> Object {
     let (disk, position) = (&*sim.nodes[n].disk, key(name).position());
     let object = stored_object(disk, &position)
         .unwrap()

@@ -50,6 +50,8 @@ pub(crate) struct Sim {
     pub(crate) trace: blake3::Hasher,
     pub(crate) outputs: u64,
     pub(crate) reads_asked: u64,
+    /// Whether engines watch for rollbacks.
+    pub(crate) has_witnesses: bool,
     links: BTreeMap<(usize, usize), u64>,
     last_arrival: BTreeMap<(usize, usize), Time>,
     events: BTreeMap<(Time, u64), Event>,
@@ -185,6 +187,7 @@ impl Sim {
             trace: blake3::Hasher::new(),
             outputs: 0,
             reads_asked: 0,
+            has_witnesses: false,
             links: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
             events: BTreeMap::new(),
@@ -238,6 +241,9 @@ impl Sim {
                 .map(|n| (id(n), replica(n)))
                 .collect(),
         );
+        if self.has_witnesses {
+            core.watch_for_rollbacks(self.rng.random());
+        }
         node.core = Some(core);
         let view = node.view.clone();
         self.set_view(n, view);
@@ -261,6 +267,14 @@ impl Sim {
         for peer in 0..self.nodes.len() {
             self.disconnect(n, peer);
         }
+    }
+
+    /// Replaces a node by a snapshot with its memory, which still believes in its connections.
+    pub(crate) fn resume(&mut self, n: usize, snapshot: Node) {
+        self.crash(n);
+        let run = self.nodes[n].run + 1;
+        self.nodes[n] = Node { run, ..snapshot };
+        self.event(Duration::ZERO, Event::DiskDone { node: n, run });
     }
 
     /// Makes a stopped node start from a restored copy.
@@ -304,7 +318,10 @@ impl Sim {
                 message_bytes_max: takes.unwrap_or(usize::MAX),
                 ..Terms::NEWEST
             };
-            self.on(n, |core| core.handle_connected(now, id(peer), terms));
+            self.on(n, |core| {
+                core.handle_connected(now, id(peer), terms);
+                core.await_testimony(now, id(peer));
+            });
         }
     }
 
@@ -487,6 +504,11 @@ impl Sim {
         let Some(link) = self.links.get(&(from.min(to), from.max(to))).copied() else {
             return;
         };
+        match message {
+            Message::Push { items, .. } => items.iter().for_each(|it| self.check_dots(&it.object)),
+            Message::Got { object, .. } if !object.is_empty() => self.check_dots(object),
+            _ => {}
+        }
         if self.rng.random_range(0..1_000) < self.loss {
             return;
         }
@@ -538,9 +560,6 @@ impl Sim {
                 if let Some(pushed) = self.sent.pushers.get_mut(from) {
                     *pushed += u64::from(!items.is_empty());
                 }
-                for item in items {
-                    self.check_dots(&item.object);
-                }
             }
             Message::List(_) => self.sent.lists += 1,
             Message::Mirror(_) => self.sent.mirror_bytes += bytes,
@@ -548,7 +567,6 @@ impl Sim {
                 let keys = answer.found.iter().map(|found| found.keys.len() as u64);
                 self.sent.surveyed_keys += keys.sum::<u64>();
             }
-            Message::Got { object, .. } if !object.is_empty() => self.check_dots(object),
             Message::Reconcile { .. } => {
                 self.sent.reconcile_messages += 1;
                 self.sent.reconcile_bytes += bytes as u64;

@@ -153,7 +153,7 @@ impl Mesh {
         let first = random::<2>().map_err(CreateToken::from)?;
         let first = usize::from(u16::from_le_bytes(*first));
         let mut ids = (0..ids).map(|n| {
-            let name = format!("{} {}", self.running.replica, (first + n) % ids);
+            let name = format!("{} {}", self.replica(), (first + n) % ids);
             id_of(blake3::hash(name.as_bytes()).as_bytes())
         });
         let free = ids.find(|id| !known.contains(id));

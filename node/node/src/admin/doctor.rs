@@ -13,6 +13,7 @@ use meshwork_sync::{RefusedKey, Refuser};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::rollback::{audit_progress, describe_rollback};
 use crate::mesh::Mesh;
 
 /// The ways in which a node reaches the other members, as tested during [`Mesh::diagnose`].
@@ -113,6 +114,14 @@ impl Mesh {
             advice: Vec::new(),
         };
         found.advice = found.advise(&status);
+        found.advice.extend(describe_rollback(self).await);
+        let audit = audit_progress(self).await?;
+        if audit.partitions_unchecked > 0 {
+            found.advice.push(format!("the last `meshwork doctor --deep` could not compare {} partitions with all replicas. Repeat it when these are online, complete, and run 0.3.0 or later", audit.partitions_unchecked));
+        }
+        for key in audit.differing {
+            found.advice.push(format!("the replicas of {key} had different contents under the same version. The repair keeps the values of both, but the sums of only one: compare it with `meshwork history {key}`, and write it again if this advice returns"));
+        }
         let problems = self.availability().await?.problems;
         found
             .advice

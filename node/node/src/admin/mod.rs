@@ -8,4 +8,5 @@ pub(crate) mod namespace_settings;
 pub(crate) mod neighbours;
 mod prefix_mirrors;
 pub(crate) mod roles;
+pub(crate) mod rollback;
 pub(crate) mod zones;

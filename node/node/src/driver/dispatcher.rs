@@ -290,6 +290,12 @@ impl Dispatcher {
             Replicated::Published(published) => {
                 self.listeners.retain(|listener| listener.tell(&published));
             }
+            Replicated::DoubtfulKey { key, is_kept } => {
+                tracing::warn!(%key, in_history = is_kept, "after a rollback, a key may count a write twice or lack one: compare it with `meshwork history KEY`");
+            }
+            Replicated::Differed { key, peer, is_kept } => {
+                tracing::warn!(%key, %peer, in_history = is_kept, "two replicas had different contents under the same version, and merge them: compare the result with `meshwork history KEY`");
+            }
             Replicated::LateRenewal { key, is_kept } => {
                 let advice = match is_kept {
                     true => {

@@ -62,7 +62,8 @@ pub struct Running {
     /// A key that is the same for all members of a mesh, and that only they know.
     pub mesh_key: [u8; 32],
     pub merges: Merges,
-    pub replica: ReplicaId,
+    /// The replica id of new writes, which changes after a rollback.
+    pub writer: watch::Sender<ReplicaId>,
     /// The number of the next editing session. It begins at a random number in each process, so
     /// that no two sessions share an actor.
     pub next_session: AtomicU64,
@@ -83,6 +84,10 @@ pub struct Running {
 }
 
 impl Running {
+    pub(crate) fn replica(&self) -> ReplicaId {
+        *self.writer.borrow()
+    }
+
     pub(crate) fn folder(&self) -> Option<&Path> {
         Some(&self.files.as_ref()?.folder)
     }
@@ -96,13 +101,13 @@ impl Running {
     /// Returns a name that no node has used or will use.
     pub(crate) fn unused_name(&self) -> String {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
-        format!("{}{number:016x}", self.replica)
+        format!("{}{number:016x}", self.replica())
     }
 
     /// Returns the actor for a newly opened document.
     pub(crate) fn next_actor(&self) -> ActorSeed {
         ActorSeed::new(
-            self.replica,
+            self.replica(),
             self.next_session.fetch_add(1, Ordering::Relaxed),
         )
     }

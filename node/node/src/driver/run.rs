@@ -352,6 +352,10 @@ impl Driver {
                 Output::Replication(Replicated::Refused { peer, by, reason }) => {
                     note_refusal(peer, by, reason);
                 }
+                Output::Replication(Replicated::RolledBack { writer }) => {
+                    tracing::warn!(%writer, "this node was rolled back or cloned: it keeps its writes, takes a new replica id, and catches up");
+                    self.running.writer.send_replace(writer);
+                }
                 Output::Want { .. } if self.is_restoring => {}
                 Output::Want { peer, addresses } => {
                     let places = addresses.iter().filter_map(|address| address.parse().ok());

@@ -354,7 +354,7 @@ pub fn new_reference(mesh: &Mesh) -> ReferenceId {
     let running = &mesh.running;
     let number = &running.next_session;
     let number = number.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    ReferenceId::new(running.replica, number)
+    ReferenceId::new(running.replica(), number)
 }
 
 /// Whether requests about a key would wait for replicas that are connected, but silent.

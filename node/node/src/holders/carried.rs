@@ -29,13 +29,13 @@ const FETCH_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Fetches the contents of carried files while their replicas are silent, until the node stops.
 /// A name without its content would hide the readable version, if the author is lost.
 pub(super) async fn fetch_carried(tools: HolderTools) -> Option<()> {
-    let (owed, own) = (tools.contents.owed(), tools.mesh.upgrade()?.replica());
+    let owed = tools.contents.owed();
     let (mut fetched, mut pause) = (BTreeSet::new(), FETCH_AFTER);
     let work = async {
         loop {
             // A synced folder goes first, because it can reuse its earlier version of a file.
             sleep(FETCH_AFTER).await;
-            let mut due = owed.list();
+            let (mut due, own) = (owed.list(), tools.mesh.upgrade()?.replica());
             fetched = &fetched & &due.iter().map(|it| it.reference.root).collect();
             due.retain(|it| {
                 it.reference.id.replica() != own && !fetched.contains(&it.reference.root)

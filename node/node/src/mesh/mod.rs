@@ -206,10 +206,10 @@ impl Mesh {
     /// Returns the replica id, which identifies the writes of this node.
     ///
     /// The store draws it. After the store was restored from a backup or copied, it draws a new
-    /// one.
+    /// one. After a rollback, this happens while the node runs.
     #[must_use]
     pub fn replica(&self) -> ReplicaId {
-        self.running.replica
+        self.running.replica()
     }
 
     /// Returns the readable name of the mesh.

@@ -588,7 +588,7 @@ impl Builder {
             files: Some(files),
             mesh_key: *member.mesh.as_bytes(),
             merges: self.merges,
-            replica: adopted.replica,
+            writer: watch::Sender::new(node.replication().writer()),
             next_session: random_u64()?.into(),
             copies,
             net: Some(net.clone()),

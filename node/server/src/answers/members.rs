@@ -64,6 +64,20 @@ pub struct DoctorReport {
     pub zones: BTreeMap<String, ZoneRisk>,
 }
 
+/// The state of the latest audit, which compares the contents of equal versions.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AuditReport {
+    /// The number of partitions that are not finished. The audit has ended at 0.
+    pub partitions_left: usize,
+    /// The number of this node's keys that were read.
+    pub keys: u64,
+    /// The number of partitions in which a replica was unreachable, incomplete or too old.
+    pub partitions_unchecked: usize,
+    /// The first 100 keys that have differed.
+    pub differing: Vec<String>,
+}
+
 /// The answer after the rights of a member were set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

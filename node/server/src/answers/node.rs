@@ -84,6 +84,9 @@ pub struct NodeReport {
     /// The number of keys with own or carried changes that no replica is known to have.
     #[serde(default)]
     pub unreplicated: usize,
+    /// A readable report, for a week after this node has turned out to be an old snapshot or a clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<String>,
 }
 
 /// The bytes per second of the latest transfers on a link, after compression.

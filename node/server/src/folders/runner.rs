@@ -248,7 +248,9 @@ impl FolderRunner {
     }
 
     async fn turn(&mut self) -> Result<(), FolderFailure> {
-        if self.folder.state.lock().is_mesh_behind {
+        let is_rolled_back =
+            self.folder.state.lock().writer != self.folder.mesh.replica().to_bytes();
+        if is_rolled_back || self.folder.state.lock().is_mesh_behind {
             // Only a new session can read the older state.
             return Err(FolderFailure::Replaced);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::Address;
-use meshwork_node::internals::admin::{plan_failover, zone_backlogs, zone_risks};
+use meshwork_node::internals::admin::{self, plan_failover, zone_backlogs, zone_risks};
 use meshwork_node::{RemoveError, RequestError};
 use meshwork_protocol::internals::RemoveZones;
 use meshwork_protocol::{MemberShare, MemberStatus};
@@ -15,8 +15,8 @@ use serde::Deserialize;
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::answers::members::{
-    AddressForgotten, DoctorReport, MemberList, MemberRemoved, MemberRights, NamedMember,
-    ZonesRemoved,
+    AddressForgotten, AuditReport, DoctorReport, MemberList, MemberRemoved, MemberRights,
+    NamedMember, ZonesRemoved,
 };
 
 pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
@@ -296,3 +296,20 @@ pub(super) async fn disconnect(
 
 /// One day.
 const PATIENCE_S_MAX: u64 = 24 * 3_600;
+
+pub(super) async fn begin_audit(door: Door) -> JsonResult<AuditReport> {
+    admin::begin_audit(&door.mesh).await;
+    audit(door).await
+}
+
+pub(super) async fn audit(door: Door) -> JsonResult<AuditReport> {
+    let found = admin::audit_progress(&door.mesh)
+        .await
+        .ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(AuditReport {
+        partitions_left: found.partitions_left,
+        keys: found.keys,
+        partitions_unchecked: found.partitions_unchecked,
+        differing: found.differing.iter().map(ToString::to_string).collect(),
+    }))
+}

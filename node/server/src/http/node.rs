@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::TicketTerms;
-use meshwork_node::internals::admin::{link_rates, zone_backlogs};
+use meshwork_node::internals::admin::{describe_rollback, link_rates, zone_backlogs};
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
@@ -74,6 +74,7 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
             .map(|(id, it)| (id.to_string(), *it))
             .collect(),
         unreplicated: neighbours.unreplicated,
+        rollback: describe_rollback(mesh).await,
         link_rates: link_rates(&door.mesh)
             .map(|(id, up, down)| (id.to_string(), LinkRates { up, down }))
             .collect(),

@@ -23,8 +23,8 @@ use crate::answers::folders::{FolderStatus, SyncedFolderList};
 use crate::answers::links::{MeshLinkList, MeshLinkStatus};
 #[cfg(test)]
 use crate::answers::members::{
-    AddressForgotten, DoctorReport, MemberList, MemberRemoved, MemberRights, NamedMember,
-    ZonesRemoved,
+    AddressForgotten, AuditReport, DoctorReport, MemberList, MemberRemoved, MemberRights,
+    NamedMember, ZonesRemoved,
 };
 #[cfg(test)]
 use crate::answers::node::{
@@ -62,6 +62,16 @@ routes! {
     /// port 443, by WebSocket in TLS, whether or not it is connected already.
     GET "/v1/doctor" => members::doctor, Node, Everywhere(Read), About::default()
         .answer::<DoctorReport>("The protocols that the network permits, and advice.");
+
+    /// Compare the contents of this node's keys with their other replicas, and repair differences
+    ///
+    /// Begins an audit unless one is in progress, and answers at once.
+    POST "/v1/audit" => members::begin_audit, Node, Everywhere(Admin), About::default()
+        .answer::<AuditReport>("The audit has begun.");
+
+    /// Show the progress and the result of the latest audit
+    GET "/v1/audit" => members::audit, Node, Everywhere(Read), About::default()
+        .answer::<AuditReport>("The state of the audit.");
 
     /// Report the progress of a continuous backup
     ///
