@@ -156,7 +156,7 @@ impl Shop {
     }
 }
 
-fn run(seed: u64, has_witnesses: bool) {
+fn run(seed: u64, plant: fn(&mut Sim)) {
     let snapshot = [Snapshot::Stopped, Snapshot::Live, Snapshot::Memory][(seed % 3) as usize];
     let [writes_alone, is_laptop, was_offline] = [3, 6, 12].map(|it| seed / it % 2 == 1);
     println!(
@@ -171,7 +171,7 @@ fn run(seed: u64, has_witnesses: bool) {
         shop
     };
     let mut shop = begin();
-    shop.sim.has_witnesses = has_witnesses;
+    plant(&mut shop.sim);
     shop.roll_back(snapshot, begin);
     for round in 0..u8::from(writes_alone) * shop.sim.rng.random_range(1..4) {
         if round > 0 && snapshot == Snapshot::Memory {
@@ -217,13 +217,13 @@ fn run(seed: u64, has_witnesses: bool) {
 #[ignore = "long"]
 fn the_writes_of_both_histories_survive_a_rollback() {
     let seeds = std::env::var("MESHWORK_ROLLBACK_SEEDS").map_or(24, |it| it.parse().unwrap());
-    (0..seeds).for_each(|seed| run(seed, true));
+    (0..seeds).for_each(|seed| run(seed, |_| {}));
 }
 
 #[test]
 #[should_panic = "is used twice"]
 fn a_rollback_without_witnesses_is_found_by_the_oracle() {
-    run(3, false);
+    run(3, |sim| sim.has_witnesses = false);
 }
 
 #[test]
