@@ -81,7 +81,7 @@ proptest! {
     #[test]
     fn no_voter_ends_another_s_process(seed in any::<u64>()) {
         let mut net = super::group::group(seed % 1_000, 3);
-        net.config.snapshot_after_bytes = 2_000;
+        net.config.snapshot_after_bytes = 2_000; net.is_sound = false;
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let liar = rng.random_range(0..3);
         let (mut sent, mut taken) = (0, 0);

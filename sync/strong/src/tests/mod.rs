@@ -12,6 +12,7 @@ mod net;
 mod recover;
 mod reset;
 mod resume;
+mod rollbacks;
 mod rumour;
 mod sleep;
 mod snapshots;

@@ -22,7 +22,7 @@ fn copy(net: &mut Net, n: usize) -> Result<StrongCopy, RecoverStrong> {
     on(net, n, |strong, now| strong.copy(now))
 }
 
-fn recover(net: &mut Net, n: usize) -> Result<(), RecoverStrong> {
+pub(super) fn recover(net: &mut Net, n: usize) -> Result<(), RecoverStrong> {
     let copy = copy(net, n)?;
     on(net, n, |strong, now| strong.recover(now, copy.id, &[]))
 }
@@ -56,7 +56,7 @@ fn two_lost(seed: u64, left: usize) -> Net {
     net
 }
 
-fn status(net: &Net, n: usize) -> StrongStatus {
+pub(super) fn status(net: &Net, n: usize) -> StrongStatus {
     net.hosts[n].strong.as_ref().unwrap().status()
 }
 
