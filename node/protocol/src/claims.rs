@@ -2,8 +2,10 @@
 
 use core::time::Duration;
 
+use meshwork_claims::internals::{handle_rollback, suspended};
 use meshwork_claims::{ClaimError, ClaimRequest, Claims, ClaimsOutput, GroupView, RecordAnswer};
 use meshwork_membership::Time;
+use meshwork_strong::internals::{is_forked, take_rollback};
 use meshwork_strong::{
     Condition, Finding, KeyOp, Lane, Outcome, Owner, Query, Refusal, Request, StrongDone,
     StrongError, StrongRequest, Transaction,
@@ -85,6 +87,10 @@ impl Node {
     /// Returns the next output of claims, or one of the strong group that follows from it.
     pub(super) fn poll_claims(&mut self) -> Option<Output> {
         self.follow_roster();
+        if take_rollback(&mut self.strong) {
+            handle_rollback(&mut self.claims);
+        }
+        *suspended(&mut self.claims) = is_forked(&self.strong);
         loop {
             let request = match self.claims.poll_output()? {
                 ClaimsOutput::Send(to, frame) => {

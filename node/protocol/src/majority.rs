@@ -4,7 +4,8 @@
 use core::cmp::Reverse;
 
 use meshwork_membership::NodeId;
-use meshwork_strong::StrongStatus;
+use meshwork_strong::internals::{Standstill, standstill};
+use meshwork_strong::{StrongError, StrongStatus};
 
 use super::node::Node;
 
@@ -21,7 +22,9 @@ impl Node {
     pub(super) fn strong_status(&self) -> StrongStatus {
         let mut status = self.strong.status();
         if status.majority == Some(false) {
-            status.no_majority = Some(self.no_majority(&status));
+            status.no_majority = self
+                .standstill()
+                .or_else(|| Some(self.no_majority(&status)));
         }
         status
     }
@@ -41,6 +44,34 @@ impl Node {
         }
     }
 
+    /// Adds the reason to the timeout of a request, if the group has stopped after a rollback.
+    pub(super) fn explain_strong(&self, error: StrongError) -> StrongError {
+        let sentence = self
+            .standstill()
+            .filter(|_| error == StrongError::Unavailable);
+        sentence.map_or(error, |sentence| StrongError::NoMajority { sentence })
+    }
+
+    fn standstill(&self) -> Option<String> {
+        Some(match standstill(&self.strong)? {
+Standstill::Forked(nodes) => {
+let [one, other] = nodes.map(|id| self.voter_name(id));
+format!("The strong group has stopped: {one} and {other} hold different acknowledged writes, because a voter was rolled back or cloned. Strong keys, locks and claims wait until you run `meshwork strong recover` on the voter with the history to keep.")
+}
+Standstill::EntriesMissing => "The voters that answer lack acknowledged writes, as after a rollback. Strong keys and locks wait for the other voters. If these are lost for good, `meshwork strong recover` continues without the writes.".into(),
+})
+    }
+
+    fn voter_name(&self, id: NodeId) -> String {
+        let member = self
+            .all_members()
+            .find(|it| it.id == id && !it.meta.name.is_empty());
+        member.map_or_else(
+            || id.to_string().chars().take(12).collect(),
+            |it| it.meta.name.clone(),
+        )
+    }
+
     fn no_majority(&self, status: &StrongStatus) -> String {
         let voters = status.members.iter();
         let mut voters = Vec::from_iter(voters.filter(|member| member.role == "voter"));
@@ -48,15 +79,8 @@ impl Node {
         voters.sort_by_key(|it| Reverse(it.node.parse().ok().and_then(|id| self.log_end_of(id))));
         let voters = voters.into_iter().map(|voter| {
             let id: Option<NodeId> = voter.node.parse().ok();
-            let me = self.membership.me();
-            let member = id.and_then(|id| match id == me.id {
-                true => Some(me),
-                false => self.membership.member(id),
-            });
-            let name = member.map(|member| member.meta.name.clone());
-            let name = name.filter(|name| !name.is_empty());
             NamedVoter {
-                name: name.unwrap_or_else(|| voter.node.chars().take(12).collect()),
+                name: id.map_or_else(|| voter.node.clone(), |id| self.voter_name(id)),
                 answers: voter.answers,
                 removed: id.is_some_and(|id| self.is_removed(id)),
             }

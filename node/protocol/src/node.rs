@@ -660,7 +660,10 @@ impl Node {
                     self.handle_epoch_record(result);
                     continue;
                 }
-                StrongOutput::Done(id, result) => Output::Strong { id, result },
+                StrongOutput::Done(id, result) => Output::Strong {
+                    id,
+                    result: result.map_err(|error| self.explain_strong(error)),
+                },
                 StrongOutput::Lost(session) => Output::SessionLost(session),
             };
             return Some(output);

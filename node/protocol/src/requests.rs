@@ -107,6 +107,7 @@ impl Node {
             .iter()
             .filter(|(node, answers)| *answers || distant.contains(node));
         self.strong.majority_answers() == Some(false)
+            && meshwork_strong::internals::standstill(&self.strong).is_none()
             && !connected.is_empty()
             && running.count() > voters.len() / 2
     }

@@ -19,8 +19,9 @@ use super::{claim, confirm};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Only for a strong group that has lost a majority of its voters for good. If those machines are \
-just off, start them instead: `meshwork strong status` shows which voters answer.
+For a strong group that has lost a majority of its voters for good. If those machines are \
+just off, start them instead: `meshwork strong status` shows which voters answer. Also for a group that \
+has stopped after the rollback of a voter: run it on the voter with the history to keep.
 
 This node's copy becomes the state of the group, with this node as the only voter; other nodes \
 that may vote join again by themselves. Writes that the lost voters acknowledged after the last \
@@ -154,9 +155,8 @@ fn losses(copy: &CopyReport, members: &[MemberStatus]) -> Vec<String> {
             written.unwrap_or_default(),
             age.unwrap_or_default()
         ),
-        "Writes and locks that the voters without an answer acknowledged after the last entry of this copy will be lost."
-            .into(),
-        "If those voters are still members and can come back, start them instead.".into(),
+        "Writes and locks that other voters acknowledged, and that are not in this copy, will be lost.".into(),
+"If voters without an answer are still members and can come back, start them first.".into(),
     ]
 }
 

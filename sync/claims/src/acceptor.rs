@@ -23,6 +23,9 @@ pub(crate) struct Acceptor {
     /// The latest epoch that this node knows. It is stored, so that a restart needs no leader.
     epoch: Epoch,
     past: StorePast,
+    /// The first epoch of which this store has all of its votes. After a rollback, it is `u64::MAX`
+    /// until a change of the acceptors begins. It is stored behind the other fields of the head.
+    intact_from: u64,
     journal: Journal,
     next: Unflushed,
     flushing: Option<Unflushed>,
@@ -90,9 +93,11 @@ impl Acceptor {
                 ..Self::default()
             });
         }
-        let (stage, epoch, mut past): (Stage, _, StorePast) = heads
-            .into_iter()
-            .find_map(|head| decode_record(&head.ok()??))?;
+        let ((stage, epoch, mut past), intact_from): ((Stage, _, StorePast), _) =
+            heads.into_iter().find_map(|head| {
+                let head = head.ok()??;
+                decode_record(&head).or_else(|| Some((decode_record(&head)?, 0)))
+            })?;
         if past.replica != replica {
             (past.replica, past.restored_at) = (replica, stage.epoch.saturating_add(1));
         }
@@ -100,6 +105,7 @@ impl Acceptor {
             stage,
             epoch,
             past,
+            intact_from,
             ..Self::default()
         })
     }
@@ -114,6 +120,41 @@ impl Acceptor {
     /// group allows this after `meshwork strong resume`, and in a mesh of one node.
     pub(crate) const fn needs_recovery(&self, voter: u64) -> bool {
         voter != self.past.replica && self.epoch.recovered_at < self.past.restored_at
+    }
+
+    /// Stops answering for the present epoch, because the store may lack promises and votes.
+    pub(crate) const fn handle_rollback(&mut self) {
+        (self.intact_from, self.next.has_head) = (u64::MAX, true);
+    }
+
+    /// Whether a rollback may have erased votes on which the reply to a request would rely. An epoch
+    /// is intact if its copy begins after the rollback.
+    fn lacks_votes_for(&mut self, request: &Request) -> bool {
+        let epoch = Stage::of(request).epoch;
+        let (is_first, is_recovery) = match request {
+            Request::Read {
+                after, is_recovery, ..
+            } => (after.is_none(), is_recovery),
+            Request::Scan {
+                pass,
+                after,
+                is_recovery,
+            } => (after.is_none() && pass.number == 0, is_recovery),
+            Request::Write { .. } | Request::Copy(..) => return false,
+            Request::Prepare(..) | Request::Accept(..) | Request::Offer(..) => {
+                return epoch < self.intact_from;
+            }
+        };
+        if is_first && self.intact_from == u64::MAX && epoch > self.epoch.number {
+            (self.intact_from, self.next.has_head) = (epoch, true);
+        }
+        // The first epoch has no predecessor with votes.
+        (2..=self.intact_from).contains(&epoch) && !is_recovery
+    }
+
+    /// Whether the store was rolled back during the latest known epoch.
+    pub(crate) const fn is_rolled_back(&self) -> bool {
+        self.epoch.number < self.intact_from
     }
 
     pub(crate) const fn epoch(&self) -> &Epoch {
@@ -139,6 +180,9 @@ impl Acceptor {
         let mut stage = Stage::of(&request);
         if stage < self.stage {
             return self.replies.push((from, Reply::Closed));
+        }
+        if self.lacks_votes_for(&request) {
+            return;
         }
         if let Request::Scan { pass, .. } | Request::Copy(pass, _) = &request {
             if pass.epoch <= self.epoch.number {
@@ -315,7 +359,7 @@ impl Acceptor {
             batch.put(
                 Space::Meta,
                 key,
-                encode_record(&(self.stage, &self.epoch, self.past)),
+                encode_record(&(self.stage, &self.epoch, self.past, self.intact_from)),
             );
         }
         for (name, slot) in &next.slots {

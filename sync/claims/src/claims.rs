@@ -26,7 +26,9 @@ use crate::{
 pub struct Claims {
     store: Arc<dyn Store + Send + Sync>,
     view: GroupView,
-    acceptor: Acceptor,
+    pub(crate) acceptor: Acceptor,
+    /// Whether the strong group has forked. Its histories may have different epochs.
+    pub(crate) is_suspended: bool,
     /// The acceptor is silent until then, because its store has failed.
     silent_until: Time,
     proposer: Proposer,
@@ -63,6 +65,7 @@ impl Claims {
         Self {
             store,
             view: GroupView::default(),
+            is_suspended: false,
             silent_until: acceptor.as_ref().map_or(NEVER, |_| Time::ZERO),
             acceptor: acceptor
                 .unwrap_or_default()
@@ -454,7 +457,7 @@ impl Claims {
         let is_fenced = request.proposal().is_some_and(|(_, ballot)| {
             ballot.epoch < self.view.first_epoch().max(self.epoch().recovered_at)
         });
-        is_meant && !is_fenced && self.out.now >= self.silent_until
+        is_meant && !is_fenced && !self.is_suspended && self.out.now >= self.silent_until
     }
 
     fn adopt(&mut self, epoch: Epoch) {
@@ -464,7 +467,8 @@ impl Claims {
 
     /// An acceptor that waits for a change keeps asking, because it may have missed the new epoch.
     fn asks_at(&self) -> Option<Time> {
-        if !self.opening.is_empty() || self.own_demand() == Demand::Recovery {
+        let is_rolled_back = self.acceptor.is_rolled_back() && self.is_acceptor();
+        if !self.opening.is_empty() || self.own_demand() == Demand::Recovery || is_rolled_back {
             return Some(self.ask_at);
         }
         let waits = self.is_acceptor()
@@ -475,7 +479,9 @@ impl Claims {
     fn own_demand(&self) -> Demand {
         match self.is_acceptor() {
             true if self.acceptor.needs_recovery(self.view.own_id) => Demand::Recovery,
-            true if self.acceptor.is_changing() => Demand::Renewal,
+            true if self.acceptor.is_changing() || self.acceptor.is_rolled_back() => {
+                Demand::Renewal
+            }
             _ => Demand::Latest,
         }
     }

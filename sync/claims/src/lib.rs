@@ -36,3 +36,20 @@ pub use message::{RejectClaims, is_frame};
 pub use outbox::ClaimsOutput;
 pub use reconfigure::RecordAnswer;
 pub use request::{ClaimDone, ClaimError, ClaimRequest, PublishedValue, VALUE_BYTES_MAX};
+
+/// Items for the other crates of Meshwork. They may change in any release.
+#[doc(hidden)]
+pub mod internals {
+    use crate::Claims;
+
+    /// Handles the finding that the store was rolled back. The acceptor demands a new epoch, and
+    /// counts for no majority until the votes of the other acceptors were copied.
+    pub const fn handle_rollback(claims: &mut Claims) {
+        claims.acceptor.handle_rollback();
+    }
+
+    /// Returns the switch that silences the acceptor while the strong group is forked.
+    pub const fn suspended(claims: &mut Claims) -> &mut bool {
+        &mut claims.is_suspended
+    }
+}

@@ -120,7 +120,7 @@ pub(crate) struct Exchange {
 pub(crate) enum Demand {
     /// The sender may have missed an epoch.
     Latest,
-    /// The sender is an acceptor, and a change of its epoch has begun.
+    /// The sender is an acceptor, and a change of its epoch has begun, or it was rolled back.
     Renewal,
     /// An operator has given up the unreachable acceptors.
     Recovery,

@@ -20,6 +20,7 @@ mod outputs;
 mod sleep;
 mod snapshots;
 mod turns;
+mod witness;
 mod written;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,6 +36,7 @@ use rand_chacha::ChaCha8Rng;
 
 use self::snapshots::{Incoming, Making, encode_snapshot, put_parts, read_snapshot};
 use self::turns::{ELECTION_TICKS, tick};
+use self::witness::Witness;
 use super::change::VotersChange;
 use super::command::Command;
 use super::frames::Lane;
@@ -95,6 +97,12 @@ pub(crate) enum Effect {
     /// Fetch a part of a snapshot from a node. Contains the node, the index of the snapshot, and
     /// the number of the part.
     Fetch(NodeId, u64, u32),
+    /// Compare the logs with a node.
+    Testify(NodeId),
+    /// This voter has lost entries that were on its disk.
+    RolledBack,
+    /// A node has committed other entries than this voter, which has stopped.
+    Forked(NodeId),
 }
 
 /// The identity and settings of a voter or learner.
@@ -194,6 +202,7 @@ pub(crate) struct Group {
     /// Voters and learners that fetch a snapshot from this node, with the time of their last
     /// message.
     fetching: BTreeMap<VoterId, Time>,
+    witness: Witness,
     halted: Option<String>,
 }
 
@@ -299,6 +308,7 @@ impl Group {
         let raft = RawNode::new(&settings(log.head.me, applied), log, &logger);
         let raft = raft.expect("a log that was checked is one to begin with");
         let mut group = Self {
+            witness: Witness::open(&*store, raft.store().head.group),
             raft,
             state,
             store,
@@ -349,17 +359,22 @@ impl Group {
     /// the sender.
     ///
     /// # Errors
-    /// [`RejectRaft`]. Nothing has changed in this case.
+    /// [`RejectRaft`]. Raft has not seen the message in this case.
     pub(crate) fn handle_message(
         &mut self,
         now: Time,
         from: NodeId,
-        message: RaftMessage,
+        mut message: RaftMessage,
     ) -> Result<(), RejectRaft> {
-        let log = self.raft.store();
-        message.check(log.head.me, log)?;
+        message.check(self.log().head.me)?;
         if !message.kind.is_answer() || message.term > self.stood.term {
             self.wake(now);
+        }
+        let is_usable = self.examine(from, &mut message);
+        let in_range = message.check_range(self.log());
+        if !is_usable || in_range.is_err() {
+            self.pump(now);
+            return if is_usable { in_range } else { Ok(()) };
         }
         self.answering.insert(message.from, from);
         self.heard.insert(message.from, now);
@@ -396,9 +411,9 @@ impl Group {
         self.pump(now);
     }
 
-    /// Returns when to call [`Group::handle_timeout`] next, or `None` if the group sleeps.
+    /// Returns when to call [`Group::handle_timeout`] next, or `None` if the ticks have stopped.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        (!self.asleep).then_some(self.next_tick)
+        (!self.asleep && !self.witness.is_stopped).then_some(self.next_tick)
     }
 
     /// Handles the report that a batch and all earlier ones are durable.

@@ -27,6 +27,7 @@ mod locks;
 mod log;
 mod message;
 mod parked;
+mod position;
 mod records;
 mod request;
 mod sessions;
@@ -78,6 +79,23 @@ pub mod internals {
 
     use meshwork_membership::NodeId;
     use meshwork_sync::{Origin, Store};
+
+    pub use crate::strong::Standstill;
+
+    /// Returns why the group has stopped after a rollback.
+    pub fn standstill(strong: &crate::Strong) -> Option<Standstill> {
+        strong.standstill()
+    }
+
+    /// Returns whether two voters have committed different entries.
+    pub fn is_forked(strong: &crate::Strong) -> bool {
+        strong.fork().is_some()
+    }
+
+    /// Returns whether this voter has found since the last call that it was rolled back.
+    pub fn take_rollback(strong: &mut crate::Strong) -> bool {
+        core::mem::take(&mut strong.rollbacks.is_found)
+    }
 
     /// The setup of a founder that is the only voter, for tests of its disk.
     pub fn sole_voter() -> crate::StrongSetup {

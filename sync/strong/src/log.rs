@@ -1,5 +1,7 @@
 //! The log of the group on this node: completely in memory, with a copy in the store.
 
+mod checksums;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -7,6 +9,7 @@ use meshwork_sync::{Batch, ReadStore, Space, Store};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+use super::position::Checksum;
 use super::records::{
     BASE, Base, Blob, Body, CONFIG, Config, ENTRIES, HARD, HEAD, Hard, Head, LogEntry, OpenGroup,
     PARTS, SNAPSHOT, SnapshotHead, VoterId, damaged, decode, encode, entry_key, part_key, read,
@@ -22,6 +25,10 @@ pub(crate) struct Log {
     snapshot: SnapshotHead,
     base: Base,
     entries: VecDeque<Entry>,
+    /// The [`Checksum::origin`] of `sums`.
+    origin: u64,
+    /// The checksums at the base and at each entry.
+    sums: VecDeque<u64>,
     bytes: usize,
     /// The keys of records from earlier runs that do not belong to the log.
     leftovers: Vec<Vec<u8>>,
@@ -39,6 +46,8 @@ impl Log {
                 index: snapshot.index,
                 term: snapshot.term,
             },
+            origin: snapshot.index,
+            sums: [0].into(),
             snapshot,
             entries: VecDeque::new(),
             bytes: 0,
@@ -68,10 +77,13 @@ impl Log {
             config: required(store, CONFIG)?,
             snapshot: required(store, SNAPSHOT)?,
             base: required(store, BASE)?,
+            origin: 0,
+            sums: VecDeque::new(),
             entries: VecDeque::new(),
             bytes: 0,
             leftovers: Vec::new(),
         };
+        log.begin_sums(log.read_checksum(store));
         log.read_entries(store)?;
         log.find_idle_parts(store)?;
         let last = log.last();
@@ -186,14 +198,19 @@ impl Log {
 
     /// Appends entries. They replace the existing entries from the first new index on.
     pub(crate) fn append(&mut self, entries: Vec<Entry>, batch: &mut Batch) {
-        let Some(first) = entries.first().map(|entry| entry.index) else {
-            return;
-        };
+        if let Some(first) = entries.first() {
+            self.replace_from(first.index, entries, batch);
+        }
+    }
+
+    /// Replaces all entries from an index on.
+    pub(crate) fn replace_from(&mut self, first: u64, entries: Vec<Entry>, batch: &mut Batch) {
         let last = self.last();
         while self.last() >= first
             && let Some(old) = self.entries.pop_back()
         {
             self.bytes -= bytes_of(&old);
+            self.sums.pop_back();
         }
         for entry in entries {
             let index = entry.index;
@@ -243,6 +260,7 @@ impl Log {
             batch.delete(Space::Strong, entry_key(index));
             if let Some(entry) = self.entries.pop_front() {
                 self.bytes -= bytes_of(&entry);
+                self.sums.pop_front();
             }
         }
         self.base = Base {
@@ -250,16 +268,24 @@ impl Log {
             term: old.term,
         };
         batch.put(Space::Strong, BASE, encode(&self.base));
+        self.store_checksum(batch);
     }
 
     /// Continues from a snapshot of the leader, and deletes the old log.
-    pub(crate) fn install(&mut self, snapshot: SnapshotHead, batch: &mut Batch) {
+    pub(crate) fn install(
+        &mut self,
+        snapshot: SnapshotHead,
+        checksum: Option<Checksum>,
+        batch: &mut Batch,
+    ) {
         self.delete_all(batch);
         let hard = Hard {
             commit: self.hard.commit.max(snapshot.index),
             ..self.hard
         };
         *self = Self::begin(self.head, hard, snapshot, batch);
+        self.begin_sums(checksum);
+        self.store_checksum(batch);
     }
 
     /// Deletes the entries and the snapshot. Another log replaces them in the same batch.
@@ -278,6 +304,7 @@ impl Log {
 
     fn push(&mut self, entry: Entry) {
         self.bytes += bytes_of(&entry);
+        self.push_sum(&entry);
         self.entries.push_back(entry);
     }
 

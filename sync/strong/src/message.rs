@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{Command, Found, Link, Mode, Request, Revision, SessionId, Token};
 use super::frames::{MESSAGES_MAX, SHARED_BYTES_MAX};
+use super::position::{Fork, Seal, Testimony};
 use super::records::{GroupId, VoterId};
 use super::sessions::Answer;
 use super::stale::Stale;
@@ -63,6 +64,13 @@ pub(crate) enum Message {
     ProposeToForm(BTreeSet<NodeId>),
     /// Consents to the proposal with these members.
     ConsentToForm(BTreeSet<NodeId>),
+    /// A Raft message with its seal. This message and the following ones are sent only over links of
+    /// version 6 or later.
+    Sealed(GroupId, Box<RaftMessage>, Seal),
+    /// The position of the sender's log, and its memory of the receiver's.
+    Testimony(GroupId, Box<Testimony>),
+    /// The group has stopped.
+    Forked(Box<Fork>),
 }
 
 /// A message with which the voters agree to sleep, or wake each other.
@@ -381,6 +389,7 @@ impl Message {
                     }),
                 ..
             } => Terms::V5,
+            Self::Sealed(..) | Self::Testimony(..) | Self::Forked(_) => Terms::V6,
             Self::ProposeToForm(_) | Self::ConsentToForm(_) => Terms::V4,
             Self::Count { .. } | Self::Counted { .. } | Self::AskRoster => Terms::GROWN,
             Self::Raft(..)

@@ -14,6 +14,9 @@
 //! | `p`, index, part | a part of the snapshot with this index |
 //! | `a` | [`Aside`]: the records are set aside, with the reason |
 //! | `k`, group, key | the record `key` of a group that was continued without it |
+//! | `d` | the group, the base of its log, and the checksum at that base |
+//! | `w` | the group, and a committed entry that was missing in its log |
+//! | `x` | the fork that has stopped a group |
 //! | `t` | the wall-clock time of the last write |
 //! | `o` | nothing: a test write before the group is opened again after a full disk |
 
@@ -185,6 +188,9 @@ pub(crate) const BASE: &[u8] = b"b";
 pub(crate) const SNAPSHOT: &[u8] = b"s";
 pub(crate) const ENTRIES: &[u8] = b"e";
 pub(crate) const PARTS: &[u8] = b"p";
+pub(crate) const CHECKSUM: &[u8] = b"d";
+pub(crate) const REQUIRED: &[u8] = b"w";
+pub(crate) const FORK: &[u8] = b"x";
 
 /// The key of the [`Roster`](super::message::Roster). No promise of a voter depends on this record.
 pub(crate) const ROSTER: &[u8] = b"r";

@@ -100,7 +100,8 @@ pub enum StrongError {
     #[error("too few voters answered in time; nothing has changed. Try again")]
     Unavailable,
     /// No majority of the voters answers, so there is no leader. Nothing has changed. Only requests
-    /// that do not wait for a majority return this error.
+    /// that do not wait for a majority return this error, unless the group has stopped after the
+    /// rollback of a voter.
     #[error("{sentence}")]
     NoMajority {
         /// A sentence that says how many voters answer, and for which members the group waits.

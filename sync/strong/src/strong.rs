@@ -11,6 +11,7 @@ mod recover;
 mod refused;
 mod reset;
 mod resume;
+mod rollbacks;
 mod roster;
 mod rumour;
 mod sleep;
@@ -37,6 +38,7 @@ use super::growth::{Able, Growth};
 use super::guests::Guests;
 use super::leader::{Leader, leader_of};
 use super::message::{Message, Roster};
+use super::position::Fork;
 use super::records::{GroupId, VoterId};
 use super::request::{StrongDone, StrongError, StrongRequest};
 use super::sessions::Answer;
@@ -45,6 +47,7 @@ use founding::Founding;
 use majority::MajoritySeen;
 use participation::{AfterStop, Participation};
 use refused::RefusedAsks;
+use rollbacks::{ROLLED_BACK, Rollbacks};
 use rumour::Rumour;
 use sleep::Sleep;
 use survey::Surveys;
@@ -54,6 +57,7 @@ pub use messages::RejectStrong;
 pub use recover::{CopyId, RecoverStrong, StrongCopy};
 pub use reset::ResetStrong;
 pub use resume::ResumeStrong;
+pub use rollbacks::Standstill;
 
 /// The settings and identity with which [`Strong::open`] starts.
 #[derive(Debug)]
@@ -131,6 +135,7 @@ pub struct Strong {
     /// Connected members with a release that cannot read the state of a recovered group.
     know_no_recovery: BTreeSet<NodeId>,
     majority_seen: MajoritySeen,
+    pub(crate) rollbacks: Rollbacks,
     sleep: Sleep,
     wall: Option<WallAt>,
     refused: RefusedAsks,
@@ -210,6 +215,7 @@ impl Strong {
             know_no_count: BTreeSet::new(),
             know_no_recovery: BTreeSet::new(),
             majority_seen: MajoritySeen::new(now),
+            rollbacks: Rollbacks::default(),
             sleep: Sleep::default(),
             wall: None,
             refused: RefusedAsks::default(),
@@ -258,6 +264,10 @@ impl Strong {
             true => self.founding.peers.insert(peer),
             false => self.founding.peers.remove(&peer),
         };
+        match terms.speaks(Terms::V6) {
+            true => self.rollbacks.peers.insert(peer),
+            false => self.rollbacks.peers.remove(&peer),
+        };
         self.client.handle_connected(now, peer);
         if let Some(group) = self.participation.group_mut() {
             group.flows_mut().0.insert(peer, LinkFlow::default());
@@ -267,6 +277,7 @@ impl Strong {
         if is_near && let Some(roster) = self.roster.clone().filter(Roster::is_formed) {
             self.send(peer, &Message::Roster(Box::new(roster)));
         }
+        self.greet(peer);
         self.link_changed(now, peer);
         self.touched = Some(now);
     }
@@ -310,6 +321,7 @@ impl Strong {
         self.know_no_count.remove(&peer);
         self.know_no_recovery.remove(&peer);
         self.founding.peers.remove(&peer);
+        self.rollbacks.peers.remove(&peer);
         self.refused.forget(&peer);
         self.client.handle_disconnected(now, peer);
         self.guarded(|group| group.flows_mut().0.remove(&peer));
@@ -454,7 +466,11 @@ impl Strong {
 
     /// Returns why this node no longer takes part in its group.
     pub(crate) fn out(&self) -> Option<&str> {
-        self.lost().or(self.participation.stopped())
+        let catches_up =
+            self.fork().is_none() && self.present_group().is_some_and(Group::is_rolled_back);
+        self.lost()
+            .or(self.participation.stopped())
+            .or(catches_up.then_some(ROLLED_BACK))
     }
 
     /// Returns why the records of a group are set aside, if an operator can resume them.
@@ -584,7 +600,19 @@ impl Strong {
             self.stir(now);
         }
         match effect {
-            Effect::Send(to, lane, message) => self.send_in(lane, to, &Message::Raft(of, message)),
+            Effect::Send(to, lane, message) => {
+                let message = match message.seal.filter(|_| self.rollbacks.peers.contains(&to)) {
+                    Some(seal) => Message::Sealed(of, message, seal),
+                    None => Message::Raft(of, message),
+                };
+                self.send_in(lane, to, &message);
+            }
+            Effect::Testify(to) => self.testify(to, of, group.testimony(to)),
+            Effect::RolledBack => self.note_rollback(),
+            Effect::Forked(peer) => {
+                let nodes = [self.setup.me, peer];
+                self.hear_fork(now, Fork { group: of, nodes });
+            }
             Effect::Store(id, batch) => {
                 let opened = self.opened;
                 let stored = Stored::Group { opened, id };

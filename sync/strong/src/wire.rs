@@ -3,11 +3,11 @@
 //! Protobuf messages of raft are never decoded from peers.
 
 use bytes::Bytes;
-use raft::Storage;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
 
 use super::log::{Log, from_raft, snapshot_of, to_raft};
+use super::position::Seal;
 use super::records::{LogEntry, SnapshotHead, VoterId};
 
 /// A message of the Raft protocol.
@@ -31,6 +31,9 @@ pub(crate) struct RaftMessage {
     #[serde(with = "serde_bytes")]
     pub(crate) context: Vec<u8>,
     pub(crate) snapshot: Option<SnapshotHead>,
+    /// Encoded beside the message, because earlier releases do not know it.
+    #[serde(skip)]
+    pub(crate) seal: Option<Seal>,
 }
 
 /// The type of a message.
@@ -123,15 +126,15 @@ impl RaftMessage {
             request_snapshot: message.request_snapshot,
             context: message.context.to_vec(),
             snapshot,
+            seal: None,
         })
     }
 
-    /// Checks the assumptions that would make raft panic if they were violated.
-    pub(crate) fn check(&self, me: VoterId, log: &Log) -> Result<(), RejectRaft> {
+    /// Checks the receiver, and the assumptions of raft that hold for any log.
+    pub(crate) fn check(&self, me: VoterId) -> Result<(), RejectRaft> {
         if self.to != me {
             return Err(RejectRaft::NotForUs);
         }
-        let last = log.last_index().unwrap_or(0);
         let terms = self.entries.iter().map(|entry| entry.term);
         let rising = terms.clone().is_sorted();
         let from_now = terms
@@ -139,8 +142,14 @@ impl RaftMessage {
             .all(|term| (self.log_term..=self.term).contains(&term));
         let sound = self.term > 0
             && self.term < TERM_MAX
-            && self.index < INDEX_MAX
+            && self.index.max(self.commit) < INDEX_MAX
             && (self.entries.is_empty() || (self.kind == Kind::Append && rising && from_now));
+        sound.then_some(()).ok_or(RejectRaft::OutOfRange)
+    }
+
+    /// Checks the assumptions about the log that would make raft panic if they were violated.
+    pub(crate) fn check_range(&self, log: &Log) -> Result<(), RejectRaft> {
+        let last = log.last();
         let possible = match self.kind {
             Kind::Heartbeat => self.commit <= last,
             Kind::AppendResponse => self.index <= last && self.reject_hint <= last,
@@ -160,9 +169,7 @@ impl RaftMessage {
             | Kind::HeartbeatResponse
             | Kind::TimeoutNow => true,
         };
-        (sound && possible)
-            .then_some(())
-            .ok_or(RejectRaft::OutOfRange)
+        possible.then_some(()).ok_or(RejectRaft::OutOfRange)
     }
 
     /// Returns the commit index of the sender.

@@ -180,6 +180,7 @@ impl Diagnosis {
             advice.push("this machine's clock is wrong: set it".into());
         }
         advice.extend(status.strong.no_majority.clone());
+        advice.extend(status.strong.out.clone());
         let mut listening = self.listening.iter().map(SocketAddr::ip).peekable();
         if listening.peek().is_some() && listening.all(|ip| ip.is_loopback()) {
             advice.push("other machines cannot reach this node, because it listens on 127.0.0.1 only. Set `listen = \"0.0.0.0:7117\"` in settings.toml, and restart the node".into());

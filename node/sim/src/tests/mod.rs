@@ -4,3 +4,4 @@ mod custody;
 mod event_logs;
 mod queues;
 mod views;
+mod voters;

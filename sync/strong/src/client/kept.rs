@@ -150,6 +150,13 @@ impl Client {
         }
     }
 
+    /// Gives up all sessions.
+    pub(crate) fn lose_sessions(&mut self) {
+        while let Some(session) = self.sessions.keys().next().copied() {
+            self.lose(session);
+        }
+    }
+
     /// Sends keep-alives for the sessions that need one, and drops those that the leader may have
     /// ended.
     pub(super) fn keep_alive(&mut self, now: Time) {

@@ -25,6 +25,7 @@ impl Group {
             self.keep_timeout();
         }
         self.note_standing();
+        self.note_catching_up();
         self.fresh.applied(self.applied);
         self.make_snapshot();
         self.flush();
@@ -90,6 +91,7 @@ impl Group {
             self.fetching.insert(message.to, now);
         }
         if let Some(lane) = self.route(node, &mut message) {
+            message.seal = Some(self.seal(&message));
             self.after(after, Effect::Send(node, lane, Box::new(message)));
         }
     }

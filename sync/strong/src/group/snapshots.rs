@@ -289,7 +289,10 @@ impl Group {
             put_parts(&mut batch, head.index, parts.drain(..few));
             self.ahead.push_back(batch);
         }
-        self.raft.mut_store().install(head, &mut self.open);
+        let checksum = incoming.offer.seal.and_then(|it| it.position.checksum);
+        self.raft
+            .mut_store()
+            .install(head, checksum, &mut self.open);
         self.note_reconfigured();
     }
 }

@@ -37,8 +37,11 @@ impl MajoritySeen {
 
 impl Strong {
     /// Returns whether a majority of the voters answers, or `None` if this is not known yet or
-    /// there is no group.
+    /// there is no group. Voters that have stopped after a rollback form no majority.
     pub fn majority_answers(&self) -> Option<bool> {
+        if self.standstill().is_some() {
+            return Some(false);
+        }
         if let Some(group) = self.present_group() {
             return group.majority_answers();
         }
@@ -78,6 +81,9 @@ impl Strong {
         if id == group.log().head.me {
             return true;
         }
+        if self.fork().is_some() {
+            return self.connected.contains(&node);
+        }
         if group.standing().leads {
             let mut heard = group.progress();
             return heard.any(|(other, _, heard)| other == id && heard == Heard::Lately);
@@ -107,7 +113,7 @@ impl Strong {
     }
 
     /// Returns the group, unless it has removed this node and thus sends it no more messages.
-    fn present_group(&self) -> Option<&Group> {
+    pub(super) fn present_group(&self) -> Option<&Group> {
         let is_listed = self
             .roster()
             .is_none_or(|it| it.nodes.contains_key(&self.voter()));

@@ -62,12 +62,13 @@ impl Strong {
         message: Message,
     ) -> Result<(), RejectStrong> {
         match message {
-            Message::Raft(of, message) => {
-                let introduced = self.introduce(now, of, &message, from);
-                introduced.inspect_err(|_| self.correct(of, from))?;
-                let taken = self.guarded(|group| group.handle_message(now, from, *message));
-                taken.ok_or(RejectStrong::Group)??;
+            Message::Raft(of, message) => self.hear_raft(now, from, of, *message)?,
+            Message::Sealed(of, mut message, seal) => {
+                message.seal = Some(seal);
+                self.hear_raft(now, from, of, *message)?;
             }
+            Message::Testimony(of, testimony) => self.hear_testimony(now, from, of, &testimony),
+            Message::Forked(fork) => self.hear_fork(now, *fork),
             Message::Fetch {
                 group: of,
                 to,
@@ -118,6 +119,23 @@ impl Strong {
             Message::Sleep(of, message) => self.hear_of_sleep(now, from, (of, message)),
         }
         Ok(())
+    }
+
+    fn hear_raft(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        of: GroupId,
+        message: RaftMessage,
+    ) -> Result<(), RejectStrong> {
+        if self.fork().is_some_and(|fork| fork.group == of) {
+            self.report_fork(from);
+            return Ok(());
+        }
+        let introduced = self.introduce(now, of, &message, from);
+        introduced.inspect_err(|_| self.correct(of, from))?;
+        let taken = self.guarded(|group| group.handle_message(now, from, message));
+        Ok(taken.ok_or(RejectStrong::Group)??)
     }
 
     /// Calls the group, and ends this voter if the call panics.

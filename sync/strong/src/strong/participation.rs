@@ -13,7 +13,7 @@ use super::{Stored, Strong};
 use crate::group::{Group, Who};
 use crate::log::Log;
 use crate::records::{
-    self, ASIDE, Aside, FORMED_BY, GroupId, HEAD, Head, OPENS, OpenGroup, ROSTER,
+    self, ASIDE, Aside, FORK, FORMED_BY, GroupId, HEAD, Head, OPENS, OpenGroup, ROSTER,
 };
 
 /// The part of a node in the strong group.
@@ -136,6 +136,9 @@ impl Strong {
         let roster = records::read(&*self.store, ROSTER)?;
         self.roster = roster.or_else(|| self.roster.take());
         self.follow_roster(now);
+        // Other members also report a fork again.
+        let fork = records::read(&*self.store, FORK).ok().flatten();
+        self.rollbacks.fork = self.rollbacks.fork.or(fork);
         if self.holds_a_lost_group()? {
             let mut batch = Batch::default();
             records::set_group_aside(&*self.store, &mut batch, CONTINUED)?;
@@ -253,6 +256,9 @@ impl Strong {
             ..self.who(log.head.group)
         };
         self.take_part(Group::resume(Arc::clone(&self.store), log, who, now)?);
+        if self.fork().is_some() {
+            self.guarded(|group| group.stop(now));
+        }
         Ok(())
     }
 

@@ -129,11 +129,12 @@ impl Strong {
     ///
     /// This node believes members of the known group, because one of them has begun the next group.
     /// It believes other members only if it is connected to no member of the known group and does
-    /// not vote, or if removals have left that group without a majority.
+    /// not vote, or if removals or a fork have left that group without a majority.
     pub(super) fn succeeds(&self, known: &Roster, from: NodeId, roster: &Roster) -> bool {
         let belongs = known.nodes.values().any(|node| *node == from);
         let believed = belongs || (self.is_cut_off(known) && !self.stays(roster));
-        roster.era > known.era && (believed || self.dead_group == Some(known.group))
+        let is_dead = self.dead_group == Some(known.group) || self.fork().is_some();
+        roster.era > known.era && (believed || is_dead)
     }
 
     /// Returns whether this node is connected to no member of the group. After a long absence of

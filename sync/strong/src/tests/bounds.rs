@@ -121,7 +121,7 @@ fn a_dead_voter_makes_no_commit_dearer() {
 
 /// Returns the number of append messages in transit to a node, and their size in bytes.
 fn appends(net: &Net, to: usize) -> (usize, usize) {
-    let is_append = |message: &Message| matches!(message, Message::Raft(_, message) if message.kind == Kind::Append);
+    let is_append = |message: &Message| matches!(message, Message::Sealed(_, message, _) if message.kind == Kind::Append);
     let appends = net.on_their_way(to).filter_map(|frame| {
         let messages = Message::decode(frame).unwrap();
         let count = messages.into_iter().filter(is_append).count();

@@ -600,7 +600,7 @@ fn a_read_that_comes_in_during_a_round_is_of_the_next_one() {
         net.on_their_way(leader).any(|frame| {
             let mut messages = Message::decode(frame).unwrap().into_iter();
             messages.any(|message| {
-                matches!(message, Message::Raft(_, message)
+                matches!(message, Message::Sealed(_, message, _)
                     if message.kind == Kind::HeartbeatResponse && !message.context.is_empty())
             })
         })

@@ -6,6 +6,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::net::{Net, ms};
 use crate::message::Message;
+use crate::position::Seal;
 use crate::records::{Blob, Body, LogEntry};
 use crate::wire::{Kind, RaftMessage};
 use crate::*;
@@ -55,6 +56,7 @@ fn lie(rng: &mut ChaCha8Rng, net: &Net, from: usize, to: usize) -> Option<Messag
     snapshot.index = number(rng, last + 2);
     snapshot.term = number(rng, term);
     let message = RaftMessage {
+        seal: None,
         kind: KINDS[rng.random_range(0..KINDS.len())],
         from: net.voter(from),
         to: net.voter(to),
@@ -70,7 +72,14 @@ fn lie(rng: &mut ChaCha8Rng, net: &Net, from: usize, to: usize) -> Option<Messag
         context: vec![rng.random(); rng.random_range(0..10)],
         snapshot: rng.random_bool(0.5).then_some(snapshot),
     };
-    Some(Message::Raft(log.head.group, Box::new(message)))
+    let seal = Seal {
+        position: log.position(number(rng, last)),
+        durable: number(rng, last),
+    };
+    Some(match rng.random() {
+        true => Message::Sealed(log.head.group, Box::new(message), seal),
+        false => Message::Raft(log.head.group, Box::new(message)),
+    })
 }
 
 proptest! {

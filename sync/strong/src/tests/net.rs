@@ -119,19 +119,19 @@ pub(super) struct Net {
     next_request: RequestId,
     pub(super) done: BTreeMap<RequestId, (Time, Result<StrongDone, StrongError>)>,
     pub(super) frames: u64,
-/// Whether every voter keeps its promises. No node may then report a rollback or a fork.
-pub(super) is_sound: bool,
+    /// Whether every voter keeps its promises. No node may then report a rollback or a fork.
+    pub(super) is_sound: bool,
 }
 
 /// The part of a machine that a rollback resets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rollback {
-/// The node restarts from an earlier disk.
-Disk,
-/// The node continues with its earlier memory and disk, and connects again.
-Memory,
-/// The same, but the connections survive.
-Connections,
+    /// The node restarts from an earlier disk.
+    Disk,
+    /// The node continues with its earlier memory and disk, and connects again.
+    Memory,
+    /// The same, but the connections survive.
+    Connections,
 }
 
 pub(super) fn ms(ms: u64) -> Duration {
@@ -154,7 +154,8 @@ impl Net {
             links: BTreeMap::new(),
             next_request: 0,
             done: BTreeMap::new(),
-            frames: 0, is_sound: true,
+            frames: 0,
+            is_sound: true,
         };
         for _ in 0..count {
             net.push_host();
@@ -256,37 +257,53 @@ impl Net {
     }
 
     /// Rolls a node back to its state in `past`, a run of the same seed that has ended earlier. The
-/// node gets no sign of it, and reaches the same nodes as before.
-pub(super) fn roll_back(&mut self, n: usize, mut past: Self, how: Rollback) {
-self.is_sound = false;
-let all = 0..self.hosts.len();
-let is_linked = |net: &Self, it: usize| net.links.contains_key(&(n.min(it), n.max(it)));
-let peers = Vec::from_iter(all.clone().filter(|it| is_linked(self, *it)));
-for peer in all {
-if how != Rollback::Connections || is_linked(self, peer) != is_linked(&past, peer) {
-self.disconnect(n, peer);
-past.disconnect(n, peer);
-}
-}
-let (seed, old) = (self.rng.random(), &mut past.hosts[n]);
-self.hosts[n].engine = Arc::clone(&old.engine);
-self.hosts[n].run += 1;
-let memory = old.strong.take().filter(|_| how != Rollback::Disk);
-for event in past.events.into_values().filter(|_| memory.is_some()) {
-if let Event::Flushed { node, run, stored, batch } = event && (node, run) == (n, old.run) {
-let run = self.hosts[n].run;
-self.push(Duration::ZERO, Event::Flushed { node, run, stored, batch });
-}
-}
-let disk = Arc::clone(&old.engine);
-let strong = memory.unwrap_or_else(|| Strong::open(self.setup(n, seed), disk, self.clock(n)));
-self.hosts[n].strong = Some(strong);
-self.hosts[n].condition = MemberCondition::Up;
-self.tell_members();
-peers.into_iter().for_each(|peer| self.connect(n, peer));
-}
+    /// node gets no sign of it, and reaches the same nodes as before.
+    pub(super) fn roll_back(&mut self, n: usize, mut past: Self, how: Rollback) {
+        self.is_sound = false;
+        let all = 0..self.hosts.len();
+        let is_linked = |net: &Self, it: usize| net.links.contains_key(&(n.min(it), n.max(it)));
+        let peers = Vec::from_iter(all.clone().filter(|it| is_linked(self, *it)));
+        for peer in all {
+            if how != Rollback::Connections || is_linked(self, peer) != is_linked(&past, peer) {
+                self.disconnect(n, peer);
+                past.disconnect(n, peer);
+            }
+        }
+        let (seed, old) = (self.rng.random(), &mut past.hosts[n]);
+        self.hosts[n].engine = Arc::clone(&old.engine);
+        self.hosts[n].run += 1;
+        let memory = old.strong.take().filter(|_| how != Rollback::Disk);
+        for event in past.events.into_values().filter(|_| memory.is_some()) {
+            if let Event::Flushed {
+                node,
+                run,
+                stored,
+                batch,
+            } = event
+                && (node, run) == (n, old.run)
+            {
+                let run = self.hosts[n].run;
+                self.push(
+                    Duration::ZERO,
+                    Event::Flushed {
+                        node,
+                        run,
+                        stored,
+                        batch,
+                    },
+                );
+            }
+        }
+        let disk = Arc::clone(&old.engine);
+        let strong =
+            memory.unwrap_or_else(|| Strong::open(self.setup(n, seed), disk, self.clock(n)));
+        self.hosts[n].strong = Some(strong);
+        self.hosts[n].condition = MemberCondition::Up;
+        self.tell_members();
+        peers.into_iter().for_each(|peer| self.connect(n, peer));
+    }
 
-pub(super) fn tell_members(&mut self) {
+    pub(super) fn tell_members(&mut self) {
         let able = |host: &Host| {
             let id = VoterId::from_be_bytes(host.replica.to_bytes());
             let condition = host.condition;
@@ -589,6 +606,13 @@ pub(super) fn tell_members(&mut self) {
                 StrongOutput::Namespaces(_) => {}
                 StrongOutput::Lost(session) => self.hosts[n].lost.push(session),
             }
+        }
+        if let Some(strong) = self.hosts[n].strong.as_ref().filter(|_| self.is_sound) {
+            assert_eq!(
+                (strong.standstill(), strong.rollbacks.is_found),
+                (None, false),
+                "a false alarm on {n}"
+            );
         }
     }
 

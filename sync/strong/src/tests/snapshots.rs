@@ -233,6 +233,7 @@ fn a_snapshot_that_is_older_than_what_is_committed_here_is_refused() {
     old.index = group.applied() - 10;
     old.term = group.standing().term;
     let offer = RaftMessage {
+        seal: None,
         kind: Kind::Snapshot,
         from: net.voter(leader),
         to: net.voter(to),
@@ -382,6 +383,7 @@ fn a_voter_that_misses_its_leader_while_a_snapshot_goes_down_takes_part_on() {
     let group = net.group(leader).unwrap();
     let (of, term) = (group.log().head.group, group.standing().term);
     let stand = RaftMessage {
+        seal: None,
         kind: Kind::TimeoutNow,
         from: net.voter(leader),
         to: net.voter(away),

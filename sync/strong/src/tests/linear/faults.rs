@@ -4,9 +4,11 @@
 
 use std::ops::RangeInclusive;
 
+use meshwork_sync::{Batch, Space, Terms};
 use rand::RngExt;
 
 use super::{Pace, Run};
+use crate::records::CHECKSUM;
 use crate::tests::net::ms;
 
 #[derive(Clone, Debug)]
@@ -173,6 +175,15 @@ impl Run {
 
     fn start(&mut self, n: usize) {
         if self.net.hosts[n].strong.is_none() {
+            // In a third of the starts, the node runs the previous release, which keeps no checksum.
+            let host = &mut self.net.hosts[n];
+            host.terms = Terms::NEWEST;
+            if self.clock.is_multiple_of(3) {
+                let mut batch = Batch::default();
+                batch.delete(Space::Strong, CHECKSUM);
+                host.engine.commit(&batch);
+                host.terms = Terms::of_version(Terms::V5);
+            }
             self.net.start(n);
             self.split();
         }
