@@ -1096,6 +1096,7 @@ export class Meshwork extends Store<ClientState> {
             at_ms: number;
             value: T;
             late?: boolean;
+            estimated?: boolean;
             expires_at_ms?: number;
         }[];
         cursor: string;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use meshwork::LogCursor;
-use meshwork::internals::doors::answers::logs::{AppendedEntry, EntriesPage, ShownEntry};
+use meshwork::internals::doors::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
 use meshwork_sync::{EntryId, Key};
 use serde_json::json;
 use ureq::http::Method;
@@ -79,6 +79,8 @@ struct EntryPrinter<'a> {
     left: u64,
     /// The last warning, which is not repeated for each page.
     warned: Option<String>,
+    /// Whether the last printed entry had an estimated time.
+    is_estimated: bool,
 }
 
 pub(crate) fn run(folder: &Path, command: &LogCommand) -> Result<(), Failure> {
@@ -92,6 +94,7 @@ pub(crate) fn run(folder: &Path, command: &LogCommand) -> Result<(), Failure> {
                 cursor: args.from.to_string(),
                 left: args.limit.unwrap_or(u64::MAX),
                 warned: None,
+                is_estimated: false,
             };
             printer.run()
         }
@@ -142,7 +145,8 @@ impl EntryPrinter<'_> {
         while self.left > 0 {
             let path = self.args.reach.path("logs", &self.args.stream);
             let path = path.with("from", &self.cursor);
-            let page: EntriesPage = self.door.get(path.with("limit", self.left.to_string()))?;
+            let page: EntriesPage<ListedEntry> =
+                self.door.get(path.with("limit", self.left.to_string()))?;
             self.warn(&page)?;
             for entry in &page.entries {
                 self.print(entry)?;
@@ -168,7 +172,7 @@ impl EntryPrinter<'_> {
         Ok(())
     }
 
-    fn print(&self, entry: &ShownEntry) -> Result<(), Failure> {
+    fn print(&mut self, entry: &ListedEntry) -> Result<(), Failure> {
         // In JSON, a line end can stand only between two tokens.
         let in_line = |json: &str| json.replace(['\r', '\n'], " ");
         if self.args.json {
@@ -177,11 +181,20 @@ impl EntryPrinter<'_> {
         let (at, value) = (output::date(entry.at_ms), in_line(entry.value.get()));
         let (id, value) = (output::one_line(&entry.id), output::plain(&value));
         let late = if entry.late { "  (late)" } else { "" };
+        // The note goes to standard error, because scripts read the value up to the end of its line.
+        match (
+            std::mem::replace(&mut self.is_estimated, entry.estimated),
+            entry.estimated,
+        ) {
+            (false, true) => output::note(format_args!("# the following times are estimated")),
+            (true, false) => output::note(format_args!("# end of the estimated times")),
+            _ => {}
+        }
         output::line(format_args!("{at}  {id}  {value}{late}"))
     }
 
     /// Reports that a page may lack entries.
-    fn warn(&mut self, page: &EntriesPage) -> Result<(), Failure> {
+    fn warn(&mut self, page: &EntriesPage<ListedEntry>) -> Result<(), Failure> {
         let warning = match (&page.late_unknown, page.missing) {
             (Some(reason), _) => Some(format!(
                 "late entries before the cursor may be left out, and a read without --from shows them: {reason}"

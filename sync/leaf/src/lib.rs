@@ -70,3 +70,10 @@ pub use transaction::{
     transactions_in,
 };
 pub use updates::{update_of, wrap_update};
+
+/// The parts that only the other crates of Meshwork use.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::message::appended;
+    pub use crate::readings::ESTIMATE_MARK;
+}

@@ -1,6 +1,7 @@
 //! An entry of a log, as readers get it.
 
 use meshwork_crdt::Object;
+use meshwork_leaf_core::internals::ESTIMATE_MARK;
 use meshwork_sync::EntryId;
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -13,6 +14,8 @@ pub struct LogEntry {
     pub id: EntryId,
     /// Whether the entry belongs before one that the reader already has.
     pub late: bool,
+    /// Whether the entry is a reading with a time that its device could not verify.
+    pub estimated: bool,
     /// The deadline of an entry that expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
     #[doc(hidden)]
@@ -42,6 +45,7 @@ impl LogEntry {
         Some(Self {
             id,
             late: false,
+            estimated: first.is_some_and(|it| it.2.ends_with(&[ESTIMATE_MARK])),
             expires_ms: object.expires_ms(),
             json: json.unwrap_or_default(),
         })

@@ -197,6 +197,7 @@ mod tests {
             let entry = LogEntry {
                 id: EntryId::new(Hlc::new(at_ms, 0), ReplicaId::from_bytes([1; 8])),
                 late: false,
+                estimated: false,
                 expires_ms: lifetime_ms.map(|lifetime_ms| at_ms + lifetime_ms),
                 json: Box::default(),
             };

@@ -373,7 +373,7 @@ export class Meshwork extends Store {
    * @template [T=any]
    * @param {Input} log
    * @param {ReadOptions & { from?: string, limit?: number }} [options]
-   * @returns {Promise<{ entries: { id: string, at_ms: number, value: T, late?: boolean, expires_at_ms?: number }[], cursor: string, more?: boolean, late_unknown?: string, missing?: number, stale?: boolean }>}
+   * @returns {Promise<{ entries: { id: string, at_ms: number, value: T, late?: boolean, estimated?: boolean, expires_at_ms?: number }[], cursor: string, more?: boolean, late_unknown?: string, missing?: number, stale?: boolean }>}
    */
   async readLog(log, { from, limit, ...options } = {}) {
     return this.#read(withQuery(`logs/${keyPath(log)}`, { from, limit }), options);

@@ -17,10 +17,10 @@ pub struct AppendedEntry {
 
 /// Some entries of a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct EntriesPage {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "EntriesPage"))]
+pub struct EntriesPage<Entry = ShownEntry> {
     /// The entries in the order of their ids.
-    pub entries: Vec<ShownEntry>,
+    pub entries: Vec<Entry>,
     /// The place behind these entries, from which the next request continues.
     pub cursor: String,
     /// True if the next request may return further entries at once. Otherwise absent.
@@ -43,6 +43,27 @@ pub struct EntriesPage {
 /// An entry of a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LogEntry"))]
+pub struct ListedEntry {
+    /// The id. Entries have the order of these texts.
+    pub id: String,
+    /// The time of the append in milliseconds since 1970, by the clock of its node.
+    pub at_ms: u64,
+    /// True if the entry belongs before one that an earlier answer had. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub late: bool,
+    /// True for a reading with a time that its device could not verify. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub estimated: bool,
+    /// When the entry expires, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
+    /// The value, as it was appended.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub value: Box<RawValue>,
+}
+
+/// A [`ListedEntry`] with the fields of release 0.2.0.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShownEntry {
     /// The id. Entries have the order of these texts.
     pub id: String,
@@ -55,6 +76,5 @@ pub struct ShownEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
     /// The value, as it was appended.
-    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
     pub value: Box<RawValue>,
 }

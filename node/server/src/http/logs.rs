@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::request::{KeyRequest, options};
 use super::session::SessionMesh;
 use super::{DoorFailure, Json, JsonResult, KeyPath, Parameters, Whole, text};
-use crate::answers::logs::{AppendedEntry, EntriesPage, ShownEntry};
+use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -40,7 +40,7 @@ pub(super) async fn read(
     SessionMesh(mesh): SessionMesh,
     KeyPath(stream): KeyPath,
     Parameters(asked): Parameters<EntriesQuery>,
-) -> JsonResult<EntriesPage> {
+) -> JsonResult<EntriesPage<ListedEntry>> {
     let from = asked.from.as_deref().map(str::parse::<LogCursor>);
     let from = from.transpose();
     let from = from.map_err(|error| DoorFailure::bad("bad_cursor", error))?;
@@ -51,10 +51,11 @@ pub(super) async fn read(
     let options = options(asked.level.as_deref(), asked.timeout_ms)?;
     let log = EventLog::new(mesh, &stream)?.with(options);
     let page = log.read_page(from.unwrap_or_default(), limit).await?;
-    let entries = page.entries.into_iter().map(|entry| ShownEntry {
+    let entries = page.entries.into_iter().map(|entry| ListedEntry {
         id: entry.id.to_string(),
         at_ms: entry.id.at_ms(),
         late: entry.late,
+        estimated: entry.estimated,
         expires_at_ms: entry.expires_ms,
         value: entry.json,
     });

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 pub const READING_BYTES_MAX: usize = 64 << 10;
+/// Follows the JSON of a reading with an estimated time. It is white space, so earlier releases,
+/// backups and links carry it along.
+pub const ESTIMATE_MARK: u8 = b'\t';
 pub const LOGS_MAX: usize = 64;
 const READINGS_MAX: usize = 512;
 /// A batch ends after this size. A change of state waits for one batch at most.

@@ -10,8 +10,8 @@ use meshwork_sync::Key;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::batch::{ReadingBatch, RunId};
-use super::times::Times;
+use super::batch::{ESTIMATE_MARK, READING_BYTES_MAX, ReadingBatch, RunId};
+use super::times::{ClockNote, Times};
 use crate::message::{decode, encode};
 
 /// The place of a log among those of its leaf, and the number of the first reading in a segment.
@@ -59,8 +59,10 @@ struct Reading {
     run: RunId,
     number: u64,
     at_ms: u64,
-    is_estimated: bool,
+    is_provisional: bool,
     json: ByteBuf,
+    #[serde(deserialize_with = "crate::message::appended")]
+    clock: ClockNote,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -149,8 +151,8 @@ impl ReadingLog {
             }
             LogFrame::Reading(reading) => {
                 let times = &mut self.progress.times;
-                match reading.is_estimated {
-                    true => times.note_estimated(reading.at_ms),
+                match reading.is_provisional {
+                    true => times.note_provisional(reading.number, reading.at_ms, reading.clock),
                     false => times.note_final(reading.number, reading.at_ms),
                 }
                 self.next = reading.number + 1;
@@ -208,12 +210,12 @@ impl ReadingLog {
         }
     }
 
-    /// Stores a reading with an estimated or a final time, and returns its number.
+    /// Stores a reading with a provisional or a final time, and returns its number.
     pub(super) fn append(
         &mut self,
         store: &mut impl SegmentStore,
         segment_bytes: u64,
-        (at_ms, is_estimated): (u64, bool),
+        (at_ms, clock): (u64, Option<ClockNote>),
         json: &[u8],
     ) -> io::Result<u64> {
         let (first, number) = (self.roll(store, segment_bytes)?, self.next);
@@ -221,8 +223,9 @@ impl ReadingLog {
             run: self.run,
             number,
             at_ms,
-            is_estimated,
+            is_provisional: clock.is_some(),
             json: ByteBuf::from(json),
+            clock: clock.unwrap_or_default(),
         });
         let block = |log: &Self| log.last_segment().map(|it| it.1 / BLOCK_BYTES);
         let before = block(self);
@@ -249,8 +252,12 @@ impl ReadingLog {
         let first = self.segments.range(..=from).next_back();
         let (first, end) = (first.map_or(from, |it| *it.0), self.end_of_segment(from));
         let readings = frames(store, self.id(first))?.filter_map(|frame| match frame {
-            LogFrame::Reading(it) if (from..end).contains(&it.number) => {
-                let at_ms = self.progress.times.corrected(it.number, it.at_ms);
+            LogFrame::Reading(mut it) if (from..end).contains(&it.number) => {
+                let times = &self.progress.times;
+                if times.is_estimated(it.number) && it.json.len() < READING_BYTES_MAX {
+                    it.json.push(ESTIMATE_MARK);
+                }
+                let at_ms = times.corrected(it.number, it.at_ms);
                 Some((it.run, it.number, at_ms, it.json))
             }
             LogFrame::Reading(_) | LogFrame::Progress(_) => None,

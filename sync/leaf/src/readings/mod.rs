@@ -20,7 +20,7 @@ use std::io;
 
 use meshwork_sync::Key;
 
-pub use self::batch::{LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions};
+pub use self::batch::{ESTIMATE_MARK, LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions};
 use self::log::ReadingLog;
 pub use self::log::{Durability, SegmentId, SegmentStore};
 pub use self::times::DeviceClocks;
@@ -142,14 +142,19 @@ impl<S: SegmentStore> Readings<S> {
             None => self.add_log(stream).ok_or(RejectReading::TooManyLogs)?,
         };
         let (log, _) = self.logs.get_mut(index).ok_or(RejectReading::TooManyLogs)?;
-        let times = &mut log.progress.times;
+        let times = &log.progress.times;
         let time = match self.offset_ms {
-            Some(offset_ms) => (times.final_ms(offset_ms.wrapping_add(clocks.now_ms)), false),
-            None => (times.estimated_ms(log.next, clocks), true),
+            Some(offset_ms) => (times.final_ms(offset_ms.wrapping_add(clocks.now_ms)), None),
+            None => {
+                let (at_ms, clock) = times.provisional(clocks);
+                (at_ms, Some(clock))
+            }
         };
         let segment_bytes = SEGMENT_BYTES.min(self.budget.0 / 16);
-        log.append(&mut self.store, segment_bytes, time, json)
-            .map_err(RejectReading::Io)
+        let appended = log.append(&mut self.store, segment_bytes, time, json);
+        let number = appended.map_err(RejectReading::Io)?;
+        log.progress.times.note_appended(clocks.now_ms);
+        Ok(number)
     }
 
     /// Deletes a segment: one that a member has, or else the oldest of the longest log. Held
@@ -213,11 +218,16 @@ impl<S: SegmentStore> Readings<S> {
 
     /// Handles the terms of a member, with its time of day. The rights may have changed.
     pub fn handle_terms(&mut self, clocks: DeviceClocks, day_ms: u64) {
+        let expected_ms = self.offset_ms.map(|it| it.wrapping_add(clocks.now_ms));
+        let has_jumped = expected_ms.is_some_and(|it| it.abs_diff(day_ms) > times::PAUSE_MS);
         self.offset_ms = Some(day_ms.wrapping_sub(clocks.now_ms));
         (self.is_connected, self.send_at_ms) = (true, 0);
         for (log, link) in &mut self.logs {
             (link.is_refused, link.retry_at_ms) = (false, 0);
-            if log.progress.times.decide(log.next, clocks, day_ms) {
+            if has_jumped {
+                log.progress.times.mark(log.progress.confirmed..log.next);
+            }
+            if log.progress.times.decide(log.next, clocks, day_ms) || has_jumped {
                 log.save(&mut self.store, Durability::Flushed);
             }
         }

@@ -14,6 +14,9 @@ struct Rig {
     written: u64,
     entries: BTreeMap<EntryId, u64>,
     positions: RunPositions,
+    /// The true time of each reading, and the readings that have arrived with a mark.
+    taken_ms: Vec<u64>,
+    estimated: Vec<u64>,
 }
 
 impl Rig {
@@ -28,6 +31,8 @@ impl Rig {
             written: 0,
             entries: BTreeMap::new(),
             positions: RunPositions::default(),
+            taken_ms: Vec::new(),
+            estimated: Vec::new(),
         }
     }
 
@@ -49,6 +54,7 @@ impl Rig {
             self.clocks.wall_ms += 1_000;
             self.true_ms += 1_000;
             self.written += 1;
+            self.taken_ms.push(self.true_ms);
             let json = format!("{:>44}", self.written);
             let stream = stream.parse().unwrap();
             let appended = self.readings.append(&stream, json.as_bytes(), self.clocks);
@@ -68,6 +74,8 @@ impl Rig {
             assert!(batch.is_sound());
             for (id, json) in batch.entries_after(&self.positions) {
                 let value = serde_json::from_slice(json).unwrap();
+                self.estimated
+                    .extend(json.ends_with(b"\t").then_some(value));
                 assert!(self.entries.insert(id, value).is_none_or(|it| it == value));
             }
             let Some(outcome) = outcome else { break };
@@ -78,6 +86,30 @@ impl Rig {
             self.readings.handle_outcome(now_ms, outcome).unwrap();
         }
         bytes
+    }
+
+    /// Starts after an hour, and appends a reading at each of these errors of the clock.
+    fn run(&mut self, errors_ms: &[i64]) {
+        self.true_ms += 3_600_000;
+        self.restart(0);
+        for error_ms in errors_ms {
+            self.clocks.wall_ms = self.true_ms.saturating_add_signed(*error_ms);
+            self.append("a/air", 1);
+        }
+    }
+
+    /// Syncs, and returns the readings with wrong times, all of which must be marked.
+    fn misdated(&mut self) -> Vec<u64> {
+        self.sync(SAVED);
+        assert!(self.has_all_in_order(), "{:?}", self.entries);
+        let all = self.entries.iter().zip(&self.taken_ms);
+        let wrong = all.filter(|((id, _), taken_ms)| id.at_ms().abs_diff(**taken_ms) > 1_000);
+        let wrong = Vec::from_iter(wrong.map(|it| *it.0.1));
+        assert!(
+            wrong.iter().all(|it| self.estimated.contains(it)),
+            "{wrong:?}"
+        );
+        wrong
     }
 
     fn has_all_in_order(&self) -> bool {
@@ -219,4 +251,86 @@ fn a_budget_that_refuses_keeps_held_readings() {
     rig.entries.clear();
     rig.sync(SAVED);
     assert!(rig.entries.values().copied().eq(1..=accepted as u64));
+}
+
+const UNSET: i64 = i64::MIN;
+const AHEAD: i64 = 10 * YEAR_MS.cast_signed();
+
+#[test]
+fn a_run_keeps_its_times_if_its_clock_was_ever_right_or_it_meets_a_member() {
+    let runs: [&[i64]; 7] = [
+        &[0, 0],
+        &[UNSET, 0],
+        &[AHEAD, 0],
+        &[-60_000, 0],
+        &[UNSET, UNSET],
+        &[AHEAD, AHEAD],
+        &[0, AHEAD],
+    ];
+    for case in 0..7_usize.pow(4) {
+        let (mut rig, mut unknown) = (Rig::new(LARGE), Vec::new());
+        for run in 0..4 {
+            let errors = runs[case / 7_usize.pow(run) % 7];
+            unknown.extend(errors.iter().map(|it| *it != 0 && errors[1] != 0));
+            rig.run(errors);
+        }
+        let wrong = rig.misdated();
+        assert!(
+            (1..).zip(unknown).all(|it| it.1 || !wrong.contains(&it.0)),
+            "{case}: {wrong:?}"
+        );
+        assert_eq!(rig.estimated, [1, 2, 3, 4, 5, 6]);
+    }
+}
+
+#[test]
+fn one_wrong_start_among_many_moves_no_other_reading() {
+    for error_ms in [UNSET, AHEAD] {
+        let mut rig = Rig::new(LARGE);
+        (1..=99).for_each(|it| rig.run(&[if it == 40 { error_ms } else { 0 }]));
+        assert_eq!(rig.misdated(), [40]);
+    }
+}
+
+#[test]
+fn many_starts_in_1970_keep_the_readings_after_the_clock_was_set() {
+    let mut rig = Rig::new(LARGE);
+    (0..50).for_each(|_| rig.run(&[UNSET, 0]));
+    let wrong = rig.misdated();
+    assert!(wrong.iter().all(|it| it % 2 == 1), "{wrong:?}");
+}
+
+#[test]
+fn readings_after_a_pause_of_both_clocks_are_marked() {
+    let mut rig = Rig::new(LARGE);
+    rig.run(&[0]);
+    rig.sync(SAVED);
+    rig.true_ms += 3_600_000;
+    rig.append("a/air", 1);
+    assert_eq!(rig.misdated(), [2]);
+}
+
+#[test]
+fn undecided_readings_of_0_2_0_leave_the_future() {
+    let (mut store, at_ms) = (MemorySegments::default(), TODAY_MS + YEAR_MS);
+    let stream: Key = "a/air".parse().unwrap();
+    let reading = |number: u64| {
+        encode(&(
+            1_u8,
+            [7_u8; 8],
+            number,
+            at_ms + number,
+            true,
+            (number + 1).to_string(),
+        ))
+    };
+    let progress = encode(&(0_u8, stream, [0, 0, 0, 0, at_ms, 0]));
+    let frames = [reading(0), progress, reading(1)].map(|it| (it, Durability::Flushed));
+    store
+        .0
+        .insert(SegmentId { log: 0, first: 0 }, frames.into());
+    let mut rig = Rig::new(LARGE);
+    (rig.written, rig.taken_ms) = (2, vec![TODAY_MS; 2]);
+    rig.start(store, TODAY_MS);
+    assert!(rig.misdated().is_empty() && rig.estimated == [1, 2]);
 }

@@ -25,7 +25,7 @@ use crate::answers::keys::{
     Acknowledged, ChangeOutcomes, FoundKeys, KeyAnswer, NamesPage, OperationAnswers,
 };
 #[cfg(test)]
-use crate::answers::logs::{AppendedEntry, EntriesPage};
+use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
 #[cfg(test)]
 use crate::answers::members::DeliveryStatus;
 #[cfg(test)]
@@ -120,7 +120,7 @@ routes! {
     /// wait for further entries, watch the prefix `KEY/@`.
     GET "/v1/logs/{namespace}/{name}" => logs::read, Keys, Key(Read), About::default()
         .query::<logs::EntriesQuery>().session()
-        .answer::<EntriesPage>("One page of entries.").fails(&[504]);
+        .answer::<EntriesPage<ListedEntry>>("One page of entries.").fails(&[504]);
 
     /// Read a file
     ///
