@@ -7,6 +7,7 @@ use std::{fs, thread};
 
 use meshwork_crdt::{ActorSeed, Text};
 use meshwork_leaf::{Denial, Kind, Leaf, LeafError, LeafTicket, Op, Refusal};
+use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
 use crate::site::{PATIENCE, Site, copy_folder, eventually, within};
@@ -255,6 +256,37 @@ fn leaves_return_their_writes_to_a_restored_member() {
         assert_eq!(leaf.own().list("list").get().unwrap(), ["1", "2"]);
     }
     assert_eq!(value(&site, "shared/n"), "6");
+}
+
+#[test]
+fn an_offline_update_outlasts_the_loss_of_the_updates_before_it() {
+    let mut site = Site::founded("hub");
+    let ticket = invite(&site, &["--uses", "2"]);
+    let [ann, bob] = [(); 2].map(|()| joined(&ticket).1);
+    let update = |leaf: &Leaf, field: &str| leaf.update("shared/job", json!({ field: 1 })).unwrap();
+    site.ok(&["put", "shared/job", "{}"]);
+    site.stop();
+    let copy = site.root.path().join("copy");
+    copy_folder(&site.folder(), &copy);
+    site.up();
+    for (leaf, field) in [(online(&ann), "ann"), (online(&bob), "bob")] {
+        leaf.sync(PATIENCE).unwrap();
+        update(&leaf, field);
+        leaf.sync(PATIENCE).unwrap();
+    }
+    update(&offline(&bob), "offline");
+    site.stop();
+    fs::remove_dir_all(site.folder()).unwrap();
+    fs::rename(copy, site.folder()).unwrap();
+    site.up();
+    for folder in [&bob, &ann, &bob] {
+        let leaf = online(folder);
+        leaf.sync(3 * PATIENCE).unwrap();
+        assert_eq!(
+            leaf.get("shared/job").unwrap(),
+            Some(json!({"ann": 1, "bob": 1, "offline": 1}))
+        );
+    }
 }
 
 #[test]

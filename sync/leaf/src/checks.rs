@@ -51,6 +51,19 @@ pub fn unseen_dots(delta: &Object, object: &Object, replica: ReplicaId) -> u64 {
     lengths.fold(invented.count() as u64, u64::saturating_add)
 }
 
+/// Returns the update of a record without the removal of [unseen dots](unseen_dots), which a restored
+/// mesh may have lost. If these writes return, the manifest of the update still hides the values
+/// that it has replaced. Other changes have no manifest, and give `None`.
+pub fn update_over_lost(mut delta: Object, object: &Object, replica: ReplicaId) -> Option<Object> {
+    delta.record_edits().and(delta.as_register())?;
+    let (mut known, mut update) = (object.version().clone(), Object::new());
+    known.insert_run(replica, 1..=u64::MAX);
+    delta.has_seen(&delta.removed().common(&known));
+    let parts = delta.writes_lost_by(object, replica);
+    parts.iter().for_each(|it| update.join(it));
+    Some(update)
+}
+
 /// The limits of each leaf of a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowance {
@@ -148,6 +161,37 @@ mod tests {
         assert!(!passes(&forged, 5));
         own.has_seen(foreign.version());
         assert!(!passes(&own, 5));
+    }
+
+    #[test]
+    fn an_update_over_a_lost_one_removes_no_unseen_dot_and_still_replaces_its_value() {
+        let update = |before: &Object, replica, json: &str| {
+            let stamp = Stamp {
+                dot: Dot::new(replica, 6),
+                claim_after: None,
+                hlc: Hlc::default(),
+            };
+            let update = meshwork_crdt::RecordUpdate::of_merge_patch(json.as_bytes()).unwrap();
+            before
+                .apply_update(&stamp, &update, &Default::default())
+                .unwrap()
+        };
+        let mut mesh = delta(&Object::new(), OTHER, &Op::Put(b"{}".into()));
+        let (lost, mut seen) = (update(&mesh, OTHER, r#"{"a":1,"b":1}"#), mesh.clone());
+        seen.join(&lost);
+        assert_eq!(
+            update_over_lost(delta(&seen, LEAF, &Op::Delete), &mesh, LEAF),
+            None
+        );
+        let kept = update_over_lost(update(&seen, LEAF, r#"{"a":2}"#), &mesh, LEAF).unwrap();
+        assert_eq!(unseen_dots(&kept, &mesh, LEAF), 0);
+        for delta in [kept, lost] {
+            mesh.join(&delta);
+            assert_eq!(
+                mesh.rewrite_merged().unwrap(),
+                [Op::Put(br#"{"a":2,"b":1}"#.into())]
+            );
+        }
     }
 
     #[test]

@@ -74,6 +74,7 @@ pub use updates::{update_of, wrap_update};
 /// The parts that only the other crates of Meshwork use.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::checks::update_over_lost;
     pub use crate::message::appended;
     pub use crate::readings::ESTIMATE_MARK;
 }

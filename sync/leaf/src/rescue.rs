@@ -25,6 +25,10 @@ impl Replica {
         let Some(own) = own.filter(|_| may_write(self.grants(), id, key)) else {
             return lost;
         };
+        // The edits of a record cannot return without its object, which another author wrote.
+        let mut objects = own.as_register().into_iter().flat_map(|it| it.siblings());
+        let lacks_object =
+            own.record_edits().is_some() && objects.any(|it| !found.version().contains(it.0));
         let mut orphans = Vec::new();
         for writer in (self.writer != 0)
             .then_some(0)
@@ -41,11 +45,7 @@ impl Replica {
                     wall_ms: 0,
                     is_held: true,
                 });
-                // The edits of a record cannot return without its object, which another author wrote.
-                match own.record_edits().is_some()
-                    && delta.has_value()
-                    && delta.as_register().is_none()
-                {
+                match lacks_object && delta.has_value() && delta.as_register().is_none() {
                     true => orphans.extend(changes),
                     false => lost.extend(changes.map(|it| (writer, it))),
                 }

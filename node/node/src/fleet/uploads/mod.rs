@@ -8,6 +8,7 @@ use std::time::Duration;
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
+use meshwork_leaf_core::internals::update_over_lost;
 use meshwork_leaf_core::{
     Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal,
     SentChange, Update, Upload, may_write, transactions_in, unseen_dots, version_id,
@@ -343,7 +344,9 @@ impl Uploader<'_> {
             0 => Ok(Ok(delta)),
             // A restored store no longer knows which tombstones it has collected.
             ..=UNSEEN_MAX if !is_whole || object.is_empty() => Ok(Ok(delta)),
-            _ if is_whole => Ok(Err(Refusal::UnknownWrite)),
+            _ if is_whole => {
+                Ok(update_over_lost(delta, object, replica).ok_or(Refusal::UnknownWrite))
+            }
             _ => Err(Denial::Unavailable),
         }
     }
