@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meshwork_leaf_core::internals::CopyNotice;
 use meshwork_leaf_core::{
     Denial, Greeting, LinkEnd, NAME_LABEL, decode, decode_marked, encode, encode_marked,
 };
@@ -159,14 +160,8 @@ impl Connector {
             if let Some(gateway) = scout.poll_move(&state, address, serving) {
                 return Err(Broken::Moved(gateway));
             }
-            let (now_ms, report) = (state.now_ms(), state.report());
-            let request = match state.core.poll_message(now_ms)? {
-                Some(request) => Some(encode(&request)),
-                None => state
-                    .device
-                    .poll_message(now_ms, report)
-                    .map(|it| encode_marked(&it)),
-            };
+            let now_ms = state.now_ms();
+            let request = next_request(&mut state, now_ms)?;
             let due = [
                 state.core.poll_timeout(),
                 state.device.readings.poll_timeout(),
@@ -235,14 +230,37 @@ fn check_member(state: &mut State, channel: &Channel, proof: &[u8]) -> Option<Se
     Some(Serving::Administrator)
 }
 
-fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<(), LinkEnd> {
-    let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
-    if let Some(message) = decode_marked(&message) {
-        return state.device.handle_message(clocks, from, message);
+fn next_request(state: &mut State, now_ms: u64) -> Result<Option<Vec<u8>>, Broken> {
+    let device = &mut state.device;
+    if let Some(check_in) = device.guard.poll_check_in(&state.core, &device.readings) {
+        // On a full disk, the readings have to leave without it.
+        drop(state.append(vec![check_in]));
     }
-    let message = decode(&message).ok_or(LinkEnd::Malformed)?;
-    let handled = state.core.handle_message(clocks.now_ms, message);
+    let (report, random) = (state.report(), random()?);
+    let State { core, device, .. } = state;
+    Ok(match core.poll_message(now_ms)? {
+        Some(request) => Some(encode(&(&request, device.guard.trail_of(&request, random)))),
+        None => device
+            .poll_message(core, now_ms, report, random)
+            .map(|it| encode_marked(&it)),
+    })
+}
+
+fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<(), Broken> {
+    let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
+    let State { core, device, .. } = state;
+    if let Some(message) = decode_marked(&message) {
+        return Ok(device.handle_message(core, clocks, from, message)?);
+    }
+    let (guard, readings) = (&mut device.guard, &mut device.readings);
+    let handled = if let Some(notice) = CopyNotice::decode(&message) {
+        guard.handle_notice(core, readings, notice, random()?);
+        Ok(())
+    } else {
+        let message = decode(&message).ok_or(LinkEnd::Malformed)?;
+        guard.handle_message(core, readings, clocks.now_ms, message)
+    };
     // A leaf with a full disk keeps syncing, and its status names the problem.
     drop(state.save());
-    handled
+    Ok(handled?)
 }

@@ -1,8 +1,9 @@
 //! The parts of a leaf beside its replica: readings, downloads, terms, and the report to operators.
 
+use meshwork_leaf_core::internals::{CopyGuard, Trail};
 use meshwork_leaf_core::{
-    DeviceClocks, DeviceReport, FilePiece, FileRange, FromDevice, LinkEnd, NoFile, Readings,
-    ToDevice,
+    DeviceClocks, DeviceReport, FilePiece, FileRange, FromDevice, LeafCore, LinkEnd, NoFile,
+    Readings, ToDevice,
 };
 
 use crate::segments::SegmentFiles;
@@ -12,6 +13,7 @@ use crate::terms::{Serving, TermsFile};
 pub(crate) struct Device {
     pub(crate) readings: Readings<SegmentFiles>,
     pub(crate) terms: TermsFile,
+    pub(crate) guard: CopyGuard,
     /// The piece for which a download waits, and then its answer.
     pub(crate) wanted: Option<FileRange>,
     pub(crate) answer: Option<Result<FilePiece, NoFile>>,
@@ -21,8 +23,13 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) fn new(readings: Readings<SegmentFiles>, terms: TermsFile) -> Self {
+    pub(crate) fn new(
+        readings: Readings<SegmentFiles>,
+        terms: TermsFile,
+        guard: CopyGuard,
+    ) -> Self {
         Self {
+            guard,
             readings,
             terms,
             wanted: None,
@@ -34,11 +41,13 @@ impl Device {
 
     pub(crate) fn handle_disconnected(&mut self) {
         self.readings.handle_disconnected();
+        self.guard.handle_disconnected();
         self.asked = None;
     }
 
     pub(crate) fn handle_message(
         &mut self,
+        core: &LeafCore,
         clocks: DeviceClocks,
         from: Serving,
         message: ToDevice,
@@ -46,11 +55,15 @@ impl Device {
         match message {
             ToDevice::Terms(terms) => {
                 self.readings.handle_terms(clocks, terms.day_ms);
+                self.guard.handle_terms(core, &terms);
                 self.terms.known.learn(terms, from);
                 // On a full disk, the terms apply until the next start, and are then sent again.
                 drop(self.terms.save());
             }
-            ToDevice::Stored(outcome) => self.readings.handle_outcome(clocks.now_ms, outcome)?,
+            ToDevice::Stored(outcome) => {
+                self.guard.handle_stored();
+                self.readings.handle_outcome(clocks.now_ms, outcome)?;
+            }
             ToDevice::Piece(answer) => {
                 let asked = self.asked.take().ok_or(LinkEnd::Malformed)?;
                 if self.wanted.take_if(|it| *it == asked).is_some() {
@@ -61,18 +74,27 @@ impl Device {
         Ok(())
     }
 
-    pub(crate) fn poll_message(&mut self, now_ms: u64, report: DeviceReport) -> Option<FromDevice> {
+    pub(crate) fn poll_message(
+        &mut self,
+        core: &LeafCore,
+        now_ms: u64,
+        report: DeviceReport,
+        random: [u8; 4],
+    ) -> Option<(FromDevice, Option<Trail>)> {
         self.readings.is_connected().then_some(())?;
         // Each batch has the number of waiting readings.
         let news = |it: DeviceReport| (it.limits, it.readings_dropped);
         if news(report) != news(self.reported) {
             self.reported = report;
-            return Some(FromDevice::Report(report));
+            return Some((FromDevice::Report(report), None));
         }
         if self.asked.is_none() && self.wanted.is_some() {
             self.asked.clone_from(&self.wanted);
-            return self.wanted.clone().map(FromDevice::ReadFile);
+            return Some((FromDevice::ReadFile(self.wanted.clone()?), None));
         }
-        self.readings.poll_batch(now_ms).map(FromDevice::Readings)
+        let (batch, trail) = self
+            .guard
+            .poll_batch(core, &mut self.readings, now_ms, random)?;
+        Some((FromDevice::Readings(batch), Some(trail)))
     }
 }

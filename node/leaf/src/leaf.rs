@@ -60,6 +60,8 @@ pub struct LeafStatus {
     pub refused_logs: Vec<String>,
     /// The limits that the leaf is near. `meshwork leaves` shows them, too.
     pub near_limits: Vec<LeafLimit>,
+    /// The previous id, if a member has found in this run that the store is a clone.
+    pub cloned_from: Option<LeafId>,
 }
 
 impl Leaf {
@@ -190,6 +192,7 @@ impl Leaf {
             readings_dropped: report.readings_dropped,
             refused_logs: readings.refused().map(ToString::to_string).collect(),
             near_limits: report.near_limits().collect(),
+            cloned_from: state.device.guard.original,
             member: contact.member.clone(),
             is_current: core.is_current(),
             waiting: core.replica.waiting().count(),

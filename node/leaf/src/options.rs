@@ -7,6 +7,7 @@ use std::{fs, io, thread};
 
 use meshwork_cipher::Cipher;
 use meshwork_crdt::Merges;
+use meshwork_leaf_core::internals::CopyGuard;
 use meshwork_leaf_core::{
     Denial, Labels, LeafCore, NAME_LABEL, Readings, Record, Replica, ReplicaSetup, WhenFull, bind,
     needs_name, printable,
@@ -211,9 +212,10 @@ impl LeafOptions {
         // On a full disk, the members send the terms again.
         drop(terms.save());
         let readings = self.open_readings(&store.folder).map_err(failed)?;
+        let guard = CopyGuard::new(random().map_err(failed)?);
         let mut state = State {
             core: LeafCore::new(replica),
-            device: Device::new(readings, terms),
+            device: Device::new(readings, terms, guard),
             header,
             store: Some(store),
             opened: uptime(),

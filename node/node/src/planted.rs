@@ -37,6 +37,12 @@ pub enum NodeBug {
     LeafSettledEarly,
     /// A member merges the changes of a transaction singly.
     LeafTransactionSplit,
+    /// A member takes a resumed snapshot of a leaf for its original.
+    LeafTrailIgnored,
+    /// A member accepts a copy of a leaf without waiting for the connected original.
+    LeafCloneAdmitted,
+    /// A member takes a retired writer of a leaf for a new one.
+    LeafWriterForgotten,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.

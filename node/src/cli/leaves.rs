@@ -230,6 +230,7 @@ fn notes(leaf: &LeafInfo) -> String {
     let dropped = Some(leaf.readings_dropped).filter(|it| *it > 0);
     let notes = [
         (leaf.name_taken && !leaf.revoked).then(|| "another leaf holds this name".into()),
+        (leaf.clones > 0).then(|| format!("clones found: {}", leaf.clones)),
         near.map(|it| format!("near limits: {it}")),
         dropped.map(|it| format!("{it} readings dropped")),
     ];

@@ -505,3 +505,39 @@ fn collected_keys_stay_deleted_when_an_old_store_returns_after_a_fire() {
     assert_eq!(leaf.keys("").unwrap(), ["state/till/0", "state/till/7"]);
     assert_eq!(does(&restored, "ls state/").lines().count(), 2);
 }
+
+#[test]
+fn copies_of_a_card_that_only_append_get_logs_of_their_own() {
+    let site = Site::founded("hub");
+    let ticket = does(&site, "invite --leaf --uses 2 --append readings/{id}/");
+    let (leaf, card) = device(Leaf::options(), &ticket);
+    let id = leaf.id();
+    drop(leaf);
+    crate::leaves::offline(&card)
+        .log("readings/{id}/air")
+        .append(9)
+        .unwrap();
+    let folders = [(); 2].map(|()| tempdir().unwrap());
+    folders
+        .iter()
+        .for_each(|it| copy_folder(card.path(), it.path()));
+    drop(card);
+    let sensors = [0, 1].map(|number| {
+        let leaf = reopen(&folders[number], &Leaf::options());
+        leaf.log("readings/{id}/air").append(number).unwrap();
+        leaf.sync(PATIENCE).unwrap();
+        leaf
+    });
+    let logs = sensors
+        .each_ref()
+        .map(|it| format!("readings/{}/air", it.id()));
+    assert_eq!(
+        logs.each_ref().map(|it| logged(&site, it)),
+        [vec![9, 0], vec![1]]
+    );
+    assert_eq!(sensors[1].status().cloned_from, Some(id));
+    site.shows(&["leaves"], "clones found: 1");
+    // Only the run of the first reading has ended without a contact.
+    let entries = site.ok(&["log", "read", &logs[0], "--json"]);
+    assert_eq!(entries.matches(r#""estimated":true"#).count(), 1);
+}

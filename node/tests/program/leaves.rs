@@ -331,7 +331,7 @@ fn a_clone_without_any_local_sign_becomes_a_new_leaf() {
     }
     assert_eq!(
         leaves.map(|it| value(&site, &format!("fleet/{}/n", it.id()))),
-        ["3", "1"]
+        ["2", "2"]
     );
 }
 

@@ -35,6 +35,9 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafNameShared,
         NodeBug::LeafSettledEarly,
         NodeBug::LeafTransactionSplit,
+        NodeBug::LeafTrailIgnored,
+        NodeBug::LeafCloneAdmitted,
+        NodeBug::LeafWriterForgotten,
     ] {
         let found = with(Some(bug), || (0..8).find_map(|nth| violation(2 * nth, &[])));
         assert!(

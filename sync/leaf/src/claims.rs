@@ -9,15 +9,34 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::SentChange;
+use crate::copies::TrailEnds;
+use crate::message::{SentChange, appended};
 
 /// The writers of a leaf, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredClaims", into = "StoredClaims")]
 pub struct Claims(Vec<Writer>);
+
+/// The ranks follow the writers, because release 0.2.0 has none.
+#[derive(Serialize, Deserialize)]
+struct StoredClaims(
+    Vec<Writer>,
+    #[serde(deserialize_with = "appended")] Vec<u64>,
+);
+
+/// The operations of a member on the list of writers.
+#[derive(Debug)]
+pub struct Writers<'a>(pub &'a mut Claims);
+
+/// A run needs its trail for as long as it has claims.
+pub type UploadTrails = TrailEnds<{ RUNS_MAX + 1 }>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Writer {
     id: u64,
+    /// It is greater than the ranks of all writers that were known at the first claim of this one.
+    #[serde(skip)]
+    rank: u64,
     /// The last counter that any run has claimed.
     last: u64,
     /// The latest runs, by their last counters.
@@ -52,7 +71,7 @@ pub(crate) const RUNS_MAX: usize = 24;
 pub(crate) const UPLOAD_RUNS_MAX: usize = RUNS_MAX / 2;
 /// The number of writers for which runs are recorded, apart from the first.
 const DETAILED_MAX: usize = 8;
-/// This also limits the replica ids that a hostile leaf can add to a key.
+/// Further writers retire older ones. With this many, release 0.2.0 accepts no unknown writer.
 const WRITERS_MAX: usize = 128;
 
 impl Claims {
@@ -62,11 +81,7 @@ impl Claims {
 
     pub fn judge(&self, writer: u64, change: &SentChange) -> Claim {
         let Some(writer) = self.0.iter().find(|it| it.id == writer) else {
-            return if self.0.len() < WRITERS_MAX {
-                Claim::Free
-            } else {
-                Claim::Cloned
-            };
+            return Claim::Free;
         };
         let runs = || {
             writer
@@ -98,17 +113,26 @@ impl Claims {
             ..
         } = change;
         let runs = Vec::from_iter((id != UNKNOWN_RUN).then_some(Run { id, first, last }));
+        self.add(writer, last, runs);
+    }
+
+    fn add(&mut self, id: u64, last: u64, runs: Vec<Run>) {
+        let next = self.0.last().map_or(0, |it| it.rank.saturating_add(1));
+        let rank = self
+            .0
+            .iter()
+            .find(|it| it.id == id)
+            .map_or(next, |it| it.rank);
         self.join(Self(vec![Writer {
-            id: writer,
+            id,
+            rank,
             last,
             runs,
             is_clone: false,
         }]));
     }
 
-    /// Adds the claims that another member has recorded concurrently.
-    ///
-    /// Writers that only `other` knows count as younger, so members must join in the same order.
+    /// Adds the claims that another member has recorded concurrently, in any order.
     pub fn join(&mut self, other: Self) {
         for theirs in other.0 {
             match self.0.iter_mut().find(|it| it.id == theirs.id) {
@@ -116,13 +140,62 @@ impl Claims {
                 None => self.0.push(theirs),
             }
         }
-        let old = self.0.iter_mut().skip(1).rev().skip(DETAILED_MAX);
+        self.0.sort_unstable_by_key(|it| (it.rank, it.id));
+    }
+}
+
+impl Writers<'_> {
+    /// Adds the youngest writer, with the counters up to `last` as used, and drops the runs of old ones.
+    pub fn add(&mut self, writer: u64, last: u64) {
+        self.0.add(writer, last, Vec::new());
+        let old = self.0.0.iter_mut().skip(1).rev().skip(DETAILED_MAX);
         old.for_each(|it| it.runs.clear());
+    }
+
+    /// Returns the writer that has to make room for another one. The first stays, as most images have it.
+    pub fn next_to_retire(&self) -> Option<u64> {
+        let all = &self.0.0;
+        all.get(1)
+            .filter(|_| all.len() >= WRITERS_MAX)
+            .map(|it| it.id)
+    }
+
+    /// Drops a writer. The caller has to remember it, because its dots would look free.
+    pub fn retire(&mut self, writer: u64) {
+        self.0.0.retain(|it| it.id != writer);
+    }
+
+    /// Whether a writer belongs to a copy that has claimed nothing, and is not known as a clone.
+    pub fn is_untried(&self, writer: u64) -> bool {
+        let mut copies = self.0.0.iter().skip(1);
+        copies.any(|it| it.id == writer && it.last == 0 && !it.is_clone)
+    }
+
+    /// Counts the writers after which an older one has continued.
+    pub fn clones(&self) -> u64 {
+        self.0.0.iter().filter(|it| it.is_clone).count() as u64
+    }
+}
+
+impl From<StoredClaims> for Claims {
+    fn from(StoredClaims(mut writers, ranks): StoredClaims) -> Self {
+        for (index, writer) in writers.iter_mut().enumerate() {
+            writer.rank = ranks.get(index).copied().unwrap_or(index as u64);
+        }
+        Self(writers)
+    }
+}
+
+impl From<Claims> for StoredClaims {
+    fn from(Claims(writers): Claims) -> Self {
+        let ranks = writers.iter().map(|it| it.rank).collect();
+        Self(writers, ranks)
     }
 }
 
 impl Writer {
     fn join(&mut self, other: Self) {
+        self.rank = self.rank.max(other.rank);
         self.last = self.last.max(other.last);
         self.is_clone |= other.is_clone;
         for run in other.runs {

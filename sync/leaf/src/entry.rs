@@ -13,7 +13,7 @@ use crate::record::QueuedChange;
 
 type Queue = BTreeMap<u64, QueuedChange>;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
     pub(crate) confirmed: Object,
     /// The last dot that this leaf has drawn for the key.

@@ -16,6 +16,7 @@
 
 mod checks;
 mod claims;
+mod copies;
 mod device;
 mod documents;
 mod entry;
@@ -75,6 +76,8 @@ pub use updates::{update_of, wrap_update};
 #[doc(hidden)]
 pub mod internals {
     pub use crate::checks::update_over_lost;
+    pub use crate::claims::{UploadTrails, Writers};
+    pub use crate::copies::{CopyGuard, CopyNotice, RECHECK_MS, Trail, TrailEnds};
     pub use crate::message::appended;
-    pub use crate::readings::ESTIMATE_MARK;
+    pub use crate::readings::{BatchTrails, ESTIMATE_MARK};
 }

@@ -18,7 +18,7 @@ use crate::replica::Replica;
 use crate::settling::SettledReports;
 use crate::summary::{Summary, version_id};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LeafCore {
     pub replica: Replica,
     link: Link,
@@ -33,7 +33,7 @@ pub struct LeafCore {
 }
 
 /// The state of one connection.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Link {
     is_welcome: bool,
     has_majority: bool,
@@ -66,7 +66,7 @@ struct Link {
     takes_transactions: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Request {
     Upload(Vec<u64>),
     /// An upload of the last lost write.
@@ -457,6 +457,32 @@ impl LeafCore {
             self.link.answered = number;
         }
         Ok(())
+    }
+
+    pub(crate) const fn has_majority(&self) -> bool {
+        self.link.has_majority
+    }
+
+    /// Whether a change up to this number has no answer, and the next upload is due by this time.
+    pub(crate) fn awaits_answer(&self, number: u64, by_ms: u64) -> bool {
+        self.link.upload_at_ms <= by_ms && self.unsent().next().is_some_and(|it| it.first <= number)
+    }
+
+    /// Begins another run and gives up the writer, because a copy of this program has used both.
+    /// The copy may have sent the changes up to `shared_upto`, so these are refused.
+    pub(crate) fn leave_run(&mut self, shared_upto: u64, run: [u8; 16]) {
+        let shared = core::mem::replace(&mut self.replica.setup.run, run);
+        let mut doubtful = Vec::new();
+        let queue = self.replica.queue.values_mut();
+        for change in queue.filter(|it| it.run == shared && !it.is_held) {
+            change.run = run;
+            doubtful.extend((change.earliest() <= shared_upto).then_some(change.first));
+        }
+        for number in doubtful {
+            self.refuse(number, Refusal::CopiedStore, &BTreeMap::new());
+        }
+        self.replica.apply(Record::Doubted(self.replica.writer));
+        self.replica.unsaved.needs_snapshot = true;
     }
 
     fn is_first_attempt(&self, change: &QueuedChange) -> bool {

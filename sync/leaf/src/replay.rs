@@ -179,7 +179,7 @@ impl Replica {
     }
 }
 
-fn renamed(key: &Key, from: LeafId, to: LeafId) -> Option<Key> {
+pub(crate) fn renamed(key: &Key, from: LeafId, to: LeafId) -> Option<Key> {
     let name = str::from_utf8(key.name())
         .ok()?
         .replace(&from.to_string(), &to.to_string());

@@ -24,7 +24,7 @@ pub struct ReplicaSetup {
     pub identify: fn(&[u8; 32]) -> LeafId,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Replica {
     pub(crate) setup: ReplicaSetup,
     pub(crate) identity: LeafIdentity,
@@ -58,7 +58,7 @@ pub struct Replica {
 }
 
 /// The work for the store. If it is lost, the leaf only repeats a part of its sync.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Unsaved {
     /// Records to append, all or none.
     pub records: Vec<Record>,

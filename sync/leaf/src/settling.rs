@@ -12,7 +12,7 @@ use crate::message::{SentChange, Upload};
 use crate::replica::Replica;
 
 /// The reports on one connection.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SettledReports {
     /// The last counter that was reported.
     upto: u64,

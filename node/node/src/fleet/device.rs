@@ -7,19 +7,21 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
-use meshwork_crdt::{CausalContext, Object, Op};
+use meshwork_crdt::{CausalContext, Object, Op, ReplicaId};
+use meshwork_leaf_core::internals::{BatchTrails, CopyNotice, appended};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange,
     LeafId, NoFile, Outcome, ReadingBatch, Refusal, Revocations, RunPositions, ToDevice, Usage,
     decode, encode, may_append,
 };
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{Expires, Grant, Key, Level, ReadError, WorkFunction, WriteError};
+use meshwork_sync::{EntryId, Expires, Grant, Key, Level, ReadError, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
 
 use super::feeds::LeafHub;
 use super::records::{unavailable, unwritten};
 use super::uplink::QuorumWait;
+use super::uploads::CopyLink;
 use crate::files::entry::FileEntry;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
@@ -32,7 +34,9 @@ pub(super) struct DeviceRecord {
     pub(super) report: DeviceReport,
     /// Readings have a rate and a quota of their own, so that a backlog delays no change of state.
     usage: Usage,
-    positions: RunPositions,
+    pub(super) positions: RunPositions,
+    #[serde(deserialize_with = "appended")]
+    trails: BatchTrails,
 }
 
 /// The state of the connection of a device.
@@ -62,6 +66,7 @@ pub(super) struct Appender<'a> {
     pub(super) hub: &'a LeafHub,
     pub(super) id: LeafId,
     pub(super) record: Key,
+    pub(super) copies: &'a Locked<CopyLink>,
     pub(super) grants: Vec<Grant>,
     pub(super) allowance: Allowance,
     pub(super) wall_ms: u64,
@@ -86,8 +91,15 @@ impl DeviceRecord {
         records.sort_by_key(|it| it.contact_ms);
         let merged = records.into_iter().reduce(|mut earlier, later| {
             earlier.positions.join(later.positions);
-            let positions = earlier.positions;
-            Self { positions, ..later }
+            earlier.trails.join(later.trails);
+            let Self {
+                positions, trails, ..
+            } = earlier;
+            Self {
+                positions,
+                trails,
+                ..later
+            }
         });
         merged.unwrap_or_default()
     }
@@ -148,6 +160,13 @@ impl Appender<'_> {
         }
         let mesh = &self.hub.mesh;
         let (mut record, read) = mesh.read_device(&self.record).await?;
+        if !self
+            .copies
+            .lock()
+            .continues(&mut record.trails, CopyNotice::SharedReadings)
+        {
+            return Ok(Outcome::Later { wait_ms: 0 });
+        }
         let bytes = batch.values().map(|it| it.len().max(CHARGED_BYTES_MIN));
         if let Err(wait_ms) = record.usage.take(self.allowance, self.wall_ms, bytes.sum()) {
             return Ok(Outcome::Later { wait_ms });
@@ -157,10 +176,7 @@ impl Appender<'_> {
         }
         let mut writes = Vec::new();
         for (id, json) in batch.entries_after(&record.positions) {
-            let Ok(key) = id.key_in(stream) else {
-                return Ok(Outcome::Refused(Refusal::Invalid));
-            };
-            writes.push(self.write(key, json.to_vec()));
+            writes.push(self.append(stream, id, json));
         }
         let (mut outcome, count) = (Outcome::Saved, writes.len() as u64);
         let mut writes = stream::iter(writes).buffered(ENTRIES_AT_ONCE);
@@ -188,34 +204,64 @@ impl Appender<'_> {
         })
     }
 
-    /// Writes an entry, unless it was deleted or has expired. Writing it again repeats its value.
-    async fn write(&self, key: Key, json: Vec<u8>) -> Result<Outcome, Denial> {
-        let put = Op::Put(json);
-        let work = WorkFunction::new(move |draft| match draft.object().is_deleted() {
-            true => Ok(()),
-            false => draft.apply(&put).map(drop),
+    /// Writes a reading. Two copies of a running program can give different readings the same id, and
+    /// the second one then gets an id from its value.
+    async fn append(&self, stream: &Key, id: EntryId, json: &[u8]) -> Result<Outcome, Denial> {
+        if let Some(outcome) = self.write(stream, id, json).await? {
+            return Ok(outcome);
+        }
+        let hash = blake3::hash(&encode(&(id, json.trim_ascii_end())));
+        let replica = hash.as_bytes().first_chunk().copied().unwrap_or_default();
+        let id = EntryId::new(id.at(), ReplicaId::from_bytes(replica));
+        Ok(self
+            .write(stream, id, json)
+            .await?
+            .unwrap_or(Outcome::Saved))
+    }
+
+    /// Writes an entry, unless it was deleted or has expired. Writing it again repeats its value with
+    /// its first mark. Returns `None` if the entry has another value.
+    async fn write(
+        &self,
+        stream: &Key,
+        id: EntryId,
+        json: &[u8],
+    ) -> Result<Option<Outcome>, Denial> {
+        let Ok(key) = id.key_in(stream) else {
+            return Ok(Some(Outcome::Refused(Refusal::Invalid)));
+        };
+        let json = json.to_vec();
+        let work = WorkFunction::new(move |draft| {
+            let known = draft.object().as_register().and_then(|it| it.latest());
+            let known = known.filter(|it| it.trim_ascii_end() == json.trim_ascii_end());
+            let put = Op::Put(known.unwrap_or(&json).clone());
+            match draft.object().is_deleted() {
+                true => Ok(()),
+                false => draft.apply(&put).map(drop),
+            }
         });
         let written =
             self.hub
                 .mesh
                 .write_waiting(&key, work.into(), Expires::AsItsNamespace, self.wait);
-        match written.await {
-            Ok(Level::Quorum)
-            | Err(RequestError::Refused(WriteError::WrittenOnce | WriteError::Apply(_))) => {
-                Ok(Outcome::Saved)
-            }
-            Ok(_) => Ok(Outcome::Held),
-            Err(RequestError::Refused(WriteError::Busy)) => Ok(Outcome::Later { wait_ms: 1_000 }),
+        Ok(Some(match written.await {
+            Ok(Level::Quorum) | Err(RequestError::Refused(WriteError::Apply(_))) => Outcome::Saved,
+            Ok(_) => Outcome::Held,
+            Err(RequestError::Refused(WriteError::WrittenOnce)) => return Ok(None),
+            Err(RequestError::Refused(WriteError::Busy)) => Outcome::Later { wait_ms: 1_000 },
             Err(RequestError::Refused(
                 WriteError::Strong { .. } | WriteError::Claims { .. } | WriteError::Erased { .. },
-            )) => Ok(Outcome::Refused(Refusal::NotAllowed)),
-            Err(error) => Err(unwritten(error)),
-        }
+            )) => Outcome::Refused(Refusal::NotAllowed),
+            Err(error) => return Err(unwritten(error)),
+        }))
     }
 }
 
 impl Mesh {
-    async fn read_device(&self, key: &Key) -> Result<(DeviceRecord, CausalContext), Denial> {
+    pub(super) async fn read_device(
+        &self,
+        key: &Key,
+    ) -> Result<(DeviceRecord, CausalContext), Denial> {
         let object = match self.read_best(key).await {
             // The next record then becomes a sibling of the unreachable one, and their positions join.
             Err(RequestError::Refused(ReadError::NotHere)) => Object::new(),

@@ -3,20 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
-use meshwork_leaf_core::{KEYS_MAX, Update};
+use meshwork_leaf_core::{KEYS_MAX, LeafId, Update};
 use meshwork_sync::{Cursor, Key, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::device::RecentRevocations;
 use super::quotas::NewReplicas;
-use super::records::NAMESPACE;
+use super::records::{NAMESPACE, REVOKED, key_of};
 use crate::driver::Since;
 use crate::keys::Watch;
 use crate::keys::names::Names;
@@ -85,6 +85,15 @@ pub(super) struct Inbox {
     /// The latest version of each key, and whether some changes were skipped.
     pub(super) news: Locked<(Versions, bool)>,
     pub(super) arrived: Notify,
+    /// Whether another copy of the leaf has connected.
+    pub(super) must_check_in: AtomicBool,
+}
+
+impl Inbox {
+    pub(super) fn ask_to_check_in(&self) {
+        self.must_check_in.store(true, Relaxed);
+        self.arrived.notify_one();
+    }
 }
 
 /// The connections of one leaf at one member. Broken ones take up to four minutes to end.
@@ -157,6 +166,14 @@ impl LeafHub {
             }
         }
         Some(shared)
+    }
+
+    /// Returns the inboxes of the other sessions of a leaf, each of which watches its revocation.
+    pub(super) fn other_sessions(&self, id: LeafId, session: u64) -> Vec<Arc<Inbox>> {
+        let feeds = self.feeds.lock();
+        let feed = feeds.by_prefix.get(&Prefix::from(&key_of(REVOKED, id)));
+        let all = feed.into_iter().flat_map(|it| &it.inboxes);
+        Vec::from_iter(all.filter(|it| *it.0 != session).map(|it| Arc::clone(it.1)))
     }
 
     /// Ends a subscription. The watch of a namespace ends with its last subscription.

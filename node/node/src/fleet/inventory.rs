@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_base::admission::TicketId;
 use meshwork_crdt::ReplicaId;
+use meshwork_leaf_core::internals::Writers;
 use meshwork_leaf_core::{LeafId, printable};
 use meshwork_sync::ReadError;
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,9 @@ pub struct LeafInfo {
     /// The limits that it was near: `keys`, `queue`, `readings`, `disk`, `quota` or `rights`.
     #[serde(default)]
     pub near_limits: Vec<String>,
+    /// The number of copies of its store that were found running beside it.
+    #[serde(default)]
+    pub clones: u64,
 }
 
 type Listed<T> = Result<T, RequestError<ReadError>>;
@@ -180,6 +184,7 @@ impl Mesh {
                 revoked: is_revoked || tickets.iter().any(|it| it.revocation >= WITH_LEAVES),
                 heard_ms,
                 holds_name: held.is_some(),
+                clones: Writers(&mut record.claims).clones(),
                 name_taken: has_holder && held.is_none(),
                 labels: held.map(|it| it.labels).unwrap_or_default(),
                 readings_waiting: report.readings_waiting,

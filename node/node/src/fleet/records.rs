@@ -1,6 +1,7 @@
 //! The keys in which the mesh records leaves and the uses of tickets.
 
 use meshwork_crdt::{CausalContext, Object, Op};
+use meshwork_leaf_core::internals::{UploadTrails, appended};
 use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
 use meshwork_sync::{Expires, Key, Level, StoreFailure, WorkFunction, WriteError};
@@ -13,6 +14,8 @@ pub(crate) const NAMESPACE: &str = "meshwork.fleet";
 pub(super) const LEAF: &str = "leaf/";
 /// A browser gets its record with its first change, and is in no list.
 pub(super) const BROWSER: &str = "browser/";
+/// The writers for which the record of their leaf has no room.
+pub(super) const RETIRED: &str = "retired/";
 pub(super) const REVOKED: &str = "revoked/";
 /// The set of namespaces that are marked for leaves because of a token for all keys.
 pub(super) const RESERVED: &str = "namespaces";
@@ -37,6 +40,8 @@ pub(super) struct LeafRecord {
     pub(super) waiting: u64,
     pub(super) usage: Usage,
     pub(super) claims: Claims,
+    #[serde(deserialize_with = "appended")]
+    pub(super) trails: UploadTrails,
 }
 
 pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
@@ -70,8 +75,10 @@ impl LeafRecord {
         records.sort_by_key(|it| it.contact_ms);
         records.into_iter().reduce(|mut earlier, later| {
             earlier.claims.join(later.claims);
+            earlier.trails.join(later.trails);
             Self {
                 claims: earlier.claims,
+                trails: earlier.trails,
                 link: later.link.or(earlier.link),
                 ..later
             }

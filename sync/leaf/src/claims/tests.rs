@@ -77,7 +77,7 @@ struct Sent {
 
 /// Claims free dots as a member does. The delta is the whole record.
 ///
-/// Writer 1 follows writer 0, because the order of concurrent writers is that of the join.
+/// Writer 1 follows writer 0, so that the model knows the younger one.
 fn upload(claims: &mut Claims, _: &By, sent: &Sent) -> Option<Claims> {
     let mut next = (sent.writer == 0 || claims.has_writer(0)).then(|| claims.clone())?;
     for &(run, first, last) in &sent.changes {
@@ -174,4 +174,29 @@ fn dropping_old_runs_gives_no_dot_a_wrong_owner() {
         (0..3_u64, 1..30_u64).prop_map(sent).boxed()
     };
     check(ops, &[Law::Model, Law::Convergence], 20);
+}
+
+#[test]
+fn concurrent_writers_join_in_any_order() {
+    let ops = || (0..12_u64, 1..4_u64, 1..4_u64).boxed();
+    let claim = |claims: &mut Claims, _: &By, &(writer, run, at): &(u64, u64, u64)| {
+        claims.claim(writer, &change(run, at));
+        crate::decode(&crate::encode(claims))
+    };
+    let subject = Sketch::<_, _>::new(ops, claim, |a, b| a.join(b.clone()));
+    let effort = Effort {
+        histories: 60,
+        ..Effort::default()
+    };
+    hunt(&subject, Law::JOINS, &effort).unwrap_or_else(|broken| panic!("{broken}"));
+}
+
+#[test]
+fn claims_keep_their_order_through_release_0_2_0() {
+    let mut claims = Claims::default();
+    for writer in [0, 9, 4] {
+        claims.claim(writer, &change(1, 1));
+    }
+    let released: Vec<Writer> = crate::decode(&crate::encode(&claims)).unwrap();
+    assert_eq!(crate::decode(&crate::encode(&released)), Some(claims));
 }

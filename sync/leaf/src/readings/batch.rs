@@ -17,6 +17,9 @@ const BATCH_BYTES: usize = 32 << 10;
 const POSITIONS_MAX: usize = 64;
 const RUNS_MAX: usize = POSITIONS_MAX / 2;
 
+/// A run needs its trail for as long as it has positions.
+pub type BatchTrails = crate::copies::TrailEnds<POSITIONS_MAX>;
+
 /// The random number of one log during one run of a program.
 pub(super) type RunId = [u8; 8];
 
@@ -127,6 +130,12 @@ fn entry_id([a, b, c, d, ..]: RunId, number: u64, at_ms: u64) -> EntryId {
 impl RunPositions {
     fn of(&self, run: RunId) -> u64 {
         self.0.iter().find(|it| it.0 == run).map_or(0, |it| it.1)
+    }
+
+    /// Returns the number up to which a majority has the first run of a batch, if it has any of it.
+    pub(super) fn end_in(&self, batch: &ReadingBatch) -> Option<u64> {
+        let part = batch.runs.first()?;
+        Some(self.of(part.run).min(part.end())).filter(|it| *it > part.first)
     }
 
     /// Records that a majority has a batch, and all readings before it.

@@ -73,12 +73,26 @@ pub(super) struct Progress {
     /// The number of readings that were dropped or damaged before a member had them.
     pub(super) dropped: u64,
     pub(super) times: Times,
+    #[serde(deserialize_with = "crate::message::appended")]
+    shared: Vec<SharedRun>,
 }
 
-#[derive(Debug)]
+/// A run with waiting readings that a copy of the program has continued, too.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct SharedRun {
+    run: RunId,
+    /// It has no position, but gives the same ids of entries, so common readings are not doubled.
+    sent_as: RunId,
+    end: u64,
+}
+
+#[derive(Clone, Debug)]
 pub(super) struct ReadingLog {
     pub(super) place: u8,
-    pub(super) run: RunId,
+    run: RunId,
+    /// The run with which the log was opened, and the end of its readings at that time.
+    pub(super) first_run: RunId,
+    pub(super) inherited: u64,
     pub(super) progress: Progress,
     /// The size of each segment, by its first number.
     segments: BTreeMap<u64, u64>,
@@ -98,11 +112,14 @@ impl ReadingLog {
         Self {
             place,
             run,
+            first_run: run,
+            inherited: 0,
             progress: Progress {
                 stream,
                 confirmed: 0,
                 dropped: 0,
                 times: Times::default(),
+                shared: Vec::new(),
             },
             segments: BTreeMap::new(),
             bytes: 0,
@@ -133,6 +150,7 @@ impl ReadingLog {
         later.into_iter().rev().for_each(|it| log.apply(it));
         let (oldest, newest) = (segments.keys().next(), segments.keys().next_back());
         log.next = log.next.max(*newest.unwrap_or(&0));
+        log.inherited = log.next;
         log.lose_before(*oldest.unwrap_or(&0));
         (log.bytes, log.segments) = (segments.values().sum(), segments);
         // The last segment has lost its progress, and will outlast the others.
@@ -158,6 +176,15 @@ impl ReadingLog {
                 self.next = reading.number + 1;
             }
         }
+    }
+
+    /// Continues as another run. The clocks of a resumed program have paused, so its times are marked.
+    pub(super) fn leave_run(&mut self, next: RunId) {
+        let (run, end) = (core::mem::replace(&mut self.run, next), self.next);
+        let ([a, b, c, d, ..], [.., e, f, g, h]) = (run, next);
+        let sent_as = [a, b, c, d, e, f, g, h];
+        self.progress.shared.push(SharedRun { run, sent_as, end });
+        self.progress.times.mark(self.progress.confirmed..end);
     }
 
     /// The number of readings that no member has.
@@ -258,7 +285,17 @@ impl ReadingLog {
                     it.json.push(ESTIMATE_MARK);
                 }
                 let at_ms = times.corrected(it.number, it.at_ms);
-                Some((it.run, it.number, at_ms, it.json))
+                let shared = self
+                    .progress
+                    .shared
+                    .iter()
+                    .find(|shared| shared.run == it.run);
+                Some((
+                    shared.map_or(it.run, |it| it.sent_as),
+                    it.number,
+                    at_ms,
+                    it.json,
+                ))
             }
             LogFrame::Reading(_) | LogFrame::Progress(_) => None,
         });
@@ -285,6 +322,7 @@ impl ReadingLog {
     fn advance(&mut self, end: u64) {
         self.progress.confirmed = self.progress.confirmed.max(end);
         self.progress.times.forget_before(end);
+        self.progress.shared.retain(|it| it.end > end);
         self.held = self.held.max(end);
     }
 

@@ -9,6 +9,7 @@
 //! the position keeps a repeated reading from reviving an entry that has expired or was deleted.
 
 mod batch;
+mod copies;
 mod log;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,9 @@ use std::io;
 
 use meshwork_sync::Key;
 
-pub use self::batch::{ESTIMATE_MARK, LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions};
+pub use self::batch::{
+    BatchTrails, ESTIMATE_MARK, LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions,
+};
 use self::log::ReadingLog;
 pub use self::log::{Durability, SegmentId, SegmentStore};
 pub use self::times::DeviceClocks;
@@ -49,7 +52,7 @@ pub enum RejectReading {
 }
 
 /// The logs of a leaf, and their sync with one member at a time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Readings<S> {
     pub store: S,
     /// Random bytes, which must be drawn anew for each run.
@@ -72,6 +75,7 @@ pub struct Readings<S> {
 struct LogLink {
     is_named: bool,
     is_refused: bool,
+    is_paused: bool,
     /// When the leaf sends held readings again, or reads a segment again after an error.
     retry_at_ms: u64,
     is_unreadable: bool,
@@ -317,14 +321,14 @@ impl<S: SegmentStore> Readings<S> {
     /// Returns the runs of the logs with waiting readings, each with the number behind its last one.
     pub fn ends(&self) -> Vec<([u8; 8], u64)> {
         let waiting = self.all().filter(|it| it.waiting() > 0);
-        waiting.map(|it| (it.run, it.next)).collect()
+        waiting.map(|it| (it.first_run, it.next)).collect()
     }
 
     /// Whether a member has the readings before these ends, apart from those that it refuses.
     pub fn has_sent(&self, ends: &[([u8; 8], u64)]) -> bool {
         let mut open = self.logs.iter().filter(|it| !it.1.is_refused);
         open.all(|(log, _)| {
-            let end = ends.iter().find(|it| it.0 == log.run);
+            let end = ends.iter().find(|it| it.0 == log.first_run);
             end.is_none_or(|it| it.1 <= log.held)
         })
     }
@@ -364,7 +368,7 @@ fn run_of(seed: &[u8; 16], place: u8) -> batch::RunId {
 
 /// Returns the time from which a log has a batch to send.
 const fn due_ms((log, link): &(ReadingLog, LogLink)) -> Option<u64> {
-    if link.is_refused || log.progress.confirmed == log.next {
+    if link.is_refused || link.is_paused || log.progress.confirmed == log.next {
         None
     } else if log.waiting() > 0 && !link.is_unreadable {
         Some(0)

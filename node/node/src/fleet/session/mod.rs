@@ -11,6 +11,7 @@ use futures::{StreamExt, stream};
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Object};
+use meshwork_leaf_core::internals::{CopyNotice, Trail};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId, NoFile,
     OBJECT_BYTES_MAX, Outcome, ReadingBatch, Summary, ToDevice, ToLeaf, ToMember, Update, Upload,
@@ -28,7 +29,7 @@ use super::quotas::ReplicaQuota;
 use super::records::{REVOKED, key_of};
 use super::roster::roster_key;
 use super::uplink::QuorumWait;
-use super::uploads::Uploader;
+use super::uploads::{CopyLink, Uploader};
 use crate::planted::{NodeBug, planted};
 
 /// The state of a connected leaf. Send all [messages](Self::poll_message) after each other call.
@@ -45,6 +46,7 @@ pub struct LeafSession {
     labels: Option<Labels>,
     /// `None` for browsers, and for leaves before 0.2.0.
     device: Option<Box<DeviceLink>>,
+    copies: Locked<CopyLink>,
     /// The time of the last request of the leaf, and of the last one in its record.
     heard_ms: u64,
     recorded_ms: u64,
@@ -103,6 +105,9 @@ impl LeafSession {
     }
 
     pub async fn handle_news(&mut self) -> Result<(), Denial> {
+        if self.inbox.must_check_in.swap(false, Relaxed) {
+            self.copies.lock().send(CopyNotice::CheckIn);
+        }
         if std::mem::take(&mut self.must_review) {
             return Box::pin(self.review()).await.map(drop);
         }
@@ -152,6 +157,11 @@ impl LeafSession {
         // The position of a browser also moves with the changes of other prefixes.
         self.compared.inspect(|_| self.inbox.arrived.notify_one());
         Ok(())
+    }
+
+    /// Takes the trail that a device has sent with its next upload or batch.
+    pub fn handle_trail(&self, trail: Trail) {
+        self.copies.lock().trail = Some(trail);
     }
 
     pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
@@ -204,6 +214,8 @@ impl LeafSession {
             hub: &self.hub,
             id: self.id,
             record: self.record_key(),
+            area: &self.area,
+            copies: &self.copies,
             grants,
             allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
             quota: self.quota.as_ref(),
@@ -214,6 +226,13 @@ impl LeafSession {
             corrections: &self.corrections,
         };
         let outcomes = uploader.run(self.ticket).await?;
+        if outcomes.last() == Some(&Outcome::Cloned) {
+            tracing::debug!(leaf = %self.id, "two copies of a leaf are running, and one becomes a new leaf");
+            let (device, _) = self.hub.mesh.read_device(&self.device_key()).await?;
+            self.copies
+                .lock()
+                .send(CopyNotice::Delivered(device.positions));
+        }
         // The leaf then stays connected, and sends its held changes after a later heartbeat.
         if is_gateway && outcomes.contains(&Outcome::Held) {
             self.answers.push_back(ToLeaf::Heartbeat {
@@ -258,6 +277,7 @@ impl LeafSession {
             hub: &hub,
             id: self.id,
             record: self.device_key(),
+            copies: &self.copies,
             grants: welcome.grants,
             allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
             wall_ms: welcome.wall_ms,
@@ -291,6 +311,11 @@ impl LeafSession {
                 false => Err(NoFile::NotAllowed),
             })
         }
+    }
+
+    /// Notices precede all other messages.
+    pub fn poll_notice(&self) -> Option<CopyNotice> {
+        self.copies.lock().notices.pop_front()
     }
 
     /// These messages precede those of [`poll_message`](Self::poll_message).

@@ -49,6 +49,7 @@ impl LeafSession {
             name: String::new(),
             labels: None,
             device: None,
+            copies: Default::default(),
             heard_ms: 0,
             recorded_ms: 0,
             token_grants,

@@ -1,5 +1,6 @@
 //! The changes of a leaf: the member claims their dots, checks them, and merges them.
 
+mod copies;
 mod merging;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,6 +19,7 @@ use meshwork_sync::{
     EntryId, Grant, Key, Level, Right, WorkFunction, settled_register, settled_writes,
 };
 
+pub(super) use self::copies::CopyLink;
 use self::merging::{CheckedKey, Transactions, header_of};
 use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
@@ -30,6 +32,8 @@ pub(super) struct Uploader<'a> {
     pub(super) hub: &'a LeafHub,
     pub(super) id: LeafId,
     pub(super) record: Key,
+    pub(super) area: &'a str,
+    pub(super) copies: &'a Locked<CopyLink>,
     pub(super) grants: Vec<Grant>,
     pub(super) allowance: Allowance,
     pub(super) quota: Option<&'a ReplicaQuota>,
@@ -147,13 +151,13 @@ impl Uploader<'_> {
             waiting,
             ..
         } = self.upload;
-        if let Some(quota) = self.quota.filter(|_| !record.claims.has_writer(writer))
-            && let Err(wait_ms) = self.hub.new_replicas.lock().take(quota, contact_ms)
-        {
+        if let Some(wait_ms) = self.admit(&mut record).await? {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
+        let delay = self.wait_for_original(&mut record);
         let stop = self.keep_until(transactions, |change| {
+            delay.map_or(Ok(()), Err)?;
             let claim = record.claims.judge(writer, change);
             if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
                 return Err(Outcome::Forked);

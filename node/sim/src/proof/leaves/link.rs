@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
+use meshwork_leaf_core::internals::CopyGuard;
 use meshwork_leaf_core::{
     DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, Outcome, QueuedChange,
     Readings, Record, Replica, ReplicaSetup, RunPositions, ToDevice, WhenFull, decode, encode,
@@ -36,6 +37,10 @@ pub(super) struct SimLeaf {
     pub(super) session: Option<LeafSession>,
     pub(super) readings: Readings<MemorySegments>,
     pub(super) name: String,
+    guard: CopyGuard,
+    /// The machine of its last session, and the one to choose instead of a random one.
+    pub(super) member: usize,
+    pub(super) preferred: Option<usize>,
     /// The error of its clock in this run.
     ahead_ms: u64,
     /// Whether a member has told it a wrong time, after which its readings may be out of order.
@@ -79,6 +84,9 @@ impl SimLeaf {
             core: open(&log, &mut rng),
             readings: open_readings(MemorySegments::default(), &mut rng),
             name: String::new(),
+            guard: CopyGuard::new(rng.random()),
+            member: 0,
+            preferred: None,
             ahead_ms: 0,
             was_misled: false,
             copies: 0,
@@ -100,6 +108,7 @@ impl SimLeaf {
     pub(super) fn crash(&mut self) {
         (self.core, self.session) = (open(&self.log, &mut self.rng), None);
         self.readings = open_readings(std::mem::take(&mut self.readings.store), &mut self.rng);
+        self.guard = CopyGuard::new(self.rng.random());
         let errors = [
             0,
             0,
@@ -109,6 +118,13 @@ impl SimLeaf {
             (1_u64 << 39).wrapping_neg(),
         ];
         self.ahead_ms = *errors.choose(&mut self.rng).unwrap_or(&0);
+    }
+
+    /// Continues from the memory of a running leaf, without its connection.
+    pub(super) fn resume(&mut self, running: &Self) {
+        (self.core, self.readings) = (running.core.clone(), running.readings.clone());
+        (self.guard, self.was_misled) = (running.guard.clone(), running.was_misled);
+        self.disconnect();
     }
 
     pub(super) fn clocks(&self, world: &World) -> DeviceClocks {
@@ -122,6 +138,7 @@ impl SimLeaf {
         self.session = None;
         self.core.handle_disconnected();
         self.readings.handle_disconnected();
+        self.guard.handle_disconnected();
     }
 
     pub(super) fn save(&mut self) {
@@ -169,7 +186,9 @@ impl SimLeaf {
 
     async fn exchange(&mut self, world: &World, hubs: &LeafHubs) -> Option<()> {
         if self.session.is_none() {
-            let hub = hub_of(world, self.rng.random_range(0..world.machines()), hubs)?;
+            let any = self.rng.random_range(0..world.machines());
+            self.member = self.preferred.unwrap_or(any);
+            let hub = hub_of(world, self.member, hubs)?;
             let hello = Hello {
                 ticket: self.ticket,
                 secret: SECRET,
@@ -182,14 +201,16 @@ impl SimLeaf {
                 .ok();
         }
         for _ in 0..4 {
-            self.exchange_readings(world).await?;
-            let session = self.session.as_mut()?;
-            while let Some(message) = session.poll_message() {
-                let message = decode(&encode(&message)).expect("the member wrote it");
-                (!self.rng.random_bool(self.loss)).then_some(())?;
-                self.core.handle_message(world.true_ms(), message).ok()?;
+            self.receive(world)?;
+            if let Some(check_in) = self.guard.poll_check_in(&self.core, &self.readings) {
+                self.core.replica.record(check_in);
+                self.save();
             }
+            self.send_readings(world).await?;
+            let session = self.session.as_mut()?;
             if let Some(request) = self.core.poll_message(world.true_ms()).ok()? {
+                let trail = self.guard.trail_of(&request, self.rng.random());
+                trail.into_iter().for_each(|it| session.handle_trail(it));
                 let bytes = damaged(encode(&request), self.garbage, &mut self.rng);
                 session.handle_message(decode(&bytes)?).await.ok()?;
             } else if session.news().now_or_never().is_some() {
@@ -199,24 +220,51 @@ impl SimLeaf {
         Some(())
     }
 
-    async fn exchange_readings(&mut self, world: &World) -> Option<()> {
+    fn receive(&mut self, world: &World) -> Option<()> {
         let clocks = self.clocks(world);
         let session = self.session.as_mut()?;
+        while let Some(notice) = session.poll_notice() {
+            (!self.rng.random_bool(self.loss)).then_some(())?;
+            self.guard.handle_notice(
+                &mut self.core,
+                &mut self.readings,
+                notice,
+                self.rng.random(),
+            );
+        }
         while let Some(message) = session.poll_device_message() {
             (!self.rng.random_bool(self.loss)).then_some(())?;
             match message {
                 ToDevice::Terms(terms) => {
                     self.was_misled |= terms.day_ms.abs_diff(clocks.now_ms) > 600_000;
                     self.readings.handle_terms(clocks, terms.day_ms);
+                    self.guard.handle_terms(&self.core, &terms);
                 }
                 ToDevice::Stored(it) => {
                     self.batches.last_mut()?.saved_at = (it == Outcome::Saved).then(|| world.now());
+                    self.guard.handle_stored();
                     self.readings.handle_outcome(clocks.now_ms, it).ok()?;
                 }
                 ToDevice::Piece(_) => return None,
             }
         }
-        if let Some(batch) = self.readings.poll_batch(clocks.now_ms) {
+        while let Some(message) = session.poll_message() {
+            let message = decode(&encode(&message)).expect("the member wrote it");
+            (!self.rng.random_bool(self.loss)).then_some(())?;
+            self.guard
+                .handle_message(&mut self.core, &mut self.readings, clocks.now_ms, message)
+                .ok()?;
+        }
+        Some(())
+    }
+
+    async fn send_readings(&mut self, world: &World) -> Option<()> {
+        let (session, random) = (self.session.as_mut()?, self.rng.random());
+        let next = self
+            .guard
+            .poll_batch(&self.core, &mut self.readings, world.true_ms(), random);
+        if let Some((batch, trail)) = next {
+            session.handle_trail(trail);
             self.batches.push(SentBatch {
                 ids: Vec::from_iter(batch.entries_after(&RunPositions::default()).map(|it| it.0)),
                 copies: self.copies,

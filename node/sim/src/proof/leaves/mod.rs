@@ -5,6 +5,7 @@
 //! Afterwards their stores are also restored and cloned, which members detect only with a majority.
 
 mod collection;
+mod copies;
 mod erasure;
 mod link;
 mod names;
@@ -177,11 +178,16 @@ impl LeafRun {
         }
         book.settle(&mut devices).await?;
         book.lose_confirmed(&mut devices).await?;
+        Box::pin(book.resume_snapshots()).await?;
         book.check_effects().await?;
         book.check_records().await?;
         book.check_readings(&devices).await?;
         Box::pin(book.check_deleted_reading(&mut devices)).await?;
         book.check_deletion(&mut devices).await?;
+        Box::pin(book.check_copied_cards()).await?;
+        if book.seed % 64 < 16 {
+            Box::pin(book.check_daily_image()).await?;
+        }
         Box::pin(book.check_collection()).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
@@ -425,7 +431,7 @@ impl LeafBook {
 
     async fn difference(&self, devices: &[LeafDevice]) -> Option<String> {
         let is_behind = |it: &&SimLeaf| {
-            it.core.replica.waiting().count() + it.core.replica.held() > 0
+            it.core.replica.queued().next().is_some()
                 || it.readings.waiting() + it.readings.held() > 0
                 || !it.core.is_current()
         };

@@ -77,8 +77,8 @@ impl LeafBook {
         }
     }
 
-    async fn entries(&self) -> Option<Vec<(EntryId, usize)>> {
-        let log = self.any_member()?.log(&stream().to_string()).ok()?;
+    pub(super) async fn entries(&self, stream: &Key) -> Option<Vec<(EntryId, usize)>> {
+        let log = self.any_member()?.log(&stream.to_string()).ok()?;
         let (log, mut entries) = (log.with(Options::level(Level::All)), Vec::new());
         loop {
             let after = entries.last().map(|(id, _)| LogCursor::from(*id));
@@ -93,7 +93,7 @@ impl LeafBook {
 
     pub(super) async fn check_readings(&self, devices: &[LeafDevice]) -> Result<(), Violation> {
         let wrong = |what: String| Err(Violation::Client(format!("a leaf's reading {what}")));
-        let Some(entries) = self.entries().await else {
+        let Some(entries) = self.entries(&stream()).await else {
             return wrong("cannot be read".into());
         };
         let (all, mut ids) = (self.readings.borrow(), BTreeMap::new());
@@ -130,7 +130,12 @@ impl LeafBook {
         let number = self.readings.borrow().len();
         self.append(device);
         let segments = device.leaf.readings.store.clone();
-        let find = async || self.entries().await?.into_iter().find(|it| it.1 == number);
+        let find = async || {
+            self.entries(&stream())
+                .await?
+                .into_iter()
+                .find(|it| it.1 == number)
+        };
         self.settle(devices).await?;
         let key = find().await.and_then(|it| it.0.key_in(&stream()).ok());
         let (Some(mesh), Some(key)) = (self.any_member(), key) else {

@@ -1,0 +1,115 @@
+//! The checks of an upload that may come from a copy of its leaf. `sync/leaf/src/copies` has the rules.
+
+use std::collections::VecDeque;
+
+use meshwork_crdt::Op;
+use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, Trail, TrailEnds, Writers};
+use meshwork_leaf_core::{Denial, Outcome};
+use meshwork_sync::Key;
+
+use super::Uploader;
+use crate::fleet::quotas::ReplicaQuota;
+use crate::fleet::records::{LeafRecord, RETIRED, key_of, unavailable, unwritten};
+use crate::planted::{NodeBug, planted};
+
+/// The state of a session that concerns copies.
+#[derive(Debug, Default)]
+pub(in crate::fleet) struct CopyLink {
+    /// The trail of the last request. Only a device that sends trails reads notices.
+    pub(in crate::fleet) trail: Option<Trail>,
+    pub(in crate::fleet) notices: VecDeque<CopyNotice>,
+    /// The writer for which the other sessions were asked to check in, and the time of this.
+    asked: Option<(u64, u64)>,
+}
+
+/// The time that a new writer waits for other connections, which may be broken.
+const ANSWERED_WITHIN_MS: u64 = 3_000;
+/// Limits the replica ids that a hostile leaf can add to a key.
+const WRITERS_PER_DAY: u64 = 288;
+
+impl CopyLink {
+    /// Records the present request, or sends a notice if another copy has continued its run.
+    pub(in crate::fleet) fn continues<const RUNS: usize>(
+        &mut self,
+        ends: &mut TrailEnds<RUNS>,
+        notice: CopyNotice,
+    ) -> bool {
+        let continues =
+            self.trail.iter().all(|it| ends.follow(it)) || planted(NodeBug::LeafTrailIgnored);
+        if !continues {
+            self.send(notice);
+        }
+        continues
+    }
+
+    pub(in crate::fleet) fn send(&mut self, notice: CopyNotice) {
+        self.notices.extend(self.trail.as_ref().map(|_| notice));
+    }
+}
+
+impl Uploader<'_> {
+    /// Records the trail and the writer of the upload, or returns the milliseconds that it has to wait.
+    pub(super) async fn admit(&self, record: &mut LeafRecord) -> Result<Option<u64>, Denial> {
+        if !self
+            .copies
+            .lock()
+            .continues(&mut record.trails, CopyNotice::SharedChanges)
+        {
+            return Ok(Some(0));
+        }
+        let (mesh, writer) = (&self.hub.mesh, self.upload.writer);
+        if record.claims.has_writer(writer) {
+            return Ok(None);
+        }
+        let mut writers = Writers(&mut record.claims);
+        let own = writers.next_to_retire().map(|_| ReplicaQuota {
+            client: format!("leaf {}", self.id),
+            per_day: WRITERS_PER_DAY,
+        });
+        for quota in own.iter().chain(self.quota) {
+            if let Err(wait_ms) = self.hub.new_replicas.lock().take(quota, self.wall_ms) {
+                return Ok(Some(wait_ms));
+            }
+        }
+        let is_retired = own.is_some() && !planted(NodeBug::LeafWriterForgotten) && {
+            let found = mesh.read_best(&self.retired_key(writer)).await;
+            found.map_err(unavailable)?.has_value()
+        };
+        while let Some(oldest) = writers.next_to_retire() {
+            let key = self.retired_key(oldest);
+            mesh.write_best(&key, Op::Enable.into())
+                .await
+                .map_err(unwritten)?;
+            writers.retire(oldest);
+        }
+        // A retired writer may have used any counter.
+        writers.add(writer, if is_retired { u64::MAX } else { 0 });
+        Ok(None)
+    }
+
+    fn retired_key(&self, writer: u64) -> Key {
+        key_of(
+            &format!("{}{RETIRED}", self.area),
+            format_args!("{}/{writer:x}", self.id),
+        )
+    }
+
+    /// Delays the first change of a new writer while another connected copy may check in.
+    pub(super) fn wait_for_original(&self, record: &mut LeafRecord) -> Option<Outcome> {
+        let (writer, link) = (self.upload.writer, &mut *self.copies.lock());
+        // Each tab of a browser has a session.
+        (self.quota.is_none() && Writers(&mut record.claims).is_untried(writer)).then_some(())?;
+        let others = self.hub.other_sessions(self.id, self.link.2);
+        link.asked.take_if(|it| it.0 != writer);
+        let (_, asked_ms) = *link.asked.get_or_insert_with(|| {
+            others.iter().for_each(|it| it.ask_to_check_in());
+            (writer, self.wall_ms)
+        });
+        let waits = !others.is_empty()
+            && !planted(NodeBug::LeafCloneAdmitted)
+            && asked_ms.abs_diff(self.wall_ms) < ANSWERED_WITHIN_MS;
+        waits.then_some(Outcome::Later {
+            wait_ms: RECHECK_MS,
+        })
+    }
+}

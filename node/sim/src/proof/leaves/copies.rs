@@ -1,0 +1,136 @@
+//! Copies of a running leaf, of a card that only appends, and of one image on many days.
+
+use std::slice::from_mut;
+
+use meshwork_crdt::Op;
+use meshwork_sync::Key;
+use rand::RngExt;
+
+use super::link::SimLeaf;
+use super::readings::READINGS;
+use super::{HONEST, LeafBook, LeafDevice, SECOND, key};
+use crate::violation::Violation;
+
+fn own_log(leaf: &SimLeaf) -> Key {
+    Key::new(READINGS, format!("{}/air", leaf.id()).as_bytes()).expect("it is short")
+}
+
+impl LeafBook {
+    /// Resumes snapshots with the memory of a leaf, in place of their original or beside it. The
+    /// general checks then look for each change and each reading.
+    pub(super) async fn resume_snapshots(&self) -> Result<(), Violation> {
+        let mut device = self.new_device(30, HONEST);
+        let work = |device: &mut LeafDevice, least| {
+            for _ in 0..device.leaf.rng.random_range(least..4) {
+                self.add(device);
+                self.append(device);
+            }
+        };
+        self.settle(from_mut(&mut device)).await?;
+        for round in 0..4 {
+            let has_waiting = round % 2 == 1;
+            if has_waiting {
+                work(&mut device, 0);
+            }
+            let mut copy = self.clone_of(&mut device);
+            copy.leaf.resume(&device.leaf);
+            work(&mut device, 1);
+            self.settle(from_mut(&mut device)).await?;
+            if !has_waiting {
+                self.settle(from_mut(&mut copy)).await?;
+                copy.leaf.disconnect();
+            }
+            let before = self.effects.borrow().clone();
+            work(&mut copy, 1);
+            self.settle(from_mut(&mut copy)).await?;
+            let is_kept = |(change, times)| before.contains_key(&change) || times == (1..=1);
+            if !has_waiting && !self.effects.borrow().clone().into_iter().all(is_kept) {
+                return Err(Violation::Client(
+                    "a resumed leaf has refused a change that it made after a contact".into(),
+                ));
+            }
+            if copy.leaf.rng.random() {
+                work(&mut device, 1);
+                self.settle(from_mut(&mut device)).await?;
+            }
+            device = copy;
+        }
+        Ok(())
+    }
+
+    /// Three copies of a card append at one member. Each must get a log of its own, and the reading
+    /// that waits on the card must arrive once.
+    pub(super) async fn check_copied_cards(&self) -> Result<(), Violation> {
+        let append = |LeafDevice { leaf, .. }: &mut LeafDevice, value: usize| {
+            let (log, clocks) = (own_log(leaf), leaf.clocks(&self.world));
+            drop(
+                leaf.readings
+                    .append(&log, value.to_string().as_bytes(), clocks),
+            );
+        };
+        let mut card = self.new_device(31, HONEST);
+        self.settle(from_mut(&mut card)).await?;
+        append(&mut card, 9);
+        card.leaf.disconnect();
+        let mut sensors = Vec::new();
+        for _ in 0..3 {
+            let leaf = &mut sensors.push_mut(self.clone_of(&mut card)).leaf;
+            (leaf.preferred, leaf.loss) = (Some(card.leaf.member), 0.0);
+            sensors
+                .iter_mut()
+                .zip(0..)
+                .for_each(|it| append(it.0, it.1));
+            let until = self.world.now() + 5 * SECOND;
+            futures::future::join_all(sensors.iter_mut().map(async |it| {
+                while self.world.now() < until {
+                    it.leaf.sync(&self.world, &self.hubs).await;
+                    self.world.sleep(SECOND / 10).await;
+                }
+            }))
+            .await;
+            self.settle(&mut sensors).await?;
+        }
+        for (sensor, expected) in sensors.iter().zip([&[0, 0, 0, 9][..], &[1, 1], &[2]]) {
+            let entries = self.entries(&own_log(&sensor.leaf)).await;
+            let mut found = Vec::from_iter(entries.into_iter().flatten().map(|it| it.1));
+            found.sort_unstable();
+            if found != expected {
+                return Err(Violation::Client(format!(
+                    "a copied leaf has the readings {found:?}, and not {expected:?}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a device from one image more often than its record has writers. The image is itself a
+    /// restored store, so its writer is retired on the way.
+    pub(super) async fn check_daily_image(&self) -> Result<(), Violation> {
+        const DAYS: i128 = 135;
+        let (mut leaf, counter) = (self.new_device(32, HONEST).leaf, key("0/days"));
+        let (id, mut image) = (leaf.id(), leaf.log.clone());
+        for day in 0..DAYS {
+            (leaf.log, leaf.loss) = (image.clone(), 0.0);
+            leaf.crash();
+            leaf.write(&self.world, counter.clone(), Op::Add(1));
+            for _ in 0..600 {
+                leaf.sync(&self.world, &self.hubs).await;
+                if leaf.core.replica.queued().next().is_none() {
+                    break;
+                }
+                self.world.sleep(SECOND / 10).await;
+            }
+            if day == 1 {
+                leaf.save();
+                image.clone_from(&leaf.log);
+            }
+        }
+        match (leaf.id() == id, self.sum(&counter).await) {
+            (true, DAYS) => Ok(()),
+            (_, sum) => Err(Violation::Client(format!(
+                "after {DAYS} starts from an image, the leaf {id} is {} and has counted {sum}",
+                leaf.id()
+            ))),
+        }
+    }
+}
