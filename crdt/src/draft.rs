@@ -106,7 +106,18 @@ impl<'a> Draft<'a> {
     /// # Errors
     /// The errors of [`Object::apply`].
     pub fn begin_anew(&mut self) -> Result<(), ApplyOp> {
-        let delta = self.object().apply(&self.next, &Op::Delete, self.merges)?;
+        self.begin_with(|object, stamp, merges| object.apply(stamp, &Op::Delete, merges))
+    }
+
+    pub(crate) fn expired(&self) -> Option<&'a Object> {
+        (!self.begin.is_empty()).then_some(self.before)
+    }
+
+    pub(crate) fn begin_with(
+        &mut self,
+        delete: impl FnOnce(&Object, &Stamp, &Merges) -> Result<Object, ApplyOp>,
+    ) -> Result<(), ApplyOp> {
+        let delta = delete(self.object(), &self.next, self.merges)?;
         self.take_in(delta);
         self.claim_after = self.next.claim_after;
         self.begin = self.delta.clone();
@@ -250,7 +261,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn carry_out(
+    pub(crate) fn carry_out(
         &mut self,
         op: &Op,
         apply: impl FnOnce(&Object, &Stamp, &Op, &Merges) -> Result<Object, ApplyOp>,

@@ -100,7 +100,7 @@ impl Fork {
         dot.replica == self.after.replica && dot > self.after
     }
 
-    fn context(&self, context: &CausalContext) -> CausalContext {
+    pub(crate) fn context(&self, context: &CausalContext) -> CausalContext {
         let (moved, mut all) = (context.common(&self.moved_dots()), context.clone());
         all.subtract(&moved);
         let receipts = Receipt::first_dot(Dot::new(self.to, 0)).replica;
@@ -117,14 +117,18 @@ impl Fork {
         all
     }
 
-    /// Renames a store in which all dots move. An encoding names replicas only in its context, so
-    /// this works for every kind.
+    /// Renames a store in which all dots move, and the dots that its values name.
     pub(crate) fn renamed(&self, store: &DotMap<Kind, Value>) -> Object {
-        let old = of_live(DotMap::from_entries(
+        self.relabelled(DotMap::from_entries(
             store
                 .iter()
                 .map(|(kind, it)| (*kind, self.with_references(it))),
-        ));
+        ))
+    }
+
+    /// Renames only the dots. An encoding names replicas only in its context, so this works for every kind.
+    pub(crate) fn relabelled(&self, store: DotMap<Kind, Value>) -> Object {
+        let old = of_live(store);
         let header = |context| StoreWriter::new(context, old.removed()).writer.into_bytes();
         let (mut bytes, version) = (old.encode(), self.context(old.version()));
         bytes.splice(..header(old.version()).len(), header(&version));

@@ -43,6 +43,7 @@ mod object;
 mod op;
 #[cfg(feature = "records")]
 mod record;
+mod renewal;
 mod replica;
 mod rewrite;
 #[cfg(feature = "plain-text")]
@@ -85,4 +86,9 @@ pub use wire::{Bound, DecodeObject, Limits};
 pub mod internals {
     pub use crate::divergence::repair;
     pub use crate::fork::{Fork, replaced_sums};
+    pub use crate::kinds::expiry::RENEWAL_WAIT_MS;
+    pub use crate::renewal::{
+        MissedParts, PartsLost, begin_after_expiry, brings_expiry, deadlines, expired_object,
+        is_renewable, missed_parts, overtaken_parts, write_parts,
+    };
 }

@@ -224,8 +224,10 @@ impl Object {
                 return Err(ApplyOp::wrong_kind(Kind::Register, op));
             }
         }
-        if let Some(deadlines) = store.get(&Kind::Expiry) {
-            deadlines.visit(&mut |dot| edit.replaces.insert(dot));
+        if let Some(deadlines) = self.as_expiry() {
+            deadlines
+                .replaced_at(stamp.hlc.wall_ms())
+                .for_each(|dot| edit.replaces.insert(dot));
         }
         Ok(Self(edit.map(|value| DotMap::of(wanted, value)).at(stamp)))
     }
@@ -278,8 +280,6 @@ impl Object {
         Ok(Self(edit.at(stamp)))
     }
 
-    /// Computes the effect of an operation on the value of its kind, without the effect on other
-    /// values.
     /// Returns the delta that deletes the values of all other kinds.
     pub(crate) fn delete_except(&self, stamp: &Stamp, kept: Kind) -> Result<Self, ApplyOp> {
         self.check_stamp(stamp)?;

@@ -19,7 +19,36 @@ pub struct Expiry(DotFun<(u64, Vec<u8>)>);
 shape_of_store!(Expiry);
 wire_of_store!(Expiry);
 
+/// The first byte of the [mark of an expiry](crate::renewal). No context begins with it, so earlier
+/// releases take a mark for a deadline that covers nothing.
+pub(crate) const MARK: u8 = 0;
+
+/// The time for which an expired counter or collection, or its mark, waits for a renewal.
+pub const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
+
 impl Expiry {
+    pub(crate) fn of(dot: Dot, at_ms: u64, bytes: Vec<u8>) -> Self {
+        Self(DotFun::of(dot, (at_ms, bytes)))
+    }
+
+    /// Returns the deadlines and the marks.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (Dot, u64, &[u8])> {
+        self.0.iter().map(|(dot, it)| (dot, it.0, it.1.as_slice()))
+    }
+
+    /// Returns the entries that a write replaces: the deadlines, and marks that have waited long enough.
+    pub(crate) fn replaced_at(&self, now_ms: u64) -> impl Iterator<Item = Dot> {
+        let replaced = self.entries().filter(move |it| {
+            it.2.first() != Some(&MARK) || now_ms.saturating_sub(it.1) > RENEWAL_WAIT_MS
+        });
+        replaced.map(|it| it.0)
+    }
+
+    pub(crate) fn without_marks(&self) -> Self {
+        let deadlines = CausalContext::from_dots(self.replaced_at(0));
+        self.kept(&mut |dot| deadlines.contains(dot))
+    }
+
     /// Returns the latest deadline, in milliseconds since 1970.
     #[must_use]
     pub fn latest_ms(&self) -> Option<u64> {
@@ -30,35 +59,39 @@ impl Expiry {
     #[doc(hidden)]
     #[must_use]
     pub fn earliest_ms(&self) -> Option<u64> {
-        self.0.iter().map(|(_, (at_ms, _))| *at_ms).min()
+        self.without_marks().entries().map(|it| it.1).min()
     }
 
     /// Sets a deadline for the writes in `covers`, and replaces all present deadlines.
     #[must_use]
     pub fn put(&self, dot: Dot, at_ms: u64, covers: &CausalContext) -> Edit<Self> {
-        Edit::over(Self(DotFun::of(dot, (at_ms, covers.encode()))), self)
+        Edit::over(Self::of(dot, at_ms, covers.encode()), &self.without_marks())
     }
 
-    /// Returns the writes that each deadline covers, and the dot of the deadline. Deadlines that
+    /// Returns the dot and the time of each deadline, and the writes that it covers. Deadlines that
     /// cannot be decoded cover nothing.
-    fn covered(&self) -> impl Iterator<Item = (Dot, CausalContext)> + '_ {
-        let decode = |covers: &Vec<u8>| CausalContext::decode(covers, &Limits::LOCAL).ok();
-        let deadlines = self.0.iter();
-        deadlines.filter_map(move |(dot, (_, covers))| Some((dot, decode(covers)?)))
+    pub(crate) fn covered(&self) -> impl Iterator<Item = (Dot, u64, CausalContext)> + '_ {
+        self.entries().filter_map(|(dot, at_ms, covers)| {
+            Some((
+                dot,
+                at_ms,
+                CausalContext::decode(covers, &Limits::LOCAL).ok()?,
+            ))
+        })
     }
 
     /// Returns the last deadline of a single writer, with other covered writes.
     pub(crate) fn with_covers(&self, change: impl Fn(&CausalContext) -> CausalContext) -> Self {
         let last = self.covered().last().zip(self.latest_ms());
-        last.map_or_else(Self::default, |((dot, covers), at_ms)| {
-            Self(DotFun::of(dot, (at_ms, change(&covers).encode())))
+        last.map_or_else(Self::default, |((dot, _, covers), at_ms)| {
+            Self::of(dot, at_ms, change(&covers).encode())
         })
     }
 
     /// Returns whether one deadline covers everything that an object has seen. The dots of its
     /// values then need not be compared with the deadlines.
     pub(crate) fn covers_all(&self, seen: &CausalContext) -> bool {
-        self.covered().any(|(dot, mut covers)| {
+        self.covered().any(|(dot, _, mut covers)| {
             covers.insert(dot);
             covers.is_superset(seen)
         })
@@ -66,7 +99,10 @@ impl Expiry {
 
     /// Returns whether the deadlines cover every live dot.
     pub(crate) fn covers(&self, live: &impl DotStore) -> bool {
-        let covers: Vec<CausalContext> = self.covered().map(|(_, covers)| covers).collect();
+        let covers: Vec<CausalContext> = self.covered().map(|it| it.2).collect();
+        if covers.is_empty() {
+            return live.is_empty();
+        }
         let mut all = true;
         live.visit(&mut |dot| all &= covers.iter().any(|covers| covers.contains(dot)));
         all

@@ -9,7 +9,7 @@ mod bounded;
 mod counter;
 mod custom;
 mod document;
-mod expiry;
+pub(crate) mod expiry;
 mod extreme;
 mod fenced;
 mod flag;
