@@ -137,6 +137,7 @@ pub use watch::topics::PublishError;
 #[doc(hidden)]
 pub mod internals {
     pub use crate::planted::NeighbourBug;
+    pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
 }
 

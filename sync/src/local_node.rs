@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meshwork_crdt::internals::{brings_expiry, missed_parts};
 use meshwork_crdt::{CausalContext, Object, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
@@ -28,6 +29,7 @@ use crate::output::Output;
 use crate::placement::holdings::Holdings;
 use crate::placement::superseded::{DISPLACED_MAX, Displaced};
 use crate::policy::Policies;
+use crate::policy::tokens::Right;
 use crate::records;
 use crate::records::meta;
 use crate::request::{Level, StoreFailure};
@@ -435,7 +437,7 @@ impl LocalNode {
         Ok(applied)
     }
 
-    /// Passes the state before a merge to the history, and reports a late renewal.
+    /// Passes the state before a merge to the history, and handles a renewal that an expiry has missed.
     fn keep_before(&mut self, key: &Key, delta: &Object, written: Option<u64>) {
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
         let (position, namespace) = (key.position(), key.namespace());
@@ -461,11 +463,32 @@ impl LocalNode {
         let is_kept = (is_replica || is_late)
             && !policies.history(namespace).is_zero()
             && self.history.keep_superseded(key, delta, cause, io, storage);
-        if is_late && (self.renewals.end(&position, io) || is_linked && is_kept) {
-            io.output(Output::LateRenewal {
-                key: key.clone(),
-                is_kept,
-            });
+        // Without a mark, a removal is an expiry only after the wait, or if an earlier release made it.
+        let may_be_expiry = is_late
+            && (self.renewals.is_overdue(&position, io)
+                || !io.peers.common.speaks(crate::terms::Terms::V6)
+                || policies.has_outside_writers(namespace)
+                || storage
+                    .entry(&position, io)
+                    .is_some_and(|it| brings_expiry(&it.object, delta)));
+        let is_reported =
+            may_be_expiry && (self.renewals.end(&position, io) || is_linked && is_kept);
+        let loss = || Output::LateRenewal {
+            key: key.clone(),
+            is_kept,
+        };
+        let (writer, day_ms) = (storage.no_dot().replica, io.day_ms());
+        if written.is_none()
+            && delta.as_expiry().is_some()
+            && let Some(parts) = storage
+                .entry(&position, io)
+                .and_then(|it| missed_parts(&it.object, delta, Some(writer), day_ms))
+            && io.takes_writes
+            && policies.rights.allow(&io.me, Right::Write, key)
+        {
+            io.add_task(Task::Renew(key.clone(), parts.into(), loss().into()));
+        } else if is_reported {
+            io.output(loss());
         }
     }
 

@@ -107,6 +107,11 @@ pub enum Output {
         /// Whether the history of this node has kept the value with these parts.
         is_kept: bool,
     },
+    /// A write without a lifetime has removed the deadline of its key. Its [`Output::Written`] follows.
+    LifetimeEnded {
+        /// The dot of the write.
+        dot: meshwork_crdt::Dot,
+    },
     /// The versions of the copies of a key. The [`Output::Located`] with the same `id` follows.
     Versions {
         /// The request.

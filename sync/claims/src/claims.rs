@@ -465,10 +465,14 @@ impl Claims {
         self.acceptor.set_epoch(epoch);
     }
 
+    pub(crate) fn awaits_votes(&self) -> bool {
+        self.acceptor.is_rolled_back() && self.is_acceptor()
+    }
+
     /// An acceptor that waits for a change keeps asking, because it may have missed the new epoch.
     fn asks_at(&self) -> Option<Time> {
-        let is_rolled_back = self.acceptor.is_rolled_back() && self.is_acceptor();
-        if !self.opening.is_empty() || self.own_demand() == Demand::Recovery || is_rolled_back {
+        if !self.opening.is_empty() || self.own_demand() == Demand::Recovery || self.awaits_votes()
+        {
             return Some(self.ask_at);
         }
         let waits = self.is_acceptor()
@@ -479,6 +483,10 @@ impl Claims {
     fn own_demand(&self) -> Demand {
         match self.is_acceptor() {
             true if self.acceptor.needs_recovery(self.view.own_id) => Demand::Recovery,
+            // The only acceptor has no other votes to wait for.
+            true if self.acceptor.is_rolled_back() && self.epoch().acceptors.len() == 1 => {
+                Demand::Recovery
+            }
             true if self.acceptor.is_changing() || self.acceptor.is_rolled_back() => {
                 Demand::Renewal
             }

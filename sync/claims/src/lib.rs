@@ -48,6 +48,11 @@ pub mod internals {
         claims.acceptor.handle_rollback();
     }
 
+    /// Whether this node is such an acceptor, and still waits for the copy.
+    pub fn awaits_votes(claims: &Claims) -> bool {
+        claims.awaits_votes()
+    }
+
     /// Returns the switch that silences the acceptor while the strong group is forked.
     pub const fn suspended(claims: &mut Claims) -> &mut bool {
         &mut claims.is_suspended

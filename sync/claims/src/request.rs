@@ -75,7 +75,9 @@ pub enum ClaimError {
     )]
     NoVoter,
     /// No majority has answered in time. This request has not proposed its value.
-    #[error("too few voters answered in time, or they are being replaced. Try again")]
+    #[error(
+        "too few voters answered in time, or they are being replaced. Try again, and run `meshwork doctor` on each voter if this lasts"
+    )]
     Unavailable,
     /// The value may have won, or may still win.
     #[error(

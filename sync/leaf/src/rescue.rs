@@ -26,9 +26,9 @@ impl Replica {
             return lost;
         };
         // The edits of a record cannot return without its object, which another author wrote.
-        let mut objects = own.as_register().into_iter().flat_map(|it| it.siblings());
+        let objects = || own.as_register().into_iter().flat_map(|it| it.siblings());
         let lacks_object =
-            own.record_edits().is_some() && objects.any(|it| !found.version().contains(it.0));
+            own.record_edits().is_some() && objects().any(|it| !found.version().contains(it.0));
         let mut orphans = Vec::new();
         for writer in (self.writer != 0)
             .then_some(0)
@@ -51,8 +51,8 @@ impl Replica {
                 }
             }
         }
-        if let Some(orphan) = orphans.last().filter(|_| lost.is_empty()) {
-            self.keep_lost(orphan, Refusal::UnknownWrite);
+        if let Some(orphan) = orphans.pop().filter(|_| lost.is_empty()) {
+            self.keep_lost(&orphan, Refusal::UnknownWrite);
         }
         lost
     }

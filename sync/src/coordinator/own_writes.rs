@@ -3,12 +3,14 @@
 use core::time::Duration;
 
 use meshwork_crdt::Op;
+use meshwork_crdt::internals::{MissedParts, write_parts};
 
 use crate::cache::Cache;
 use crate::coordinator::Coordinator;
 use crate::decided::decision;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
+use crate::output::Output;
 use crate::request::lifetime::Expires;
 use crate::request::work::{Work, WorkFunction};
 use crate::request::{KeyChange, Level};
@@ -18,6 +20,23 @@ impl Coordinator {
     pub(crate) fn delete(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
         node.io.counts.expired +=
             u64::from(self.write_unasked(key, Op::Delete.into(), node, cache));
+    }
+
+    /// Writes the renewed parts again that an expiry has just deleted, or reports their loss.
+    pub(crate) fn renew(
+        &mut self,
+        key: Key,
+        parts: MissedParts,
+        loss: Output,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) {
+        let entry = node.storage.entry(&key.position(), &node.io);
+        let is_live = entry.is_some_and(|it| !node.io.is_expired(&it.object));
+        let work = WorkFunction::new(move |draft| write_parts(draft, &parts));
+        if !(is_live && self.write_unasked(key, work.into(), node, cache)) {
+            node.io.output(loss);
+        }
     }
 
     /// Leaves a claim with its decided value alone, which is `before` if a peer has removed it.

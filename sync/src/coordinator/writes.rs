@@ -5,6 +5,7 @@
 
 use core::time::Duration;
 
+use meshwork_crdt::internals::{PartsLost, begin_after_expiry, deadlines, overtaken_parts};
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, EditSequence, Object, Stamp};
 use meshwork_dht::Position;
 use meshwork_membership::NodeId;
@@ -16,10 +17,12 @@ use crate::coordinator::waiting::Postponed;
 use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::history::renewals::deadline_of_parts;
+use crate::io::tasks::Task;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
 use crate::message::Item;
 use crate::message::policy::is_own;
+use crate::output::Output;
 use crate::policy::erasures::ErasureState;
 use crate::policy::namespaces::is_kept_by_nodes;
 use crate::policy::tokens::Right;
@@ -58,7 +61,8 @@ impl Coordinator {
         let is_replica = node.holdings.is_replica(position.partition());
         let reaches = node.reaches_any(&position);
         let here = node.quality(position.partition());
-        let is_short = write.work.looks() && here < CopyQuality::Current;
+        let is_short =
+            (write.work.looks() || write.expires == Expires::KEEP) && here < CopyQuality::Current;
         let is_alone =
             write.level <= Level::Any && !is_replica && cache.writes_alone(&write.key, node);
         if reaches && (!is_replica || is_short) && !is_alone && !is_mirrored(&write, node, cache) {
@@ -260,10 +264,13 @@ impl Coordinator {
             claim_after: written.map(|written| node.storage.claim_after(written)),
             hlc: work.stamp(node.io.next_stamp()),
         };
-        let expires_ms = deadline_ms(change, node)?;
+        let expires_ms = deadline_ms(change, &object, node)?;
         let mut draft = Draft::new(&object, first, &self.merges);
         if !work.is_deletion() && node.io.is_expired(&object) {
-            draft.begin_anew()?;
+            // A key without a deadline might keep the expired object for good.
+            let keeps_object =
+                || expires_ms.is_some() && node.policies.has_outside_writers(key.namespace());
+            begin_after_expiry(&mut draft, keeps_object)?;
         }
         let done = work.carry_out(&mut draft);
         // A function that has read an existing value and changed nothing has succeeded, even if the
@@ -288,12 +295,11 @@ impl Coordinator {
             return Err(WriteError::WrittenOnce);
         }
         let (brought, delta) = (draft.bytes(), draft.into_delta());
-        check_brought(brought, node)?;
-        node.io.version_limits().check(&object, &delta)?;
-        // This is the last check. After the merge, the write can no longer be refused.
-        node.io.check_room(brought)?;
-        if bytes + brought > node.io.config.object_bytes_max && !work.is_deletion() {
-            check_size(&object, &delta, node)?;
+        check_write(work, [&object, &delta], [bytes, brought], node)?;
+        if expires_ms.is_none() && ends_lifetime(change, &object, node) {
+            node.io.output(Output::LifetimeEnded {
+                dot: Dot::new(dot.replica, counter),
+            });
         }
         let old_ms = deadline_of_parts(&object, &node.io).filter(|_| !work.is_deletion());
         node.witnesses
@@ -314,6 +320,37 @@ impl Coordinator {
         }
         Ok((Dot::new(dot.replica, counter), seq))
     }
+}
+
+/// Runs the last checks of a write. After the merge, it can no longer be refused.
+fn check_write(
+    work: &Work,
+    [object, delta]: [&Object; 2],
+    [bytes, brought]: [usize; 2],
+    node: &LocalNode,
+) -> Result<(), WriteError> {
+    check_brought(brought, node)?;
+    node.io.version_limits().check(object, delta)?;
+    node.io.check_room(brought)?;
+    if bytes + brought > node.io.config.object_bytes_max && !work.is_deletion() {
+        check_size(object, delta, node)?;
+    }
+    Ok(())
+}
+
+/// Whether a write without a deadline removes that of its key, although its caller did not ask for it.
+fn ends_lifetime(change: &KeyChange, object: &Object, node: &LocalNode) -> bool {
+    let unasked = || {
+        if node.io.is_expired(object) {
+            Expires::KEEP
+        } else {
+            Expires::AsItsNamespace
+        }
+    };
+    object.expires_ms().is_some()
+        && object.has_value()
+        && !change.work.is_deletion()
+        && change.expires == unasked()
 }
 
 /// Whether a put saves its fetch from distant replicas, because a mirror has the present value.
@@ -382,9 +419,29 @@ fn take_in(
         .cached(&position)
         .map(CachedObject::encoded_bytes);
     check_fits(&object, stored, &delta, node)?;
+    renew_overtaken(key, &object, &delta, node);
     drop(object);
     node.merge(key, &delta, None).map_err(not_merged)?;
     Ok((nothing_drawn, hand_on(key, &delta, node, cache)))
+}
+
+/// Restores the parts that a linked mesh has renewed, if this mesh has started their key anew.
+fn renew_overtaken(key: &Key, object: &Object, delta: &Object, node: &mut LocalNode) {
+    // Only the member of a leaf knows whether its write was in time. Leaves set no deadlines.
+    if node.policies.has_leaves(key.namespace()) && deadlines(delta).is_none() {
+        return;
+    }
+    let loss = || Output::LateRenewal {
+        key: key.clone(),
+        is_kept: false,
+    };
+    match overtaken_parts(object, delta, 0, node.io.day_ms()) {
+        Ok(Some(parts)) => node
+            .io
+            .add_task(Task::Renew(key.clone(), parts.into(), loss().into())),
+        Ok(None) => {}
+        Err(PartsLost) => node.io.output(loss()),
+    }
 }
 
 /// Checks the limits for a merge. `stored` is the size of the object on disk, if it is known.
@@ -442,9 +499,16 @@ fn write_error(error: ReadStore, node: &mut LocalNode) -> WriteError {
 
 /// The deadline of a key that is written now, in milliseconds since 1970. `None` if the key
 /// does not expire.
-fn deadline_ms(change: &KeyChange, node: &LocalNode) -> Result<Option<u64>, WriteError> {
+fn deadline_ms(
+    change: &KeyChange,
+    object: &Object,
+    node: &LocalNode,
+) -> Result<Option<u64>, WriteError> {
+    let exists =
+        || (object.has_value() || object.expires_ms().is_some()) && !node.io.is_expired(object);
     let lifetime = match change.expires {
-        Expires::AsItsNamespace => node.policies.lifetime(change.key.namespace()),
+        Expires::KEEP if exists() => return Ok(object.expires_ms()),
+        Expires::KEEP | Expires::AsItsNamespace => node.policies.lifetime(change.key.namespace()),
         Expires::Never => None,
         Expires::After(lifetime) => Some(lifetime),
     };
@@ -469,7 +533,6 @@ mod tests {
     use meshwork_crdt::{Hlc, Merges, ReplicaId};
 
     use super::*;
-    use crate::output::Output;
     use crate::request::Written;
     use crate::request::lifetime::Lifetime;
     use crate::store::Space;

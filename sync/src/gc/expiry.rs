@@ -13,6 +13,7 @@
 use core::time::Duration;
 
 use meshwork_crdt::Kind;
+use meshwork_crdt::internals::{RENEWAL_WAIT_MS, is_renewable};
 use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
@@ -34,9 +35,6 @@ const NEXT_DUE: Duration = Duration::from_millis(50);
 /// Delay of each further replica. The second one deletes the keys that the first has left this much
 /// later, and so on.
 const TURN_MS: u64 = 60_000;
-
-/// The longest time for which an expired counter or collection waits for a renewal.
-const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
 
 impl Tombstones {
     /// Deletes the keys that have been expired for longer than clocks may differ.
@@ -100,7 +98,7 @@ fn expire(
         Ok(Some(entry)) if entry.object.expires_ms().is_some_and(|it| it <= at_ms) => (
             entry.key.clone(),
             entry.object.expires_ms().unwrap_or(at_ms),
-            entry.object.kinds().any(|it| it != Kind::Register),
+            entry.object.kinds().any(|it| it != Kind::Register) || is_renewable(&entry.object),
         ),
         Ok(None) => {
             node.io.add_task(Task::DropExpired(*position, until_ms));
@@ -123,7 +121,7 @@ fn expire(
     let last_ms = deadline_ms.saturating_add(RENEWAL_WAIT_MS);
     if has_parts && until_ms < last_ms {
         // The record moves with exponential backoff, so that later sweeps do not load the object.
-        let next_ms = match node.policies.keeps_all_tombstones(key.namespace()) {
+        let next_ms = match node.policies.has_outside_writers(key.namespace()) {
             true => Some(last_ms),
             false => may_lack_writes(position, unheard, node)
                 .then(|| last_ms.min(until_ms + TURN_MS.max(until_ms - deadline_ms))),

@@ -1,5 +1,6 @@
 //! The effects of a delta on an object, by which the history decides to keep the object.
 
+use meshwork_crdt::internals::deadlines;
 use meshwork_crdt::{CausalContext, DotStore, Kind, Object};
 
 use crate::storage::next_kept::is_replaced;
@@ -43,7 +44,7 @@ pub(super) fn removes(object: &Object, delta: &Object) -> bool {
 pub(crate) fn may_miss_renewal(object: &Object, delta: &Object) -> bool {
     let is_informed = || {
         object.version().is_disjoint(delta.version())
-            && dead_dots(delta).is_superset(&live_dots(object.as_expiry()))
+            && dead_dots(delta).is_superset(&live_dots(&deadlines(object)))
             && object.expires_ms().is_some()
     };
     let mut unseen = delta.version().clone();

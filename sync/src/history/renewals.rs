@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_crdt::Object;
+use meshwork_crdt::internals::RENEWAL_WAIT_MS;
 use meshwork_dht::Position;
 
 use crate::history::effects::has_parts;
@@ -165,6 +166,18 @@ impl Renewals {
         self.0
             .get(position)
             .is_some_and(|it| it.undelivered.is_late(io))
+    }
+
+    /// Whether the replicas may have stopped waiting for a renewal.
+    pub(crate) fn is_overdue(&self, position: &Position, io: &Io) -> bool {
+        let due_ms = self
+            .0
+            .get(position)
+            .and_then(|it| it.unacknowledged.due_ms());
+        due_ms.is_some_and(|it| {
+            io.at_most_ms()
+                .is_none_or(|now_ms| now_ms.saturating_sub(it) >= RENEWAL_WAIT_MS)
+        })
     }
 
     /// Ends the pending renewals of a key. Returns whether one has reached no other replica in time.

@@ -46,6 +46,7 @@ fn failed(answer: Output, failure: &StoreFailure) -> Output {
         | Output::Store { .. }
         | Output::Kept { .. }
         | Output::LateRenewal { .. }
+        | Output::LifetimeEnded { .. }
         | Output::RolledBack { .. }
         | Output::Differed { .. }
         | Output::DoubtfulKey { .. }

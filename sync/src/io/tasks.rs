@@ -67,6 +67,13 @@ pub(crate) enum Task {
     Fetch(Fetch),
     /// The record with the settled writes of a leaf was fetched. It is empty after a failure.
     Settled(ReplicaId, Box<Object>),
+    /// Write the parts again that an expiry has deleted although they were renewed. The output reports
+    /// a failure.
+    Renew(
+        Key,
+        Box<meshwork_crdt::internals::MissedParts>,
+        Box<crate::output::Output>,
+    ),
     /// Delete an expired key.
     Delete(Key),
     /// Drop the cached copy at this position if it expired before this time.

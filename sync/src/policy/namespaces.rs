@@ -110,6 +110,11 @@ impl Policies {
         record.is_some_and(|it| it.said(Policy::LEAVES).is_some())
     }
 
+    /// Whether leaves or a linked mesh may have writes for a namespace.
+    pub(crate) fn has_outside_writers(&self, namespace: &str) -> bool {
+        self.has_leaves(namespace) || self.keeps_all_tombstones(namespace)
+    }
+
     /// Whether the tombstone of a key stays for good.
     pub(crate) fn keeps_tombstone(&self, key: &Key) -> bool {
         // The name of a document of `automerge-repo` ends in its id: 20 bytes in Base58.

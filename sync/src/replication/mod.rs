@@ -14,7 +14,7 @@ mod mirrors;
 mod neighbours;
 mod node;
 mod requests;
-mod rollback;
+pub(crate) mod rollback;
 mod tasks;
 mod watches;
 

@@ -6,11 +6,12 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use meshwork_crdt::{CausalContext, ReplicaId};
+use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_dht::{Partition, Position};
 use meshwork_membership::{NodeId, Time};
 
 use crate::identity::Origin;
+use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
@@ -24,6 +25,44 @@ const AT_ONCE: usize = 512;
 const PAUSE: Duration = Duration::from_millis(2);
 const PAUSE_STUCK: Duration = Duration::from_secs(1);
 const NAMED_MAX: usize = 100;
+
+/// Handles the testimony of an archive. Returns the present position, and the batch that stores it,
+/// or `None` while the writes of a copy are being moved.
+pub fn hear_archive(
+    engine: &mut Replication,
+    now: Time,
+    testimony: &[u8],
+) -> Option<(Vec<u8>, u64)> {
+    engine.paused.is_none().then_some(())?;
+    let node = &mut engine.node;
+    node.io.now = now;
+    if let Some(theirs) = node.witnesses.timeline.as_ref()?.foreign(testimony) {
+        engine.begin_fork(&theirs, None);
+        return None;
+    }
+    node.witnesses
+        .advance(node.storage.last_dot(), &mut node.io);
+    let position = node.witnesses.timeline.as_mut()?.publish(&mut node.io);
+    Some((position, node.io.journal.latest()))
+}
+
+/// Whether the store has a batch.
+#[must_use]
+pub fn is_durable(engine: &Replication, batch: u64) -> bool {
+    engine.node.io.journal.is_durable(batch)
+}
+
+/// Takes a new replica id if a backup has a dot that this store has yet to draw. No write moves,
+/// because a dot does not tell where the histories part. Returns the last dot of this store.
+pub fn hear_saved_dot(engine: &mut Replication, now: Time, saved: Dot) -> u64 {
+    let last_dot = engine.node.storage.last_dot();
+    if saved.replica == engine.writer() && saved.counter > last_dot && engine.paused.is_none() {
+        engine.node.io.now = now;
+        engine.node.witnesses.advance(last_dot, &mut engine.node.io);
+        engine.begin_fork(&Milestone::default(), None);
+    }
+    last_dot
+}
 
 impl Replication {
     /// Turns the detection of rollbacks on. `seed` must be new and secret for each run.
@@ -89,7 +128,7 @@ impl Replication {
             .as_ref()
             .and_then(|it| it.foreign(position))
         {
-            self.begin_fork(&theirs);
+            self.begin_fork(&theirs, Some(from));
             return Ok(());
         }
         self.release(from)
@@ -97,6 +136,12 @@ impl Replication {
 
     fn release(&mut self, peer: NodeId) -> Result<(), RejectMessage> {
         let held = self.node.witnesses.release(&peer);
+        if held.is_incomplete {
+            // Reports of changes are never repeated, so the watches cannot rely on their cursors.
+            self.node.watch.begin_all_anew(&mut self.node.io);
+            self.node.io.add_task(Task::SyncSoon(peer));
+            self.node.io.add_task(Task::PullFromReplicas);
+        }
         for message in held.outgoing.into_iter().rev() {
             self.node.io.put_back(Output::Send { to: peer, message });
         }
@@ -107,7 +152,7 @@ impl Replication {
         handled
     }
 
-    fn begin_fork(&mut self, theirs: &Milestone) {
+    fn begin_fork(&mut self, theirs: &Milestone, witness: Option<NodeId>) {
         let (retired, node) = (self.writer(), &mut self.node);
         let (io, last_dot) = (&mut node.io, node.storage.last_dot());
         let Some(timeline) = &mut node.witnesses.timeline else {
@@ -124,6 +169,7 @@ impl Replication {
             next: (point.unsure.0 <= last_dot).then_some(0),
             report: Rollback {
                 found_ms: io.day_ms(),
+                by_peer: witness.is_some(),
                 ..Rollback::default()
             },
         };
@@ -217,8 +263,11 @@ impl Replication {
         rollback: &mut RollbackRecord,
     ) -> Result<(), ReadStore> {
         let (node, report) = (&mut self.node, &rollback.report);
-        let Some(entry) = node.storage.entry(&position, &node.io) else {
-            return Ok(());
+        let entry = match node.storage.load(&position, &node.io) {
+            Ok(Some(entry)) => entry,
+            // A damaged object cannot be sent, and its repair replaces it.
+            Ok(None) | Err(ReadStore::Damaged { .. }) => return Ok(()),
+            Err(error) => return Err(error),
         };
         let (key, object, (first, last)) = (
             entry.key.clone(),

@@ -72,6 +72,7 @@ impl Replication {
                 Task::DropPartition(partition) => cache.drop_partition(partition, node),
                 Task::Fetch(fetch) => coordinator.fetch(fetch, node),
                 Task::Settled(writer, record) => gc.receive_settled(writer, &record, node),
+                Task::Renew(key, parts, loss) => coordinator.renew(key, *parts, *loss, node, cache),
                 Task::Delete(key) => coordinator.delete(key, node, cache),
                 Task::DropExpired(position, until_ms) => {
                     cache.drop_expired_copy(&position, until_ms, node);

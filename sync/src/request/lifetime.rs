@@ -38,6 +38,13 @@ pub enum Expires {
     After(Lifetime),
 }
 
+impl Expires {
+    /// The key keeps its deadline, or stays without one. A new key takes the lifetime of its namespace.
+    ///
+    /// A `match` sees this constant as [`Expires::After`] with 0 ms, which is no valid lifetime.
+    pub const KEEP: Self = Self::After(Lifetime { ms: 0 });
+}
+
 impl Lifetime {
     const MS_MIN: u64 = 1_000;
     const MS_MAX: u64 = 100 * 366 * 24 * 3_600 * 1_000;

@@ -22,7 +22,7 @@ use crate::records::{self, meta};
 use crate::rollback::timeline::ForkPoint;
 use crate::store::{ReadStore, Space, Store};
 
-/// The latest time that a peer has shown this store to be an old snapshot or a clone.
+/// The latest time that a witness has shown this store to be an old snapshot or a clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Rollback {
@@ -34,6 +34,8 @@ pub struct Rollback {
     pub doubtful_keys: u64,
     /// The first 100 of them.
     pub named: Vec<Key>,
+    /// Whether a peer has revealed it, and not a backup.
+    pub by_peer: bool,
 }
 
 /// The durable state of the latest rollback.

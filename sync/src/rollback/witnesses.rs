@@ -41,6 +41,8 @@ pub(crate) struct HeldMessages {
     pub(crate) outgoing: Vec<Message>,
     pub(crate) incoming: Vec<Message>,
     bytes: usize,
+    /// Whether incoming messages have exceeded a limit.
+    pub(crate) is_incomplete: bool,
 }
 
 /// Further messages of a connection are lost, and repeated like others.
@@ -110,6 +112,8 @@ impl Witnesses {
         held.bytes = held.bytes.saturating_add(bytes);
         if held.incoming.len() < HELD_MAX && held.bytes <= HELD_BYTES_MAX {
             held.incoming.push(message);
+        } else {
+            held.is_incomplete = true;
         }
     }
 
@@ -153,15 +157,15 @@ impl Witnesses {
     /// Handles a message of a peer that has testified. Positions follow such messages, so an idle
     /// link stays idle.
     pub(crate) fn hear(&mut self, peer: NodeId, last_dot: u64, io: &mut Io) {
-        let Some(timeline) = self.timeline.as_mut().filter(|_| io.is_connected(&peer)) else {
+        let Some(tick) = io
+            .is_connected(&peer)
+            .then(|| self.advance(last_dot, io))
+            .flatten()
+        else {
             return;
         };
-        if timeline.hear(last_dot, io) {
-            self.written = timeline.tick();
-            self.bases.clear(io);
-        }
         let told = self.told.get(&peer).copied().unwrap_or(0);
-        if told < timeline.tick() && io.peers.speaks(peer, Terms::V6) {
+        if told < tick && io.peers.speaks(peer, Terms::V6) {
             let pace = if told < self.written {
                 PACE
             } else {
@@ -173,6 +177,16 @@ impl Witnesses {
             self.due.insert(peer);
             io.advance_timer(&mut self.tell_at, wait, Timer::Witness);
         }
+    }
+
+    /// Records that a witness has been heard after `last_dot`, and returns the tick.
+    pub(crate) fn advance(&mut self, last_dot: u64, io: &mut Io) -> Option<u64> {
+        let timeline = self.timeline.as_mut()?;
+        if timeline.hear(last_dot, io) {
+            self.written = timeline.tick();
+            self.bases.clear(io);
+        }
+        Some(timeline.tick())
     }
 
     /// Sends the present position to the peers that lack it.

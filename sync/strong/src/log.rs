@@ -29,6 +29,8 @@ pub(crate) struct Log {
     origin: u64,
     /// The checksums at the base and at each entry.
     sums: VecDeque<u64>,
+    /// The latest terms of compacted entries, each with their indexes.
+    compacted: Vec<(u64, core::ops::Range<u64>)>,
     bytes: usize,
     /// The keys of records from earlier runs that do not belong to the log.
     leftovers: Vec<Vec<u8>>,
@@ -48,6 +50,7 @@ impl Log {
             },
             origin: snapshot.index,
             sums: [0].into(),
+            compacted: Vec::new(),
             snapshot,
             entries: VecDeque::new(),
             bytes: 0,
@@ -79,11 +82,13 @@ impl Log {
             base: required(store, BASE)?,
             origin: 0,
             sums: VecDeque::new(),
+            compacted: Vec::new(),
             entries: VecDeque::new(),
             bytes: 0,
             leftovers: Vec::new(),
         };
-        log.begin_sums(log.read_checksum(store));
+        let checksum = log.read_checksum(store);
+        log.begin_sums(checksum);
         log.read_entries(store)?;
         log.find_idle_parts(store)?;
         let last = log.last();
@@ -261,6 +266,7 @@ impl Log {
             if let Some(entry) = self.entries.pop_front() {
                 self.bytes -= bytes_of(&entry);
                 self.sums.pop_front();
+                self.note_compacted(&entry);
             }
         }
         self.base = Base {

@@ -90,7 +90,7 @@ fn warnings(sim: &Sim, n: usize, name: &str) -> usize {
 }
 
 #[test]
-fn the_writer_of_a_late_renewal_keeps_the_whole_value_until_a_purge() {
+fn a_renewal_keeps_the_whole_value_after_the_key_was_started_anew() {
     for case in 0..8 {
         let [restarts, caches] = [2, 4].map(|bit| case & bit != 0);
         let config = Config {
@@ -104,9 +104,10 @@ fn the_writer_of_a_late_renewal_keeps_the_whole_value_until_a_purge() {
             sim.crash(DEVICE);
             sim.start(DEVICE);
         }
-        assert_eq!(deliver(&mut sim, &name), 1, "case {case}");
+        assert_eq!(deliver(&mut sim, &name), 0, "case {case}");
         let found = offline::read(&mut sim, 0, &key(&name), Level::All).unwrap();
-        assert_eq!(sum(&found.object), 101);
+        assert_eq!(sum(&found.object), 106, "case {case}");
+        assert!(found.object.expires_ms().is_some());
         assert!(
             kept(&mut sim, DEVICE, &name).iter().any(|it| sum(it) == 6),
             "case {case}"
@@ -144,10 +145,7 @@ fn replicas_keep_a_renewed_value_that_an_offline_member_has_started_anew() {
     write_for(&mut sim, DEVICE, &name, Op::Add(100), MONTH);
     deliver(&mut sim, &name);
     let found = offline::read(&mut sim, 0, &key(&name), Level::All).unwrap();
-    assert_eq!(
-        (sum(&found.object), sum(&kept(&mut sim, 0, &name)[0])),
-        (101, 6)
-    );
+    assert_eq!(sum(&found.object), 106);
 }
 
 #[test]
@@ -213,6 +211,75 @@ fn the_target_of_a_link_reports_an_expiry_that_has_missed_its_renewal() {
     assert_eq!(elements(&kept(&mut sim, 0, "a/a")[0]).len(), 2);
 }
 
+#[test]
+fn a_write_keeps_the_deadline_on_request_and_reports_that_it_ends_it() {
+    let mut sim = crate::claims::mesh(1);
+    write_for(&mut sim, 0, "a/a", Op::Add(1), secs(30));
+    sim.run_for(secs(5));
+    let deadline = local(&mut sim, 0, &key("a/a")).expires_ms();
+    for (expires, expected) in [
+        (Expires::KEEP, deadline),
+        (Expires::AsItsNamespace, None),
+        (Expires::KEEP, None),
+    ] {
+        sim.write(
+            0,
+            1,
+            KeyChange {
+                expires,
+                ..change("a/a", Op::Add(1).into(), None)
+            },
+        );
+        sim.run_for(secs(1));
+        let is_told = sim
+            .answers
+            .iter()
+            .any(|it| matches!(it.1, Output::LifetimeEnded { .. }));
+        assert_eq!(is_told, expires != Expires::KEEP);
+        assert_eq!(local(&mut sim, 0, &key("a/a")).expires_ms(), expected);
+    }
+}
+
+#[test]
+fn a_renewal_in_a_linked_mesh_keeps_the_value_that_the_other_has_started_anew() {
+    let mut meshes = [1, 2].map(crate::claims::mesh);
+    // The node `n` of each mesh writes, so that the replica ids differ.
+    let pass = |meshes: &mut [Sim; 2], from: usize| {
+        meshes[from].run_for(secs(1));
+        let (state, to) = (local(&mut meshes[from], from, &key("a/a")), 1 - from);
+        meshes[to].write(to, 1, change("a/a", Work::Merge(state), None));
+        meshes[to].run_for(secs(1));
+    };
+    meshes[0].on(0, |core| core.administer().recall_deleted("a"));
+    write_for(&mut meshes[0], 0, "a/a", Op::Add(7), secs(30));
+    pass(&mut meshes, 0);
+    write_for(&mut meshes[1], 1, "a/a", Op::Add(3), MONTH);
+    meshes.iter_mut().for_each(|it| it.run_for(secs(45)));
+    write_for(&mut meshes[0], 0, "a/a", Op::Add(1), MONTH);
+    // The target of a link needs no opposite link for this.
+    pass(&mut meshes, 1);
+    assert_eq!(sum(&local(&mut meshes[0], 0, &key("a/a"))), 11);
+    [0, 1].into_iter().for_each(|from| pass(&mut meshes, from));
+    assert_eq!(
+        meshes.map(|mut it| sum(&local(&mut it, 0, &key("a/a")))),
+        [11, 11]
+    );
+}
+
+#[test]
+fn an_ordinary_removal_during_a_split_is_not_reported_as_an_expiry() {
+    let mut sim = offline::mesh(offline::config());
+    let name = name(&sim, Role::Replica);
+    (1..3).for_each(|it| write_for(&mut sim, DEVICE, &name, Op::Insert(vec![it]), secs(30)));
+    sim.run_for(secs(1));
+    offline::cut_off(&mut sim);
+    write_for(&mut sim, DEVICE, &name, Op::Insert(vec![3]), MONTH);
+    write_for(&mut sim, 0, &name, Op::Remove(vec![1]), secs(30));
+    sim.run_for(secs(60));
+    assert_eq!(deliver(&mut sim, &name), 0);
+    assert_eq!(elements(&local(&mut sim, DEVICE, &key(&name))).len(), 2);
+}
+
 /// Writes sets during random splits and crashes. Returns the elements that the writers of each key
 /// had seen when they gave it a long lifetime.
 fn renew_sets(sim: &mut Sim, rng: &mut ChaCha8Rng) -> BTreeMap<usize, BTreeSet<Vec<u8>>> {
@@ -263,8 +330,8 @@ fn renew_sets(sim: &mut Sim, rng: &mut ChaCha8Rng) -> BTreeMap<usize, BTreeSet<V
 /// `MESHWORK_RENEWAL_SEEDS=1000` runs more seeds.
 #[test]
 #[ignore = "long"]
-fn renewed_elements_stay_in_their_set_or_in_a_history() {
-    let mut expired = 0;
+fn renewed_elements_stay_in_their_set() {
+    let mut restored = 0;
     let seeds = std::env::var("MESHWORK_RENEWAL_SEEDS").map_or(5, |it| it.parse().unwrap());
     // In seed 41, parts expire by a deadline that the last writer has never seen.
     for seed in (0..seeds).chain([41]) {
@@ -283,15 +350,11 @@ fn renewed_elements_stay_in_their_set_or_in_a_history() {
         for (at, renewed) in renewed {
             let name = format!("a/{at}");
             let found = offline::read(&mut sim, 0, &key(&name), Level::All).unwrap();
-            let mut lost = &renewed - &elements(&found.object);
-            expired += lost.len();
-            for n in 0..6 {
-                if !lost.is_empty() {
-                    lost = &lost - &kept(&mut sim, n, &name).iter().flat_map(elements).collect();
-                }
-            }
+            let lost = &renewed - &elements(&found.object);
+            restored += usize::from(found.object.version().replicas().len() > 6);
+
             assert!(lost.is_empty(), "seed {seed}: {name} has lost {lost:?}");
         }
     }
-    assert!(expired > 20, "only {expired} elements expired");
+    assert!(restored > 0, "no expiry has missed a renewal");
 }

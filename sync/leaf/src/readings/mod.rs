@@ -161,6 +161,15 @@ impl<S: SegmentStore> Readings<S> {
         Ok(number)
     }
 
+    /// Stores a setting of the clock, so that the readings before it get their times after a restart.
+    pub fn look_at_clock(&mut self, clocks: DeviceClocks) {
+        for (log, _) in &mut self.logs {
+            if log.progress.times.note_clock(clocks) {
+                log.save(&mut self.store, Durability::Flushed);
+            }
+        }
+    }
+
     /// Deletes a segment: one that a member has, or else the oldest of the longest log. Held
     /// readings have a single other copy, so only [`WhenFull::DropOldest`] gives them up.
     fn make_room(&mut self) -> Result<(), RejectReading> {

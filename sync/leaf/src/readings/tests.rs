@@ -122,11 +122,14 @@ const SAVED: Option<Outcome> = Some(Outcome::Saved);
 
 #[test]
 fn a_backlog_travels_densely_and_frees_its_space() {
-    let mut rig = Rig::new(LARGE);
+    let [mut exact, mut rig] = [LARGE; 2].map(Rig::new);
+    exact.append("a/air", 20_000);
+    assert!(exact.sync(SAVED) < 20_000 * 48);
     rig.append("a/air", 20_000);
     rig.restart(rig.true_ms);
     assert_eq!(rig.readings.waiting(), 20_000);
-    assert!(rig.sync(SAVED) < 20_000 * 48 && rig.has_all_in_order());
+    // The mark of an estimated time takes a byte.
+    assert!(rig.sync(SAVED) < 20_000 * 49 && rig.has_all_in_order());
     rig.restart(rig.true_ms);
     assert!(rig.readings.bytes() < 16 << 10 && rig.sync(SAVED) == 0);
 }
@@ -333,4 +336,14 @@ fn undecided_readings_of_0_2_0_leave_the_future() {
     (rig.written, rig.taken_ms) = (2, vec![TODAY_MS; 2]);
     rig.start(store, TODAY_MS);
     assert!(rig.misdated().is_empty() && rig.estimated == [1, 2]);
+}
+
+#[test]
+fn a_clock_that_is_set_after_the_last_reading_of_a_run_dates_it() {
+    let mut rig = Rig::new(LARGE);
+    rig.run(&[UNSET]);
+    rig.clocks.wall_ms = rig.true_ms;
+    rig.readings.look_at_clock(rig.clocks);
+    rig.run(&[UNSET]);
+    assert!(rig.misdated().is_empty());
 }

@@ -130,6 +130,22 @@ impl Times {
         self.offset_ms = clock_ms.map(|it| it.wrapping_sub(now_ms));
     }
 
+    /// Records that the clock was set after the last reading. Returns whether it was.
+    pub(super) fn note_clock(&mut self, clocks: DeviceClocks) -> bool {
+        let (at_ms, note) = self.provisional(clocks);
+        let stepped = self
+            .spans
+            .last()
+            .filter(|_| note.step_ms.is_some_and(|it| it != 0));
+        let Some(end) = stepped.map(|it| it.end) else {
+            return false;
+        };
+        // The new span has no readings yet.
+        self.note_provisional(end.saturating_sub(1), at_ms, note);
+        self.note_appended(clocks.now_ms);
+        true
+    }
+
     fn floor_at(&self, day_ms: u64) -> u64 {
         match self.floor_ms.saturating_sub(day_ms) <= AHEAD_MS_MAX {
             true => self.floor_ms,

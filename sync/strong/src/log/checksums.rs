@@ -8,6 +8,8 @@ use super::{Log, from_raft};
 use crate::position::{Checksum, LogMatch, LogPosition};
 use crate::records::{Base, Blob, Body, CHECKSUM, GroupId, LogEntry, encode, read};
 
+const TERMS_MAX: usize = 256;
+
 impl Log {
     /// Returns the position of an entry. It has only the index if the entry is not in the log.
     pub(crate) fn position(&self, index: u64) -> LogPosition {
@@ -23,8 +25,15 @@ impl Log {
         let own = self.position(wanted.index);
         let sums = own.checksum.zip(wanted.checksum);
         let has_other_term = match wanted.index < self.base.index {
-            // Terms never decrease along a log.
-            true => wanted.term > self.base.term,
+            true => match self
+                .compacted
+                .iter()
+                .find(|it| it.1.contains(&wanted.index))
+            {
+                Some((term, _)) => wanted.term != *term && wanted.term > 0,
+                // Terms never decrease along a log.
+                None => wanted.term > self.base.term,
+            },
             false => wanted.term != own.term && wanted.term > 0,
         };
         if wanted.index > self.last() {
@@ -77,9 +86,22 @@ impl Log {
     }
 
     /// Ignores a record that is damaged, or that an earlier release has left behind.
-    pub(super) fn read_checksum(&self, store: &dyn Store) -> Option<Checksum> {
-        let (group, base, checksum): (GroupId, Base, Option<_>) = read(store, CHECKSUM).ok()??;
-        checksum.filter(|_| (group, base) == (self.head.group, self.base))
+    pub(super) fn read_checksum(&mut self, store: &dyn Store) -> Option<Checksum> {
+        let (group, base, checksum, compacted): (GroupId, Base, _, _) =
+            read(store, CHECKSUM).ok()??;
+        self.compacted = ((group, base) == (self.head.group, self.base)).then_some(compacted)?;
+        checksum
+    }
+
+    pub(super) fn note_compacted(&mut self, entry: &Entry) {
+        match self.compacted.last_mut() {
+            Some((term, indexes)) if *term == entry.term => indexes.end = entry.index + 1,
+            Some(_) | None => self
+                .compacted
+                .push((entry.term, entry.index..entry.index + 1)),
+        }
+        self.compacted
+            .drain(..self.compacted.len().saturating_sub(TERMS_MAX));
     }
 
     pub(super) fn store_checksum(&self, batch: &mut Batch) {
@@ -87,7 +109,7 @@ impl Log {
         batch.put(
             Space::Strong,
             CHECKSUM,
-            encode(&(self.head.group, self.base, checksum)),
+            encode(&(self.head.group, self.base, checksum, &self.compacted)),
         );
     }
 

@@ -142,8 +142,25 @@ fn a_fork_stops_the_group_until_an_operator_chooses_a_history() {
 }
 
 #[test]
+fn terms_show_a_fork_after_one_history_has_compacted_its_log() {
+    let mut net = forgotten(1, Rollback::Disk, |net| {
+        net.config.snapshot_after_bytes = 1_000
+    });
+    net.connect(1, 2);
+    write(&mut net, 2, 10..200);
+    let end = net.group(0).unwrap().log().last();
+    assert_eq!(net.group(2).unwrap().log().position(end).term, 0);
+    (0..3).for_each(|n| net.crash(n));
+    (0..3).for_each(|n| net.start(n));
+    net.heal();
+    net.run_for(ms(1_000));
+    assert!((0..3).all(|n| is_stopped(&net, n)));
+}
+
+#[test]
 fn terms_show_a_fork_beside_a_voter_of_the_previous_release() {
-    for older in 0..3 {
+    // Node 0 has the lost writes, and must be able to report the fork.
+    for older in 1..3 {
         let mut net = forgotten(1, Rollback::Disk, |net| {
             net.hosts[older].terms = Terms::of_version(Terms::V5)
         });
