@@ -92,6 +92,7 @@ impl Connector {
             let lasting = denial.filter(|it| *it != Denial::NameTaken);
             pause = (2 * pause).min(lasting.map_or(PAUSE_MAX, |_| PAUSE_IF_DENIED_MAX));
             self.rest(pause);
+            self.shared.lock().look_at_clock();
         }
     }
 

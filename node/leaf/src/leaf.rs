@@ -248,6 +248,7 @@ impl Deref for Leaf {
 
 impl Drop for Opened {
     fn drop(&mut self) {
+        self.0.lock().look_at_clock();
         self.0.lock().store = None;
         self.0.wake();
     }

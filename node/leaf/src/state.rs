@@ -136,6 +136,13 @@ impl State {
         }
     }
 
+    pub(crate) fn look_at_clock(&mut self) {
+        if self.store.is_some() {
+            let clocks = self.clocks();
+            self.device.readings.look_at_clock(clocks);
+        }
+    }
+
     /// Returns the folder of a leaf that is still open.
     pub(crate) fn folder(&self) -> Result<PathBuf, LeafError> {
         Ok(self.store.as_ref().ok_or(LeafError::Closed)?.folder.clone())

@@ -28,6 +28,7 @@ pub mod backup {
     };
     pub use crate::backup::request::{BackupRequest, decode, encode};
     pub use crate::backup::scan::{ScanPosition, StatePage, export_states};
+    pub use crate::backup::testimony::StorePosition;
     pub use crate::setup::restoring::{begin_restore, finish_restore, is_restoring};
 }
 
@@ -99,11 +100,12 @@ pub mod linked {
 }
 
 pub mod mesh {
+    pub use crate::driver::lifetimes::EndedLifetimes;
     pub use crate::mesh::serving::{
         ClaimsStatus, OtherMembers, claims_status, client_limits, copies_least, data_files,
-        derive_key, export_span, exports_spans, file_contents, has_writes, is_encrypted,
-        is_mirror_synced, mirror_for, other_members, responds, store_failure, unused_name,
-        wake_link,
+        derive_key, export_span, exports_spans, file_contents, has_ended_lifetime, has_writes,
+        is_encrypted, is_mirror_synced, mirror_for, other_members, responds, store_failure,
+        unused_name, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};
 }

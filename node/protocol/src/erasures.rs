@@ -19,12 +19,7 @@ impl Node {
     pub(super) fn publish_erasures(&mut self, now: Time) {
         let done = self.replication.erasures_done();
         if done != confirmed(self.meta()) {
-            let mut meta = self.meta().clone();
-            let set = meta.set_field(ERASED_FIELD, &format!("{done:x}"));
-            // If the description has no room for this field, the next timeout tries again.
-            self.view_changed |= set
-                .and_then(|()| self.membership.set_meta(now, meta))
-                .is_ok();
+            self.publish_field(now, ERASED_FIELD, &format!("{done:x}"));
         }
     }
 

@@ -121,11 +121,7 @@ impl Node {
     pub(super) fn publish_sole_server(&mut self, now: Time) {
         let is_sole = self.last_copies.sole_servers.contains(&self.me);
         if is_sole != self.meta().field(SOLE_FIELD).is_some() {
-            let mut meta = self.meta().clone();
-            let set = meta.set_field(SOLE_FIELD, if is_sole { "1" } else { "" });
-            self.view_changed |= set
-                .and_then(|()| self.membership.set_meta(now, meta))
-                .is_ok();
+            self.publish_field(now, SOLE_FIELD, if is_sole { "1" } else { "" });
         }
     }
 

@@ -632,6 +632,7 @@ impl Node {
             },
             output @ meshwork_sync::Output::RolledBack { .. } => {
                 self.links.drop_waiting();
+                meshwork_claims::internals::handle_rollback(&mut self.claims);
                 Output::Replication(output)
             }
             output => Output::Replication(output),

@@ -112,7 +112,7 @@ impl Node {
     /// Takes the place of a machine that was already down when this node joined.
     pub(super) fn take_place(&mut self, now: Time) {
         if let Some(store) = self.vacant_place(now) {
-            self.say_place(now, &store);
+            self.publish_field(now, Meta::INSTEAD_OF, &store);
         }
     }
 
@@ -120,16 +120,8 @@ impl Node {
     pub(super) fn give_back_place(&mut self, now: Time) {
         let taken = self.meta().field(Meta::INSTEAD_OF);
         if taken.is_some_and(|store| self.is_back(store)) {
-            self.say_place(now, "");
+            self.publish_field(now, Meta::INSTEAD_OF, "");
         }
-    }
-
-    fn say_place(&mut self, now: Time, store: &str) {
-        let mut meta = self.meta().clone();
-        // If the description has no room for this field, the other member keeps its place.
-        let said = meta.set_field(Meta::INSTEAD_OF, store);
-        let said = said.and_then(|()| self.membership.set_meta(now, meta));
-        self.view_changed |= said.is_ok();
     }
 
     fn is_back(&self, store: &str) -> bool {
@@ -154,8 +146,10 @@ impl Node {
         let newcomer = self.newcomer.as_ref()?;
         let placed = self.replication.placement();
         let holds = |id| !placed.held_by(id).is_empty();
-        let mut down = self
-            .storing()
+        // This runs at each timeout, and most members of a large mesh have no place.
+        let mut down = placed
+            .nodes()
+            .filter_map(|id| self.membership.member(id))
             .filter(|member| member.state == State::Down && holds(member.id));
         let first = down.next()?;
         // If more members are down than a quorum tolerates, the remaining ones may lack some of

@@ -48,10 +48,8 @@ impl Node {
             }
         }
         let mut meta = self.membership.me().meta.clone();
-        let set = meta.set_field(MIRRORS_FIELD, &announcement(prefixes));
-        if set
-            .and_then(|()| self.membership.set_meta(now, meta))
-            .is_err()
+        if !announce_mirrors(&mut meta, prefixes)
+            || meta != *self.meta() && self.membership.set_meta(now, meta).is_err()
         {
             tracing::warn!("this node cannot announce its mirrors to its neighbours");
         }
@@ -139,6 +137,12 @@ impl Node {
         }
         links
     }
+}
+
+/// Adds mirrored prefixes to the description of a member. Returns whether it has room for them.
+pub fn announce_mirrors(meta: &mut meshwork_membership::Meta, prefixes: &BTreeSet<Prefix>) -> bool {
+    meta.set_field(MIRRORS_FIELD, &announcement(prefixes))
+        .is_ok()
 }
 
 fn announcement(prefixes: &BTreeSet<Prefix>) -> String {

@@ -14,10 +14,7 @@ impl Node {
             (LOG_END, end.map(|(term, index)| format!("{term}.{index}"))),
         ] {
             if self.meta().field(field) != value.as_deref() {
-                let mut meta = self.meta().clone();
-                let set = meta.set_field(field, &value.unwrap_or_default());
-                let set = set.and_then(|()| self.membership.set_meta(now, meta));
-                self.view_changed |= set.is_ok();
+                self.publish_field(now, field, &value.unwrap_or_default());
             }
         }
     }

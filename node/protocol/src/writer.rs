@@ -17,12 +17,17 @@ impl Node {
     pub(super) fn publish_writer(&mut self, now: Time) {
         let writer = self.replication.writer();
         if writer != writer_of(self.membership.me()) {
-            let mut meta = self.meta().clone();
-            let set = meta.set_field(WRITER_FIELD, &writer.to_string());
-            self.view_changed |= set
-                .and_then(|()| self.membership.set_meta(now, meta))
-                .is_ok();
+            self.publish_field(now, WRITER_FIELD, &writer.to_string());
         }
+    }
+
+    /// Sets a field of this member's description. If that has no room, the next timeout tries again.
+    pub(super) fn publish_field(&mut self, now: Time, field: &str, value: &str) {
+        let mut meta = self.meta().clone();
+        let set = meta.set_field(field, value);
+        self.view_changed |= set
+            .and_then(|()| self.membership.set_meta(now, meta))
+            .is_ok();
     }
 }
 

@@ -174,7 +174,7 @@ export type ChangeOptions = {
     /**
      * The lifetime of the key.
      */
-    expiresMs?: number | "never";
+    expiresMs?: number | "never" | "keep";
     /**
      * `false` saves the read before the change, which `undo()` needs.
      */

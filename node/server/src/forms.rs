@@ -115,7 +115,7 @@ pub(super) enum OperationAnswerForm {
 #[schemars(untagged, inline)]
 pub(super) enum LifetimeForm {
     For(#[schemars(range(min = 1_000))] u64),
-    Never(#[schemars(extend("enum" = ["never"]))] String),
+    Never(#[schemars(extend("enum" = ["never", "keep"]))] String),
 }
 
 /// A condition of a transaction.

@@ -49,6 +49,14 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
+    /// The claims that return with a snapshot. They were checked when the node made them.
+    pub(crate) fn of_snapshot(store: &dyn meshwork_sync::Store, now: Time) -> Self {
+        Self {
+            partitions: stored_complete(store).unwrap_or_default(),
+            ..Self::none(now)
+        }
+    }
+
     /// The claims of a disk that was empty or replaced at this time.
     pub(crate) const fn none(since: Time) -> Self {
         Self {

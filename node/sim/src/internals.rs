@@ -1,4 +1,4 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
 pub use crate::access_line::AccessLine;
-pub use crate::proof::{BulkJob, BulkWork, LinkedPlan, make_till, run_sites};
+pub use crate::proof::{BulkJob, BulkWork, LinkedPlan, run_sites, start_with_tills};

@@ -29,8 +29,15 @@ pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) replica: ReplicaId,
     pub(crate) origin: Origin,
+    /// Whether a rollback has left no sign on its disk, and its replica id once it has noticed this.
+    pub(crate) is_rolled_back: bool,
+    pub(crate) writer: Option<ReplicaId>,
+    /// Clients cannot reach its node before this time.
+    pub(crate) serves_from: Time,
     pub(crate) address: String,
     pub(crate) zone: String,
+    /// The prefixes that its node announces from its start.
+    pub(crate) mirrors: BTreeSet<meshwork_sync::Prefix>,
     pub(crate) role: MemberRole,
     pub(crate) distance: Distance,
     pub(crate) uplink: Lane,

@@ -57,6 +57,7 @@ impl Inner {
         let target = &mut self.machines[machine];
         target.run += 1;
         let running = Running {
+            ended_lifetimes: Default::default(),
             id: target.id,
             mesh_name: "simulated".into(),
             is_ephemeral: target.role == MemberRole::Ephemeral,
@@ -162,6 +163,9 @@ impl Inner {
                 meta.set_role(target.role).expect("letters");
             }
             target.battery.say_in(&mut meta);
+            if !target.mirrors.is_empty() {
+                meshwork_protocol::internals::announce_mirrors(&mut meta, &target.mirrors);
+            }
         }
         meta
     }
@@ -201,6 +205,14 @@ impl Inner {
         // From here on, the store belongs to this machine, even if it was copied from another.
         if target.origin == meshwork_sync::Origin::Restored {
             target.origin = meshwork_sync::Origin::Joiner;
+        }
+    }
+
+    fn note_rollback(&mut self, machine: usize, writer: meshwork_crdt::ReplicaId) {
+        self.note(format_args!("n{machine} notices its rollback"));
+        self.machines[machine].writer = Some(writer);
+        if !self.machines[machine].is_rolled_back {
+            self.violate(Violation::TakenForCopy { machine });
         }
     }
 
@@ -311,8 +323,8 @@ impl Inner {
                     "n{machine}: data refused by {by:?}, peer {peer:?}: {reason}"
                 ));
             }
-            Output::Replication(Replicated::RolledBack { .. }) => {
-                self.violate(Violation::TakenForCopy { machine })
+            Output::Replication(Replicated::RolledBack { writer }) => {
+                self.note_rollback(machine, writer)
             }
             // The dispatcher takes the answers. Simulated nodes store no records of a driver, and
             // exchange no certificates.

@@ -50,7 +50,8 @@ impl Inner {
     /// reserved dot of a put. `pushed` is its key if it is part of a push.
     fn judge_own_dots(&mut self, carried: &Carried, object: &[u8], pushed: Option<&Key>) {
         let Carried { from, to, .. } = *carried;
-        let (store, replica) = (self.store(from), self.machines[from].replica);
+        let (store, sender) = (self.store(from), &self.machines[from]);
+        let replica = sender.writer.unwrap_or(sender.replica);
         let (Ok(object), Ok(mut durable)) = (
             Object::decode(object, &Limits::LOCAL),
             stored_writes(&*store),

@@ -159,6 +159,7 @@ impl World {
     #[must_use]
     pub fn mesh(&self, machine: usize) -> Option<Mesh> {
         let inner = self.inner.borrow();
+        (inner.machines.find(machine)?.serves_from <= inner.now).then_some(())?;
         let process = inner.machines.find(machine)?.process.as_ref()?;
         Some(process.mesh.clone())
     }
@@ -305,6 +306,10 @@ impl Inner {
             id: NodeId::from_bytes(id),
             name: format!("n{machine}"),
             replica: ReplicaId::from_bytes(self.process_rng.random()),
+            is_rolled_back: false,
+            serves_from: Time::ZERO,
+            mirrors: Default::default(),
+            writer: None,
             origin: if machine == 0 {
                 Origin::Founder
             } else {

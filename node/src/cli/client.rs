@@ -247,6 +247,11 @@ fn open_stream(
 fn accepted(response: Result<Response<Body>, ureq::Error>) -> Result<Body, Failure> {
     let response = response.map_err(|error| unreachable(&error))?;
     let (head, mut body) = response.into_parts();
+    if head.headers.contains_key("meshwork-lifetime") {
+        super::output::note(
+            "# the key had a deadline, and now stays for good: see --expires in the help of this command",
+        );
+    }
     if head.status.is_success() {
         return Ok(body);
     }

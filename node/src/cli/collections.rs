@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::key::{Reach, to_json};
+use super::until::StaysUntil;
 use super::values::{apply, read_kind, take};
 use super::{output, show};
 
@@ -48,6 +49,8 @@ pub(crate) struct KeyArgs {
     pub(crate) key: Key,
     #[command(flatten)]
     pub(crate) reach: Reach,
+    #[command(flatten)]
+    pub(crate) until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -59,6 +62,8 @@ pub(crate) struct SetChange {
     elements: Vec<String>,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -108,6 +113,8 @@ pub(crate) struct MapSet {
     kind: FieldKind,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -134,6 +141,8 @@ pub(crate) struct MapRemove {
     kind: FieldKind,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 /// The kinds of values that a field of a map can have.
@@ -175,7 +184,7 @@ pub(crate) fn set(folder: &Path, command: &SetCommand) -> Result<(), Failure> {
         let mut writes = args.elements.chunks(Draft::OPERATIONS_MAX);
         writes.try_for_each(|elements| {
             let ops = elements.iter().map(op).collect();
-            apply(&door, &args.key, &args.reach, &ops).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &ops).map(drop)
         })
     };
     match command {
@@ -196,7 +205,7 @@ pub(crate) fn map(folder: &Path, command: &MapCommand) -> Result<(), Failure> {
                 "kind": args.kind.name(),
                 "then": args.kind.op(&args.value)?,
             });
-            apply(&door, &args.key, &args.reach, &op).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
         }
         MapCommand::Get(args) => {
             let map = read_kind(&door, &args.key, &args.reach, "map")?;
@@ -219,7 +228,7 @@ pub(crate) fn map(folder: &Path, command: &MapCommand) -> Result<(), Failure> {
                 "name": to_json(args.field.as_bytes()),
                 "kind": args.kind.name(),
             });
-            apply(&door, &args.key, &args.reach, &op).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
         }
         MapCommand::Show(args) => show_kind(&door, args, "map"),
     }
@@ -228,7 +237,14 @@ pub(crate) fn map(folder: &Path, command: &MapCommand) -> Result<(), Failure> {
 pub(crate) fn flag(folder: &Path, command: &FlagCommand) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let change = |args: &KeyArgs, op: &str| {
-        apply(&door, &args.key, &args.reach, &json!({"op": op})).map(drop)
+        apply(
+            &door,
+            &args.key,
+            &args.reach,
+            args.until,
+            &json!({"op": op}),
+        )
+        .map(drop)
     };
     match command {
         FlagCommand::On(args) => change(args, "enable"),

@@ -13,6 +13,7 @@ use super::client::NodeClient;
 use super::collections::KeyArgs;
 use super::exit::{Exit, Failure};
 use super::key::{Reach, to_json};
+use super::until::StaysUntil;
 use super::values::{apply, is_not_here, read_kind, take};
 use super::{output, show};
 
@@ -61,6 +62,8 @@ pub(crate) struct ListAdd {
     at: Option<Place>,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -73,6 +76,8 @@ pub(crate) struct ListMove {
     to: Place,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -86,6 +91,8 @@ pub(crate) struct ListSet {
     value: String,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -97,6 +104,8 @@ pub(crate) struct ListRemove {
     elements: Vec<Place>,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    until: StaysUntil,
 }
 
 #[derive(Debug, Args)]
@@ -138,13 +147,13 @@ pub(crate) fn run(folder: &Path, command: &ListCommand) -> Result<(), Failure> {
             let after = list.after_move(list.find(&args.element)?, list.find(&args.to)?);
             let element = list.name(&args.element)?;
             let op = json!({"op": "move_after", "element": element, "after": after});
-            apply(&door, &args.key, &args.reach, &op).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
         }
         ListCommand::Set(args) => {
             let list = List::read(&door, &args.key, &args.reach)?;
             let (element, value) = (list.name(&args.element)?, to_json(args.value.as_bytes()));
             let op = json!({"op": "write_element", "element": element, "value": value});
-            apply(&door, &args.key, &args.reach, &op).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
         }
         ListCommand::Rm(args) => {
             let list = List::read(&door, &args.key, &args.reach)?;
@@ -152,7 +161,7 @@ pub(crate) fn run(folder: &Path, command: &ListCommand) -> Result<(), Failure> {
             let names: Vec<&str> = names.collect::<Result<_, _>>()?;
             names.into_iter().try_for_each(|element| {
                 let op = json!({"op": "remove_element", "element": element});
-                apply(&door, &args.key, &args.reach, &op).map(drop)
+                apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
             })
         }
         ListCommand::Take(args) => take(&door, args),
@@ -175,7 +184,7 @@ fn add(door: &NodeClient, args: &ListAdd) -> Result<(), Failure> {
     for value in &args.values {
         let value = to_json(value.as_bytes());
         let op = json!({"op": "insert_after", "after": after, "value": value});
-        if let ChangeAnswer::One(added) = apply(door, &args.key, &args.reach, &op)? {
+        if let ChangeAnswer::One(added) = apply(door, &args.key, &args.reach, args.until, &op)? {
             after = added.element;
         }
     }

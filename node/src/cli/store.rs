@@ -110,6 +110,11 @@ fn tell(remains: &Remains) -> Result<(), Failure> {
             "the previous store is kept in {}",
             aside.display()
         ))?;
+        if !remains.is_whole() {
+            output::note(
+                "# keys may be missing, have earlier values, or be back after their deletion. Other replicas repair this; without them, restore a backup",
+            );
+        }
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::api_path::ApiPath;
 /// The option for the expiry of a written key.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct StaysUntil {
-    /// Delete the key after a time such as 90s, 1h or 30d, or at a date such as 2027-01-31T18:00:00Z; `never` overrides the default of its namespace
+    /// Delete the key after a time such as 90s, 1h or 30d, or at a date such as 2027-01-31T18:00:00Z; `never` overrides the default of its namespace, and `keep` leaves its deadline as it is
     #[arg(long, value_parser = expires, value_name = "TIME", allow_hyphen_values = true)]
     expires: Option<Expires>,
 }
@@ -21,14 +21,18 @@ impl StaysUntil {
         let expires_ms = match self.expires {
             None | Some(Expires::AsItsNamespace) => None,
             Some(Expires::Never) => Some(NEVER.to_owned()),
+            Some(Expires::KEEP) => Some("keep".to_owned()),
             Some(Expires::After(lifetime)) => Some(lifetime.ms().to_string()),
         };
         path.with_some("expires_ms", expires_ms)
     }
 }
 
-/// Parses a duration, a point in time, or `never`.
+/// Parses a duration, a point in time, `never` or `keep`.
 fn expires(text: &str) -> Result<Expires, String> {
+    if text == "keep" {
+        return Ok(Expires::KEEP);
+    }
     if text == NEVER {
         return Ok(Expires::Never);
     }

@@ -316,16 +316,23 @@ pub(crate) fn apply(
     door: &NodeClient,
     key: &Key,
     reach: &Reach,
+    until: StaysUntil,
     op: &Json,
 ) -> Result<ChangeAnswer, Failure> {
-    let answer: ChangeAnswer = door.post(reach.path("keys", key), op)?;
+    let answer: ChangeAnswer = door.post(until.on(reach.path("keys", key)), op)?;
     reach.tell(answer.acknowledged());
     Ok(answer)
 }
 
 /// Removes an element from a set or a list, and prints it.
 pub(crate) fn take(door: &NodeClient, args: &KeyArgs) -> Result<(), Failure> {
-    let element = match apply(door, &args.key, &args.reach, &json!({"op": "take"}))? {
+    let element = match apply(
+        door,
+        &args.key,
+        &args.reach,
+        args.until,
+        &json!({"op": "take"}),
+    )? {
         ChangeAnswer::List(list) => list.answers.into_iter().next(),
         ChangeAnswer::One(_) => None,
     };

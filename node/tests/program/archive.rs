@@ -329,3 +329,55 @@ fn a_log_without_its_snapshot_is_restored_and_its_erasure_holds() {
     assert_eq!(ok(&new, "get notes/a"), "later");
     assert!(!output(&new, "get users/ann").status.success());
 }
+
+/// Returns a stopped copy of a node. The archive does not rely on the marker of the folder.
+fn clone_of(site: &Site) -> Site {
+    let clone = Site::empty();
+    site.signal("-STOP");
+    crate::site::copy_folder(&site.folder(), &clone.folder());
+    site.signal("-CONT");
+    clone
+}
+
+#[test]
+#[ignore = "long"]
+fn no_copy_of_a_node_overwrites_its_archive_until_it_takes_over() {
+    let mut site = Site::founded("one");
+    site.stop();
+    let (file, nas) = (site.folder().join("settings.toml"), path(&site));
+    fs::write(
+        &file,
+        format!(
+            "backup_to = {nas:?}\n{}",
+            fs::read_to_string(&file).unwrap()
+        ),
+    )
+    .unwrap();
+    site.up();
+    until_saved(&site);
+    let mut clone = clone_of(&site);
+    fails(&clone, "up", 6, "this node is a clone");
+    // A crash is no copy.
+    site.kill();
+    site.up();
+    ok(&site, "put orders/real 1");
+    until_saved(&site);
+    site.stop();
+
+    clone.up();
+    ok(&clone, "put orders/test 1");
+    clone.until_shown(&["status"], "was cloned or rolled back");
+    let nas = nas.display();
+    fails(&clone, &format!("backup --to {nas}"), 6, "--take-over");
+    let other = Site::founded("other");
+    ok(&other, &format!("restore --from {nas}"));
+    assert_eq!(ok(&other, "ls orders/"), "orders/real\n");
+
+    ok(&clone, &format!("restore --from {nas} --merge"));
+    assert_eq!(ok(&clone, "ls orders/"), "orders/real\norders/test\n");
+    ok(&clone, &format!("backup --to {nas} --take-over"));
+    until_saved(&clone);
+    clone.stop();
+    site.up();
+    site.until_shown(&["status"], "was cloned or rolled back");
+}

@@ -37,3 +37,19 @@ fn a_namespace_is_told_how_long_its_keys_stay() {
     assert_eq!(known.get("expires_at_ms"), None);
     assert_eq!(site.fails(&["namespace", "set", "logs"]).0, 2);
 }
+
+#[test]
+fn a_write_keeps_a_deadline_on_request_and_says_when_it_ends_one() {
+    let site = Site::founded("one");
+    let deadline = || site.json(&["get", "a/b", "--json"])["expires_at_ms"].as_u64();
+    let is_noted =
+        |args: &[&str]| String::from_utf8_lossy(&site.run(args).stderr).contains("stays for good");
+    site.ok(&["incr", "a/b", "--expires", "1h"]);
+    let first = deadline().unwrap();
+    site.ok(&["incr", "a/b", "--expires", "keep"]);
+    assert_eq!(deadline(), Some(first));
+    assert!(is_noted(&["incr", "a/b"]) && !is_noted(&["incr", "a/b"]));
+    assert_eq!(deadline(), None);
+    site.ok(&["set", "add", "a/set", "x", "--expires", "1h"]);
+    assert!(is_noted(&["set", "add", "a/set", "y"]));
+}

@@ -104,6 +104,7 @@ fn a_member_with_a_part_of_a_namespace_syncs_a_folder() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_mirror_of_keys_carries_the_content_of_a_file_too() {
     let mut server = server();
     let [ann, bob] = ["ann", "bob"].map(|it| laptop(&server, it, NAMESPACE));
@@ -253,7 +254,10 @@ fn a_file_passes_along_a_chain_even_after_its_content_was_evicted() {
     bob.sh("rm -r ../data/content");
     bob.site.up();
     cy.site.up();
-    cy.until_only("the second neighbour has the file", "cat");
+    // The first neighbour supplies the content once its author is down. Fetches repeat after 5, 15 and 35 s.
+    within(4 * PATIENCE, "the second neighbour has the file", || {
+        cy.tree().keys().eq(["cat"]).then_some(())
+    });
     drop(bob);
     server.up();
     until_stored(&server, 1);

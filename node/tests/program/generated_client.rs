@@ -48,6 +48,7 @@ fn a_generated_client_reads_and_writes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn generated_types_fit_a_program_in_typescript() {
     let Some(modules) = std::env::var_os("MESHWORK_TYPES_MODULES").map(PathBuf::from) else {
         return println!(

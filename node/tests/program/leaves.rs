@@ -597,3 +597,32 @@ fn a_transaction_is_stored_accepted_and_refused_as_a_whole() {
     assert_eq!(value(&site, "shared/paid"), "7");
     assert!(!site.ok(&["ls", "shared/"]).contains("open"));
 }
+
+#[test]
+#[ignore = "long"]
+fn an_offline_write_before_the_deadline_keeps_the_whole_value_and_a_later_one_does_not() {
+    let site = Site::founded("hub");
+    let ticket = invite(&site, &[]);
+    let keys = ["shared/early", "shared/late", "shared/anew"];
+    for key in keys {
+        site.ok(&["incr", key, "7", "--expires", "12s"]);
+    }
+    let (leaf, folder) = joined(&ticket);
+    drop(leaf);
+    let leaf = offline(&folder);
+    leaf.apply(keys[0], [Op::Add(3)]).unwrap();
+    leaf.apply(keys[2], [Op::Add(3)]).unwrap();
+    eventually("the keys expire", || {
+        (site.run(&["ls", "shared/"]).status.code() == Some(4)).then_some(())
+    });
+    leaf.apply(keys[1], [Op::Add(3)]).unwrap();
+    site.ok(&["incr", keys[2], "1", "--expires", "1h"]);
+    drop(leaf);
+    let leaf = online(&folder);
+    leaf.sync(PATIENCE).unwrap();
+    assert_eq!(keys.map(|it| value(&site, it)), ["10", "3", "11"]);
+    eventually("the leaf agrees", || {
+        let sums = keys.map(|it| leaf.object(it).unwrap().as_counter().map(|it| it.value()));
+        (sums == [10, 3, 11].map(Some)).then_some(())
+    });
+}

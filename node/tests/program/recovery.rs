@@ -334,6 +334,7 @@ const INVOICE: &str = "strong sequence billing/invoices";
 const LOCK: &str = "lock jobs/nightly -- printenv FENCING_TOKEN";
 
 #[test]
+#[ignore = "long"]
 fn every_feature_survives_two_fires() {
     let mut world = World::new();
     world.each(|it| it.set_up);

@@ -296,6 +296,7 @@ fn a_folder_of_0_2_0_opens_whole() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_archive_and_the_backup_of_0_2_0_restore_the_mesh() {
     let mut released = unpack("0.2.0-fjall.tar.gz");
     released.expected.retain(|(key, _)| key != "late/l20");

@@ -8,6 +8,22 @@ use crate::site::{Site, eventually};
 struct Machine(Site);
 
 impl Machine {
+    fn new() -> Option<Self> {
+        let machine = Self(Site::empty());
+        let is_mounted = machine.script("truncate -s 2G disk; mkfs.ext4 -q -J size=8 disk; mkdir -p \"$0\"; mount -o loop disk \"$0\"");
+        if !is_mounted {
+            println!("SKIPPED: no loop devices here");
+        }
+        is_mounted.then_some(machine)
+    }
+
+    fn while_off(&mut self, script: &str) {
+        self.0.stop();
+        assert!(self.script(&format!(
+            "umount \"$0\"; {script}; mount -o loop disk \"$0\""
+        )));
+    }
+
     fn script(&self, script: &str) -> bool {
         let mut shell = Command::new("sh");
         shell
@@ -32,10 +48,9 @@ impl Drop for Machine {
 #[test]
 #[ignore = "long"]
 fn a_member_that_writes_alone_after_a_rollback_loses_nothing() {
-    let mut ben = Machine(Site::empty());
-    if !ben.script("truncate -s 2G disk; mkfs.ext4 -q -J size=8 disk; mkdir -p \"$0\"; mount -o loop disk \"$0\"") {
-        return println!("SKIPPED: no loop devices here");
-    }
+    let Some(mut ben) = Machine::new() else {
+        return;
+    };
     let ann = Site::founded("ann");
     ben.0.join("ben", &ann.invite());
     for (amount, sum, then) in [
@@ -46,8 +61,7 @@ fn a_member_that_writes_alone_after_a_rollback_loses_nothing() {
         ben.sell(amount);
         ben.0.ok(&["sync"]);
         ann.until_shown(&["get", "shop/sold"], sum);
-        ben.0.stop();
-        assert!(ben.script(&format!("umount \"$0\"; {then}; mount -o loop disk \"$0\"")));
+        ben.while_off(then);
     }
     ann.signal("-STOP");
     ben.0.up();
@@ -67,4 +81,43 @@ fn a_member_that_writes_alone_after_a_rollback_loses_nothing() {
         });
     }
     ann.until_shown(&["doctor", "--deep"], "0 differed");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_only_server_gets_its_lost_writes_from_a_backup_and_writes_on() {
+    let Some(mut shop) = Machine::new() else {
+        return;
+    };
+    shop.0.set_up(&["init", "--mesh", "shop", "--voter"]);
+    let [nas, file] = ["nas", "all.json"].map(|it| shop.0.path(it));
+    for (amount, then) in [("1", "cp disk snapshot"), ("10", "cp snapshot disk")] {
+        shop.0.up();
+        shop.0.until_led();
+        shop.sell(amount);
+        shop.0.ok(&["namespace", "create", "bank", "--strong"]);
+        shop.0.ok(&["put", "bank/last", amount]);
+        shop.0.ok(&["backup", "--to", &nas]);
+        drop(std::fs::remove_file(&file));
+        shop.0.ok(&["backup", &file]);
+        shop.while_off(then);
+    }
+    // Only an archive tells where the histories part.
+    for (source, alone, sum) in [(&nas, Some("100"), "1111"), (&file, None, "1011")] {
+        shop.0.up();
+        shop.0.until_led();
+        alone.inspect(|it| shop.sell(it));
+        let restored = shop.0.run(&["restore", "--from", source, "--merge"]);
+        let is_named =
+            String::from_utf8_lossy(&restored.stderr).contains("bank/last has another value");
+        assert!(restored.status.success() && is_named, "{restored:?}");
+        shop.sell("1000");
+        assert_eq!(shop.0.ok(&["get", "shop/sold"]).trim(), sum);
+        assert_eq!(
+            shop.0.ok(&["set", "show", "shop/tags"]).lines().count(),
+            sum.matches('1').count()
+        );
+        shop.0.refuses(&["backup", "--to", &nas], 6, "--take-over");
+        shop.while_off("cp snapshot disk");
+    }
 }

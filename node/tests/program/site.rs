@@ -24,7 +24,8 @@ pub(crate) const LOCAL: [&str; 4] = ["--listen", "127.0.0.1:0", "--http", "127.0
 pub(crate) fn free_address() -> SocketAddr {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let mut addresses = (0..10_000).map(|_| {
-        let number = std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed);
+        // Two test programs may have consecutive process ids.
+        let number = std::process::id() % 10_000 * 3_821 + TRIED.fetch_add(1, Ordering::Relaxed);
         let port = 20_000 + u16::try_from(number % 10_000).unwrap();
         SocketAddr::from(([127, 0, 0, 1], port))
     });

@@ -29,6 +29,7 @@ mod quiet;
 mod recovery;
 mod rest;
 mod roles;
+mod rollbacks;
 mod seeds;
 mod standby;
 mod traces;

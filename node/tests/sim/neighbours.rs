@@ -2,11 +2,11 @@
 
 use meshwork::sim::World;
 use meshwork_membership::MemberRole;
-use meshwork_sim::internals::{make_till, run_sites};
+use meshwork_sim::internals::{run_sites, start_with_tills};
 use meshwork_sync::internals::NeighbourBug;
 use meshwork_sync::{Level, Terms};
 
-use super::{at, check_seeds, run, secs, start_all};
+use super::{at, check_seeds, run, secs};
 
 #[test]
 fn each_connected_group_converges() {
@@ -35,16 +35,9 @@ fn a_revived_deletion_and_a_doubled_sum_are_found() {
 /// Starts three servers, and limited members that mirror the keys of their sites.
 async fn start_sites(world: &World, size: usize) {
     (0..3).for_each(|it| world.set_role(it, MemberRole::Server));
-    (3..world.machines()).for_each(|it| world.store_nothing(it));
-    world.acquaint_all();
-    start_all(world, secs(10)).await;
-    for till in 3..world.machines() {
-        make_till(
-            world,
-            till,
-            &format!("shops/{}/", (till - 3) / size).parse().unwrap(),
-        );
-    }
+    let tills = (3..world.machines())
+        .map(|it| (it, format!("shops/{}/", (it - 3) / size).parse().unwrap()));
+    start_with_tills(world, &tills.collect()).await;
     world.sleep(secs(90)).await;
 }
 

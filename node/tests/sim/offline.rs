@@ -151,7 +151,7 @@ fn without_a_level_nothing_fails_for_lack_of_network_but_what_is_not_here() {
 }
 
 #[test]
-fn a_device_restores_the_sums_that_it_has_renewed_too_late() {
+fn sums_that_a_device_has_renewed_stay_whole_and_are_in_its_history() {
     run(7, 6, |world| async move {
         start_all(&world, minutes(1)).await;
         let add = async |machine, amount, lifetime| {
@@ -172,7 +172,7 @@ fn a_device_restores_the_sums_that_it_has_renewed_too_late() {
         let device = world.mesh(DEVICE).unwrap();
         for name in names() {
             let sum = at(Level::All, &world, 0, "sums").counter(&name);
-            assert_eq!(sum.get().await, Ok(101));
+            assert_eq!(sum.get().await, Ok(106));
             let (key, all) = (
                 Key::new("sums", name.as_bytes()).unwrap(),
                 Options::level(Level::All),

@@ -28,6 +28,12 @@ pub async fn describe_rollback(mesh: &Mesh) -> Option<String> {
             found.doubtful_keys
         );
     }
+    if mesh
+        .call(|node, _| meshwork_claims::internals::awaits_votes(node.claims()))
+        .await?
+    {
+        text += ". It decides no claims until it has the votes of a majority without it. If most voters were rolled back, run `meshwork strong recover --claims`";
+    }
     Some(text)
 }
 

@@ -2,6 +2,7 @@
 
 use futures::{StreamExt, stream};
 use meshwork_crdt::{CausalContext, Kind, Limits, Object, Op};
+use meshwork_sync::internals::hear_saved_dot;
 use meshwork_sync::{Expires, Item, Key, KeyChange, SeenRecord, Work, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
 
@@ -132,6 +133,17 @@ pub async fn import_states(
     mesh.call(|node, clock| node.replication_mut().pause_collection(clock.now))
         .await;
     let erasures = &erasures(mesh).await.unwrap_or_default();
+    let writer = mesh.running.replica();
+    let hear = |counter| {
+        mesh.call(move |node, clock| {
+            hear_saved_dot(
+                node.replication_mut(),
+                clock.now,
+                meshwork_crdt::Dot::new(writer, counter),
+            )
+        })
+    };
+    let last_dot = hear(0).await.unwrap_or(u64::MAX);
     let imports = stream::iter(items).map(|Item { key, object }| async move {
         let saved = key
             .check()
@@ -140,6 +152,11 @@ pub async fn import_states(
         let saved = saved.ok_or_else(|| ImportError::Refused("its state is damaged".into()))?;
         if saved.has_value() && erasures.covers(&key) {
             return Err(ImportError::Erased);
+        }
+        // A store that was rolled back would draw the dots of its own backup again.
+        let own = saved.version().max_of(writer);
+        if own > last_dot {
+            hear(own).await;
         }
         Ok(mesh.import_state(&key, &saved, mode).await?)
     });

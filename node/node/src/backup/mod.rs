@@ -15,3 +15,4 @@ pub(crate) mod pages;
 pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod scan;
+pub(crate) mod testimony;

@@ -24,6 +24,7 @@ pub enum BackupRequest {
     ImportSeen(Vec<SeenRecord>),
     MissingContents(Vec<ContentId>),
     KeepOnlyDocument(Key),
+    Testify(Vec<u8>),
 }
 
 /// The first byte of each encoding.
@@ -54,6 +55,10 @@ impl BackupRequest {
             Self::ImportStates(items, mode) => {
                 Some(encode(&import_states(mesh, items, mode).await))
             }
+            Self::Testify(position) => super::testimony::testify(mesh, position)
+                .await
+                .as_ref()
+                .map(encode),
             Self::ImportSeen(seen) => import_seen(mesh, seen).await.as_ref().map(encode),
             Self::MissingContents(wanted) => Some(encode(&missing_contents(mesh, wanted).await)),
             Self::KeepOnlyDocument(key) => Some(encode(&mesh.keep_only_document(key).await)),

@@ -18,7 +18,8 @@ pub enum Ended {
     /// copied.
     #[error(
         "another process runs with the same node key: this data folder is a copy. \
-         Stop one of them. To run a second node, join with a new ticket and an empty folder"
+         Stop one of them. If this copy has taken writes, run it once without the other, which \
+         merges them. To run a second node, join with a new ticket and an empty folder"
     )]
     Impostor,
     /// The storage thread has ended.

@@ -12,6 +12,7 @@ pub(crate) mod extensions;
 mod folder_marker;
 pub(crate) mod followers;
 pub(crate) mod leaving;
+pub(crate) mod lifetimes;
 pub(crate) mod limits;
 mod links;
 pub(crate) mod listeners;
@@ -74,6 +75,7 @@ pub struct Running {
     /// The content of files, or `None` in a simulated mesh.
     pub contents: Option<Contents>,
     pub unsettled: UnsettledReferences,
+    pub ended_lifetimes: lifetimes::EndedLifetimes,
     pub limits: Limits,
     pub extensions: Extensions,
     /// The exporter of traces, if one is configured.

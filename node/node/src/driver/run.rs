@@ -352,6 +352,9 @@ impl Driver {
                 Output::Replication(Replicated::Refused { peer, by, reason }) => {
                     note_refusal(peer, by, reason);
                 }
+                Output::Replication(Replicated::LifetimeEnded { dot }) => {
+                    self.running.ended_lifetimes.note(dot)
+                }
                 Output::Replication(Replicated::RolledBack { writer }) => {
                     tracing::warn!(%writer, "this node was rolled back or cloned: it keeps its writes, takes a new replica id, and catches up");
                     self.running.writer.send_replace(writer);

@@ -83,7 +83,7 @@ impl EventLog {
     /// stream from the last id to a greater one.
     async fn append_in_order(&self, json: Vec<u8>) -> Result<Appended, LogError> {
         let namespace = self.keys.namespace.clone();
-        if matches!(self.expires, Expires::After(_)) {
+        if matches!(self.expires, Expires::After(_)) && self.expires != Expires::KEEP {
             return Err(LogError::Write(WriteError::Lasting { namespace }.into()));
         }
         let (head, timeout) = (self.key(HEAD)?, self.options.timeout);

@@ -188,6 +188,7 @@ impl Appender<'_> {
                 return Ok(written);
             }
         }
+        drop(writes);
         self.hub.counts.readings.fetch_add(count, Relaxed);
         // A position before the majority would turn away the readings of a member that is then lost.
         if outcome == Outcome::Saved && batch.is_next {

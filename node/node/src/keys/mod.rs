@@ -122,7 +122,9 @@ impl Mesh {
         held.settle_after(written.as_ref());
         match written.ok_or(RequestError::Stopped)? {
             Err(WriteError::Strong { namespace }) => match (as_strong, expires) {
-                (_, Expires::After(_)) => Err(WriteError::Lasting { namespace }.into()),
+                (_, Expires::After(_)) if expires != Expires::KEEP => {
+                    Err(WriteError::Lasting { namespace }.into())
+                }
                 (Some(op), _) => self.write_strong(op, options.timeout).await,
                 (None, _) => Err(WriteError::Strong { namespace }.into()),
             },

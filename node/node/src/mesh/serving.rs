@@ -154,6 +154,11 @@ pub fn exports_spans(mesh: &Mesh) -> bool {
     mesh.running.spans.is_some()
 }
 
+/// Whether a write that was just answered has removed the deadline of its key without being asked to.
+pub fn has_ended_lifetime(mesh: &Mesh, dot: meshwork_crdt::Dot) -> bool {
+    mesh.running.ended_lifetimes.contains(dot)
+}
+
 /// Passes a span to the exporter, if there is any.
 pub fn export_span(mesh: &Mesh, span: Span) {
     if let Some(sink) = &mesh.running.spans {

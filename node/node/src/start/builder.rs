@@ -580,6 +580,7 @@ impl Builder {
         let (commands, received) = mpsc::channel(COMMANDS);
         let (report, ended) = watch::channel(None);
         let running = Arc::new(Running {
+            ended_lifetimes: Default::default(),
             id,
             mesh_name: member.mesh_name.clone(),
             is_ephemeral: self.role == MemberRole::Ephemeral,

@@ -189,7 +189,7 @@ impl HeldText {
 
     /// Returns the time from which on an object may have expired, in milliseconds since 1970.
     fn deadline_ms(&self, object: &Object) -> Option<u64> {
-        let at_ms = object.as_expiry()?.latest_ms()?;
+        let at_ms = meshwork_crdt::internals::deadlines(object)?.latest_ms()?;
         Some(match self.running.net.is_some() {
             true => at_ms.saturating_sub(EXPIRES_EARLY_MS),
             // A simulated mesh has a clock of its own.

@@ -59,7 +59,7 @@
  * @typedef {object} ChangeOptions
  * @property {Level} [level]
  * @property {number} [timeoutMs] How long the node waits for replicas.
- * @property {number | 'never'} [expiresMs] The lifetime of the key.
+ * @property {number | 'never' | 'keep'} [expiresMs] The lifetime of the key.
  * @property {boolean} [undo] `false` saves the read before the change, which `undo()` needs.
  * @property {number} [patienceMs] How long the change may stay pending. By default there is no limit.
  */

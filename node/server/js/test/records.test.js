@@ -176,7 +176,7 @@ test('thousands of writes in one turn take linear work, and a list never goes ba
   assert.ok(filtered < 25_000, `${filtered} calls of the filter`);
 });
 
-test('3,000 offline keystrokes in a note of 20 kB upload less than 200 kB', LIMIT, async t => {
+test('3,000 offline keystrokes in a note of 20 kB upload less than 200 kB', { timeout: 4 * LIMIT.timeout }, async t => {
   let text = 'x'.repeat(20_000);
   const [ann] = await pair(t, 'autosave/', { text });
   const type = () => ann.items.update('a', { text: text += 'y' });

@@ -13,6 +13,8 @@ pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 pub(super) const IDEMPOTENT_REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 /// The id of the last event that the client of an event stream has received.
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// Reports that a write has removed the deadline of its key.
+pub(super) const MESHWORK_LIFETIME: HeaderName = HeaderName::from_static("meshwork-lifetime");
 /// With the value `text`, integers that JavaScript cannot represent are returned as strings.
 pub(super) const MESHWORK_NUMBERS: HeaderName = HeaderName::from_static("meshwork-numbers");
 /// The nodes that together make a change with an `Idempotency-Key` only once.
@@ -68,11 +70,12 @@ const PASSED_OVER: [&str; 5] = [
     "x-requested-with",
 ];
 /// The fields of answers that a page may read.
-static SHOWN: [HeaderName; 7] = [
+static SHOWN: [HeaderName; 8] = [
     header::ACCEPT_RANGES,
     header::CONTENT_RANGE,
     header::ETAG,
     IDEMPOTENT_REPLAYED,
+    MESHWORK_LIFETIME,
     MESHWORK_SESSION,
     MESHWORK_STALE,
     header::RETRY_AFTER,

@@ -37,7 +37,7 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
     };
     let response = tokio::select! {
         biased;
-        response = (route.answer)(request, door.clone()) => response,
+        response = super::lifetimes::reported((route.answer)(request, door.clone())) => response,
         ended = ended_while_reading(authority) => return ended.into_response(),
     };
     if response.body().size_hint().exact().is_some() {

@@ -43,6 +43,7 @@ mod headers;
 mod keeping;
 mod keys;
 mod lasting;
+mod lifetimes;
 mod links;
 mod logs;
 mod many;

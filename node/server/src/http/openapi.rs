@@ -58,6 +58,8 @@ struct SharedParameters {
     /// differ by a minute. A few minutes later, the key is deleted on all nodes. Each write sets
     /// the deadline anew, and removes it if neither the write nor the namespace has a lifetime. Of
     /// concurrent writes, the latest deadline counts, and the key stays if one of them has none.
+    /// `keep` leaves the deadline as it is. If a write without this parameter removes a deadline,
+    /// its answer has the header `Meshwork-Lifetime: ended`.
     /// 409 `never_expires`: keys of strong namespaces do not expire.
     expires_ms: LifetimeForm,
     /// A lease that was begun on this node. The change is made only while the lease lasts, and a

@@ -315,7 +315,9 @@ impl KeyRequest {
     pub(super) async fn write(&self, op: Op) -> Result<Written, DoorFailure> {
         let (expires, options) = (self.expires, self.options());
         let write = self.mesh.write_until(&self.key, op, expires, options);
-        Ok(self.in_time(write).await??)
+        let written = self.in_time(write).await??;
+        super::lifetimes::note(&self.mesh, &written);
+        Ok(written)
     }
 
     /// Appends an entry to the stream with the name of the key.
@@ -346,7 +348,15 @@ impl KeyRequest {
         let change = self
             .mesh
             .change_until(&self.key, function, expires, options);
-        self.in_time(change).await
+        let changed = self.in_time(change).await?;
+        if let Ok(Answered {
+            written: Some(written),
+            ..
+        }) = &changed
+        {
+            super::lifetimes::note(&self.mesh, written);
+        }
+        Ok(changed)
     }
 
     /// Runs a computation that keeps a thread busy.
@@ -405,16 +415,16 @@ fn too_late() -> DoorFailure {
     DoorFailure::new(FailureClass::Late, "timeout", message)
 }
 
-/// Parses the lifetime of a key: a number of milliseconds, or `never`.
+/// Parses the lifetime of a key: a number of milliseconds, `never` or `keep`.
 fn expires(text: Option<&str>) -> Result<Expires, DoorFailure> {
-    let Some(text) = text else {
-        return Ok(Expires::default());
+    let text = match text {
+        None => return Ok(Expires::default()),
+        Some("never") => return Ok(Expires::Never),
+        Some("keep") => return Ok(Expires::KEEP),
+        Some(text) => text,
     };
-    if text == "never" {
-        return Ok(Expires::Never);
-    }
     let ms: u64 = text.parse().map_err(|_no_number| {
-        let message = "expires_ms must be a number of milliseconds from now, or never";
+        let message = "expires_ms must be a number of milliseconds from now, never or keep";
         DoorFailure::bad("bad_expiry", message)
     })?;
     Ok(Expires::After(ms.try_into()?))

@@ -124,10 +124,8 @@ impl Inner {
                 self.start_after(lasts + secs(1), machine);
             }
             Fault::BitFlip { machine, which } => self.flip_bit(machine, which),
-            Fault::OldCopy { machine, age } => {
-                let image = self.image_of(machine);
-                self.later(age, move |inner| inner.restore(machine, image));
-            }
+            Fault::OldCopy { machine, age } => self.copy_for(machine, age, Self::restore),
+            Fault::Rollback { machine, age } => self.copy_for(machine, age, Self::roll_back),
             Fault::LostDisk { machine } => self.lose_disk(machine),
             Fault::LostJournal { machine, span, age } => self.fill_journal(machine, span, age),
             Fault::Clone { machine } => self.clone_disk(machine),
@@ -263,6 +261,26 @@ impl Inner {
         self.later(lasts, move |inner| {
             inner.machines[machine].disk.flush_us = before;
         });
+    }
+
+    fn copy_for(&mut self, machine: usize, age: Duration, then: fn(&mut Self, usize, Arc<Memory>)) {
+        let image = self.image_of(machine);
+        self.later(age, move |inner| then(inner, machine, image));
+    }
+
+    fn roll_back(&mut self, machine: usize, image: Arc<Memory>) {
+        if !self.may_lose_disk(machine) {
+            return self.note(format_args!("n{machine} keeps its disk"));
+        }
+        self.kill(machine);
+        self.disk_lost = self.now;
+        let target = &mut self.machines[machine];
+        target.disk.replace(image);
+        target.is_rolled_back = true;
+        // The oracles know a write by its dot, so they could not follow one that moves to another id.
+        target.serves_from = self.now + secs(3);
+        self.machines[machine].claims = Claims::of_snapshot(&*self.store(machine), self.now);
+        self.start_after(secs(1), machine);
     }
 
     fn image_of(&mut self, machine: usize) -> Arc<Memory> {

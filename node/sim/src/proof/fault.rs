@@ -88,6 +88,10 @@ pub enum Fault {
     /// A disk is restored from a copy of this age.
     #[error("n{machine} is copied, and restored from that after {age:?}")]
     OldCopy { machine: usize, age: Duration },
+    /// A machine is rolled back to a snapshot of this age, so that only its peers can notice it. Its
+    /// clients return two seconds after its start. The kind of this fault is that of an old copy.
+    #[error("n{machine} gets a snapshot, and is rolled back to it after {age:?}")]
+    Rollback { machine: usize, age: Duration },
     /// A disk is lost, and its node starts with an empty one.
     #[error("n{machine} loses its disk")]
     LostDisk { machine: usize },
@@ -165,6 +169,7 @@ impl Fault {
     pub(crate) const fn harm(&self) -> Harm {
         let (moves_data, loses_disk) = match self {
             Self::OldCopy { .. }
+            | Self::Rollback { .. }
             | Self::LostDisk { .. }
             | Self::LostJournal { .. }
             | Self::Remove { .. } => (true, true),

@@ -40,6 +40,7 @@ macro_rules! kinds {
             pub const fn kind(&self) -> FaultKind {
                 match self {
                     $(Self::$kind { .. } => FaultKind::$kind,)+
+                    Self::Rollback { .. } => FaultKind::OldCopy,
                 }
             }
         }

@@ -115,8 +115,29 @@ impl World {
     }
 }
 
+/// Starts a mesh with limited members that mirror their prefixes. All members know this from their
+/// start, because each of N members would otherwise read its list for each of N announcements.
+pub async fn start_with_tills(world: &World, tills: &BTreeMap<usize, Prefix>) {
+    for (till, prefix) in tills {
+        world.store_nothing(*till);
+        world.inner.borrow_mut().machines[*till]
+            .mirrors
+            .insert(prefix.clone());
+    }
+    world.acquaint_all();
+    world.start(CLOUD);
+    tills
+        .iter()
+        .for_each(|(till, prefix)| world.limit_to(*till, prefix.clone()));
+    (CLOUD + 1..world.machines()).for_each(|it| world.start(it));
+    world.sleep(Duration::from_secs(10)).await;
+    tills
+        .iter()
+        .for_each(|(till, prefix)| world.mirror_prefix(*till, prefix));
+}
+
 /// Makes a running machine a limited member that mirrors its prefix.
-pub fn make_till(world: &World, machine: usize, prefix: &Prefix) {
+fn make_till(world: &World, machine: usize, prefix: &Prefix) {
     world.limit_to(machine, prefix.clone());
     world.mirror_prefix(machine, prefix);
 }

@@ -25,6 +25,7 @@ async fn forget(world: &World) {
     world.sleep(secs(1)).await;
     world.kill(1);
     world.inner.borrow_mut().machines[1].disk.replace(image);
+    world.inner.borrow_mut().machines[1].is_rolled_back = true;
 }
 
 #[test]
@@ -43,7 +44,7 @@ fn a_rolled_back_acceptor_gets_its_votes_again() {
         world.kill(0);
         assert_eq!(claim(&world, 2, "second").await.unwrap(), b"first");
         let names = world.mesh(2).unwrap().claims("names").unwrap();
-        names.claim("bob", "first").await.unwrap();
+        assert_eq!(names.claim("bob", "first").await.unwrap().value, b"first");
     });
     ended.unwrap();
 }
@@ -71,7 +72,7 @@ fn every_node_explains_a_fork_until_the_recovery() {
         world.kill(0);
         assert_eq!(bank(2).get("x").await.unwrap().unwrap().value, b"7");
         assert_eq!(claim(&world, 2, "second").await.unwrap(), b"first");
-        names.claim("bob", "first").await.unwrap();
+        assert_eq!(names.claim("bob", "first").await.unwrap().value, b"first");
     });
     ended.unwrap();
 }

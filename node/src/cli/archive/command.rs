@@ -16,6 +16,7 @@ use super::objects::Archive;
 use super::prune::prune;
 use super::records::ChunkedRecords;
 use super::snapshot::SnapshotScan;
+use super::witness::{ArchiveWitness, FollowerSign};
 use crate::cli::age_file::RecipientArgs;
 use crate::cli::backup::tell_lacks;
 use crate::cli::client::NodeClient;
@@ -35,6 +36,9 @@ pub(crate) struct ArchiveArgs {
     /// How far a restore from the archive can go back, 30d by default; older states are deleted
     #[arg(long, requires = "to", conflicts_with = "file", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     keep: Option<Duration>,
+    /// Continue the archive although it has later writes of a clone or snapshot of this node
+    #[arg(long, requires = "to", conflicts_with = "file")]
+    take_over: bool,
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -44,6 +48,7 @@ pub(crate) struct ArchiveArgs {
 pub(crate) struct ArchivePlan {
     pub(super) archive: Archive,
     pub(super) keep: Duration,
+    pub(super) sign: Option<FollowerSign>,
 }
 
 impl ArchivePlan {
@@ -69,7 +74,9 @@ impl ArchivePlan {
         let keep = backup_keep.map(|text| span::parse(&text)).transpose();
         let keep = keep.map_err(|reason| wrong(format!("`backup_keep`: {reason}")))?;
         let plan = Self::new(folder, &to, RecipientArgs::new(backup_encrypt_to), keep);
-        plan.map(Some).map_err(|failure| wrong(failure.message))
+        plan.map_err(|failure| wrong(failure.message))?
+            .for_follower(folder)
+            .map(Some)
     }
 
     fn new(
@@ -86,6 +93,15 @@ impl ArchivePlan {
         Ok(Self {
             archive: Archive::new(to, recipients)?,
             keep: keep.unwrap_or(KEEP),
+            sign: None,
+        })
+    }
+
+    /// Fails in the clone of a running follower. After a crash, this takes three to six seconds.
+    fn for_follower(self, folder: &Path) -> Result<Self, Failure> {
+        Ok(Self {
+            sign: FollowerSign::raise(folder, &self.archive)?,
+            ..self
         })
     }
 }
@@ -103,9 +119,14 @@ pub(crate) fn save(
     )?;
     let door = &NodeClient::open(folder)?;
     plan.archive.create(door)?;
-    if args.follow {
-        return follow(folder, plan);
+    let witness = ArchiveWitness::of(folder, door)?;
+    if args.take_over {
+        witness.take_over(&plan.archive, door)?;
     }
+    if args.follow {
+        return follow(folder, plan.for_follower(folder)?);
+    }
+    witness.advance(&plan.archive, door)?;
     let (archive, keep) = (&plan.archive, plan.keep);
     let scan = SnapshotScan {
         archive,

@@ -1,6 +1,6 @@
 //! The continuous backup: a log of deltas, and a snapshot from time to time.
 //!
-//! Four tasks run on their own threads, so that no slow task delays the log. Each repeats a step,
+//! Five tasks run on their own threads, so that no slow task delays the log. Each repeats a step,
 //! also after a failure. The follower is an ordinary client, so it cannot hold up its node.
 
 use std::collections::BTreeMap;
@@ -23,10 +23,12 @@ use super::catalog::{LogPlace, SnapshotName};
 use super::command::ArchivePlan;
 use super::contents;
 use super::lock::ArchiveLock;
+use super::objects::Archive;
 use super::prune::prune;
 use super::records::{ChunkedRecords, RecordsOutline};
 use super::snapshot::SnapshotScan;
 use super::storage::USES;
+use super::witness::{ArchiveWitness, is_copy};
 use crate::cli::backup::saved::SavedContent;
 use crate::cli::backup::source::{self, ChangeCursor};
 use crate::cli::backup::strong;
@@ -80,6 +82,7 @@ struct FollowerState {
 /// The written part of the log.
 #[derive(Clone, Default)]
 struct LogEnd {
+    witness: Option<ArchiveWitness>,
     next: LogPlace,
     cursor: ChangeCursor,
     records: Arc<ChunkedRecords>,
@@ -137,6 +140,12 @@ impl ArchiveFollower {
         follower.repeat("records", SECOND, move |it, door| {
             it.fetch_records(door, &mut mark)
         })?;
+        follower.repeat("witness", SECOND, |it, _| {
+            it.plan
+                .sign
+                .iter()
+                .try_for_each(|sign| sign.answer(&it.plan.archive))
+        })?;
         follower.repeat("contents", SECOND, FollowerShared::upload)?;
         follower.repeat("snapshot", SECOND, move |it, door| {
             it.snapshot(door, &mut last)
@@ -157,6 +166,7 @@ impl ArchiveFollower {
             thread::sleep(SECOND / 10);
         }
         self.shared.state.lock().is_stopped = true;
+        self.shared.plan.sign.iter().for_each(|it| it.lower());
         // Tasks that end release their locks.
         while self.threads.iter().any(|it| !it.is_finished()) && asked.elapsed() < patience() {
             self.threads.iter().for_each(|it| it.thread().unpark());
@@ -277,7 +287,10 @@ impl FollowerShared {
 
     /// Prunes after a refused write, because a full storage takes no further snapshot.
     fn make_room(&self, door: &NodeClient, failure: &Failure) {
-        if failure.exit == Exit::Refused && self.plan.archive.check_owner(door).is_ok() {
+        if failure.exit == Exit::Refused
+            && !is_copy(failure)
+            && self.plan.archive.check_owner(door).is_ok()
+        {
             drop(prune(&self.plan.archive, self.plan.keep));
         }
     }
@@ -328,10 +341,12 @@ impl FollowerShared {
         end.cursor = log.cursor.clone();
         if place.number == 0 {
             archive.create(door)?;
+            end.witness = Some(ArchiveWitness::of(&self.folder, door)?);
         } else if segment.has_gap {
             archive.check_owner(door)?;
         }
         if segment.has_gap || segment.records.is_some() || !segment.items.is_empty() {
+            end.advance(archive, door)?;
             let bytes = postcard::to_allocvec(segment)?;
             end.bytes += bytes.len();
             archive.put(&place.path(log.at_ms), archive.seal(bytes)?)?;
@@ -435,7 +450,7 @@ impl FollowerShared {
 
     /// Writes a snapshot if one is due, and prunes after it.
     fn snapshot(&self, door: &NodeClient, last: &mut Option<LastSnapshot>) -> Result<(), Failure> {
-        let ArchivePlan { archive, keep } = &self.plan;
+        let ArchivePlan { archive, keep, .. } = &self.plan;
         let end = self.state.lock().end.clone();
         if end.gaps == 0 {
             return Ok(());
@@ -457,6 +472,7 @@ impl FollowerShared {
             return Ok(());
         }
         archive.check_owner(door)?;
+        end.advance(archive, door)?;
         let scan = SnapshotScan {
             archive,
             door,
@@ -508,6 +524,14 @@ impl FollowerState {
                 .values()
                 .any(|it| it.since.elapsed() > 300 * SECOND);
         (is_stuck || self.end.gaps > self.closed_gaps) && !self.problems.contains_key("log")
+    }
+}
+
+impl LogEnd {
+    fn advance(&self, archive: &Archive, door: &NodeClient) -> Result<(), Failure> {
+        self.witness
+            .iter()
+            .try_for_each(|it| it.advance(archive, door))
     }
 }
 

@@ -8,6 +8,7 @@
 //! | `follow`, `read`, `prune` | the continuous backup, the restore, and retention |
 //! | `snapshot`, `contents`, `records` | saving keys, long files, and all other state |
 //! | `catalog`, `lock` | the names of snapshots and logs; keeping writers and pruning apart |
+//! | `witness` | keeping clones and old snapshots of a node out |
 //! | `objects` | checksums, compression and encryption |
 //! | `storage`, `directory`, `s3` | storing named bytes |
 
@@ -24,8 +25,10 @@ mod records;
 mod s3;
 mod snapshot;
 mod storage;
+mod witness;
 
 pub(crate) use self::command::{ArchiveArgs, ArchivePlan, save};
 pub(crate) use self::follow::ArchiveFollower;
 pub(crate) use self::objects::is_archive;
 pub(crate) use self::read::ArchivedBackup;
+pub(crate) use self::witness::testify_before_restore;

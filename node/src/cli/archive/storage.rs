@@ -31,6 +31,7 @@ pub(super) const LOGS: &str = "logs";
 pub(super) const CONTENTS: &str = "contents";
 pub(super) const USES: &str = "uses";
 pub(super) const LOCKS: &str = "locks";
-pub(super) const FOLDERS: [&str; 8] = [
-    OWNER, SNAPSHOTS, SEGMENTS, INDEXES, LOGS, CONTENTS, USES, LOCKS,
+pub(super) const WITNESSES: &str = "witnesses";
+pub(super) const FOLDERS: [&str; 9] = [
+    OWNER, SNAPSHOTS, SEGMENTS, INDEXES, LOGS, CONTENTS, USES, LOCKS, WITNESSES,
 ];

@@ -138,6 +138,9 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
     };
     let total = verify(&*backup, &only, mode)?;
     let door = NodeClient::open(folder)?;
+    if is_archive(source) && !args.dry_run {
+        crate::cli::archive::testify_before_restore(source, folder, &door)?;
+    }
     let mut restoring = Restoring::begin(&door, &*backup, &only, mode)?;
     restoring.ordinary_keys(&progress(Some(total)))?;
     let mut report = restoring.finish()?;

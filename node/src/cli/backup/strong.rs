@@ -13,7 +13,7 @@ use crate::cli::client::NodeClient;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::restored::{LeftOutKey, RestoredKeys};
 use crate::cli::selection::Selection;
-use crate::cli::strong_backup;
+use crate::cli::{output, strong_backup};
 
 /// The part of the strong group to restore.
 pub(super) struct StrongPlan<'a> {
@@ -90,6 +90,16 @@ pub(super) fn restore(
         bytes = part.encode().into();
     }
     let merged: MergedStrong = door.upload(path, &*bytes, bytes.len() as u64)?;
+    if plan.mode == RestoreMode::Merge && merged.same > 0 {
+        let path = ApiPath::from("strong/merge").with("mode", "dry_run");
+        let differing: MergedStrong = door.upload(path, &*bytes, bytes.len() as u64)?;
+        for name in &differing.names {
+            output::note(format_args!(
+                "# the strong key {} has another value in the backup: to get it, restore this key without --merge",
+                output::one_line(name)
+            ));
+        }
+    }
     all.restored += merged.restored;
     all.same += merged.same;
     if let Some(names) = &mut all.names {

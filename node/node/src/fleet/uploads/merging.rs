@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use futures::future::join_all;
 use meshwork_crdt::Object;
+use meshwork_crdt::internals::{MissedParts, write_parts};
 use meshwork_leaf_core::{Denial, Outcome, Refusal, SentChange};
 use meshwork_sync::{Expires, Key, KeyChange, Level, Work, WriteError};
 
@@ -20,6 +21,8 @@ type Outcomes = BTreeMap<u64, Outcome>;
 pub(super) struct CheckedKey<'a> {
     pub(super) key: &'a Key,
     pub(super) merged: Object,
+    /// The parts that an expiry has deleted, although these changes have renewed them.
+    pub(super) renewed: Option<MissedParts>,
     pub(super) outcomes: Vec<(u64, Option<Refusal>)>,
 }
 
@@ -144,8 +147,21 @@ impl Uploader<'_> {
         let CheckedKey {
             key,
             merged,
+            renewed,
             outcomes,
         } = checked;
+        // The parts go first, because a retry of a merged change would not find them again.
+        if let Some(parts) = renewed {
+            let work = meshwork_sync::WorkFunction::new(move |draft| write_parts(draft, &parts));
+            if let Err(error) = self
+                .hub
+                .mesh
+                .write_waiting(key, work.into(), Expires::Never, self.wait)
+                .await
+            {
+                refusal_of(error)?;
+            }
+        }
         let written = match merged.is_empty() {
             true => Ok(Level::Quorum),
             false => {

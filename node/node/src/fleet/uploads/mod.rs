@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
+use meshwork_crdt::internals::{
+    MissedParts, expired_object, is_renewable, overtaken_parts, write_parts,
+};
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
 use meshwork_leaf_core::internals::update_over_lost;
 use meshwork_leaf_core::{
@@ -220,8 +223,11 @@ impl Uploader<'_> {
         let (mut merged, mut refusal) = (Object::new(), None);
         let found = self.hub.mesh.read_any(key, CausalContext::new()).await;
         let mut object = found.unwrap_or_default();
-        if object.is_empty() && may_write(&self.grants, self.id, key) {
-            object = self.delete_if_expired(key).await.unwrap_or_default();
+        if let Some(first) = changes
+            .first()
+            .filter(|_| object.is_empty() && may_write(&self.grants, self.id, key))
+        {
+            object = self.delete_if_expired(first).await.unwrap_or_default();
         }
         let (mut outcomes, mut repeated) = (Vec::new(), Object::new());
         for change in changes {
@@ -234,6 +240,13 @@ impl Uploader<'_> {
             }
             outcomes.push((change.first, refusal));
         }
+        let written_ms = changes
+            .iter()
+            .map(|it| it.wall_ms)
+            .find(|it| *it > 0)
+            .unwrap_or(u64::MAX);
+        let renewed = overtaken_parts(&object, &merged, written_ms, self.wall_ms).unwrap_or_else(|_| {
+tracing::warn!(%key, leaf = %self.id, "a leaf has renewed a key that was started anew meanwhile, so its older parts have expired"); None });
         // A retry may lack a majority. It must not give its dots another content, so the member
         // writes its own copy of them again.
         if !repeated.is_empty() {
@@ -249,6 +262,7 @@ impl Uploader<'_> {
             CheckedKey {
                 key,
                 merged,
+                renewed,
                 outcomes,
             },
             object,
@@ -272,10 +286,27 @@ impl Uploader<'_> {
     }
 
     /// Returns the tombstone of a key that only looked empty. A merge would revive its values.
-    async fn delete_if_expired(&self, key: &Key) -> Option<Object> {
-        let delete = |draft: &mut Draft<'_>| match draft.object().is_deleted() {
-            true => draft.apply(&Op::Delete).map(|_| draft.object().clone()),
-            false => Ok(Object::new()),
+    /// If the leaf has renewed them before their deadline, they stay, and are returned instead.
+    async fn delete_if_expired(&self, change: &SentChange) -> Option<Object> {
+        let (key, change, replica) = (
+            &change.key,
+            change.clone(),
+            self.id.replica(self.upload.writer),
+        );
+        let is_renewed = move |it: &Object| {
+            is_renewable(it)
+                && (1..it.expires_ms().unwrap_or(0)).contains(&change.wall_ms)
+                && change
+                    .checked(replica)
+                    .is_ok_and(|delta| !delta.removed().is_disjoint(it.version()))
+        };
+        let delete = move |draft: &mut Draft<'_>| match expired_object(draft) {
+            Some(expired) if is_renewed(expired) => Ok(expired.clone()),
+            None if !draft.object().is_deleted() => Ok(Object::new()),
+            // The draft has deleted the expired values, but writes nothing without an operation.
+            Some(_) | None => {
+                write_parts(draft, &MissedParts::default()).map(|()| draft.object().clone())
+            }
         };
         let options = |timeout| Options {
             timeout,
@@ -318,6 +349,7 @@ impl Uploader<'_> {
         if change.wall_ms > self.wall_ms + HybridClock::DRIFT_MS_MAX {
             return Err(Denial::ClockAhead);
         }
+
         let latest_ms = |object: &Object| {
             object
                 .hlc_max()
