@@ -16,7 +16,7 @@ use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
 use meshwork_sync::{Message, Terms};
 
 use super::class::Class;
-use super::near::{Beside, RELAYS, beside, relays_of};
+use super::near::{Beside, RELAYS, administrators_beside, beside, relays_of};
 use super::node::{Node, Output};
 use super::pacing::{DialPacer, WAKES_WITHIN};
 use super::writer::has_replica;
@@ -54,6 +54,8 @@ pub(super) struct Links {
     sent_at: BTreeMap<NodeId, Time>,
     pacer: DialPacer,
     resting: BTreeMap<NodeId, Resting>,
+    /// The resting links that may be waking, so that a large mesh is not searched after each input.
+    woken: BTreeSet<NodeId>,
     /// Members that are alive according to others, but lost their connection or did not answer when
     /// their link was woken.
     missed: BTreeSet<NodeId>,
@@ -170,6 +172,7 @@ impl Links {
             sent_at: BTreeMap::new(),
             pacer: DialPacer::default(),
             resting: BTreeMap::new(),
+            woken: BTreeSet::new(),
             missed: BTreeSet::new(),
             suspect_at: BTreeMap::new(),
             lost_at: BTreeMap::new(),
@@ -238,9 +241,9 @@ impl Links {
 
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let waking = self
-            .resting
-            .values()
-            .filter_map(|link| link.waking.as_ref());
+            .woken
+            .iter()
+            .filter_map(|it| self.resting.get(it)?.waking.as_ref());
         let waking = waking.map(Waking::due).min();
         let suspect_at = self.suspect_at.values().copied().min();
         [waking, suspect_at, self.widen_at, self.pacer.poll_timeout()]
@@ -304,6 +307,7 @@ impl Node {
             self.links.missed.remove(&peer);
             self.links.suspect_at.remove(&peer);
             let rested = self.links.resting.remove(&peer);
+            self.links.woken.remove(&peer);
             if self.seeds.remove(&peer) {
                 self.membership.join(now, peer);
             }
@@ -503,10 +507,12 @@ impl Node {
         }
         let links = &mut self.links;
         let turns = links.pacer.plan(now, waiting, links.up.len());
+        links.woken.retain(|it| links.resting.contains_key(it));
         for (peer, link) in &mut links.resting {
             if turns.contains(peer) || links.near.as_ref().is_none_or(|near| near.contains(peer)) {
                 // This link has become one that stays connected.
                 link.waking.get_or_insert_with(|| Waking::new(now));
+                links.woken.insert(*peer);
             }
         }
         self.follow_wants();
@@ -545,7 +551,7 @@ impl Node {
         } else {
             &steady
         };
-        let own = match steady.contains(&self.me) || self.links.spared.is_everybody() {
+        let mut own = match steady.contains(&self.me) || self.links.spared.is_everybody() {
             true => BTreeSet::new(),
             false => relays_of(self.me, relays),
         };
@@ -560,6 +566,15 @@ impl Node {
             let all = self.membership.members();
             let all = all.filter(|it| it.state == State::Suspect && !links.is_up(it.id));
             suspects = all.map(|member| member.id).collect();
+            let limited = self.membership.limited();
+            if !limited.is_empty() {
+                let may_answer = |id: &NodeId| !links.missed.contains(id) && !suspects.contains(id);
+                own.extend(administrators_beside(
+                    self.me,
+                    [&members, limited, &steady],
+                    may_answer,
+                ));
+            }
             let beside;
             (beside, waiting) = self.paced_neighbours(&members, &own, &suspects);
             beside
@@ -624,6 +639,7 @@ impl Node {
             link.waking
                 .get_or_insert_with(|| Waking::new(now))
                 .is_urgent = true;
+            self.links.woken.insert(peer);
             self.follow_wants();
         }
     }
@@ -700,6 +716,7 @@ impl Node {
         let waking = link
             .waking
             .get_or_insert_with(|| Waking::new(self.links.now));
+        self.links.woken.insert(to);
         waking.is_urgent |= class != Class::Gossip;
         if waking.bytes > 0 && waking.bytes + frame.len() > WAITING_BYTES_MAX {
             self.handle_unsent(self.links.now, to, class, &frame);

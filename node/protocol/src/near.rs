@@ -65,6 +65,23 @@ pub(super) fn relays_of(member: NodeId, among: &BTreeSet<NodeId>) -> BTreeSet<No
     nearest(member, among, RELAYS).into_iter().collect()
 }
 
+/// Returns the administrators with which a member stays connected. Limited members cannot pass
+/// rights on, so the administrators form rings of their own, and each limited member joins some.
+pub(super) fn administrators_beside(
+    me: NodeId,
+    [members, limited, steady]: [&BTreeSet<NodeId>; 3],
+    may_answer: impl Fn(&NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let all = members - limited;
+    if !limited.contains(&me) {
+        return beside(me, &all, ADMINISTRATOR_RINGS, all.len(), may_answer).near;
+    }
+    let steady = &all & steady;
+    relays_of(me, if steady.is_empty() { &all } else { &steady })
+}
+
+const ADMINISTRATOR_RINGS: u8 = 2;
+
 /// Returns the `count` members with the ids nearest to the id of `member`, the nearest first.
 fn nearest(member: NodeId, among: &BTreeSet<NodeId>, count: usize) -> Vec<NodeId> {
     let others = among.iter().filter(|other| **other != member);

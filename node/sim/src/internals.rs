@@ -1,4 +1,6 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
 pub use crate::access_line::AccessLine;
-pub use crate::proof::{BulkJob, BulkWork, LinkedPlan, run_sites, start_with_tills};
+pub use crate::proof::{
+    BulkJob, BulkWork, LinkedPlan, knows_limits, lift_limits, run_sites, start_with_tills,
+};

@@ -2,7 +2,7 @@
 
 use meshwork::sim::World;
 use meshwork_membership::MemberRole;
-use meshwork_sim::internals::{run_sites, start_with_tills};
+use meshwork_sim::internals::{knows_limits, lift_limits, run_sites, start_with_tills};
 use meshwork_sync::internals::NeighbourBug;
 use meshwork_sync::{Level, Terms};
 
@@ -89,6 +89,16 @@ fn a_site_of_a_large_mesh_hears_only_its_own_sales_and_works_alone() {
         }
         println!("bytes when idle, beside other sites, and selling: {costs:?}");
         assert!(costs[1] * 2 <= costs[0] * 3);
+        assert!(costs[0] < 20_000);
+
+        // A limited member passes no rights on, and the servers are rarely neighbours on a ring.
+        let before = bytes(&world, 3..6);
+        lift_limits(&world, all - 1);
+        world.sleep(secs(2)).await;
+        assert_eq!((0..all).find(|it| knows_limits(&world, *it, all - 1)), None);
+        world.sleep(secs(58)).await;
+        assert!(bytes(&world, 3..6) - before < 2 * costs[0]);
+
         world.split(&[&[3, 4, 5], &Vec::from_iter((0..3).chain(6..all))]);
         for (sales, restart) in [(18, None), (21, Some(5))] {
             if let Some(till) = restart {

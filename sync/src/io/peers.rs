@@ -43,6 +43,16 @@ pub(crate) struct Link {
     pub(crate) fetched: (u64, Time),
     pub(crate) flow: LinkFlow,
     pub(crate) refused: RefusedKeys,
+    /// The latest comparison of records that the peer has asked for.
+    pub(crate) policies: Option<PolicyComparison>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PolicyComparison {
+    pub(crate) at: Time,
+    /// A hash of the digests of both sides, and the number of comparisons with these digests.
+    pub(crate) digests: u64,
+    pub(crate) count: u32,
 }
 
 impl Link {
@@ -62,6 +72,7 @@ impl Link {
             fetched: (0, since),
             flow: LinkFlow::default(),
             refused: RefusedKeys::default(),
+            policies: None,
         }
     }
 }

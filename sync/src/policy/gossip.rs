@@ -6,6 +6,7 @@ use meshwork_crdt::Hlc;
 use meshwork_membership::NodeId;
 
 use crate::io::Io;
+use crate::io::peers::{Link, PolicyComparison};
 use crate::io::tasks::Task;
 use crate::key::Key;
 use crate::message::Message;
@@ -25,6 +26,9 @@ use crate::records::meta;
 
 /// Maximum number of records in a message, which thus has at most half a MiB.
 const TOLD_AT_ONCE: usize = 32;
+/// How often the same difference is answered at once, and in every how many rounds after that.
+const ANSWERED_IN_A_ROW: u32 = 4;
+const ANSWERED_EVERY: u32 = 32;
 
 impl Policies {
     /// Returns the settings of a namespace, as far as this node knows them.
@@ -37,7 +41,7 @@ impl Policies {
     /// Merges a record under `name`, and sends it to all nodes if it is new.
     pub(super) fn say(&mut self, name: String, policy: Policy, io: &mut Io) {
         let news = self.learn_policy(name, policy, io);
-        tell_policies(news.into_iter().collect(), None, io);
+        self.tell(news.as_slice(), None, io);
     }
 
     /// Merges a record. Returns its new state if it has changed.
@@ -116,16 +120,24 @@ impl Policies {
         if !self.rights.are_limited(&from) {
             io.hear_clock(from, wall_ms);
         }
-        if self.namespaces.digest() != digest {
-            let mut known = self.namespaces.records.clone();
-            // A node that continues the mesh from its key may have no other source than a limited
-            // member, and stops listening to it at these records.
-            let last = [COLLECTS_GRANTS.to_owned(), record_of(&io.me)].into_iter();
-            let last = last.filter(|_| self.rights.are_limited(&io.me));
-            let last: Vec<_> = last.filter_map(|name| known.remove_entry(&name)).collect();
-            let all: Vec<(String, Policy)> = known.into_iter().collect();
-            send_policies(from, &all, io);
-            send_policies(from, &last, io);
+        let own = self.namespaces.digest();
+        let count = count_comparison(&from, [own, digest], io);
+        // A difference lasts if one side refuses a record, and all records may take megabytes.
+        if own == digest || count > ANSWERED_IN_A_ROW && !count.is_multiple_of(ANSWERED_EVERY) {
+            return;
+        }
+        let mut all = self.useful_to(&from, self.namespaces.records.iter(), io);
+        // A node that continues the mesh from its key may have no other source than a limited
+        // member, and stops listening to it at these records.
+        let last = [COLLECTS_GRANTS.to_owned(), record_of(&io.me)].into_iter();
+        let last = last.filter(|_| self.rights.are_limited(&io.me));
+        let last =
+            Vec::from_iter(last.filter_map(|name| all.extract_if(.., |it| it.0 == name).next()));
+        send_policies(from, &all, io);
+        send_policies(from, &last, io);
+        // The missing records may be the reason why this node does not keep to that administrator.
+        if count == 1 && !io.peers.is_near(&from) && !self.rights.are_limited(&from) {
+            self.compare_policies(from, io);
         }
     }
 
@@ -143,20 +155,64 @@ impl Policies {
                 news.extend(self.learn_policy(name, policy, io));
             }
         }
-        tell_policies(news, Some(from), io);
+        self.tell(&news, Some(from), io);
+    }
+
+    /// Sends changed records to the peers that stay connected, except the one that sent them.
+    ///
+    /// A limited member keeps a connection to some administrators, which notice this by its digests.
+    fn tell(&self, news: &[(String, Policy)], from: Option<NodeId>, io: &mut Io) {
+        if news.is_empty() {
+            return;
+        }
+        let follows = |peer: &NodeId, link: &Link| {
+            link.policies
+                .is_some_and(|it| io.now < it.at + 2 * io.config.anti_entropy_period)
+                && self.rights.are_limited(peer)
+                && !io.peers.spared.speaks_first(peer)
+        };
+        let links = io.peers.links.iter();
+        let told = links.filter(|(peer, link)| {
+            Some(**peer) != from && (io.peers.is_near(peer) || follows(peer, link))
+        });
+        for peer in Vec::from_iter(told.map(|it| *it.0)) {
+            let useful = self.useful_to(&peer, news.iter().map(|(name, it)| (name, it)), io);
+            send_policies(peer, &useful, io);
+        }
+    }
+
+    /// Leaves out the records that one limited member would refuse from another. Their own records
+    /// stay, because the peer may not know yet that either is limited.
+    fn useful_to<'a>(
+        &self,
+        peer: &NodeId,
+        records: impl Iterator<Item = (&'a String, &'a Policy)>,
+        io: &Io,
+    ) -> Vec<(String, Policy)> {
+        let own = [peer, &io.me].map(record_of);
+        let takes_all = !self.rights.are_limited(peer);
+        records
+            .filter(|(name, it)| takes_all || own.contains(name) || self.may_say(&io.me, name, it))
+            .map(|(name, it)| (name.clone(), it.clone()))
+            .collect()
     }
 }
 
-/// Sends changed records to all peers except the one that sent them. Those peers forward them.
-fn tell_policies(news: Vec<(String, Policy)>, from: Option<NodeId>, io: &mut Io) {
-    for peer in io
-        .peers
-        .near_peers()
-        .into_iter()
-        .filter(|peer| Some(*peer) != from)
-    {
-        send_policies(peer, &news, io);
-    }
+/// Records a comparison, and returns how often in a row it has had these digests.
+fn count_comparison(peer: &NodeId, digests: [[u8; 32]; 2], io: &mut Io) -> u32 {
+    let hash = blake3::hash(digests.as_flattened());
+    let digests = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
+    let Some(link) = io.peers.links.get_mut(peer) else {
+        return 1;
+    };
+    let same = link.policies.filter(|it| it.digests == digests);
+    let count = same.map_or(1, |it| it.count.saturating_add(1));
+    link.policies = Some(PolicyComparison {
+        at: io.now,
+        digests,
+        count,
+    });
+    count
 }
 
 fn send_policies(peer: NodeId, records: &[(String, Policy)], io: &mut Io) {
@@ -282,7 +338,7 @@ impl Administration<'_> {
         let strong = namespaces.into_iter().map(|name| (name, Policy::strong()));
         let news =
             strong.filter_map(|(name, policy)| self.policies.learn_policy(name, policy, self.io));
-        let news = news.collect();
-        tell_policies(news, None, self.io);
+        let news = Vec::from_iter(news);
+        self.policies.tell(&news, None, self.io);
     }
 }

@@ -37,6 +37,8 @@ pub(super) struct Namespaces {
     pub(super) erasures: Arc<Erasures>,
     /// Grows with every change of the definition of a view.
     pub(super) views_revision: u64,
+    /// The digest, until a record changes.
+    digest: std::sync::OnceLock<[u8; 32]>,
 }
 
 impl Namespaces {
@@ -58,6 +60,7 @@ impl Namespaces {
 
     /// Returns a record, which is created if necessary.
     pub(super) fn entry(&mut self, name: String) -> &mut Policy {
+        self.digest.take();
         self.records.entry(name).or_insert_with_key(|name| {
             self.members += usize::from(is_of_member(name));
             self.erasure_records += usize::from(name.starts_with(ERASURE_RECORD));
@@ -76,6 +79,7 @@ impl Namespaces {
     pub(super) fn remove(&mut self, name: &str) {
         self.members -= usize::from(self.records.remove(name).is_some() && is_of_member(name));
         self.ends.remove(name);
+        self.digest.take();
     }
 
     /// The records whose names start with `begin`, each with the rest of its name.
@@ -89,8 +93,10 @@ impl Namespaces {
 
     /// A digest of all records.
     pub(super) fn digest(&self) -> [u8; 32] {
-        let bytes = postcard::to_allocvec(&self.records);
-        *blake3::hash(&bytes.expect("maps and texts have known lengths")).as_bytes()
+        *self.digest.get_or_init(|| {
+            let bytes = postcard::to_allocvec(&self.records);
+            *blake3::hash(&bytes.expect("maps and texts have known lengths")).as_bytes()
+        })
     }
 }
 

@@ -36,4 +36,4 @@ pub use linked::LinkedPlan;
 pub use run::{Keep, Outcome, Plan};
 pub use schedule::{FaultKind, Planned, UnknownFault, schedule};
 pub use shrink::Shrunken;
-pub use sites::{run_sites, start_with_tills};
+pub use sites::{knows_limits, lift_limits, run_sites, start_with_tills};

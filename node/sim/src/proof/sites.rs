@@ -126,6 +126,12 @@ pub async fn start_with_tills(world: &World, tills: &BTreeMap<usize, Prefix>) {
     }
     world.acquaint_all();
     world.start(CLOUD);
+    // Without an enrolment, each machine would be listed as a possible guest of each till.
+    for machine in CLOUD + 1..world.machines() {
+        let mut inner = world.inner.borrow_mut();
+        let (id, clock) = (inner.machines[machine].id, inner.clock(CLOUD));
+        inner.on(CLOUD, |it| it.node.enrol_member(clock, id));
+    }
     tills
         .iter()
         .for_each(|(till, prefix)| world.limit_to(*till, prefix.clone()));
@@ -134,6 +140,21 @@ pub async fn start_with_tills(world: &World, tills: &BTreeMap<usize, Prefix>) {
     tills
         .iter()
         .for_each(|(till, prefix)| world.mirror_prefix(*till, prefix));
+}
+
+/// Makes a limited member an administrator.
+pub fn lift_limits(world: &World, machine: usize) {
+    let mut inner = world.inner.borrow_mut();
+    let (id, clock) = (inner.machines[machine].id, inner.clock(CLOUD));
+    inner.on(CLOUD, |it| drop(it.node.limit_member(clock, id, None)));
+}
+
+/// Whether a machine believes that `member` is limited.
+pub fn knows_limits(world: &World, machine: usize, member: usize) -> bool {
+    let (mut inner, mut is_limited) = (world.inner.borrow_mut(), false);
+    let id = inner.machines[member].id;
+    inner.on(machine, |it| is_limited = it.node.grants_of(id).is_some());
+    is_limited
 }
 
 /// Makes a running machine a limited member that mirrors its prefix.
