@@ -133,10 +133,26 @@ pub fn overtaken_parts(
     written_ms: u64,
     now_ms: u64,
 ) -> Result<Option<MissedParts>, PartsLost> {
+    // A leaf writes with one id. Deltas of members show a renewal by themselves.
+    let leaf = || {
+        Object::deleted(delta.version().clone())
+            .remains()
+            .0
+            .replicas()
+            .next()
+            .filter(|_| written_ms > 0)
+    };
+    let has_seen = |it: &ExpiryMark| {
+        !(it.seen.is_disjoint(delta.removed()) && it.seen.is_disjoint(delta.version()))
+    };
+    // Such a leaf has missed the deadline of its own write, or has a clock that is behind.
+    let may_have_seen = |it: &ExpiryMark| {
+        delta.removed().is_empty() && leaf().is_some_and(|leaf| it.live.max_of(leaf) > 0)
+    };
     let is_missed = |it: &ExpiryMark| {
         written_ms < it.at_ms
             && !delta.version().contains(it.dot)
-            && !(it.seen.is_disjoint(delta.removed()) && it.seen.is_disjoint(delta.version()))
+            && (has_seen(it) || may_have_seen(it))
     };
     let missed = marks(object)
         .into_iter()
@@ -149,18 +165,12 @@ pub fn overtaken_parts(
         && delta.expires_ms().is_none_or(|it| it > now_ms)
         && marks(delta).iter().all(|it| mark.seen.contains(it.dot));
     let expired = Object::decode(&mark.object, &Limits::DEFAULT).ok();
-    let Some(mut renewed) = expired.filter(|it| !it.values().any(has_rights)) else {
+    let Some(mut renewed) = expired.filter(|it| has_seen(&mark) && !it.values().any(has_rights))
+    else {
         return if renews { Err(PartsLost) } else { Ok(None) };
     };
     renewed.join(delta);
-    // A leaf writes with one id, and has seen the value. Deltas of members show a renewal by themselves.
-    let writer = delta
-        .remains()
-        .0
-        .replicas()
-        .next()
-        .filter(|_| written_ms > 0);
-    let parts = missed_parts(&renewed, object, writer, now_ms);
+    let parts = missed_parts(&renewed, object, leaf(), now_ms);
     Ok(parts.filter(|it| {
         let mut after = object.clone();
         after.join(&it.delta);
@@ -210,10 +220,9 @@ pub fn missed_parts(
         });
         let is_concurrent = !replaced.is_disjoint(&mark.live)
             || writer.is_some_and(|it| object.version().max_of(it) > mark.seen.max_of(it));
-        missed.join(&match is_concurrent && !has_lapsed(object, mark, now_ms) {
-            true => parts,
-            false => parts.common(&renewed_dots(object, mark, now_ms)),
-        });
+        if is_concurrent && !has_lapsed(object, mark, now_ms) || is_renewed(object, mark, now_ms) {
+            missed.join(&parts);
+        }
         removed.join(&replaced.common(&mark.live));
         expired.join(&mark.live);
     }
@@ -273,16 +282,16 @@ fn has_lapsed(object: &Object, mark: &ExpiryMark, now_ms: u64) -> bool {
     })
 }
 
-/// Returns the writes that are covered by a running deadline which the expiry had not seen.
-fn renewed_dots(object: &Object, mark: &ExpiryMark, now_ms: u64) -> CausalContext {
-    let mut renewed = CausalContext::new();
-    for (dot, at_ms, covers) in object.as_expiry().into_iter().flat_map(Expiry::covered) {
+/// Whether a running deadline, which the expiry had not seen, covers a write of the expired object.
+fn is_renewed(object: &Object, mark: &ExpiryMark, now_ms: u64) -> bool {
+    let mut deadlines = object.as_expiry().into_iter().flat_map(Expiry::covered);
+    deadlines.any(|(dot, at_ms, covers)| {
         // A later write may overtake the expiry. Its deadline then covers dots that have not arrived.
-        if at_ms > now_ms && !mark.seen.contains(dot) && object.version().is_superset(&covers) {
-            renewed.join(&covers);
-        }
-    }
-    renewed
+        at_ms > now_ms
+            && !mark.seen.contains(dot)
+            && object.version().is_superset(&covers)
+            && !covers.is_disjoint(&mark.seen)
+    })
 }
 
 /// Replaces `parts` by their successors. The delta also deletes the successors of
@@ -539,6 +548,36 @@ mod tests {
                 assert_eq!(server.0.rewrite(), source.0.rewrite());
             }
         }
+    }
+
+    #[test]
+    fn a_renewal_that_has_missed_a_later_deadline_keeps_the_parts() {
+        for [first, second, renewal, .., anew, _] in histories() {
+            for (deadline, written_ms) in [(Some(300), 0), (None, 40)] {
+                let mut server = empty();
+                server.write(&first, Some(50));
+                let mut source = server.copy(2);
+                let delta = source.write(&renewal, deadline);
+                server.write(&second, Some(55));
+                server.begin_anew(&anew);
+                let parts = overtaken_parts(&server.0, &delta, written_ms, NOW).unwrap();
+                assert!(
+                    parts.is_some_and(|it| it.delta.has_value()),
+                    "{renewal:?} until {deadline:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_leaf_that_has_seen_no_deadline_causes_a_warning() {
+        let (mut server, mut leaf) = (empty(), empty().copy(2));
+        let [first, second] = [1, 2].map(|it| leaf.write(&Op::Insert([it].into()), None));
+        server.0.join(&first);
+        server.change(Some(50), |_| ());
+        server.begin_anew(&Op::Insert([3].into()));
+        assert!(overtaken_parts(&server.0, &second, 40, NOW).is_err());
+        assert_eq!(overtaken_parts(&server.0, &second, 60, NOW).unwrap(), None);
     }
 
     #[test]

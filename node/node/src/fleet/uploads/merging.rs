@@ -160,6 +160,7 @@ impl Uploader<'_> {
                 .await
             {
                 refusal_of(error)?;
+                self.warn_of_lost_parts(key);
             }
         }
         let written = match merged.is_empty() {

@@ -245,8 +245,9 @@ impl Uploader<'_> {
             .map(|it| it.wall_ms)
             .find(|it| *it > 0)
             .unwrap_or(u64::MAX);
-        let renewed = overtaken_parts(&object, &merged, written_ms, self.wall_ms).unwrap_or_else(|_| {
-tracing::warn!(%key, leaf = %self.id, "a leaf has renewed a key that was started anew meanwhile, so its older parts have expired"); None });
+        let renewed = overtaken_parts(&object, &merged, written_ms, self.wall_ms)
+            .inspect_err(|_| self.warn_of_lost_parts(key))
+            .unwrap_or_default();
         // A retry may lack a majority. It must not give its dots another content, so the member
         // writes its own copy of them again.
         if !repeated.is_empty() {
@@ -267,6 +268,10 @@ tracing::warn!(%key, leaf = %self.id, "a leaf has renewed a key that was started
             },
             object,
         ))
+    }
+
+    fn warn_of_lost_parts(&self, key: &Key) {
+        tracing::warn!(%key, leaf = %self.id, "a leaf has renewed a key that was started anew meanwhile, so its older parts have expired");
     }
 
     fn correct(&self, key: &Key, object: &Object) {
