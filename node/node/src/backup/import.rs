@@ -155,7 +155,7 @@ pub async fn import_states(
         }
         // A store that was rolled back would draw the dots of its own backup again.
         let own = saved.version().max_of(writer);
-        if own > last_dot {
+        if own > last_dot && mode != RestoreMode::DryRun {
             hear(own).await;
         }
         Ok(mesh.import_state(&key, &saved, mode).await?)

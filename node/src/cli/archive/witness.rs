@@ -92,7 +92,9 @@ impl ArchiveWitness {
     /// Draws the next position, unless another copy of this node has continued the archive.
     pub(super) fn advance(&self, archive: &Archive, door: &NodeClient) -> Result<(), Failure> {
         // A data folder that cannot be written is no reason to do without a backup.
-        let Ok(lock) = open(&self.folder, "lock") else {
+        let unchecked = |error: &io::Error| tracing::warn!(%error, "the backup cannot check whether this node is a clone");
+        let name = format!("lock-{:016x}", short_hash(archive.name.as_bytes()));
+        let Ok(lock) = open(&self.folder, &name).inspect_err(unchecked) else {
             return Ok(());
         };
         lock.lock()?;
@@ -102,13 +104,17 @@ impl ArchiveWitness {
             series: random,
             ..WriterPosition::default()
         });
-        let Ok(mut file) = open(&self.folder, &format!("{:016x}", last.series)) else {
+        let Ok(mut file) =
+            open(&self.folder, &format!("{:016x}", last.series)).inspect_err(unchecked)
+        else {
             return Ok(());
         };
-        let own: [WriterPosition; 2] = postcard::from_bytes(&read(&mut file)?).unwrap_or_default();
+        // A rollback explains one difference. A second one stems from a copy that is still running.
+        let (own, used_ms): ([WriterPosition; 2], Option<u64>) =
+            postcard::from_bytes(&[read(&mut file)?, vec![0]].concat()).unwrap_or_default();
         // An earlier position stems from an older copy of the archive.
         let continues = witnessed.is_none() || own.contains(&last) || last.count < own[0].count;
-        if !continues && !store.is_healed {
+        if !continues && store.healed_ms <= used_ms {
             let mut refusal = Failure::new(
                 Exit::Refused,
                 format!(
@@ -124,7 +130,12 @@ impl ArchiveWitness {
             random,
             ..last
         };
-        if overwrite(&mut file, &postcard::to_allocvec(&[last, next])?).is_ok() {
+        if overwrite(
+            &mut file,
+            &postcard::to_allocvec(&([last, next], store.healed_ms.max(used_ms)))?,
+        )
+        .is_ok()
+        {
             // Both positions are valid, and a full archive still has to be pruned.
             drop(archive.put_plain(&self.path, &(next, store.position)));
         }
