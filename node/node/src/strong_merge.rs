@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use meshwork_base::wall_clock;
 use meshwork_protocol::EPOCH_NAMESPACE;
 use meshwork_strong::RESTORES;
+use meshwork_strong::internals::{marks_of, sequences_in};
 use meshwork_sync::{Key, Terms};
 
 use crate::mesh::{Mesh, RequestError};
@@ -21,8 +22,8 @@ use crate::strong::ordinary::{ONCE, QUEUES, SAGAS};
 use crate::strong::records::{committed, put, unchanged};
 use crate::strong::restores::{RestoreCursor, RestoredPart, STEP_TIMEOUT, cursors_after, decimal};
 use crate::strong::{
-    Backup, Branch, FetchBackup, Finding, Outcome, Owner, Query, Refusal, Request, Revision,
-    StrongError, StrongFailure, Transaction, ids, once, unexpected,
+    Backup, Branch, Finding, Outcome, Owner, Query, Refusal, Request, Revision, StrongError,
+    StrongFailure, Transaction, ids, once, unexpected,
 };
 
 /// A merge of one backup.
@@ -55,7 +56,8 @@ pub struct MergedStrong {
     pub restored: usize,
     /// The number of keys that kept their values.
     pub same: usize,
-    /// In a dry run, the keys that would be written.
+    /// In a dry run, the keys that would be written. With `add`, the keys that keep another value
+    /// than the backup has.
     pub names: Vec<String>,
     /// The keys and other parts that were not restored, each with the reason.
     pub left_out: BTreeMap<String, String>,
@@ -93,7 +95,9 @@ impl<'a> StrongMerge<'a> {
 
     /// Restores only the namespaces and the keys of applications.
     pub async fn keys_only(mut self) -> Result<MergedStrong, StrongFailure> {
-        if self.mode == StrongMergeMode::Add && self.has_lost_nothing(&self.present().await?) {
+        if self.mode == StrongMergeMode::Add
+            && self.has_lost_nothing(&self.mesh.strong_state().await?)
+        {
             return Ok(self.report);
         }
         for (key, _) in &self.backup.keys {
@@ -111,23 +115,25 @@ impl<'a> StrongMerge<'a> {
 
     /// Restores everything, from a backup that was made at this time.
     pub async fn all(mut self, saved_ms: u64) -> Result<MergedStrong, QueueError> {
-        let mut present = self.present().await?;
+        let mut present = self.mesh.strong_state().await?;
         let is_own = present.group == self.backup.group;
         if self.mode == StrongMergeMode::Add && self.has_lost_nothing(&present) {
             return Ok(self.report);
         }
         let is_safe = self.has_lost_nothing(&present)
             || self.mode == StrongMergeMode::DryRun
-            || self.advance(present.revision, saved_ms).await?;
+            || self.advance(&present, saved_ms).await?;
         self.create_namespaces(&present.namespaces).await?;
         self.write_saved(&[MergeRule::ByMode]).await?;
         if !is_own && is_safe {
             self.write_saved(&[MergeRule::IfAbsent, MergeRule::Greater, MergeRule::Union])
                 .await?;
             // Only a state after the advance shows all queues that have issued low numbers.
-            present = self.present().await?;
+            present = self.mesh.strong_state().await?;
             self.restore_jobs(&present).await?;
             self.restore_sagas(&present).await?;
+        }
+        if is_safe && !self.has_lost_nothing(&present) {
             self.list_sequences(&present).await?;
         }
         Ok(self.report)
@@ -144,27 +150,14 @@ impl<'a> StrongMerge<'a> {
         self.write_own(RESTORES, &cursors_after(self.backup)).await
     }
 
-    async fn present(&self) -> Result<Backup, StrongFailure> {
-        // Unlike a backup, a read waits for the first leader of a new group.
-        self.mesh
-            .find_strong(Query::Get(Vec::new()), STEP_TIMEOUT)
-            .await?;
-        let (mut download, mut bytes) = (self.mesh.backup_strong().await?, Vec::new());
-        loop {
-            match download.next().await {
-                Ok(Some(part)) => bytes.extend(part),
-                Ok(None) => return Backup::decode(&bytes).map_err(|_damaged| unexpected()),
-                Err(FetchBackup::Gone) => return Err(StrongError::Unavailable.into()),
-                Err(FetchBackup::Request(error)) => return Err(error),
-            }
-        }
-    }
-
     /// Moves all counters ahead, once for each backup. Returns `false` if a voter is too old.
-    async fn advance(&mut self, own: Revision, saved_ms: u64) -> Result<bool, StrongFailure> {
+    async fn advance(&mut self, present: &Backup, saved_ms: u64) -> Result<bool, StrongFailure> {
         let Self { mesh, backup, .. } = *self;
         let mut cursor = RestoreCursor::open(mesh, backup.group, RestoredPart::Numbers).await?;
+        let saved_marks = marks_of(&sequences_in(backup));
         if cursor.next > backup.revision.0 {
+            // A restore by an earlier release has recorded no marks.
+            self.write_own(RESTORES, &saved_marks).await?;
             return Ok(true);
         }
         let older = mesh.call(|node, _| node.voter_before(Terms::V5)).await;
@@ -180,8 +173,17 @@ impl<'a> StrongMerge<'a> {
             return Ok(false);
         }
         let now_ms = wall_clock::now_ms();
-        let floor = backup.floor(own, (saved_ms, now_ms));
-        self.act(Request::Advance { floor }).await?;
+        let floor = backup.floor(present.revision, (saved_ms, now_ms));
+        let own_marks = marks_of(&sequences_in(present));
+        self.write_own(RESTORES, &saved_marks).await?;
+        self.write_own(RESTORES, &own_marks).await?;
+        // A jump also records the numbers that clients have drawn since `present`.
+        let older = mesh.call(|node, _| node.voter_before(Terms::V6)).await;
+        self.act(match older {
+            Some(None) if !own_marks.is_empty() => Request::Jump { floor },
+            _ => Request::Advance { floor },
+        })
+        .await?;
         if backup.namespaces.contains(ids::NAMESPACE) {
             self.write_own(ids::NAMESPACE, &ids::marks_beyond(backup, now_ms))
                 .await?;
@@ -265,8 +267,13 @@ impl<'a> StrongMerge<'a> {
             return Err(unexpected());
         };
         let (mut change, mut written, mut same) = (Transaction::default(), Vec::new(), 0);
+        let mut differing = Vec::new();
         for (&(key, saved), present) in batch.iter().zip(found) {
             let rule = MergeRule::of(key);
+            let is_kept = (rule, self.mode) == (MergeRule::ByMode, StrongMergeMode::Add);
+            if is_kept && present.as_ref().is_some_and(|it| it.value != saved) {
+                differing.push(key.to_string());
+            }
             let (since, value) = match present {
                 None => (Revision(0), Some(saved.to_vec())),
                 Some(it) => (it.revision, rule.merge(self.mode, saved, &it.value)),
@@ -289,6 +296,7 @@ impl<'a> StrongMerge<'a> {
             }
         }
         self.report.same += same;
+        self.report.names.extend(differing);
         written.into_iter().for_each(|key| self.count(key));
         Ok(true)
     }

@@ -20,6 +20,7 @@ use super::output;
 use super::status::dash;
 use super::strong_backup::{self, BackupArgs, RestoreArgs};
 use super::strong_recover::{self, RecoverArgs};
+use super::strong_sequences::{self, ContinueArgs, SequencesArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -45,6 +46,10 @@ pub(crate) enum StrongCommand {
     Resume(ResumeArgs),
     /// Get the next numbers of a sequence
     Sequence(SequenceArgs),
+    /// List the sequences with their last known numbers
+    Sequences(SequencesArgs),
+    /// Continue a sequence at a chosen number, after a recovery or restore
+    Continue(ContinueArgs),
     /// Generate ids that are unique in the mesh
     Id(IdArgs),
 }
@@ -87,15 +92,15 @@ The new group is empty; strong namespaces stay strong, and revisions and fencing
 above the old ones. Everything that the group held and that is in no backup is lost. If another \
 copy of the folder is intact, use that instead. Never start the old folder again after this.
 
-If the group has several voters, and a majority of them is lost for good, continue from this \
-node's copy instead: see `meshwork strong recover --help`.
+If a voter or learner with a copy is left, continue from that \
+copy instead: see `meshwork strong recover --help`.
 
 If the founder of the mesh is gone and no group forms, this command starts the first one. Run it \
 on one voter only.
 
 Example, on the node for which `meshwork strong status` suggests it:
   meshwork strong reset --yes
-  meshwork strong restore bank-today.strong")]
+  meshwork restore home.json")]
 pub(crate) struct ResetArgs {
     /// Confirm that the state of the old group may be lost
     #[arg(long)]
@@ -124,7 +129,7 @@ Raft protocol. Nodes that were set up with `meshwork init --voter` or `meshwork 
 part.
 
 voter     has a vote: strong keys work while a majority of the voters answers
-learner   copies the state, and then becomes a voter
+learner   has a copy of the state, and gets a vote when the group needs another voter
 lag       log entries that a member still lacks; known to the leader only
 answers   whether this node hears from the member
 
@@ -146,6 +151,8 @@ pub(crate) fn run(folder: &Path, command: &StrongCommand) -> Result<(), Failure>
         StrongCommand::Recover(args) => strong_recover::run(folder, args),
         StrongCommand::Resume(args) => resume(folder, args),
         StrongCommand::Sequence(args) => sequence(folder, args),
+        StrongCommand::Sequences(args) => strong_sequences::list(folder, args),
+        StrongCommand::Continue(args) => strong_sequences::continue_at(folder, args),
         StrongCommand::Id(args) => id(folder, args),
     }
 }
@@ -174,6 +181,18 @@ fn reset(folder: &Path, args: &ResetArgs) -> Result<(), Failure> {
             .hint("read `meshwork strong reset --help`; to confirm, add --yes"));
     }
     let door = NodeClient::open(folder)?;
+    let NodeReport { status, .. } = door.get("status")?;
+    let mut group = status.strong.members.iter();
+    if status.strong.role == "none"
+        && status.strong.majority != Some(true)
+        && let Some(learner) = group.find(|it| it.role == "learner" && it.answers)
+    {
+        let learner = name(&status.members, &learner.node);
+        let message =
+            format!("{learner} has a copy of the strong group, which a reset would discard");
+        return Err(Failure::new(Exit::Refused, message)
+            .hint(format!("run `meshwork strong recover` on {learner}")));
+    }
     if let Err(failure) = door.post::<GroupReset>("strong/reset", &json!({})) {
         // If there is a copy, recovery from it is better than an empty group.
         return match strong_recover::has_copy(&door) {
@@ -181,7 +200,7 @@ fn reset(folder: &Path, args: &ResetArgs) -> Result<(), Failure> {
             false => Err(failure),
         };
     }
-    output::line("Started an empty group. To fill it from a backup: `meshwork strong restore FILE`")
+    output::line("Started an empty group. To fill it from a backup: `meshwork restore FILE`")
 }
 
 fn resume(folder: &Path, args: &ResumeArgs) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `meshwork strong recover`: continues the strong group from the copy of one voter.
+//! `meshwork strong recover`: continues the strong group from the copy of one voter or learner.
 
 use std::path::Path;
 use std::thread;
@@ -15,7 +15,7 @@ use super::exit::Failure;
 use super::output;
 use super::status;
 use super::strong::name;
-use super::{claim, confirm};
+use super::{claim, confirm, strong_sequences};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -26,13 +26,13 @@ has stopped after the rollback of a voter: run it on the voter with the history 
 This node's copy becomes the state of the group, with this node as the only voter; other nodes \
 that may vote join again by themselves. Writes that the lost voters acknowledged after the last \
 entry of this copy are lost. Revisions, fencing tokens, sequences and ids continue far above those \
-of the copy, so no number is given out twice. If several voters are left, use the one with the \
+of the copy, so no number is given out twice. If several copies are left, use the one with the \
 highest revision.
 
 The copy is first saved to a file that `meshwork strong restore` can read. If a lost voter \
 returns, it joins as a new one; its old state is kept in its data folder and not used.
 
-Example, on a remaining voter:
+Example, on a remaining voter or learner:
   meshwork strong recover")]
 pub(crate) struct RecoverArgs {
     /// Recover only claims, if the group works and `meshwork strong status` shows that their move is stuck
@@ -108,7 +108,8 @@ pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
     ))?;
     output::line(
         "Other nodes that were set up with --voter join by themselves: see `meshwork strong status`",
-    )
+    )?;
+    strong_sequences::print_recovered(&door)
 }
 
 /// Requests a description of the copy. A node that has just started first has to find out which

@@ -106,13 +106,26 @@ impl Command {
             | Request::Draw { .. }
             | Request::Close
             | Request::Restore
-            | Request::Advance { .. } => 0,
+            | Request::Advance { .. }
+            | Request::Jump { .. }
+            | Request::Continue { .. } => 0,
         };
         values + SMALL_BYTES
     }
 }
 
 impl Command {
+    /// Returns whether the command is unknown before version 6 of the protocol.
+    pub(crate) const fn needs_v6(&self) -> bool {
+        matches!(
+            self,
+            Self::Request {
+                request: Request::Jump { .. } | Request::Continue { .. },
+                ..
+            }
+        )
+    }
+
     /// Returns all keys, locks and sequences in the command.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         let request = match self {
@@ -123,13 +136,14 @@ impl Command {
         };
         let named = request.and_then(|request| match request {
             Request::Acquire { lock, .. } | Request::Release { lock } => Some(lock),
-            Request::Draw { sequence, .. } => Some(sequence),
+            Request::Draw { sequence, .. } | Request::Continue { sequence, .. } => Some(sequence),
             Request::Transact(_)
             | Request::Create { .. }
             | Request::Close
             | Request::Stage { .. }
             | Request::Restore
-            | Request::Advance { .. } => None,
+            | Request::Advance { .. }
+            | Request::Jump { .. } => None,
         });
         let transaction = request.and_then(|request| match request {
             Request::Transact(transaction) => Some(transaction),
@@ -140,7 +154,9 @@ impl Command {
             | Request::Close
             | Request::Stage { .. }
             | Request::Restore
-            | Request::Advance { .. } => None,
+            | Request::Advance { .. }
+            | Request::Jump { .. }
+            | Request::Continue { .. } => None,
         });
         let keys = transaction.into_iter().flat_map(Transaction::all_keys);
         named.into_iter().chain(keys)
@@ -215,6 +231,23 @@ pub enum Request {
         /// The last number to skip.
         floor: u64,
     },
+    /// Records the last number of each sequence, and skips all revisions, fencing tokens and numbers
+    /// up to `floor`. All voters and learners must speak version 6 of the protocol.
+    Jump {
+        /// The last number to skip.
+        floor: u64,
+    },
+    /// Sets the next number of a sequence. All voters and learners must speak version 6 of the
+    /// protocol.
+    ///
+    /// Answered by [`Outcome::Drawn`] with the lowest permitted number. If `next` is lower, nothing
+    /// has changed. Snapshots contain answers, so earlier releases must be able to read this one.
+    Continue {
+        /// The sequence.
+        sequence: Key,
+        /// The next number, at most 10^12.
+        next: u64,
+    },
 }
 
 impl Request {
@@ -231,7 +264,9 @@ impl Request {
             | Self::Draw { .. }
             | Self::Close
             | Self::Restore
-            | Self::Advance { .. } => false,
+            | Self::Advance { .. }
+            | Self::Jump { .. }
+            | Self::Continue { .. } => false,
         }
     }
 }

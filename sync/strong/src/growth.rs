@@ -1,7 +1,8 @@
 //! The choice of the voters.
 //!
 //! The leader lets the group grow to three or five voters, and replaces voters that are lost. It
-//! spreads the voters as evenly over the zones as the reachable members allow.
+//! spreads the voters as evenly over the zones as the reachable members allow. The other members
+//! that may vote stay learners, so that the group can be recovered from their copies.
 //!
 //! The member list only suggests changes. The group commits one change at a time: a new node
 //! follows as a learner, and becomes a voter when it has caught up. No voter is removed before its
@@ -63,6 +64,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Maximum number of entries that a learner may lack when it becomes a voter.
 const CAUGHT_UP: u64 = 64;
+
+/// Maximum number of learners that wait for no vote. The leader sends every entry to each of them.
+const SPARES_MAX: usize = 16;
 
 impl Growth {
     pub(crate) fn set_able(&mut self, able: BTreeMap<VoterId, Able>) {
@@ -162,6 +166,11 @@ impl Growth {
         self.able.values().any(stays)
     }
 
+    /// Returns whether a member has the store of this voter.
+    pub(crate) fn knows(&self, id: VoterId) -> bool {
+        self.able.contains_key(&id)
+    }
+
     /// Returns whether no other member that can vote is reachable.
     pub(crate) fn is_alone(&self, me: NodeId) -> bool {
         let up = |able: &Able| able.node != me && able.condition == MemberCondition::Up;
@@ -199,12 +208,13 @@ fn work_out(
     }
     let node = |id: &VoterId| able.get(id).map(|able| able.node);
     let missing: Vec<VoterId> = wanted.difference(&config.voters).copied().collect();
-    let is_new = |id: &&VoterId| !config.learners.contains(id);
-    let new = missing.iter().filter(is_new);
+    let mut learners = spares(group, able, wanted);
+    learners.extend(&missing);
+    let new = learners.difference(&config.learners);
     let new = new.filter_map(|id| Some(Step::Learner(*id, node(id)?)));
     let idle = config
         .learners
-        .difference(wanted)
+        .difference(&learners)
         .map(|id| Step::Remove(*id));
     let steps: Vec<Step> = new.chain(idle).collect();
     if !steps.is_empty() {
@@ -219,6 +229,31 @@ fn work_out(
     let go = config.voters.difference(wanted).map(|id| Step::Remove(*id));
     let steps: Vec<Step> = come.chain(go).collect();
     (!steps.is_empty()).then_some(VotersChange { steps })
+}
+
+/// Returns the members that should keep a copy without a vote. A learner that is down stays, unless
+/// a running member needs its place.
+fn spares(
+    group: &Group,
+    able: &BTreeMap<VoterId, Able>,
+    wanted: &BTreeSet<VoterId>,
+) -> BTreeSet<VoterId> {
+    let config = group.log().config();
+    let rank = |id: &VoterId| {
+        let is_new = !config.learners.contains(id);
+        let is_down = match able.get(id).map(|it| it.condition) {
+            Some(MemberCondition::Up) => false,
+            Some(MemberCondition::Down(_)) if !is_new => true,
+            // A leader that has just started may not know the members yet.
+            None if !group.knows_by().is_zero() => true,
+            Some(MemberCondition::Down(_) | MemberCondition::Retired) | None => return None,
+        };
+        Some((is_down, is_new, *id))
+    };
+    let all = able.keys().chain(&config.learners);
+    let others = all.filter(|id| !wanted.contains(id) && !config.voters.contains(id));
+    let ranked: BTreeSet<_> = others.filter_map(rank).collect();
+    ranked.iter().take(SPARES_MAX).map(|(.., id)| *id).collect()
 }
 
 /// Returns the members that should vote: the present voters that are available, and replacements

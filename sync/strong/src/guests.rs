@@ -145,7 +145,9 @@ fn may_do(request: &Request, grants: &[Grant]) -> bool {
         Request::Create { .. }
         | Request::Stage { .. }
         | Request::Restore
-        | Request::Advance { .. } => false,
+        | Request::Advance { .. }
+        | Request::Jump { .. }
+        | Request::Continue { .. } => false,
     }
 }
 

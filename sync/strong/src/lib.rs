@@ -64,6 +64,7 @@ pub use records::{GroupId, OpenGroup, VoterId, set_group_aside};
 pub use request::{StrongDone, StrongError, StrongRequest};
 pub use sessions::Answer;
 pub use stale::Stale;
+pub use state::sequences::SequenceStatus;
 pub use state::{ReadSnapshot, State};
 pub use status::{GroupMember, RosterStamp, StrongStatus, Voters};
 pub use strong::{
@@ -80,6 +81,7 @@ pub mod internals {
     use meshwork_membership::NodeId;
     use meshwork_sync::{Origin, Store};
 
+    pub use crate::state::sequences::{CONTINUE_MAX, marks_of, sequences_in};
     pub use crate::strong::Standstill;
 
     /// Returns why the group has stopped after a rollback.

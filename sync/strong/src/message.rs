@@ -389,6 +389,10 @@ impl Message {
                     }),
                 ..
             } => Terms::V5,
+            Self::Ask {
+                ask: Ask::Command(command),
+                ..
+            } if command.needs_v6() => Terms::V6,
             Self::Sealed(..) | Self::Testimony(..) | Self::Forked(_) => Terms::V6,
             Self::ProposeToForm(_) | Self::ConsentToForm(_) => Terms::V4,
             Self::Count { .. } | Self::Counted { .. } | Self::AskRoster => Terms::GROWN,

@@ -97,7 +97,9 @@ pub enum StrongError {
     )]
     NoGroup,
     /// No leader was reached in time, or the leader was too busy. Nothing has changed.
-    #[error("too few voters answered in time; nothing has changed. Try again")]
+    #[error(
+        "too few voters answered in time; nothing has changed. `meshwork strong status` shows whether to try again or to recover the group"
+    )]
     Unavailable,
     /// No majority of the voters answers, so there is no leader. Nothing has changed. Only requests
     /// that do not wait for a majority return this error, unless the group has stopped after the

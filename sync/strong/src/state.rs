@@ -2,6 +2,8 @@
 //!
 //! The same commands always result in the same state and the same answers.
 
+pub(crate) mod sequences;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -430,6 +432,14 @@ impl State {
             }
             Request::Restore => self.restore(session),
             Request::Advance { floor } => Ok(self.advance(floor.min(FLOOR_MAX))),
+            Request::Jump { floor } => {
+                for mark in self.sequence_marks() {
+                    // A full group must jump too.
+                    drop(self.put_mark(session, mark));
+                }
+                Ok(self.advance(floor.min(FLOOR_MAX)))
+            }
+            Request::Continue { sequence, next } => self.continue_at(session, sequence, next),
         }
     }
 
@@ -497,20 +507,6 @@ impl State {
                 namespace: key.namespace().to_owned(),
             }),
         }
-    }
-
-    fn draw(&mut self, sequence: Key, count: u32) -> Answer {
-        let sequences = &mut self.kept.sequences;
-        if !sequences.contains_key(&sequence) && sequences.len() >= SEQUENCES_MAX {
-            return Err(Refusal::Full(Full::Sequences));
-        }
-        let last = sequences.entry(sequence).or_insert(self.sequences_after);
-        let Some(end) = last.checked_add(count.into()) else {
-            return Err(Refusal::Full(Full::Sequences));
-        };
-        let first = *last + 1;
-        *last = end;
-        Ok(Outcome::Drawn { first })
     }
 
     /// Refuses a restore unless the group is empty.

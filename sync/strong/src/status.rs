@@ -173,7 +173,9 @@ impl Strong {
             log_bytes: group.map_or(0, |group| group.log().bytes()),
             snapshot_index: snapshot.map_or(0, |snapshot| snapshot.index),
             snapshot_bytes: snapshot.map_or(0, |snapshot| snapshot.bytes),
-            members: group.map_or_else(|| listed(self), |group| members(self, group)),
+            members: self
+                .present_group()
+                .map_or_else(|| listed(self), |group| members(self, group)),
             namespaces: roster
                 .into_iter()
                 .flat_map(|roster| roster.namespaces.iter().cloned())

@@ -40,11 +40,11 @@ pub use meshwork_strong::{
 };
 pub use meshwork_strong::{
     Branch, Change, Changes, Condition, Found, GroupMember, Holder, KeyOp, LockHolder, Mode,
-    Outcome, Owner, RecoverStrong, Refusal, ResetStrong, ResumeStrong, Revision, SessionId, Stale,
-    StrongError, StrongStatus, Token, TooLarge, Transaction, VALUE_BYTES_MAX,
+    Outcome, Owner, RecoverStrong, Refusal, ResetStrong, ResumeStrong, Revision, SequenceStatus,
+    SessionId, Stale, StrongError, StrongStatus, Token, TooLarge, Transaction, VALUE_BYTES_MAX,
 };
 pub(crate) use ordinary::ONCE;
 pub(crate) use plain::{PlainWatch, StrongOp};
 pub use recovery::RecoveredStrong;
-pub use sequence::StrongSequence;
+pub use sequence::{ContinueSequence, StrongSequence};
 pub use watch::{StrongEvent, StrongWatch};

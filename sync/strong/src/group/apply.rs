@@ -40,7 +40,7 @@ impl Group {
             Some(commands) => commands,
             None => postcard::from_bytes(&entry.data).ok()?,
         };
-        let floor = self.state.floor();
+        let (floor, needs_v6) = (self.state.floor(), commands.iter().any(Command::needs_v6));
         let answers = commands
             .into_iter()
             .map(|command| self.state.apply(command));
@@ -49,7 +49,7 @@ impl Group {
             term: entry.term,
             answers: answers.collect(),
         };
-        if self.state.floor() != floor {
+        if self.state.floor() != floor || needs_v6 {
             self.compact_through = entry.index;
         }
         self.after(self.barrier, applied);

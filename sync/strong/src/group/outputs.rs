@@ -40,6 +40,11 @@ impl Group {
         self.raft.mut_store().append(entries, &mut self.open);
         if let Some(hard) = ready.hs().filter(|_| ready.must_sync()) {
             self.raft.mut_store().set_hard(hard, &mut self.open);
+            // A sole voter leads before its term is durable. After a crash it would use the term
+            // again, with other entries than its learners have received.
+            if hard.term != self.stood.term && self.raft.raft.state == StateRole::Leader {
+                self.barrier = self.open_id();
+            }
         }
         for state in ready.take_read_states() {
             if let Ok(id) = state.request_ctx.as_slice().try_into() {

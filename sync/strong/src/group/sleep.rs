@@ -47,7 +47,7 @@ impl Group {
         let (raft, log) = (&self.raft.raft, &self.raft.raft.raft_log);
         let config = self.log().config();
         let is_whole = [log.committed, log.persisted, self.applied] == [log.last_index(); 3];
-        let is_stable = config.outgoing.is_empty() && config.learners.is_empty();
+        let is_stable = config.outgoing.is_empty();
         let is_writing = !self.open.is_empty()
             || !self.ahead.is_empty()
             || self.gate.under_way_len() > 0
@@ -63,6 +63,19 @@ impl Group {
         let (me, config) = (self.log().head.me, self.log().config());
         let others = config.voters.iter().filter(move |id| **id != me);
         others.map(|id| (*id, config.nodes.get(id).copied()))
+    }
+
+    /// Returns the other voters and, on the leader, the learners.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = (VoterId, Option<NodeId>)> + '_ {
+        let config = self.log().config();
+        let learners = config.learners.iter().filter(|_| self.stood.leads);
+        self.other_voters()
+            .chain(learners.map(|id| (*id, config.nodes.get(id).copied())))
+    }
+
+    /// Returns whether this node has no vote, according to its own log.
+    pub(crate) fn is_learner(&self) -> bool {
+        !self.raft.raft.promotable()
     }
 
     /// Returns whether a voter has confirmed the whole log to this leader, and has answered lately.

@@ -22,6 +22,10 @@ impl Group {
         if !self.is_installing() || self.raft.raft.election_elapsed < ELECTION_TICKS {
             self.raft.tick();
         }
+        // Raft forgets a silent leader only in an election, which a learner never calls.
+        if self.is_learner() && self.raft.raft.election_elapsed >= 2 * ELECTION_TICKS {
+            self.raft.raft.leader_id = raft::INVALID_ID;
+        }
         self.keep_timeout();
     }
 

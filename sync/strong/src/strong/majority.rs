@@ -1,8 +1,8 @@
 //! Whether enough voters answer for the group to commit entries.
 //!
-//! A voter or learner knows this from the messages of the others. Any other node judges by its
-//! connections. It cannot see that a connected voter has lost its records, and then reports a
-//! majority that does not exist.
+//! A voter knows this from the messages of the others, and a learner from those of the leader.
+//! Any other node, and a learner without a leader, judges by its connections. It may not see that a
+//! connected voter has lost its records, and then reports a majority that does not exist.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ impl Strong {
             return Some(false);
         }
         if let Some(group) = self.present_group() {
-            return group.majority_answers();
+            let is_connected = || group.is_learner() && is_majority(&self.voters_heard());
+            return Some(group.majority_answers()? || is_connected());
         }
         let voters = self.voters_heard();
         if voters.is_empty() {
@@ -91,6 +92,11 @@ impl Strong {
         // While there is a leader, the other members send nothing to this one. The same is true of
         // the first moments of a run. The connection must then suffice.
         let is_quiet = group.standing().leader.is_some() || !group.knows_by().is_zero();
+        // Learners take no part in elections. A sole voter that works always leads.
+        let config = group.log().config();
+        let is_unheard =
+            config.learners.contains(&id) || (group.is_learner() && config.voters.len() > 1);
+        let is_quiet = is_quiet || (is_unheard && self.growth.knows(id));
         group.hears(id) || (is_quiet && self.connected.contains(&node))
     }
 
@@ -112,12 +118,13 @@ impl Strong {
         (lacks && now < due).then_some(due)
     }
 
-    /// Returns the group, unless it has removed this node and thus sends it no more messages.
-    pub(super) fn present_group(&self) -> Option<&Group> {
+    /// Returns the group, unless it has removed this node or has not sent it the first snapshot yet.
+    pub(crate) fn present_group(&self) -> Option<&Group> {
         let is_listed = self
             .roster()
             .is_none_or(|it| it.nodes.contains_key(&self.voter()));
-        self.group().filter(|_| is_listed)
+        self.group()
+            .filter(|group| is_listed && group.log().last() > 0)
     }
 
     fn majority_patience(&self) -> Duration {

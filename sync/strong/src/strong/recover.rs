@@ -16,7 +16,7 @@ use meshwork_sync::Key;
 
 use super::{Ability, Strong};
 use crate::command::{Command, KeyOp, Outcome, Owner, Request, Revision, Transaction};
-use crate::floor::{RESTORES, era_at};
+use crate::floor::{RESTORES, count_at, era_at};
 use crate::group::{Group, last_written, read_copy};
 use crate::keys::TRANSACTION_STEPS_MAX;
 use crate::log::Log;
@@ -64,7 +64,7 @@ pub enum RecoverStrong {
     Asks,
     /// This node has no copy.
     #[error(
-        "this node has no copy of the strong group: run `meshwork strong recover` on a voter (`meshwork strong status` lists them)"
+        "this node has no copy of the strong group: run `meshwork strong recover` on a voter or learner (`meshwork strong status` lists them). If none is left, run `meshwork strong reset`, and then `meshwork restore` with a backup"
     )]
     NoCopy,
     /// The group works.
@@ -164,7 +164,10 @@ impl Strong {
         // A group that only outbids a rival has lost nothing. Its numbers must not move ahead of the
         // clock, from which the next restore of the same backup continues.
         let floor = expected.map_or(0, |_| state.floor());
-        let mut roster = self.next_era(&state, floor);
+        // A learner without its first snapshot does not know how far a restore has moved the numbers.
+        let wall = self.wall.filter(|_| id.last == 0);
+        let mut roster = self.next_era(&state, wall.map_or(floor, |it| count_at(it.ms)));
+        let rewritten = &[rewritten, &state.sequence_marks()].concat();
         state.recover(roster.counts_from());
         if rewritten.iter().any(|(key, _)| key.namespace() == RESTORES) {
             roster.namespaces.insert(RESTORES.into());

@@ -40,7 +40,7 @@ pub enum ResetStrong {
     Alive,
     /// Other nodes vote in the group.
     #[error(
-        "other nodes vote in the strong group, which continues as soon as a majority of its voters answers. If those voters are lost for good, run `meshwork strong recover` on a remaining one; if none remains, remove them first: `meshwork members remove NAME`"
+        "other nodes vote in the strong group, which continues as soon as a majority of its voters answers. If those voters are lost for good, run `meshwork strong recover` on a remaining voter or learner; if none remains, remove them first: `meshwork members remove NAME`"
     )]
     Others,
     /// The disk is full or cannot be read, or records of this run may not be on the disk yet.
@@ -115,20 +115,29 @@ impl Strong {
         if !self.participation.has_no_records() || !roster.is_alone(self.setup.me) {
             return None;
         }
+        if roster
+            .nodes
+            .values()
+            .any(|node| *node != self.setup.me && self.growth.stays(*node))
+        {
+            return Some(
+                "this node is the group's only voter, and its state is lost or set aside. A learner has a copy: `meshwork strong status` names it, and `meshwork strong recover` there continues the group",
+            );
+        }
         if self.participation.set_aside().is_some() {
             return Some(
-                "this node is the group's only voter, and its state is set aside, because its folder looks like a copy or an older state. If this copy is the newest, and no other one runs, continue with it: `meshwork strong resume --yes`. If another copy is newer, use that one. If no copy can be used, `meshwork strong reset` begins a new group, and `meshwork strong restore` fills it from a backup",
+                "this node is the group's only voter, and its state is set aside, because its folder looks like a copy or an older state. If this copy is the newest, and no other one runs, continue with it: `meshwork strong resume --yes`. If another copy is newer, use that one. If no copy can be used, `meshwork strong reset` begins a new group, and `meshwork restore` fills it from a backup",
             );
         }
         Some(
-            "this node was the group's only voter, and its state is lost, so the group cannot continue. If no other copy of this node's folder has that state, `meshwork strong reset` begins a new group, and `meshwork strong restore` fills it from a backup",
+            "this node was the group's only voter, and its state is lost, so the group cannot continue. If no other copy of this node's folder has that state, `meshwork strong reset` begins a new group, and `meshwork restore` fills it from a backup",
         )
     }
 
     /// Returns whether the group in a reported roster replaces the known group.
     ///
     /// This node believes members of the known group, because one of them has begun the next group.
-    /// It believes other members only if it is connected to no member of the known group and does
+    /// It believes other members only if it is connected to no voter of the known group and does
     /// not vote, or if removals or a fork have left that group without a majority.
     pub(super) fn succeeds(&self, known: &Roster, from: NodeId, roster: &Roster) -> bool {
         let belongs = known.nodes.values().any(|node| *node == from);
@@ -137,10 +146,10 @@ impl Strong {
         roster.era > known.era && (believed || is_dead)
     }
 
-    /// Returns whether this node is connected to no member of the group. After a long absence of
-    /// this node, all members may have been replaced.
+    /// Returns whether this node is connected to no voter of the group. After a long absence of
+    /// this node, all voters may have been replaced.
     pub(super) fn is_cut_off(&self, known: &Roster) -> bool {
-        let mut nodes = known.nodes.values();
+        let mut nodes = known.voters.iter().filter_map(|id| known.nodes.get(id));
         !nodes.any(|node| self.connected.contains(node))
     }
 

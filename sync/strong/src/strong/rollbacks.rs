@@ -58,7 +58,15 @@ impl Strong {
     /// Reports a fork to a new peer, or compares the logs if the peer belongs to the group.
     pub(super) fn greet(&mut self, peer: NodeId) {
         self.report_fork(peer);
-        let lists = |group: &&Group| group.log().config().nodes.values().any(|it| *it == peer);
+        let lists = |group: &&Group| {
+            // Two learners have no other reason to wake their link.
+            let config = group.log().config();
+            let is_compared = |id| !group.is_learner() || !config.learners.contains(id);
+            config
+                .nodes
+                .iter()
+                .any(|(id, it)| *it == peer && is_compared(id))
+        };
         if let Some(group) = self.group().filter(lists) {
             self.testify(peer, group.log().head.group, group.testimony(peer));
         }

@@ -2,7 +2,7 @@
 //!
 //! In a large mesh, rosters travel between neighbours, most of which do not belong to the group. A
 //! newer roster from such a member is a *rumour*. It only causes this node to ask a known member of
-//! the group. The node believes a rumour when it is connected to none of these members any more.
+//! the group. The node believes a rumour when it is connected to none of its voters any more.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Strong {
     }
 
     /// Asks a member of the group whether the rumour is true, if this is due. Believes the rumour
-    /// if no member of the group is connected.
+    /// if no voter of the group is connected.
     pub(super) fn follow_rumour(&mut self, now: Time) {
         let cut_off = self
             .roster

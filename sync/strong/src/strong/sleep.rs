@@ -30,6 +30,9 @@
 //! that has been down for a minute, and that no other member can replace, does not keep the others
 //! awake. Its return does.
 //!
+//! Connected learners sleep like voters, but only the leader watches them. A learner cannot ask for
+//! votes, so it sends [`SleepMessage::Wake`] while it is awake without a leader.
+//!
 //! # Why this is safe
 //!
 //! * **Raft** is safe for any speed of the clocks. A voter whose ticks have stopped is a voter with
@@ -87,7 +90,7 @@ struct OpenOffer {
 enum Attendance {
     /// The membership protocol vouches for the voter.
     Vouched,
-    /// The voter has been down for long, and cannot be replaced.
+    /// The voter has been down for long, and cannot be replaced. Also an unconnected learner.
     Absent,
     /// The voter may have failed a moment ago, or does not know these messages.
     Unsure,
@@ -107,7 +110,7 @@ impl Strong {
     pub fn handle_suspects(&mut self, now: Time, suspects: BTreeSet<NodeId>) {
         let new = &suspects - &self.sleep.suspects;
         self.sleep.suspects = suspects;
-        if new.iter().any(|node| self.votes(*node)) {
+        if new.iter().any(|node| self.watches(*node)) {
             self.rouse(now);
             self.touched = Some(now);
         }
@@ -116,14 +119,14 @@ impl Strong {
     /// Wakes the group if one of its voters has connected or disconnected.
     pub(super) fn link_changed(&mut self, now: Time, peer: NodeId) {
         self.sleep.held.retain(|((node, _), _)| *node != peer);
-        if self.votes(peer) {
+        if self.watches(peer) {
             self.rouse(now);
         }
     }
 
-    /// Returns whether a node is another voter of the group in which this node takes part.
-    fn votes(&self, node: NodeId) -> bool {
-        let mut others = self.group().into_iter().flat_map(Group::other_voters);
+    /// Returns whether a node is another voter, or a learner that this node leads.
+    fn watches(&self, node: NodeId) -> bool {
+        let mut others = self.group().into_iter().flat_map(Group::watched);
         others.any(|(_, other)| other == Some(node))
     }
 
@@ -147,12 +150,14 @@ impl Strong {
         }
     }
 
-    /// Sends a call to wake to all voters.
+    /// Sends a call to wake to all voters. A leader that fails also calls its learners.
     pub(super) fn call_voters(&mut self) {
         let Some(roster) = &self.roster else {
             return;
         };
-        let voters = roster.voters.iter().filter_map(|id| roster.nodes.get(id));
+        let leads = self.group().is_some_and(|group| group.standing().leads);
+        let called = |(id, node)| (leads || roster.voters.contains(id)).then_some(node);
+        let voters = roster.nodes.iter().filter_map(called);
         let voters = voters.filter(|node| !self.know_no_recovery.contains(node));
         let (of, voters) = (roster.group, voters.copied().collect::<BTreeSet<_>>());
         for node in voters {
@@ -180,6 +185,13 @@ impl Strong {
     pub(super) fn fall_asleep(&mut self, now: Time) {
         if self.is_quiet(now, self.quiet_time() * 2) && self.is_removed() {
             return self.stop_ticks();
+        }
+        let is_unled = |group: &Group| group.is_learner() && group.standing().leader.is_none();
+        if self.present_group().is_some_and(is_unled)
+            && self.is_quiet(now, self.setup.config.election_timeout)
+        {
+            self.woken(now);
+            return self.call_voters();
         }
         let Some(group) = self.group().filter(|group| self.may_sleep(now, group)) else {
             return;
@@ -251,10 +263,10 @@ impl Strong {
             && agrees
             && self.is_quiet(now, self.quiet_time() / 2)
             && group.is_settled()
-            && others.iter().all(|(_, is)| *is != Attendance::Unsure)
+            && (group.is_learner() || others.iter().all(|(_, is)| *is != Attendance::Unsure))
     }
 
-    /// Returns the attendance of the other voters.
+    /// Returns the attendance of the watched members.
     fn attendance(&self, now: Time, group: &Group) -> Vec<(VoterId, Attendance)> {
         let judge = move |(id, node): (VoterId, Option<NodeId>)| {
             let linked = node.filter(|node| self.connected.contains(node));
@@ -263,12 +275,13 @@ impl Strong {
             };
             let attendance = match linked {
                 Some(node) if vouched(node) => Attendance::Vouched,
+                None if group.log().config().learners.contains(&id) => Attendance::Absent,
                 None if self.growth.has_given_up(now, group, id) => Attendance::Absent,
                 Some(_) | None => Attendance::Unsure,
             };
             (id, attendance)
         };
-        group.other_voters().map(judge).collect()
+        group.watched().map(judge).collect()
     }
 
     /// Handles a message about the sleep of the group.
@@ -332,7 +345,7 @@ impl Strong {
 
     /// The time for which voters wait for each other before and after the sleep.
     fn patience(&self) -> Duration {
-        let voters = self.group().into_iter().flat_map(Group::other_voters);
+        let voters = self.group().into_iter().flat_map(Group::watched);
         let trips = voters.filter_map(|(_, node)| Some(self.client.flows.of(&node?).round_trip));
         self.setup.config.election_timeout / 2 + trips.max().unwrap_or_default()
     }

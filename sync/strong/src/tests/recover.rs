@@ -36,7 +36,7 @@ fn token(net: &mut Net, n: usize, lock: &str) -> u64 {
     }
 }
 
-fn draw(net: &mut Net, n: usize, sequence: &str) -> u64 {
+pub(super) fn draw(net: &mut Net, n: usize, sequence: &str) -> u64 {
     let sequence = key(sequence);
     let draw = Request::Draw { sequence, count: 1 };
     match net.get(n, StrongRequest::Do(draw)) {
