@@ -16,7 +16,7 @@ use super::node::Node;
 /// The members whose records change when the member list forgets them.
 #[derive(Debug)]
 pub(super) struct Departures {
-    founder: NodeId,
+    pub(super) founder: NodeId,
     /// Members that will not return.
     passing: BTreeSet<NodeId>,
     /// Members that the list marks as removed.
@@ -137,8 +137,9 @@ impl Node {
         self.departures.collect_at = now + COLLECT_EVERY;
         // The list reports no event when it forgets a member that has left.
         self.follow_departures(now);
-        let listed: BTreeSet<NodeId> = self.present_members().map(|member| member.id).collect();
+        let mut listed: BTreeSet<NodeId> = self.present_members().map(|member| member.id).collect();
         if !self.is_limited() && self.membership.has_list() {
+            listed.extend(self.renew_mesh_keys());
             self.enrol_chains(listed.iter().copied());
             let running = self.present_members().filter(|it| it.state == State::Alive);
             for id in running.map(|member| member.id).collect::<Vec<_>>() {

@@ -20,6 +20,7 @@ mod lineage;
 mod links;
 mod majority;
 mod members;
+mod mesh_keys;
 mod near;
 mod news;
 mod node;

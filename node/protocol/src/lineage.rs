@@ -275,7 +275,7 @@ impl Node {
             let mut let_in: BTreeSet<NodeId> = let_in.map(|(subject, _)| *subject).collect();
             // Earlier releases enrol no machines. A member with an unknown issuer therefore counts
             // as admitted by this one. A new member has admitted no other.
-            if self.membership.member(id).is_some() {
+            if self.membership.member(id).is_some() || id == self.lineages.mesh {
                 let policies = self.replication.policies();
                 let listed = self.membership.members().map(|member| member.id);
                 let others = listed.chain(policies.limited_members());
@@ -289,16 +289,18 @@ impl Node {
         }
     }
 
-    /// Makes all nodes accept the certificates of a member again.
+    /// Makes all nodes accept the certificates of a member again. A replaced mesh key stays revoked.
     pub(super) fn open_door(&mut self, wall_ms: u64, id: NodeId) {
         for by in self.keys_of(id) {
-            self.replication.administer().open_door(wall_ms, by);
+            if by == id || !self.is_root_replaced() {
+                self.replication.administer().open_door(wall_ms, by);
+            }
         }
     }
 
     /// Returns the keys with which a member can sign certificates: its own and, if it founded the
     /// mesh, the mesh key, which is on its disk.
-    fn keys_of(&self, id: NodeId) -> impl Iterator<Item = NodeId> + use<> {
+    pub(super) fn keys_of(&self, id: NodeId) -> impl Iterator<Item = NodeId> + use<> {
         let by = self.lineages.came.get(&id).map(|came| came.by);
         core::iter::once(id).chain(by.filter(|by| *by == self.lineages.mesh))
     }

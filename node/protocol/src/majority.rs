@@ -73,10 +73,12 @@ Standstill::EntriesMissing => "The voters that answer lack acknowledged writes, 
     }
 
     fn no_majority(&self, status: &StrongStatus) -> String {
-        let voters = status.members.iter();
-        let mut voters = Vec::from_iter(voters.filter(|member| member.role == "voter"));
-        // The sentence recommends the first voter that answers.
+        let mut voters = Vec::from_iter(&status.members);
+        // The sentence recommends the first voter that answers, or else such a learner.
         voters.sort_by_key(|it| Reverse(it.node.parse().ok().and_then(|id| self.log_end_of(id))));
+        let learner = voters.iter().find(|it| it.role == "learner" && it.answers);
+        let learner = learner.and_then(|it| Some(self.voter_name(it.node.parse().ok()?)));
+        voters.retain(|member| member.role == "voter");
         let voters = voters.into_iter().map(|voter| {
             let id: Option<NodeId> = voter.node.parse().ok();
             NamedVoter {
@@ -85,11 +87,11 @@ Standstill::EntriesMissing => "The voters that answer lack acknowledged writes, 
                 removed: id.is_some_and(|id| self.is_removed(id)),
             }
         });
-        sentence(&voters.collect::<Vec<_>>())
+        sentence(&voters.collect::<Vec<_>>(), learner.as_deref())
     }
 }
 
-fn sentence(voters: &[NamedVoter]) -> String {
+fn sentence(voters: &[NamedVoter], learner: Option<&str>) -> String {
     let (answering, missing): (Vec<&NamedVoter>, Vec<&NamedVoter>) =
         voters.iter().partition(|voter| voter.answers);
     let needed = (voters.len() / 2 + 1)
@@ -108,16 +110,17 @@ fn sentence(voters: &[NamedVoter]) -> String {
     let returning: Vec<&str> = returning.map(|voter| voter.name.as_str()).collect();
     if returning.len() >= needed {
         let names = join(&returning, needed);
-        return format!("{counted} Strong keys and locks wait for {names}.");
+        let copy = learner.filter(|_| answering.is_empty()).map(|name| format!(" If the loss is permanent, run `meshwork strong recover` on {name}, which has a copy."));
+        return format!(
+            "{counted} Strong keys and locks wait for {names}.{}",
+            copy.unwrap_or_default()
+        );
     }
     let gone: Vec<&str> = missing.iter().map(|voter| voter.name.as_str()).collect();
     let gone = join(&gone, gone.len());
-    let way_out = match answering.first() {
-        Some(left) => format!(
-            "`meshwork strong recover` on {} continues without them",
-            left.name
-        ),
-        None => "`meshwork strong recover` on a voter that is left continues without them".into(),
+    let way_out = match answering.first().map(|it| &*it.name).or(learner) {
+        Some(left) => format!("`meshwork strong recover` on {left} continues without them"),
+        None => "run `meshwork strong recover` on a remaining voter or learner. If none is left, run `meshwork strong reset`, and then `meshwork restore` with a backup".into(),
     };
     format!(
         "{counted} Strong keys and locks wait for {gone}, of which too many were removed: {way_out}."
@@ -151,7 +154,7 @@ mod tests {
             answers,
             removed,
         });
-        sentence(&named)
+        sentence(&named, None)
     }
 
     #[test]

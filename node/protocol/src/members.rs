@@ -83,7 +83,7 @@ impl Node {
     /// Returns the member that has admitted this node.
     pub(super) fn issuer(&self) -> Option<NodeId> {
         let (_, by) = self.lineages.of(self.me).next()?;
-        (by != self.lineages.mesh).then_some(by)
+        (by != self.lineages.mesh && !self.is_issued_mesh_key(by)).then_some(by)
     }
 
     /// Asks a live member to hand over its data and leave for good.

@@ -18,6 +18,7 @@ use meshwork_membership::{Member, MemberRole, NodeId, State, Time};
 use meshwork_sync::{Batch, ReadStore, Space, Store, readable_records};
 use serde::{Deserialize, Serialize};
 
+use super::mesh_keys::{ValidMeshKey, mesh_keys};
 use super::node::Node;
 
 /// The members of a mesh in a backup. Restarts and failures of members do not change them.
@@ -29,9 +30,9 @@ pub struct SavedMembers {
     /// The issuer of each valid certificate.
     issuers: BTreeMap<NodeId, NodeId>,
     /// The era of the strong group.
-    era: u64,
+    pub era: u64,
     pub replication_factor: usize,
-    /// Whether members refuse new certificates of the mesh key.
+    /// Whether no valid mesh key can continue the mesh. Release 0.2.0 knows only the founder's key.
     pub is_key_revoked: bool,
 }
 
@@ -104,6 +105,13 @@ impl Takeover {
         }
     }
 
+    /// Adds the certificate chain of the new node, so that it outlasts the removal of its issuers.
+    #[must_use]
+    pub fn with_chain(mut self, chain: Vec<(NodeId, NodeId)>) -> Self {
+        self.saved.issuers.extend(chain);
+        self
+    }
+
     /// Adds the plan to the first batch of an empty store. Its node must be a voter, and be opened
     /// with [`Origin::Founder`](meshwork_sync::Origin::Founder).
     pub fn write(&self, batch: &mut Batch) {
@@ -174,7 +182,7 @@ impl Node {
                 .collect(),
             era: self.strong.roster_stamp().map_or(0, |stamp| stamp.era),
             replication_factor: self.replication.replication_factor(),
-            is_key_revoked: policies.door_closed_ms(&self.lineages.mesh).is_some(),
+            is_key_revoked: !mesh_keys(self).iter().any(ValidMeshKey::is_saved),
         }
     }
 
@@ -209,7 +217,8 @@ impl Node {
         self.replication.look_at_clock(now, wall_ms);
         self.note_lineage(wall_ms, Vec::from_iter(saved.issuers.clone()).iter());
         let mut records = self.replication.administer();
-        records.enrol(self.me, self.lineages.mesh);
+        let key = saved.issuers.get(&self.me).unwrap_or(&self.lineages.mesh);
+        records.enrol(self.me, *key);
         for (id, member) in takeover.lost() {
             // Unlike other removals, this one spares the mesh key, which the next takeover needs. A
             // limited member keeps the earlier end of its right to admit others.
@@ -232,7 +241,9 @@ impl Node {
             return false;
         };
         let is_here = |id| id == self.me || takeover.returned.contains(&id);
-        let mut chain = self.lineages.of(id).peekable();
+        // The issuer of a mesh key takes no part in the admissions by that key.
+        let is_machine = |(id, _): &(NodeId, NodeId)| !self.is_issued_mesh_key(*id);
+        let mut chain = self.lineages.of(id).take_while(is_machine).peekable();
         let is_older = chain.peek().is_some() && !chain.any(|(_, by)| is_here(by));
         !is_here(id) && (is_older || takeover.saved.members.contains_key(&id))
     }

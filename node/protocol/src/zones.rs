@@ -52,7 +52,7 @@ pub struct ZoneLoss {
     pub loses_files: bool,
     /// Whether the strong group is left without a majority.
     pub loses_majority: bool,
-    /// The names of the running voters in other zones.
+    /// The names of the running voters in other zones or, if there are none, of such learners.
     pub voters_left: Vec<String>,
     /// The voter among them with the newest copy. Several voters compare their copies only after
     /// the removal.
@@ -160,13 +160,18 @@ impl Node {
         let lost = spread.difference(&zones_of(left.values().copied())).count();
         loss.loses_files = lost > 0 && lost >= content_copies(spread.len()).min(spread.len());
 
-        let mut voters = self.strong.status().members;
-        voters.retain(|it| it.role == "voter");
-        let ids = voters
-            .iter()
-            .filter_map(|it| it.node.parse::<NodeId>().ok());
-        let remaining = Vec::from_iter(ids.filter_map(|id| left.get(&id)));
-        loss.loses_majority = !voters.is_empty() && remaining.len() <= voters.len() / 2;
+        let group = self.strong.status().members;
+        let with_role = |role: &'static str| group.iter().filter(move |it| it.role == role);
+        let running = |role| {
+            Vec::from_iter(
+                with_role(role).filter_map(|it| left.get(&it.node.parse::<NodeId>().ok()?)),
+            )
+        };
+        let (voters, mut remaining) = (with_role("voter").count(), running("voter"));
+        loss.loses_majority = voters > 0 && remaining.len() <= voters / 2;
+        if remaining.is_empty() {
+            remaining = running("learner");
+        }
         loss.voters_left = remaining.iter().map(|it| it.meta.name.clone()).collect();
         if remaining.len() == 1 || remaining.iter().all(|it| self.log_end_of(it.id).is_some()) {
             // Of equal copies, all nodes name the first, as `status` does.

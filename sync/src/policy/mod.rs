@@ -20,6 +20,7 @@ pub(crate) mod erasing;
 pub(crate) mod erasures;
 pub(crate) mod gossip;
 pub(crate) mod members;
+pub(crate) mod mesh_keys;
 mod mesh_links;
 pub(crate) mod namespaces;
 pub(crate) mod removed_members;

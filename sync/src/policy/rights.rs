@@ -34,6 +34,8 @@ pub(crate) struct Rights {
     /// The members with the field [`Policy::VOUCHED`].
     pub(super) vouched: BTreeSet<NodeId>,
     pub(super) enrolments: BTreeMap<NodeId, Enrolment>,
+    /// The ids with the field [`Policy::MESH_KEY`], and its values.
+    pub(super) mesh_keys: BTreeMap<NodeId, Option<u64>>,
     /// The enrolments that the node has not asked for yet, as members with their issuers.
     pub(super) new_enrolments: BTreeMap<NodeId, NodeId>,
     /// Whether the rights have changed since the node last asked for them.
@@ -51,6 +53,10 @@ const MEMBER_RECORD: &str = "meshwork.m.";
 impl Policy {
     /// The rights of a member. The value is empty if it may do everything.
     pub(super) const GRANTS: u16 = 5;
+
+    /// The record belongs to a mesh key. The value is the time of its confirmation: milliseconds in
+    /// eight bytes, big-endian. It is empty until then.
+    pub(super) const MESH_KEY: u16 = 19;
 
     /// The rights of a member, or `None` if it may do everything. Rights in the format of a later
     /// release allow nothing on this node.
@@ -105,6 +111,10 @@ impl Rights {
                 self.new_enrolments.insert(node, enrolment.issuer);
             }
         }
+        if let Some(said) = policy.said(Policy::MESH_KEY) {
+            let confirmed_ms = said.first_chunk().copied().map(u64::from_be_bytes);
+            self.mesh_keys.insert(node, confirmed_ms);
+        }
         self.are_new |= policy.said(Policy::VOUCHED).is_some() && self.vouched.insert(node);
         self.are_new |= self.doors.learn(node, policy);
         self.are_new |= self.shut_out.learn(node, policy);
@@ -129,6 +139,7 @@ impl Rights {
         self.doors.0.remove(node);
         self.shut_out.recorded.remove(node);
         self.vouched.remove(node);
+        self.mesh_keys.remove(node);
         self.enrolments.remove(node);
         self.new_enrolments.remove(node);
         self.are_new = true;

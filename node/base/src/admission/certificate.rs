@@ -392,11 +392,12 @@ impl Credential {
     /// Returns the founder of the mesh: the member that the mesh key admitted, and from which all
     /// others in the chain derive their rights.
     ///
-    /// `None` if the chain was cut, or begins with a node that continued the mesh from its key.
+    /// `None` if the chain was cut, or contains a node that continued the mesh from its key.
     #[must_use]
     pub fn founder(&self) -> Option<NodeId> {
         let top = self.0.last().filter(|top| top.issuer() == Issuer::Mesh)?;
-        (top.roles() & CONTINUES_MESH == 0).then(|| top.subject())
+        let is_original = self.0.iter().all(|it| it.roles() & CONTINUES_MESH == 0);
+        is_original.then(|| top.subject())
     }
 
     /// Whether the member has the right to admit others.

@@ -130,16 +130,7 @@ impl Keypair {
     /// # Errors
     /// [`KeyFile::Exists`] if the file exists, and [`KeyFile::Io`] for any other failure.
     pub fn save_new(&self, path: &Path, purpose: KeyPurpose) -> Result<(), KeyFile> {
-        let written = write_new(path, purpose.text_of(self).as_bytes());
-        written.map_err(
-            |source| match source.kind() == io::ErrorKind::AlreadyExists {
-                true => KeyFile::Exists { path: path.into() },
-                false => KeyFile::Io {
-                    path: path.into(),
-                    source: explained(path, source),
-                },
-            },
-        )
+        save_text(path, &purpose.text_of(self))
     }
 
     /// Loads a key that [`save_new`](Self::save_new) wrote.
@@ -148,18 +139,7 @@ impl Keypair {
     /// [`KeyFile::Exposed`] if all users may read the file, [`KeyFile::Malformed`] if it has other
     /// contents, and [`KeyFile::Io`] if it cannot be read.
     pub fn load(path: &Path, purpose: KeyPurpose) -> Result<Self, KeyFile> {
-        let io = |source| KeyFile::Io {
-            path: path.into(),
-            source: explained(path, source),
-        };
-        let file = File::open(path).map_err(io)?;
-        refuse_exposed(&file, path)?;
-        let mut text = Zeroizing::new(String::with_capacity(FILE_BYTES_MAX));
-        match file.take(FILE_BYTES_MAX as u64).read_to_string(&mut text) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => text.zeroize(),
-            Err(error) => return Err(io(error)),
-        }
+        let text = read_text(path, FILE_BYTES_MAX)?;
         purpose.parse(&text).ok_or_else(|| KeyFile::Malformed {
             path: path.into(),
             purpose,
@@ -214,6 +194,36 @@ pub fn random<const N: usize>() -> Result<Zeroizing<[u8; N]>, NoEntropy> {
     let mut bytes = Zeroizing::new([0; N]);
     getrandom::fill(bytes.as_mut_slice()).map_err(NoEntropy)?;
     Ok(bytes)
+}
+
+pub(super) fn save_text(path: &Path, text: &str) -> Result<(), KeyFile> {
+    let written = write_new(path, text.as_bytes());
+    written.map_err(
+        |source| match source.kind() == io::ErrorKind::AlreadyExists {
+            true => KeyFile::Exists { path: path.into() },
+            false => KeyFile::Io {
+                path: path.into(),
+                source: explained(path, source),
+            },
+        },
+    )
+}
+
+/// Reads the beginning of a private file. The result is empty if the file is not text.
+pub(super) fn read_text(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, KeyFile> {
+    let io = |source| KeyFile::Io {
+        path: path.into(),
+        source: explained(path, source),
+    };
+    let file = File::open(path).map_err(io)?;
+    refuse_exposed(&file, path)?;
+    let mut text = Zeroizing::new(String::with_capacity(bytes_max));
+    match file.take(bytes_max as u64).read_to_string(&mut text) {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => text.zeroize(),
+        Err(error) => return Err(io(error)),
+    }
+    Ok(text)
 }
 
 fn refuse_exposed(file: &File, path: &Path) -> Result<(), KeyFile> {

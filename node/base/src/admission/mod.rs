@@ -13,6 +13,7 @@ mod certificate;
 mod encoding;
 mod invites;
 mod keypair;
+pub(crate) mod mesh_key;
 mod ticket;
 
 pub use certificate::{

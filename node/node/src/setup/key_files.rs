@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::{SetUp, file};
 
-pub(super) fn node_key(files: &DataFiles) -> Result<Keypair, KeyFile> {
+pub(crate) fn node_key(files: &DataFiles) -> Result<Keypair, KeyFile> {
     load(&files.file(file::NODE_KEY), KeyPurpose::Node)
 }
 

@@ -3,7 +3,7 @@
 pub(crate) mod contacts;
 pub(crate) mod first_kept;
 pub(crate) mod invites;
-mod key_files;
+pub(crate) mod key_files;
 pub(crate) mod listen;
 mod rejoin;
 pub(crate) mod restoring;
@@ -24,6 +24,7 @@ use meshwork_base::admission::{
     RejectCredential, Ticket,
 };
 pub use meshwork_base::admission::{Credential, Keypair, MeshId};
+use meshwork_base::internals::MeshKey;
 use meshwork_base::wall_clock;
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::JoinMesh;
@@ -226,15 +227,15 @@ const HTTP_PORT: u16 = 7118;
 /// [`SetUp`]. The folder of an existing member is left unchanged.
 pub fn found(folder: &Path, mesh_name: &str, options: &SetupOptions) -> Result<Member, SetUp> {
     let opened = claim(folder)?;
-    let mesh_key = load_or_make(folder, file::MESH_KEY, KeyPurpose::Mesh)?;
+    let mesh_key = MeshKey::root(load_or_make(folder, file::MESH_KEY, KeyPurpose::Mesh)?);
     certify(&opened, &mesh_key, MAY_ADMIT, mesh_name, options)
 }
 
-/// Sets up a new administrator of an existing mesh with a saved copy of the file `mesh.key`.
+/// Sets up a new administrator of an existing mesh with the file of its mesh key.
 ///
 /// The node starts without data, and is backfilled by the members that it finds. The key is not
-/// copied into the folder. Members refuse the node if the founder was removed or limited, because
-/// this revokes the mesh key.
+/// copied into the folder. Members refuse the node if the key is revoked. `meshwork mesh-key new`
+/// revokes all earlier keys, and removing or limiting the founder revokes its file `mesh.key`.
 ///
 /// # Errors
 /// [`SetUp`]. The folder of an existing member is left unchanged.
@@ -244,7 +245,7 @@ pub fn continue_mesh(
     key_file: &Path,
     options: &SetupOptions,
 ) -> Result<Member, SetUp> {
-    let mesh_key = Keypair::load(key_file, KeyPurpose::Mesh)?;
+    let mesh_key = MeshKey::load(key_file)?;
     let roles = MAY_ADMIT | CONTINUES_MESH;
     certify(&claim(folder)?, &mesh_key, roles, mesh_name, options)
 }
@@ -252,7 +253,7 @@ pub fn continue_mesh(
 /// Sets up a node whose certificate the mesh key signs.
 fn certify(
     opened: &DataDir,
-    mesh_key: &Keypair,
+    mesh_key: &MeshKey,
     roles: u32,
     mesh_name: &str,
     options: &SetupOptions,
@@ -260,17 +261,15 @@ fn certify(
     let folder = opened.folder();
     let keypair = load_or_make(folder, file::NODE_KEY, KeyPurpose::Node)?;
     let settings = options.settings(folder);
-    let credential = Credential::issue_by_mesh(
-        mesh_key,
-        CertificateRequest {
+    let credential = mesh_key
+        .issue(CertificateRequest {
             subject: keypair.node_id(),
             name: settings.name.clone(),
             issued_s: wall_clock::now_s(),
             expires_s: None,
             roles,
-        },
-    )
-    .map_err(name_only)?;
+        })
+        .map_err(name_only)?;
     let member = Member {
         mesh: mesh_key.mesh_id(),
         mesh_name: checked_name(mesh_name)?,

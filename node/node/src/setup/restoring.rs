@@ -6,7 +6,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-use meshwork_base::admission::{CONTINUES_MESH, Keypair, MAY_ADMIT};
+use meshwork_base::admission::{CONTINUES_MESH, MAY_ADMIT};
+use meshwork_base::internals::MeshKey;
 use meshwork_base::platform::write_atomically;
 use meshwork_membership::MemberRole;
 use meshwork_protocol::internals::SavedMembers;
@@ -24,7 +25,7 @@ const MARK: &str = "restoring";
 pub fn begin_restore(
     folder: &Path,
     mesh_name: &str,
-    mesh_key: &Keypair,
+    mesh_key: &MeshKey,
     saved: &SavedMembers,
     options: &SetupOptions,
 ) -> Result<Member, SetUp> {
