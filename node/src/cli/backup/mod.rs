@@ -1,58 +1,54 @@
-//! `meshwork backup` and `meshwork restore`.
-//!
-//! A backup holds the replicated state of each key. A restore merges it, so that no write counts
-//! twice beside a surviving copy. To go back, it then writes the keys anew that still differ.
+//! `meshwork backup`, `meshwork restore` and `meshwork init --restore`: the arguments and the output
+//! for the crate `meshwork-backup`.
 
-mod checksum;
-mod claims;
-mod file;
-mod keys;
-mod new_file;
-mod ops;
+mod archive;
 pub(crate) mod restore;
-mod revert;
-mod rewrite;
 mod save;
-pub(crate) mod saved;
-pub(crate) mod source;
-pub(crate) mod strong;
 pub(crate) mod takeover;
-
-use std::time::Duration;
+mod transport;
 
 use indicatif::ProgressBar;
-use meshwork_sync::Key;
+use meshwork_backup::{BackupObserver, ProgressUnit};
+use meshwork_base::locked::Locked;
 
 pub(crate) use self::restore::{RestoreKeysArgs, restore};
 pub(crate) use self::save::{BackupKeysArgs, save};
-use super::key::Reach;
 use super::output;
-use super::selection::Selection;
 
-/// The consistency level and timeout of each request.
-const REACH: Reach = Reach {
-    level: None,
-    timeout: Duration::from_secs(30),
-};
+/// Shows notes on standard error, and the progress if that is a terminal.
+#[derive(Default)]
+pub(crate) struct ShownProgress(Locked<Option<ProgressBar>>);
 
-/// Whether a key is part of the selections. Without selections, all keys are.
-pub(crate) fn is_meant(only: &[Selection], key: &Key) -> bool {
-    only.is_empty() || only.iter().any(|selection| selection.covers(key))
-}
+impl BackupObserver for ShownProgress {
+    fn begin(&self, unit: ProgressUnit, total: Option<u64>) {
+        let template = match (unit, total) {
+            (ProgressUnit::Bytes, _) => {
+                "{bar:30} {bytes} of {total_bytes} of files, {bytes_per_sec}, {eta} left"
+            }
+            (_, Some(_)) => "{bar:30} {pos} of {len} keys, {eta} left",
+            (_, None) => "{spinner} {pos} keys, {per_sec}",
+        };
+        *self.0.lock() = Some(output::progress(total, template));
+    }
 
-/// Shows the number of processed keys on standard error, if it is a terminal.
-pub(crate) fn progress(total: Option<u64>) -> ProgressBar {
-    let template = match total {
-        Some(_) => "{bar:30} {pos} of {len} keys, {eta} left",
-        None => "{spinner} {pos} keys, {per_sec}",
-    };
-    output::progress(total, template)
-}
+    fn advance(&self, position: u64) {
+        self.0
+            .lock()
+            .iter()
+            .for_each(|it| it.set_position(position));
+    }
 
-/// Shows the number of copied bytes of files in the same way.
-pub(crate) fn content_progress(total: u64) -> ProgressBar {
-    let template = "{bar:30} {bytes} of {total_bytes} of files, {bytes_per_sec}, {eta} left";
-    output::progress(Some(total), template)
+    fn end(&self) {
+        self.0
+            .lock()
+            .take()
+            .iter()
+            .for_each(ProgressBar::finish_and_clear);
+    }
+
+    fn note(&self, text: &str) {
+        output::note(format_args!("# {}", output::one_line(text)));
+    }
 }
 
 /// Prints the first parts that a backup lacks.

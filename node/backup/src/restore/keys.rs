@@ -1,0 +1,291 @@
+//! Restores ordinary keys and claims, page by page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use meshwork_node::internals::backup::{BackupRequest, ImportError, ImportedKey, ImportedRecords};
+use meshwork_sync::{Item, Key, Level, MESH_LINKS, is_own};
+use serde_json::Value as Json;
+
+use super::rewrite;
+use super::tally::restore_each;
+use super::turn::HeldTurn;
+use crate::error::{BackupError, FailureKind};
+use crate::observer::BackupObserver;
+use crate::restore::RestoredKeys;
+use crate::saved::{RestoreMode, SavedContent};
+use crate::source::{call, contents_of, from_json, line_of, object_of};
+use crate::transport::BackupNode;
+
+/// The keys that are on their way to the node.
+pub(super) struct KeyRestore<'a> {
+    node: &'a BackupNode,
+    observer: &'a dyn BackupObserver,
+    mode: RestoreMode,
+    is_same_mesh: bool,
+    has_warned: bool,
+    /// The time of the backup. Keys that had expired by then count as deleted.
+    saved_ms: u64,
+    pub(super) all: RestoredKeys,
+    states: Vec<Item>,
+    lines: Vec<SavedKey>,
+    /// The size of the next states.
+    bytes: usize,
+    /// The files that go back once their contents are here.
+    files: Vec<(BTreeSet<SavedContent>, SavedKey)>,
+    /// The contents of the merged files, each with one of its files.
+    pub(super) contents: BTreeMap<SavedContent, Key>,
+}
+
+/// A key that may have to be written anew.
+struct SavedKey {
+    key: Key,
+    line: Json,
+    kind: Rewrite,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rewrite {
+    IfDifferent,
+    /// The same for a key that the merge has changed, and that counts as restored anyway.
+    AfterMerge,
+    Always,
+    Claim,
+}
+
+/// The size of the states that are merged in one request.
+const PAGE_BYTES: usize = 1 << 20;
+/// Longer states are split, so that each request stays below the limit of the node.
+const STATE_BYTES_MAX: usize = 4 << 20;
+/// The number of keys that are written anew in one turn.
+const LINES_MAX: usize = 200;
+
+impl<'a> KeyRestore<'a> {
+    pub(super) fn new(
+        node: &'a BackupNode,
+        observer: &'a dyn BackupObserver,
+        mode: RestoreMode,
+        records: &ImportedRecords,
+        saved_ms: u64,
+    ) -> Self {
+        let mut all = RestoredKeys::default();
+        all.names = (mode == RestoreMode::DryRun).then(Vec::new);
+        Self {
+            node,
+            observer,
+            has_warned: false,
+            mode,
+            is_same_mesh: records.is_same_mesh,
+            saved_ms,
+            all,
+            states: Vec::new(),
+            lines: Vec::new(),
+            bytes: 0,
+            files: Vec::new(),
+            contents: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn add_state(&mut self, state: Item) -> Result<(), BackupError> {
+        // The leaves of one mesh have no rights in another.
+        if ["meshwork.fleet", MESH_LINKS].contains(&state.key.namespace()) && !self.is_same_mesh {
+            return Ok(());
+        }
+        if state.object.len() > STATE_BYTES_MAX {
+            return self.merge_in_parts(&state);
+        }
+        self.bytes += size_of::<Item>() + state.key.name().len() + state.object.len();
+        self.states.push(state);
+        self.flush_if_full()
+    }
+
+    pub(super) fn add_values(&mut self, key: Key, line: Json) -> Result<(), BackupError> {
+        let kind = Rewrite::IfDifferent;
+        self.lines.push(SavedKey { key, line, kind });
+        self.flush_if_full()
+    }
+
+    pub(super) fn add_claim(&mut self, key: Key, line: Json) -> Result<(), BackupError> {
+        let kind = Rewrite::Claim;
+        self.lines.push(SavedKey { key, line, kind });
+        self.flush_if_full()
+    }
+
+    fn flush_if_full(&mut self) -> Result<(), BackupError> {
+        match self.bytes >= PAGE_BYTES || self.lines.len() >= LINES_MAX {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    /// Restores all keys so far, except files that have to go back.
+    pub(super) fn flush(&mut self) -> Result<(), BackupError> {
+        let states = take(&mut self.states);
+        self.bytes = 0;
+        for (state, imported) in states.iter().zip(self.merge(states.clone())?) {
+            self.merged(state, imported)?;
+        }
+        take(&mut self.lines)
+            .chunks(LINES_MAX)
+            .try_for_each(|lines| self.rewrite(lines))
+    }
+
+    /// Lets the files go back. A version without its content replaces no present one.
+    pub(super) fn flush_files(
+        &mut self,
+        missing: &BTreeSet<SavedContent>,
+    ) -> Result<(), BackupError> {
+        self.files
+            .retain(|(contents, _)| contents.is_disjoint(missing));
+        self.lines
+            .extend(self.files.drain(..).map(|(_, file)| file));
+        self.flush()
+    }
+
+    fn merge(
+        &self,
+        states: Vec<Item>,
+    ) -> Result<Vec<Result<ImportedKey, ImportError>>, BackupError> {
+        match states.is_empty() {
+            true => Ok(Vec::new()),
+            false => call(self.node, BackupRequest::ImportStates(states, self.mode)),
+        }
+    }
+
+    fn merge_in_parts(&mut self, state: &Item) -> Result<(), BackupError> {
+        let object = object_of(state)?;
+        let mut whole = ImportedKey {
+            expires_ms: object.expires_ms(),
+            ..ImportedKey::default()
+        };
+        for part in object.split(STATE_BYTES_MAX) {
+            let (key, object) = (state.key.clone(), part.encode());
+            for imported in self.merge(vec![Item { key, object }])? {
+                let Ok(part) = imported else {
+                    return self.merged(state, imported);
+                };
+                whole.has_changed |= part.has_changed;
+                whole.may_differ |= part.may_differ;
+                whole.shows_value |= part.shows_value;
+                whole.has_rights |= part.has_rights;
+            }
+        }
+        self.merged(state, Ok(whole))?;
+        self.flush()
+    }
+
+    /// Counts a merged key, or queues it for the comparison of its values.
+    fn merged(
+        &mut self,
+        state: &Item,
+        imported: Result<ImportedKey, ImportError>,
+    ) -> Result<(), BackupError> {
+        let key = state.key.clone();
+        let imported = match imported {
+            Ok(imported) => imported,
+            // An erasure is a later change, and these stay.
+            Err(ImportError::Erased) if self.mode == RestoreMode::Merge => return Ok(()),
+            Err(ImportError::Failed(why)) => {
+                let hint = "to continue, remove the cause and run the same command again";
+                return Err(BackupError::new(FailureKind::Failed, why).hint(hint));
+            }
+            Err(why) => {
+                self.all.note(
+                    &key,
+                    Err(BackupError::from_error(FailureKind::Refused, &why)),
+                );
+                return Ok(());
+            }
+        };
+        let had_expired = imported
+            .expires_ms
+            .is_some_and(|at| at <= self.saved_ms.saturating_add(1_000));
+        if had_expired || !imported.shows_value || is_own(key.namespace()) {
+            return Ok(());
+        }
+        let contents: BTreeSet<_> = contents_of(state).into_iter().collect();
+        self.contents
+            .extend(contents.iter().map(|it| (*it, key.clone())));
+        // No member of another mesh can use the saved rights on a bounded counter.
+        let needs_rights =
+            !self.is_same_mesh && self.mode == RestoreMode::GoBack && imported.has_rights;
+        let kind = match (imported.has_changed, imported.may_differ) {
+            (true, _) if needs_rights => Rewrite::Always,
+            (true, true) => Rewrite::AfterMerge,
+            (false, true) => Rewrite::IfDifferent,
+            (has_changed, false) => {
+                self.all.note(&key, Ok(has_changed));
+                return Ok(());
+            }
+        };
+        let line = line_of(&key, &object_of(state)?)?;
+        match contents.is_empty() {
+            false => self.files.push((contents, SavedKey { key, line, kind })),
+            true => self.lines.push(SavedKey { key, line, kind }),
+        }
+        Ok(())
+    }
+
+    /// Writes those keys anew that have other values in the mesh.
+    fn rewrite(&mut self, page: &[SavedKey]) -> Result<(), BackupError> {
+        let (node, mode) = (self.node, self.mode);
+        let writes = mode != RestoreMode::DryRun && page.iter().any(|it| it.kind != Rewrite::Claim);
+        let turn = writes
+            .then(|| HeldTurn::take(node, self.observer))
+            .transpose()?;
+        let level = turn.as_ref().map_or(Level::Any, |it| it.level);
+        if writes && level == Level::Any && !std::mem::replace(&mut self.has_warned, true) {
+            self.observer.note(WITHOUT_QUORUM);
+        }
+        restore_each(
+            &mut self.all,
+            page,
+            |it| &it.key,
+            |saved| {
+                turn.iter().try_for_each(HeldTurn::renew)?;
+                saved.restore(node, mode)
+            },
+        )
+    }
+}
+
+impl SavedKey {
+    /// Returns whether the key counts as restored.
+    fn restore(&self, node: &BackupNode, mode: RestoreMode) -> Result<bool, BackupError> {
+        let Self { key, line, kind } = self;
+        let read: Result<(Item, bool), ImportError> =
+            call(node, BackupRequest::ReadState(key.clone()))?;
+        let (state, has_quorum) = read?;
+        let (present, level) = (
+            object_of(&state)?,
+            if has_quorum {
+                Level::Quorum
+            } else {
+                Level::Any
+            },
+        );
+        let differs = match mode {
+            RestoreMode::Merge => !present.shows_value(),
+            RestoreMode::DryRun | RestoreMode::GoBack => {
+                !rewrite::is_same(line, &line_of(key, &present)?)
+            }
+        };
+        match kind {
+            _ if mode == RestoreMode::DryRun => {}
+            Rewrite::Claim => {
+                let value = line
+                    .pointer("/values/0/value")
+                    .and_then(from_json)
+                    .ok_or_else(rewrite::unwritable)?;
+                call::<Result<(), ImportError>>(node, BackupRequest::Claim(key.clone(), value))??;
+            }
+            Rewrite::IfDifferent | Rewrite::AfterMerge if !differs => {}
+            Rewrite::IfDifferent | Rewrite::AfterMerge | Rewrite::Always => {
+                rewrite::write(node, key, line, &present, level)?;
+            }
+        }
+        Ok(differs || matches!(kind, Rewrite::AfterMerge | Rewrite::Always))
+    }
+}
+
+const WITHOUT_QUORUM: &str = "warning: too few replicas can be reached. If another node restores at the same time, counters and lists count twice";
