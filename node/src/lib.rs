@@ -69,6 +69,9 @@
 #[doc(hidden)]
 pub mod internals;
 
+#[cfg(feature = "backup")]
+#[doc(no_inline)]
+pub use meshwork_backup as backup;
 #[doc(no_inline)]
 pub use meshwork_node::*;
 #[cfg(feature = "sim")]

@@ -136,9 +136,19 @@ pub use watch::topics::PublishError;
 /// Items for the other crates of Meshwork. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::delivery::status::SecondCopy;
     pub use crate::planted::NeighbourBug;
+    pub use crate::policy::mesh_keys::{
+        is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
+    };
+    pub use crate::replication::figures::has_second_copy;
     pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
+
+    /// Merges two states of a record.
+    pub fn merge_policy(known: &mut crate::Policy, other: crate::Policy) {
+        known.merge(other);
+    }
 }
 
 #[cfg(test)]

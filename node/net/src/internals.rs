@@ -1,3 +1,3 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
-pub use crate::web_pool::WebPool;
+pub use crate::web_pool::{WebPool, machine_trust};

@@ -1,6 +1,7 @@
 //! An HTTP client for a distant server. It reuses connections, and waits as long as bytes arrive.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ impl WebPool {
     pub fn new(url: Uri, trusted: Option<&str>) -> Option<Self> {
         let mut client = WebClient::with_proxies();
         if let Some(pem) = trusted {
-            client = client.with_tls(GivenCertificates::config(pem)?);
+            let given = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten();
+            client = client.with_tls(GivenCertificates::config(given.collect())?);
         }
         Some(Self {
             url,
@@ -126,6 +128,20 @@ impl WebPool {
     }
 }
 
+/// Trusts the certificates of this machine, or instead those in a PEM file. Returns
+/// `None` if no certificate can be read.
+pub fn machine_trust(file: Option<&Path>) -> Option<ClientConfig> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let found = match file.is_none() || file == named.as_deref() {
+        true => rustls_native_certs::load_native_certs(),
+        false => rustls_native_certs::load_certs_from_paths(file, None),
+    };
+    for error in &found.errors {
+        tracing::warn!(%error, "some of this machine's certificates cannot be read");
+    }
+    GivenCertificates::config(found.certs)
+}
+
 /// Accepts the given certificates themselves, too. `openssl req -x509` marks a self-signed one as
 /// an authority, which the usual check refuses for a server.
 #[derive(Debug)]
@@ -135,10 +151,7 @@ struct GivenCertificates {
 }
 
 impl GivenCertificates {
-    fn config(pem: &str) -> Option<ClientConfig> {
-        let pinned: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
-            .flatten()
-            .collect();
+    fn config(pinned: Vec<CertificateDer<'static>>) -> Option<ClientConfig> {
         let (mut roots, provider) = (
             RootCertStore::empty(),
             Arc::new(aws_lc_rs::default_provider()),

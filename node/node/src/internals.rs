@@ -13,20 +13,26 @@ pub mod admin {
         erase, erasures, follow_erasures, pending_erasers, reopen_erased,
     };
     pub use crate::admin::link_rates::link_rates;
+    pub use crate::admin::mesh_keys::{certify_mesh_key, confirm_mesh_key, mesh_keys};
     pub use crate::admin::rollback::{audit_progress, begin_audit, describe_rollback};
     pub use crate::admin::zones::{plan_failover, remove_zones, zone_backlogs, zone_risks};
 }
 
 pub mod backup {
+    pub use crate::backup::archives::{
+        ArchiveProgress, ArchiveReports, ArchiveStatus, archive_statuses, report_archive,
+    };
     pub use crate::backup::changes::{ChangeCursor, ChangePage, export_changes};
     pub use crate::backup::contents::{begin_content, export_content, finish_content};
     pub use crate::backup::import::{
         ImportError, ImportedKey, RestoreMode, import_seen, import_states,
     };
+    pub use crate::backup::losses::{LossAnswer, loss_answers};
     pub use crate::backup::records::{
         ImportedRecords, MeshRecords, export_records, import_records,
     };
     pub use crate::backup::request::{BackupRequest, decode, encode};
+    pub use crate::backup::rewrite::{RestoreTurn, SavedSettings, TURN, write_anew};
     pub use crate::backup::scan::{ScanPosition, StatePage, export_states};
     pub use crate::backup::testimony::StorePosition;
     pub use crate::setup::restoring::{begin_restore, finish_restore, is_restoring};
@@ -84,7 +90,7 @@ pub mod holders {
 }
 
 pub mod keys {
-    pub use crate::keys::receipts::locate_versions;
+    pub use crate::keys::receipts::{await_second_copy, locate_versions};
 }
 
 pub mod linked {
@@ -170,6 +176,7 @@ pub mod strong {
     #[cfg(all(feature = "queues", feature = "sagas"))]
     pub use crate::strong_merge::{MergedStrong, StrongMerge, StrongMergeMode};
     pub use meshwork_strong::count_at;
+    pub use meshwork_strong::internals::sequences_in;
 }
 
 pub mod transfer {

@@ -63,6 +63,8 @@ pub(crate) fn run(folder: &Path, args: &DoctorArgs) -> Result<(), Failure> {
         output::line(format_args!("{what:<18}{is}"))?;
     }
     output::line("")?;
+    super::losses::print(&report.losses)?;
+    output::line("")?;
     super::zones::print_risks(&report.zones)?;
     if found.advice.is_empty() {
         return output::line("No problems found.");

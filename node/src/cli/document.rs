@@ -2,14 +2,13 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::documents::DocumentAnswer;
 use meshwork_sync::Key;
-use serde::Serialize;
+
+use meshwork_backup::internals::splices;
 use serde_json::{Value as Json, json};
-use similar::{Algorithm, DiffOp, capture_diff_slices_deadline};
 use tempfile::NamedTempFile;
 
 use super::client::{NodeClient, WithJson};
@@ -82,14 +81,6 @@ pub(crate) struct CatArgs {
     /// Print the text and its version as JSON
     #[arg(long)]
     json: bool,
-}
-
-/// One edit of a text. Positions count code points.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Splice {
-    pub(super) at: usize,
-    pub(super) delete: usize,
-    pub(super) insert: String,
 }
 
 pub(crate) fn run(folder: &Path, command: &DocCommand) -> Result<(), Failure> {
@@ -168,7 +159,7 @@ fn send(door: &NodeClient, args: &EditArgs, new: &str, edits: &Json) -> Result<(
             failure
         }
     })?;
-    args.answer.print(&args.reach, &answer)
+    args.answer.print(door, &args.key, &args.reach, &answer)
 }
 
 /// Lets the user edit the fields of an application's document, as JSON.
@@ -215,69 +206,6 @@ pub(crate) fn read_present(
         Ok(answer) => Ok(Some(answer.parsed)),
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),
         Err(failure) => Err(failure),
-    }
-}
-
-/// Returns the edits that turn one text into another. The last one in the text comes first, so that
-/// no edit shifts the position of the next.
-pub(super) fn splices(old: &str, new: &str) -> Vec<Splice> {
-    // Most edits change a line of a long text. The characters around it are not compared one by one.
-    let (before, old, new) = differing(old, new);
-    let first = before.chars().count();
-    let (old, new): (Vec<char>, Vec<char>) = (old.chars().collect(), new.chars().collect());
-    let deadline = Instant::now() + DIFF_TIME_MAX;
-    let ops = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(deadline));
-    let (mut old_at, mut new_at) = (0, 0);
-    let mut splices = Vec::new();
-    for op in ops {
-        // Only the lengths are reliable. The crate simplifies the differences afterwards, and may
-        // then report wrong positions for insertions.
-        let (delete, insert) = (op.old_range().len(), op.new_range().len());
-        if !matches!(op, DiffOp::Equal { .. }) {
-            let insert = new.get(new_at..new_at + insert).unwrap_or_default();
-            splices.push(Splice {
-                at: first + old_at,
-                delete,
-                insert: insert.iter().collect(),
-            });
-        }
-        (old_at, new_at) = (old_at + delete, new_at + insert);
-    }
-    splices.reverse();
-    if splices.len() > SPLICES_MAX {
-        return vec![whole(first, &old, &new)];
-    }
-    splices
-}
-
-/// Returns the common beginning of two texts, and the parts of both that follow it, without their
-/// common end.
-fn differing<'a>(old: &'a str, new: &'a str) -> (&'a str, &'a str, &'a str) {
-    let same =
-        |pairs: &mut dyn Iterator<Item = (u8, u8)>| pairs.take_while(|(a, b)| a == b).count();
-    let before = old.floor_char_boundary(same(&mut old.bytes().zip(new.bytes())));
-    let (common, old) = old.split_at(before);
-    let (_, new) = new.split_at(before);
-    let after = same(&mut old.bytes().rev().zip(new.bytes().rev()));
-    let end = old.ceil_char_boundary(old.len() - after);
-    let after = old.len() - end;
-    let (old, _) = old.split_at(end);
-    let (new, _) = new.split_at(new.len() - after);
-    (common, old, new)
-}
-
-/// Returns a single edit that reaches from the first difference to the last.
-fn whole(first: usize, old: &[char], new: &[char]) -> Splice {
-    let same =
-        |pairs: &mut dyn Iterator<Item = (&char, &char)>| pairs.take_while(|(a, b)| a == b).count();
-    let before = same(&mut old.iter().zip(new));
-    let most = old.len().min(new.len()) - before;
-    let after = same(&mut old.iter().rev().zip(new.iter().rev())).min(most);
-    let insert = new.get(before..new.len() - after).unwrap_or_default();
-    Splice {
-        at: first + before,
-        delete: old.len() - after - before,
-        insert: insert.iter().collect(),
     }
 }
 
@@ -334,16 +262,12 @@ fn rescue(text: &str, failure: Failure) -> Failure {
     }
 }
 
-/// The maximum number of edits in a request. If there are more, a single large edit is shorter.
-const SPLICES_MAX: usize = 5_000;
-/// After this time, the differences become coarser instead of finer.
-const DIFF_TIME_MAX: Duration = Duration::from_secs(2);
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use meshwork_backup::internals::{SPLICES_MAX, Splice};
 
     fn apply(text: &str, splices: &[Splice]) -> String {
         let mut chars: Vec<char> = text.chars().collect();

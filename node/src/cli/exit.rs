@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::process::ExitCode;
 
+use meshwork_backup::{BackupError, FailureKind};
+
 /// The meaning of an exit code. `meshwork --help` lists the numbers, and they do not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -60,17 +62,10 @@ impl Failure {
     /// Creates a failure from an error and its causes. A cause is left out if the message contains
     /// it already.
     pub(crate) fn from_error(exit: Exit, error: &dyn Error) -> Self {
-        let mut message = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            let cause_text = cause.to_string();
-            if !message.contains(&cause_text) {
-                message.push_str(": ");
-                message.push_str(&cause_text);
-            }
-            source = cause.source();
-        }
-        Self::new(exit, message)
+        Self::new(
+            exit,
+            BackupError::from_error(FailureKind::Failed, error).message,
+        )
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -79,12 +74,44 @@ impl Failure {
     }
 }
 
-/// An error that says nothing about its exit code.
-impl<E: Error> From<E> for Failure {
+/// Only the errors of backups tell their exit code.
+impl<E: Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self::from_error(Exit::Failed, &error)
+        let Some(error) = (&error as &dyn Error).downcast_ref::<BackupError>() else {
+            return Self::from_error(Exit::Failed, &error);
+        };
+        let exit = KINDS
+            .iter()
+            .find(|it| it.1 == error.kind)
+            .map_or(Exit::Failed, |it| it.0);
+        Self {
+            hint: error.hint.clone(),
+            ..Self::new(exit, &error.message)
+        }
     }
 }
+
+impl From<Failure> for BackupError {
+    fn from(failure: Failure) -> Self {
+        let kind = KINDS
+            .iter()
+            .find(|it| it.0 == failure.exit)
+            .map_or(FailureKind::Failed, |it| it.1);
+        let mut error = Self::new(kind, failure.message);
+        error.hint = failure.hint;
+        error
+    }
+}
+
+const KINDS: [(Exit, FailureKind); 7] = [
+    (Exit::Usage, FailureKind::Usage),
+    (Exit::NoNode, FailureKind::NoNode),
+    (Exit::NotFound, FailureKind::NotFound),
+    (Exit::Unavailable, FailureKind::Unavailable),
+    (Exit::Refused, FailureKind::Refused),
+    (Exit::Unknown, FailureKind::Unknown),
+    (Exit::Incomplete, FailureKind::Incomplete),
+];
 
 #[cfg(test)]
 mod tests {

@@ -223,7 +223,7 @@ fn remove(folder: &Path, args: &FilesRmArgs) -> Result<(), Failure> {
             acknowledged.push(deleted.acknowledged);
         }
     }
-    args.reach.tell(acknowledged.into_iter().min());
+    args.reach.tell(&door, None, acknowledged.into_iter().min());
     Ok(())
 }
 

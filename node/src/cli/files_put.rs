@@ -95,7 +95,7 @@ pub(crate) fn run(folder: &Path, args: &FilesPutArgs) -> Result<(), Failure> {
         let links = output::counted(links, "symbolic link");
         output::note(format_args!("# {links} left out"));
     }
-    args.reach.tell(copied.into_iter().min());
+    args.reach.tell(&door, None, copied.into_iter().min());
     report(&problems, "the same command copies only the rest")
 }
 

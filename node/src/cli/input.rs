@@ -70,7 +70,7 @@ pub(crate) fn argument_or_file(
     }
 }
 
-fn is_stdin(path: &Path) -> bool {
+pub(super) fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn unreadable(name: &str) -> impl Fn(io::Error) -> Failure {
 }
 
 /// Adds the name of an input file to an error about its contents.
-pub(crate) fn in_file<E: std::error::Error>(path: &Path) -> impl FnOnce(E) -> Failure {
+pub(crate) fn in_file<E: std::error::Error + 'static>(path: &Path) -> impl FnOnce(E) -> Failure {
     move |error| {
         let message = format!("{}: {}", name(path), Failure::from(error).message);
         Failure::new(Exit::Failed, message)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use meshwork::internals::doors::answers::bytes::Bytes;
+use meshwork::internals::doors::answers::members::CopyStatus;
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork_sync::{Key, Prefix};
 use serde::Deserialize;
@@ -66,12 +67,22 @@ impl Reach {
         path.into().with_some("level", level).within(self.timeout)
     }
 
-    /// Warns on standard error if no replica has acknowledged a write yet.
-    pub(crate) fn tell(&self, acknowledged: Option<usize>) {
-        if self.level.is_none() && acknowledged == Some(0) {
-            output::note(
+    /// Warns on standard error if no other machine has a write. `key` is `None` for several keys.
+    pub(crate) fn tell(&self, door: &NodeClient, key: Option<&Key>, acknowledged: Option<usize>) {
+        // The one acknowledgement may be that of the node itself. Earlier releases lack the route.
+        let is_only_here = || {
+            let path =
+                ApiPath::from("copied").with_some("key", key.map(|it| prefix_bytes(&it.into())));
+            door.get(path).is_ok_and(|it: CopyStatus| it.only_here)
+        };
+        match acknowledged.filter(|_| self.level.is_none()) {
+            Some(0) => output::note(
                 "# saved on this node; sent to the replicas as soon as one can be reached",
-            );
+            ),
+            Some(1) if is_only_here() => output::note(
+                "# saved on this node; no other machine has confirmed it yet. `meshwork sync` waits for the replicas",
+            ),
+            _ => {}
         }
     }
 }
@@ -117,11 +128,6 @@ pub(crate) fn prefix_bytes(prefix: &Prefix) -> Vec<u8> {
 pub(crate) fn from_json(json: &Json) -> Option<Vec<u8>> {
     let Bytes(bytes) = Bytes::deserialize(json).ok()?;
     Some(bytes.into_owned())
-}
-
-/// Decodes a key from such JSON.
-pub(crate) fn of_json(json: &Json) -> Option<Key> {
-    of_bytes(&Bytes::deserialize(json).ok()?)
 }
 
 /// Parses a key in an answer of the API.

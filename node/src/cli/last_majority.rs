@@ -27,7 +27,28 @@ fn warning_of(status: &Status, node: &str) -> Option<String> {
         .collect();
     let stays = |id: &&&str| present().any(|member| member.id == **id);
     let stay = voters.iter().filter(stays).count();
+    let learners = status
+        .strong
+        .members
+        .iter()
+        .filter(|it| it.role == "learner");
+    let learners = learners.filter_map(|it| present().find(|member| member.id == it.node));
+    let (lost, kept): (Vec<_>, Vec<_>) = learners.partition(|it| it.id == removed.id);
+    if stay == 0 && kept.is_empty() && !lost.is_empty() {
+        return Some(format!(
+            "{} has the last copy of the strong keys, locks and queues. To keep them, run `meshwork strong recover` there.",
+            output::one_line(node),
+        ));
+    }
     if stay == 1 && voters.contains(&&*removed.id) {
+        if let Some(learner) = kept.first() {
+            return Some(format!(
+                "{} is the last voter, so strong keys, locks and queues stop until you run `meshwork strong recover` on {}, \
+                 which has a copy. If the voter still runs, use `meshwork leave` there instead.",
+                output::one_line(node),
+                output::one_line(&learner.name),
+            ));
+        }
         return Some(format!(
             "{} is the last voter, so the mesh would lose its strong keys, locks and queues. If it still runs, use \
              `meshwork leave` there, which hands them to another node with `voter = true`, or first run `meshwork backup`.",

@@ -53,6 +53,7 @@ pub(super) enum Heirs {
 pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let report: NodeReport = door.get("status")?;
+    super::losses::warn_of_removal(&report, &report.id);
     let heirs = Heirs::of(&report.status);
     let mut question = question(&report.mesh, heirs, folder);
     if heirs == Heirs::Some {

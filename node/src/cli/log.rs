@@ -111,7 +111,7 @@ fn append(door: &NodeClient, args: &AppendArgs) -> Result<(), Failure> {
     })?;
     let path = args.until.on(args.reach.path("logs", &args.stream));
     let answer: WithJson<AppendedEntry> = door.send(Method::POST, path, value.as_bytes())?;
-    args.reach.tell(Some(answer.acknowledged));
+    args.reach.tell(door, None, Some(answer.acknowledged));
     match args.json {
         true => output::json(&answer),
         false => output::line(&answer.id),

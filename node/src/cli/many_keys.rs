@@ -18,7 +18,7 @@ use super::key::{self, Reach};
 use super::key_file::KeyFile;
 use super::missing::check_namespace;
 use super::values::WriteOutput;
-use super::{output, parallel, show};
+use super::{output, show};
 
 /// Sends changes in batches, and counts their answers.
 pub(super) struct ChangeSender<'a> {
@@ -37,8 +37,8 @@ pub(super) struct ChangeSender<'a> {
     fastest: Duration,
     done: u64,
     failed: u64,
-    /// Whether a change has reached no replica.
-    is_alone: bool,
+    /// The lowest number of replicas that have acknowledged a change.
+    acknowledged: Option<usize>,
 }
 
 /// The size of the values after which a batch is sent.
@@ -75,7 +75,7 @@ impl<'a> ChangeSender<'a> {
             fastest: Duration::from_secs(1),
             done: 0,
             failed: 0,
-            is_alone: false,
+            acknowledged: None,
         }
     }
 
@@ -160,9 +160,10 @@ impl<'a> ChangeSender<'a> {
         self.batch_bytes = 0;
         self.keys.clear();
         let (door, path, began) = (self.door, &self.path, Instant::now());
-        let answers = parallel::map_all(changes.chunks(REQUEST_CHANGES), |changes| {
-            door.post(path.clone(), &json!({ "changes": changes }))
-        });
+        let answers =
+            meshwork_backup::internals::map_all(changes.chunks(REQUEST_CHANGES), |changes| {
+                door.post(path.clone(), &json!({ "changes": changes }))
+            });
         // Batches grow while round trips determine their time, and not the line or a processor.
         let took = began.elapsed().max(FAST);
         self.fastest = self.fastest.min(took);
@@ -183,7 +184,11 @@ impl<'a> ChangeSender<'a> {
             if self.answer.json {
                 output::json(answer)?;
             }
-            self.is_alone |= answer.acknowledged == Some(0);
+            self.acknowledged = self
+                .acknowledged
+                .into_iter()
+                .chain(answer.acknowledged)
+                .min();
             let Some(error) = &answer.error else {
                 self.done += 1;
                 continue;
@@ -218,7 +223,7 @@ impl<'a> ChangeSender<'a> {
     fn finish(mut self, verb: &str) -> Result<(), Failure> {
         self.send()?;
         self.progress.finish_and_clear();
-        self.reach.tell(self.is_alone.then_some(0));
+        self.reach.tell(self.door, None, self.acknowledged);
         let done = format!("{} {verb}", output::counted(self.done, "key"));
         if self.failed > 0 {
             let message = format!("{done}, and {} failed", self.failed);

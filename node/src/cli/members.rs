@@ -18,7 +18,7 @@ use super::confirm;
 use super::exit::{Exit, Failure};
 use super::strong::short;
 use super::token::keys;
-use super::{last_majority, output, span, status, zones};
+use super::{last_majority, mesh_key, output, span, status, zones};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -222,22 +222,32 @@ fn partitions(count: usize) -> String {
 
 fn remove(folder: &Path, args: &RemoveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
+    remove_members(&door, args)?;
+    mesh_key::warn_if_missing(&door);
+    Ok(())
+}
+
+fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
     let Some(node) = &args.node else {
-        let removed = zones::remove(&door, &args.zone, args.yes.into(), args.patience)?;
+        let removed = zones::remove(door, &args.zone, args.yes.into(), args.patience)?;
         return match args.json {
             true => output::json(&removed),
             false => zones::print_removed(&removed),
         };
     };
-    let warning = last_majority::warning(&door, node);
+    let warning = last_majority::warning(door, node);
     if let Some(warning) = &warning {
         output::note(warning);
     }
-    if let Some(loss) = loss(&door, node) {
+    if let Some(loss) = loss(door, node) {
         output::note(format_args!("Without {}, {loss}.", output::one_line(node)));
     }
+    if let Ok(report) = door.get("status") {
+        super::losses::warn_of_removal(&report, node);
+    }
+    warn_of_revocation(door, node);
     if !args.yes {
-        confirm::ask(question(&door, node)?)?;
+        confirm::ask(question(door, node)?)?;
     }
     let body = json!({
         "member": node,
@@ -278,7 +288,11 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
         "read": args.read,
         "everything": args.everything,
     });
-    let limited: WithJson<MemberRights> = NodeClient::open(folder)?
+    let door = NodeClient::open(folder)?;
+    if !args.everything {
+        warn_of_revocation(&door, &args.node);
+    }
+    let limited: WithJson<MemberRights> = door
         .post("members/limit", &body)
         .map_err(|failure| explain(failure, &args.node))?;
     if args.json {
@@ -289,6 +303,19 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
         true => format!("{name} may read and write everything."),
         false => format!("{name} may only {may}."),
     }))
+}
+
+fn warn_of_revocation(door: &NodeClient, node: &str) {
+    if let Ok(report) = door.get::<NodeReport>("status")
+        && let Ok(member) = report.status.find(node)
+        && report
+            .status
+            .members
+            .first()
+            .is_some_and(|own| own.id != member.id)
+    {
+        mesh_key::warn_of_revocation(door, std::slice::from_ref(member));
+    }
 }
 
 /// Asks whether to remove a member, and describes it, because the typed text may match another

@@ -6,9 +6,8 @@
 //!
 //! The recipe "Add a command" in `docs/recipes.md` lists all places that a new command needs.
 
-mod age_file;
+mod age_keys;
 pub(crate) mod api_path;
-mod archive;
 pub(crate) mod backup;
 pub(crate) mod child;
 pub(crate) mod claim;
@@ -53,10 +52,12 @@ pub(crate) mod list;
 pub(crate) mod lock;
 pub(crate) mod log;
 pub(crate) mod logging;
+mod losses;
 pub(crate) mod ls;
 mod many_keys;
 pub(crate) mod members;
 pub(crate) mod mesh;
+pub(crate) mod mesh_key;
 pub(crate) mod missing;
 pub(crate) mod namespace;
 pub(crate) mod nearest;
@@ -65,14 +66,12 @@ pub(crate) mod open;
 mod otlp;
 pub(crate) mod output;
 pub(crate) mod output_file;
-mod parallel;
 #[cfg(feature = "planted")]
 pub(crate) mod planted;
 mod progress;
 pub(crate) mod query;
 pub(crate) mod queue;
 pub(crate) mod receipts;
-mod restored;
 pub(crate) mod saga;
 pub(crate) mod saga_run;
 pub(crate) mod schedule;
@@ -90,6 +89,7 @@ mod store_encryption;
 pub(crate) mod strong;
 pub(crate) mod strong_backup;
 mod strong_recover;
+mod strong_sequences;
 pub(crate) mod synced_folder;
 mod tickets;
 pub(crate) mod token;

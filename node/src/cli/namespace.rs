@@ -283,6 +283,11 @@ fn set(folder: &Path, args: &NamespaceSetArgs) -> Result<(), Failure> {
         body.insert("copies".into(), copies.number().into());
     }
     if let Some(copies) = args.file_copies {
+        if copies.number() == Some(1) {
+            output::note(
+                "# with one copy, the files of this namespace do not survive the loss of a machine",
+            );
+        }
         body.insert("file_copies".into(), copies.number().into());
     }
     if let Some(HistoryTime(ms)) = args.history {

@@ -89,6 +89,7 @@ pub(crate) fn run(folder: &Path, args: &OpArgs) -> Result<(), Failure> {
         failure.hint("write it in single quotes; `meshwork op --help` lists all operations")
     })?;
     let path = args.until.on(args.reach.path("keys", &args.key));
-    let answer = NodeClient::open(folder)?.send(Method::POST, path, op.as_bytes())?;
-    args.answer.print(&args.reach, &answer)
+    let door = NodeClient::open(folder)?;
+    let answer = door.send(Method::POST, path, op.as_bytes())?;
+    args.answer.print(&door, &args.key, &args.reach, &answer)
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::executor::block_on;
-use futures_rustls::rustls::crypto::aws_lc_rs;
 use meshwork::spans::{self, Span, SpanSide, SpanSink};
+use meshwork_backup::internals::web_agent;
 use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };
@@ -19,7 +19,6 @@ use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig, WithHttpCo
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::collector_choice::NamedCollector;
 use super::exit::{Exit, Failure};
@@ -186,32 +185,9 @@ struct Client(Agent);
 
 impl Client {
     fn new(address: &str) -> Self {
-        let mut config = Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(TIMEOUT));
-        config = match address.starts_with(SECURE) {
-            true => config.tls_config(trust()),
-            // A collector without TLS is nearby, and needs no proxy.
-            false => config.proxy(None),
-        };
-        Self(config.build().into())
+        let config = Agent::config_builder().timeout_global(Some(TIMEOUT));
+        Self(web_agent(address, config, None))
     }
-}
-
-/// The certificate authorities that this machine trusts.
-pub(super) fn trust() -> TlsConfig {
-    let found = rustls_native_certs::load_native_certs();
-    for error in &found.errors {
-        tracing::warn!(%error, "some of this machine's certificates cannot be read");
-    }
-    let known = found.certs.iter();
-    let known: Vec<_> = known
-        .map(|known| Certificate::from_der(known).to_owned())
-        .collect();
-    TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&known))
-        .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
-        .build()
 }
 
 #[async_trait]

@@ -194,7 +194,15 @@ fn place(beside: NamedTempFile, path: &Path, overwrite: Overwrite) -> io::Result
         let beside = unnamed.take().ok_or(io::ErrorKind::NotFound)?;
         let named = match overwrite.force {
             true => beside.persist(&path),
-            false => beside.persist_noclobber(&path),
+            false => beside.persist_noclobber(&path).or_else(|failed| {
+                // Some disks have neither an exclusive rename nor hard links.
+                match fs::symlink_metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        failed.path.persist(&path)
+                    }
+                    _ => Err(failed),
+                }
+            }),
         };
         named.map_err(|failed| {
             unnamed = Some(failed.path);

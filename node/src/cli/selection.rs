@@ -1,21 +1,10 @@
 //! The keys that a command applies to.
 
-use std::fmt;
-
 use clap::Args;
+pub(crate) use meshwork_backup::Selection;
 use meshwork_sync::{InvalidKey, Key, Prefix};
 
 use super::ls;
-
-/// One key, or all keys with the same prefix. The same text selects the same keys in every command
-/// that accepts both.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Selection {
-    /// `notes/paper`: this key, and not `notes/paper-2`.
-    Key(Key),
-    /// `notes/`, `notes/papers/`, or any text that was given as a prefix.
-    Prefix(Prefix),
-}
 
 /// The selections of a command that takes several.
 #[derive(Clone, Debug, Args)]
@@ -32,51 +21,6 @@ impl SelectionArgs {
     /// All given selections. An empty list selects every key.
     pub(crate) fn all(&self) -> Vec<Selection> {
         [&*self.keys, &*self.prefix].concat()
-    }
-}
-
-impl Selection {
-    pub(crate) fn covers(&self, key: &Key) -> bool {
-        match self {
-            Self::Key(one) => one == key,
-            Self::Prefix(prefix) => prefix.covers(key),
-        }
-    }
-
-    pub(crate) fn namespace(&self) -> &str {
-        match self {
-            Self::Key(key) => key.namespace(),
-            Self::Prefix(prefix) => &prefix.namespace,
-        }
-    }
-
-    /// Whether the selection is a whole namespace, and thus includes its settings.
-    pub(crate) fn is_namespace(&self) -> bool {
-        matches!(self, Self::Prefix(prefix) if prefix.name.is_empty())
-    }
-
-    /// The prefix to list on a node. The list may contain other keys, which [`Selection::covers`]
-    /// excludes.
-    pub(crate) fn listed(&self) -> Prefix {
-        match self {
-            Self::Key(key) => Prefix::from(key),
-            Self::Prefix(prefix) => prefix.clone(),
-        }
-    }
-}
-
-impl From<Prefix> for Selection {
-    fn from(prefix: Prefix) -> Self {
-        Self::Prefix(prefix)
-    }
-}
-
-impl fmt::Display for Selection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Key(key) => key.fmt(f),
-            Self::Prefix(prefix) => prefix.fmt(f),
-        }
     }
 }
 

@@ -9,11 +9,13 @@ use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::platform::UserService;
 use meshwork::setup::Member;
+use meshwork_backup::internals::BucketVariables;
+use meshwork_node::internals::settings::BackupSettings;
 
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::folder_key::FolderKeyArgs;
-use super::output_file::is_descriptor;
+use super::output_file::{is_descriptor, unwritable};
 use super::{first_start, folder, output};
 
 #[derive(Debug, Subcommand)]
@@ -39,6 +41,9 @@ pub(crate) enum ServiceCommand {
 Installs a service of your user. On Linux, its log is `journalctl --user -u meshwork`. On macOS and \
 Windows, it starts when you log in, and its log is service.log in the data folder. For a service \
 of the whole machine with a user of its own, see docs/service.md.
+
+If the node backs up to a bucket, the AWS variables of this shell are saved in bucket.env in the \
+data folder.
 
 Examples:
   meshwork service install                     then `meshwork status`
@@ -101,6 +106,7 @@ fn install(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
     let _unlocked = args.key.unlock(folder)?;
     Member::load(folder).map_err(|error| first_start::failure(folder, &error))?;
     if args.print {
+        pass_bucket_variables(service, args)?;
         return output::line(service.definition()?.trim_end());
     }
     let is_there = service.is_installed();
@@ -109,6 +115,7 @@ fn install(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Refused, text)
             .hint("stop it first with Ctrl-C, where `meshwork up` runs"));
     }
+    pass_bucket_variables(service, args)?;
     let starts = service.install();
     // A service that does not start is removed again.
     if starts.is_err() && !is_there {
@@ -130,6 +137,44 @@ fn install(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
         true => format!("{name} is running, and starts {starts}"),
         false => format!("{name} starts now, and {starts}. Check it with `meshwork status`"),
     })
+}
+
+/// Saves the variables of the node's bucket in its data folder. A service does not inherit them,
+/// and other users can read its definition.
+fn pass_bucket_variables(service: &UserService, args: &InstallArgs) -> Result<(), Failure> {
+    let archive = BackupSettings::read(&service.folder)?.backup_to;
+    let Some(archive) = archive.filter(|it| it.starts_with("s3://")) else {
+        return Ok(());
+    };
+    let (file, variables) = (
+        service.folder.join(BucketVariables::FILE),
+        BucketVariables::of_environment(),
+    );
+    let state = if file.exists() {
+        "The file exists, and stays unchanged"
+    } else if !variables.has_credentials() {
+        "Backups fail until you write AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY there"
+    } else if service.key.is_some() && variables.get("AWS_SECRET_ACCESS_KEY").is_some() {
+        "The file is not encrypted, so the key of this shell is not saved. Backups fail until you \
+         name a role, a profile or a key there"
+    } else if args.print {
+        "Write the file, or install without --print"
+    } else {
+        variables
+            .save(&service.folder)
+            .map_err(|error| unwritable(&file.to_string_lossy(), &error))?;
+        match variables.get("AWS_SESSION_TOKEN") {
+            Some(_) => {
+                "The key of this shell is now saved there, but will expire: use a role or a lasting key"
+            }
+            None => "The variables of this shell are now saved there",
+        }
+    };
+    output::note(format_args!(
+        "# the service reads the credentials for {archive} from {}. {state} (docs/buckets.md)",
+        file.display()
+    ));
+    Ok(())
 }
 
 fn remove(service: &UserService) -> Result<(), Failure> {

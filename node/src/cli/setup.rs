@@ -13,7 +13,8 @@ use meshwork::setup::{self, Member, SetUp, SetupOptions};
 use meshwork::{MemberRole, StoreEngine};
 use serde_json::json;
 
-use super::backup::takeover::{MeshRestore, TakeoverArgs};
+use super::backup::ShownProgress;
+use super::backup::takeover::{self, TakeoverArgs};
 use super::confirm::Consent;
 use super::exit::{Exit, Failure};
 use super::folder_key::{FolderKeyArgs, print_recovery_key};
@@ -28,7 +29,8 @@ can admit any machine: keep a copy in a safe place. Name, zone and addresses can
 in settings.toml.
 
 With --mesh-key, the node becomes an administrator of the existing mesh of that key. Use this if \
-no remaining member can run `meshwork invite`. Removing or limiting the founder revokes the key.
+no remaining member can run `meshwork invite`. Removing or limiting the founder revokes its key; \
+`meshwork mesh-key new FILE` issues another.
 
 With --restore, the node also gets all data of a backup, and becomes the only server and voter. The \
 servers and voters of the backup are removed for good. Other machines return by themselves.
@@ -43,7 +45,7 @@ pub(crate) struct InitArgs {
     /// The name of the new mesh
     #[arg(long, value_name = "NAME", required_unless_present = "mesh_key")]
     mesh: Option<String>,
-    /// Continue an existing mesh with a saved copy of its file mesh.key
+    /// Continue an existing mesh with a copy of mesh.key, or the file from `meshwork mesh-key new`
     #[arg(long, value_name = "FILE")]
     mesh_key: Option<PathBuf>,
     #[command(flatten)]
@@ -119,7 +121,7 @@ struct NodeArgs {
 
 pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     if let (Some(source), Some(key_file)) = (&args.takeover.restore, &args.mesh_key) {
-        let planned = MeshRestore::plan(source, key_file, &args.takeover)?;
+        let planned = args.takeover.plan(folder, source, key_file)?;
         return restore(folder, &planned, &args.node);
     }
     let (mesh, options) = (args.mesh.as_deref().unwrap_or("mesh"), args.node.options());
@@ -160,15 +162,25 @@ pub(crate) fn init(folder: &Path, args: &InitArgs) -> Result<(), Failure> {
     ))
 }
 
-fn restore(folder: &Path, planned: &MeshRestore, node: &NodeArgs) -> Result<(), Failure> {
+fn restore(
+    folder: &Path,
+    planned: &meshwork_backup::MeshRestore,
+    node: &NodeArgs,
+) -> Result<(), Failure> {
     let unlocked = node.unlock(folder)?;
-    let (member, report) = planned.run(folder, &node.options(), node.store)?;
+    let mut member = planned.set_up(folder, &node.options()).map_err(failure)?;
+    choose_engine(folder, &mut member, node.store)?;
+    let report = planned.run(folder, &ShownProgress::default())?;
     if node.json {
-        output::json(&planned.json(&report, json(folder, &member, unlocked.as_ref())))?;
-        return report.check();
+        output::json(&takeover::json(
+            planned,
+            &report,
+            json(folder, &member, unlocked.as_ref()),
+        ))?;
+        return Ok(report.check()?);
     }
     unlocked.iter().try_for_each(print_recovery_key)?;
-    planned.tell(&report, "removed")?;
+    takeover::tell(planned, &report, "removed")?;
     let [mesh, name] = [&member.mesh_name, &member.settings.name].map(|it| output::one_line(it));
     output::line(format_args!(
         "Node {name} in {} is the server and voter of mesh {mesh}.
@@ -176,7 +188,7 @@ If a removed machine has survived, delete this folder, and add --survivor NODE.
 {NEXT} Devices find it at the address or name of an old server.",
         folder.display()
     ))?;
-    report.check()
+    Ok(report.check()?)
 }
 
 const NEXT: &str = "Next: start the node with `meshwork up`.";

@@ -71,6 +71,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     }
     availability(&answer.availability)?;
     super::zones::print_backlogs(&answer.zones)?;
+    super::losses::print(&answer.losses)?;
     for archive in &answer.archives {
         output::line(output::one_line(&archive.to_string()))?;
     }

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar};
 use meshwork::internals::doors::answers::strong::AgreedRevision;
-use meshwork::strong::{BACKUP_BYTES_MAX, Backup};
+use meshwork::strong::{BACKUP_BYTES_MAX, Backup, ReadBackup};
+use meshwork_backup::internals::{decrypting, encrypting};
 use serde_json::{Value as Json, json};
 
-use super::age_file::{IdentityArgs, RecipientArgs};
+use super::age_keys::{IdentityArgs, RecipientArgs};
 use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::output_file::{Overwrite, unwritable};
@@ -62,8 +63,9 @@ pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let file = args.recipients.create(&args.file, args.overwrite)?;
     let (name, is_printed) = (file.name().to_owned(), file.is_standard_output());
-    let mut file = args.recipients.wrap(file)?;
-    let (read, backup) = fetch(&door)?;
+    let mut file = encrypting(&args.recipients.load()?, file)?;
+    let read = fetch(&door)?;
+    let backup = Backup::decode(&read).map_err(|error| Failure::from(error).hint(AGAIN))?;
     let written = file.write_all(&read).and_then(|()| file.finish());
     written
         .map_err(|error| unwritable(&name, &error))?
@@ -83,8 +85,8 @@ pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Downloads the state of the strong group. Returns its bytes and its decoded content.
-pub(crate) fn fetch(door: &NodeClient) -> Result<(Vec<u8>, Backup), Failure> {
+/// Downloads the state of the strong group.
+pub(crate) fn fetch(door: &NodeClient) -> Result<Vec<u8>, Failure> {
     let (bytes, from) = door.fetch("strong/backup")?;
     let mut read = Vec::new();
     let progress = progress(bytes.unwrap_or_default());
@@ -92,23 +94,23 @@ pub(crate) fn fetch(door: &NodeClient) -> Result<(Vec<u8>, Backup), Failure> {
         .wrap_read(from.take(BACKUP_BYTES_MAX as u64 + 1))
         .read_to_end(&mut read);
     progress.finish_and_clear();
-    let hint = "the leader may have changed during the transfer: run the command again";
-    copied.map_err(|error| Failure::from_error(Exit::Unavailable, &error).hint(hint))?;
-    let backup = Backup::decode(&read).map_err(|error| Failure::from(error).hint(hint))?;
-    Ok((read, backup))
+    copied.map_err(|error| Failure::from_error(Exit::Unavailable, &error).hint(AGAIN))?;
+    Ok(read)
 }
 
 pub(crate) fn restore(folder: &Path, args: &RestoreArgs) -> Result<(), Failure> {
     let name = input::name(&args.file);
     let mut bytes = Vec::new();
-    let from = args
-        .identities
-        .load()?
-        .open(&name, input::open(&args.file)?)?;
-    let read = from
-        .take(BACKUP_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes);
-    read.map_err(|error| input::unreadable(&name)(error))?;
+    let mut from = decrypting(&args.identities.load()?, &name, input::open(&args.file)?)?;
+    // The first bytes show a foreign file.
+    for limit in [1 << 10, BACKUP_BYTES_MAX as u64] {
+        if bytes.is_empty() || !matches!(Backup::decode(&bytes), Err(ReadBackup::NoBackup)) {
+            from.by_ref()
+                .take(limit)
+                .read_to_end(&mut bytes)
+                .map_err(input::unreadable(&name))?;
+        }
+    }
     let backup =
         Backup::decode(&bytes).map_err(|error| Failure::from_error(Exit::Refused, &error))?;
     let progress = progress(bytes.len() as u64);
@@ -146,3 +148,5 @@ fn told(done: &str, name: &str, backup: &Backup, revision: u64) -> String {
 fn progress(bytes: u64) -> ProgressBar {
     output::progress(Some(bytes), "{bar:30} {bytes} of {total_bytes}, {eta} left")
 }
+
+const AGAIN: &str = "the leader may have changed during the transfer: run the command again";

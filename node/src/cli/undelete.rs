@@ -14,7 +14,7 @@ use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::history::{each_deleted, moment, none_deleted, versions};
 use super::key::{self, Reach};
-use super::restored::RestoredKeys;
+
 use super::selection::{self, Selection};
 use super::until::date;
 use super::{confirm, output};
@@ -73,7 +73,7 @@ fn undelete_one(door: &NodeClient, key: &Key, args: &UndeleteArgs) -> Result<(),
         None => None,
     };
     let answer = undelete(door, key, args, version.as_deref())?;
-    args.reach.tell(Some(answer.acknowledged));
+    args.reach.tell(door, Some(key), Some(answer.acknowledged));
     if args.json {
         return output::json(&answer);
     }
@@ -138,27 +138,28 @@ fn undelete_all(door: &NodeClient, prefix: &Prefix, args: &UndeleteArgs) -> Resu
     }
     let template = "{bar:30} {pos} of {len} keys, {eta} left";
     let bar = output::progress(Some(keys.len() as u64), template);
-    let mut all = RestoredKeys::default();
-    let ended = all.restore(
+    let mut all = meshwork_backup::RestoredKeys::default();
+    let ended = meshwork_backup::internals::restore_each(
+        &mut all,
         &keys,
         |key| key,
         |key| {
             let restored = undelete(door, key, args, None);
             bar.inc(1);
-            restored.map(|_| true)
+            Ok(restored.map(|_| true)?)
         },
     );
     bar.finish_and_clear();
     if args.json {
         output::json(&json!({"restored": all.restored, "left_out": all.left_out}))?;
     } else {
-        all.tell_left_out();
+        super::backup::restore::tell_left_out(&all);
         let restored = output::counted(all.restored, "key");
         output::line(format_args!("Restored {restored}."))?;
     }
     ended?;
     silent.tell(": run the same command again when they are online");
-    all.check()
+    Ok(all.check()?)
 }
 
 fn ask(count: usize, prefix: &Prefix) -> Result<(), Failure> {
@@ -200,6 +201,13 @@ mod tests {
     #[test]
     fn a_past_time_is_a_moment_or_a_span() {
         assert_eq!(past("2026-01-01"), Ok(1_767_225_600_000));
+        for text in [
+            "2026-01-01T01:00:00+01:00",
+            "2025-12-31 19:00:00-0500",
+            "2026-01-01T00:00:00,000+00:00",
+        ] {
+            assert_eq!(past(text), past("2026-01-01"));
+        }
         assert_eq!(past("2026-01-01 00:00:01"), Ok(1_767_225_601_000));
         let hour = past("1h").unwrap();
         assert!(hour > 1_767_225_600_000 && hour < past("1s").unwrap());

@@ -50,7 +50,11 @@ fn expires(text: &str) -> Result<Expires, String> {
 pub(crate) fn date(text: &str) -> Option<SystemTime> {
     let moment = humantime::parse_rfc3339_weak(text);
     let midnight = || humantime::parse_rfc3339_weak(&format!("{text}T00:00:00Z"));
-    moment.or_else(|_| midnight()).ok()
+    let with_offset = text
+        .parse::<jiff::Timestamp>()
+        .ok()
+        .and_then(|it| SystemTime::UNIX_EPOCH.checked_add(it.as_duration().try_into().ok()?));
+    with_offset.or_else(|| moment.or_else(|_| midnight()).ok())
 }
 
 /// Parses the default lifetime of keys, or `never`.

@@ -16,9 +16,10 @@ use meshwork::internals::protocol::NodeConfig;
 use meshwork::internals::store::OpenDataDir;
 use meshwork::setup::{LoadMember, Member};
 use meshwork::{Builder, ByteSize, Ended, Mesh, StartMesh};
+use meshwork_backup::{ArchiveFollower, ArchivePlan, BackupError, BackupNode, FailureKind};
+use meshwork_node::internals::backup::{ArchiveProgress, report_archive};
 use tokio::task::spawn_blocking;
 
-use super::archive::{ArchiveFollower, ArchivePlan};
 use super::child::spawn;
 use super::collector_choice::choose;
 use super::exit::{Exit, Failure};
@@ -234,7 +235,10 @@ async fn serve(
     let http = args.http.unwrap_or(member.settings.http);
     let apps = wanted_apps(folder, member, args)
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
-    let backup = ArchivePlan::of_node(folder)?;
+    let backup = match ArchivePlan::of_settings(folder) {
+        Err(clone) if clone.kind == FailureKind::Refused => return Err(clone.into()),
+        plan => plan,
+    };
     let doors = [Some(http), apps.as_ref().map(|apps| apps.listen)];
     let is_taken = |port| doors.iter().flatten().any(|door| door.port() == port);
     let limits = NetLimits {
@@ -260,8 +264,7 @@ async fn serve(
             return Err(error);
         }
     };
-    let follower = backup.map(|plan| ArchiveFollower::start(folder, plan));
-    let follower = follower.transpose()?;
+    let follower = start_backup(&mesh, backup).await;
     introduce(folder, &mesh, member, &door, apps.as_ref())?;
     warn(&mesh, member).await;
     let ended = tokio::select! {
@@ -288,6 +291,26 @@ async fn serve(
         () = signals.next() => Err(Failure::new(Exit::Failed, "stopped at once")),
         is_delivered = stopped => if is_delivered { end(&ended) } else { Err(undelivered(folder)) },
     }
+}
+
+/// Starts the follower. A node serves without one, and reports the reason.
+async fn start_backup(
+    mesh: &Mesh,
+    plan: Result<Option<ArchivePlan>, BackupError>,
+) -> Option<ArchiveFollower> {
+    let node = BackupNode::new(mesh, tokio::runtime::Handle::current());
+    let started = plan.transpose()?.and_then(|plan| plan.follow(&node?));
+    if let Err(error) = &started {
+        tracing::error!(%error, "this node runs without its backup");
+        let progress = ArchiveProgress {
+            archive: "in `backup_to`".into(),
+            lag_ms: None,
+            problem: Some(error.to_string()),
+            warning: None,
+        };
+        report_archive(mesh, progress).await;
+    }
+    started.ok()
 }
 
 /// Saves the last writes to the archive, unless the node has already ended.

@@ -63,6 +63,7 @@ pub(crate) fn run(folder: &Path, args: &UpdateArgs) -> Result<(), Failure> {
     if args.no_create {
         path = path.with("create", "0");
     }
-    let answer = NodeClient::open(folder)?.send(Method::PATCH, path, fields.as_bytes())?;
-    args.answer.print(&args.reach, &answer)
+    let door = NodeClient::open(folder)?;
+    let answer = door.send(Method::PATCH, path, fields.as_bytes())?;
+    args.answer.print(&door, &args.key, &args.reach, &answer)
 }

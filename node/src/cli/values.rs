@@ -179,8 +179,12 @@ pub(crate) fn put(folder: &Path, args: &PutArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let value = argument_or_file(args.value.as_deref(), args.file.as_deref())?;
     let path = args.until.on(args.reach.path("keys", key));
-    args.answer
-        .print(&args.reach, &door.send(Method::PUT, path, &value)?)
+    args.answer.print(
+        &door,
+        key,
+        &args.reach,
+        &door.send(Method::PUT, path, &value)?,
+    )
 }
 
 pub(crate) fn get(folder: &Path, args: &GetArgs) -> Result<(), Failure> {
@@ -266,8 +270,12 @@ pub(crate) fn delete(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
         }
     })?;
     let (door, path) = (NodeClient::open(folder)?, args.reach.path("keys", &key));
-    args.answer
-        .print(&args.reach, &door.send(Method::DELETE, path, b"")?)
+    args.answer.print(
+        &door,
+        &key,
+        &args.reach,
+        &door.send(Method::DELETE, path, b"")?,
+    )
 }
 
 fn delete_all(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
@@ -289,8 +297,9 @@ fn delete_all(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
 pub(crate) fn increment(folder: &Path, args: &IncrArgs) -> Result<(), Failure> {
     let op = json!({"op": "add", "amount": args.amount});
     let path = args.until.on(args.reach.path("keys", &args.key));
+    let door = NodeClient::open(folder)?;
     args.answer
-        .print(&args.reach, &NodeClient::open(folder)?.post(path, &op)?)
+        .print(&door, &args.key, &args.reach, &door.post(path, &op)?)
 }
 
 /// Reads a key. Fails with [`Exit::NotFound`] if the key does not exist.
@@ -320,7 +329,7 @@ pub(crate) fn apply(
     op: &Json,
 ) -> Result<ChangeAnswer, Failure> {
     let answer: ChangeAnswer = door.post(until.on(reach.path("keys", key)), op)?;
-    reach.tell(answer.acknowledged());
+    reach.tell(door, Some(key), answer.acknowledged());
     Ok(answer)
 }
 
@@ -374,10 +383,12 @@ pub(crate) struct WriteOutput {
 impl WriteOutput {
     pub(crate) fn print(
         self,
+        door: &NodeClient,
+        key: &Key,
         reach: &Reach,
         answer: &WithJson<ChangeAnswer>,
     ) -> Result<(), Failure> {
-        reach.tell(answer.acknowledged());
+        reach.tell(door, Some(key), answer.acknowledged());
         match &answer.parsed {
             _ if self.json => output::json(answer),
             ChangeAnswer::List(list) => list.answers.iter().try_for_each(output::json),

@@ -19,7 +19,7 @@ use super::key::{self, Reach, prefix_bytes};
 use super::missing::check_present;
 use super::selection::{self, Selection};
 use super::values::read;
-use super::{output, parallel, show};
+use super::{output, show};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -174,7 +174,7 @@ fn changed(
     cursor: Option<&str>,
     args: &WatchArgs,
 ) -> Result<(), Failure> {
-    let answers = parallel::map_all(keys, |key| read(door, key, &args.reach));
+    let answers = meshwork_backup::internals::map_all(keys, |key| read(door, key, &args.reach));
     keys.iter()
         .zip(answers)
         .try_for_each(|(key, answer)| match answer {

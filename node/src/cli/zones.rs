@@ -13,6 +13,7 @@ use serde_json::json;
 use super::client::NodeClient;
 use super::confirm::{self, Consent};
 use super::exit::Failure;
+use super::mesh_key;
 use super::output::{self, counted, one_line};
 use super::strong::short;
 
@@ -104,6 +105,7 @@ pub(super) fn remove(
     let mut removed = plan(door, zones, patience)?;
     if !removed.members.is_empty() {
         note_losses(&removed);
+        mesh_key::warn_of_revocation(door, &removed.members);
         if consent == Consent::Open {
             confirm::ask("Remove these members for good? To come back, each needs a new ticket.")?;
         }
@@ -175,7 +177,6 @@ fn note_losses(planned: &ZonesRemoved) {
     output::note(
         "If they still run behind a cut line, they accept writes until it returns: keep clients away.",
     );
-    output::note("If the founder is among them, the removal revokes the mesh key.");
 }
 
 pub(super) fn print_removed(removed: &ZonesRemoved) -> Result<(), Failure> {

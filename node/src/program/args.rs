@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
-    history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
+    history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh, mesh_key,
     namespace, op, open, query, queue, receipts, saga, schedule, service, setup, sim, status,
     store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
 };
@@ -48,6 +48,8 @@ pub(crate) enum Command {
     Open(open::OpenArgs),
     /// List, remove or limit members
     Members(members::MembersArgs),
+    /// Show or replace the key that can restore the mesh
+    MeshKey(mesh_key::MeshKeyArgs),
     /// List, limit or revoke leaves: devices that are no members
     Leaves(leaves::LeavesArgs),
     /// Give this node the address of another one

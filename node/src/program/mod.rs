@@ -18,8 +18,9 @@ use crate::cli::exit::Failure;
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     folder, history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
-    namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup, sim,
-    status, store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
+    mesh_key, namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup,
+    sim, status, store, strong, synced_folder, token, txn, undelete, up, update, values, view,
+    watch,
 };
 use crate::{bench, demo};
 
@@ -75,6 +76,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Status(args) => status::run(&folder, args),
         Command::Open(args) => open::run(&folder, args),
         Command::Members(args) => members::run(&folder, args),
+        Command::MeshKey(args) => mesh_key::run(&folder, args),
         Command::Connect(args) => connect::run(&folder, args),
         Command::Doctor(args) => doctor::run(&folder, args),
         Command::Put(args) => values::put(&folder, args),

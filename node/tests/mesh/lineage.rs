@@ -9,6 +9,7 @@ use meshwork::protocol::{Clock, Node, NodeConfig, NodeSetup, Output, Standing, r
 use meshwork::store::{Memory, Records};
 use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{Meta, NodeId, Time};
+use meshwork_protocol::internals::{ReplaceMeshKey, confirm_mesh_key, enrol_mesh_key, mesh_keys};
 use meshwork_sync::{Origin, Terms};
 
 const MESH: NodeId = NodeId::from_bytes([0xee; 32]);
@@ -296,4 +297,51 @@ fn departed_workers_leave_no_records_and_a_removal_outlasts_the_member_list() {
             assert_eq!(node.look_at_grants(clock.now, limited), Standing::Void);
         });
     }
+}
+
+#[test]
+fn mesh_keys_from_both_halves_of_a_split_last_for_years_until_the_next_replacement() {
+    let keys = [id(100), id(101), id(102)];
+    let replace = |cores: &mut Cores, n: usize, key: NodeId| {
+        cores.on(n, |node, clock| {
+            for taken in [MESH, id(FOUNDER), id(SECOND)] {
+                let refused = enrol_mesh_key(node, clock, taken);
+                assert_eq!(refused, Err(ReplaceMeshKey::Taken));
+            }
+            enrol_mesh_key(node, clock, key).unwrap();
+            confirm_mesh_key(node, clock, key).unwrap();
+        });
+    };
+    let stay_valid = |cores: &mut Cores, expected: &[NodeId]| {
+        for _ in 0..3 {
+            cores.run_for(Duration::from_secs(150));
+            cores.skipped_ms += 400 * 24 * 3_600_000;
+        }
+        for node in cores.nodes.values() {
+            let valid: Vec<NodeId> = mesh_keys(node).iter().map(|it| it.id).collect();
+            assert_eq!(valid, expected);
+            assert!(!node.saved_members().is_key_revoked);
+        }
+        assert!(cores.has(FOUNDER, SECOND) && cores.has(SECOND, FOUNDER));
+    };
+    let mut cores = Cores::default();
+    cores.start(FOUNDER);
+    cores.start(SECOND);
+    stay_valid(&mut cores, &[MESH]);
+    cores.side = [0, 1, 1, 1];
+    cores.run_for(Duration::from_secs(2));
+    replace(&mut cores, FOUNDER, keys[0]);
+    replace(&mut cores, SECOND, keys[1]);
+    cores.side = [0; 4];
+    stay_valid(&mut cores, &keys[..2]);
+    replace(&mut cores, SECOND, keys[2]);
+    cores.on(SECOND, |node, clock| {
+        let again = confirm_mesh_key(node, clock, keys[0]);
+        assert_eq!(again, Err(ReplaceMeshKey::Unknown));
+        // An earlier release does this when it lifts the limits of the founder.
+        let mut records = node.replication_mut().administer();
+        records.open_door(clock.wall_ms, MESH);
+    });
+    stay_valid(&mut cores, &keys[2..]);
+    assert!(cores.nodes[&FOUNDER].is_removed(keys[0]));
 }

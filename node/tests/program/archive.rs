@@ -75,7 +75,7 @@ fn status(site: &Site) -> Json {
 }
 
 /// Waits until the node reports that the archive has all earlier writes.
-fn until_saved(site: &Site) {
+pub(crate) fn until_saved(site: &Site) {
     let written = Instant::now();
     eventually("the archive has the writes", || {
         let (waited, status) = (written.elapsed(), status(site));

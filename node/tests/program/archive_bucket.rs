@@ -53,13 +53,16 @@ fn minio(folder: &Path) -> Option<(Background, SocketAddr)> {
     Some((server, address))
 }
 
-fn client(endpoint: String) -> Site {
+pub(crate) fn client(endpoint: String) -> Site {
     let mut site = Site::founded("one");
     site.variables = vec![
         ("AWS_ENDPOINT_URL_S3", endpoint),
         ("AWS_ACCESS_KEY_ID", USER.into()),
         ("AWS_SECRET_ACCESS_KEY", SECRET.into()),
         ("AWS_SESSION_TOKEN", String::new()),
+        ("AWS_PROFILE", String::new()),
+        ("AWS_SHARED_CREDENTIALS_FILE", String::new()),
+        ("MESHWORK_BUCKET_ROLE", String::new()),
         ("NO_PROXY", "127.0.0.1".into()),
     ];
     site
@@ -125,7 +128,7 @@ impl Proxy {
         action.with_max_keys(2);
         for (name, value) in asked
             .query_pairs()
-            .filter(|(name, _)| !name.starts_with("X-Amz"))
+            .filter(|(name, _)| !name.starts_with("X-Amz") && name != "max-keys")
         {
             self.later_pages
                 .fetch_add(usize::from(name == "continuation-token"), Relaxed);
@@ -174,14 +177,13 @@ fn an_archive_survives_a_busy_and_full_bucket_and_two_writers() {
 #[test]
 fn a_bucket_is_reached_by_https_and_refusals_name_their_reason() {
     let folder = tempfile::tempdir().unwrap();
-    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    // `openssl req -x509` marks its certificates as authorities, too.
+    let mut wanted = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    wanted.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().unwrap();
     let certificate = folder.path().join("public.crt");
-    fs::write(&certificate, made.cert.pem()).unwrap();
-    fs::write(
-        folder.path().join("private.key"),
-        made.key_pair.serialize_pem(),
-    )
-    .unwrap();
+    fs::write(&certificate, wanted.self_signed(&key).unwrap().pem()).unwrap();
+    fs::write(folder.path().join("private.key"), key.serialize_pem()).unwrap();
     let Some((_server, server)) = minio(folder.path()) else {
         return;
     };

@@ -102,21 +102,18 @@ fn the_only_server_gets_its_lost_writes_from_a_backup_and_writes_on() {
         shop.0.ok(&["backup", &file]);
         shop.while_off(then);
     }
-    // Only an archive tells where the histories part.
-    for (source, alone, sum) in [(&nas, Some("100"), "1111"), (&file, None, "1011")] {
+    for source in [&nas, &file] {
         shop.0.up();
         shop.0.until_led();
-        alone.inspect(|it| shop.sell(it));
+        shop.sell("100");
+        shop.0.ok(&["restore", "--from", source, "--dry-run"]);
         let restored = shop.0.run(&["restore", "--from", source, "--merge"]);
         let is_named =
             String::from_utf8_lossy(&restored.stderr).contains("bank/last has another value");
         assert!(restored.status.success() && is_named, "{restored:?}");
         shop.sell("1000");
-        assert_eq!(shop.0.ok(&["get", "shop/sold"]).trim(), sum);
-        assert_eq!(
-            shop.0.ok(&["set", "show", "shop/tags"]).lines().count(),
-            sum.matches('1').count()
-        );
+        assert_eq!(shop.0.ok(&["get", "shop/sold"]).trim(), "1111");
+        assert_eq!(shop.0.ok(&["set", "show", "shop/tags"]).lines().count(), 4);
         shop.0.refuses(&["backup", "--to", &nas], 6, "--take-over");
         shop.while_off("cp snapshot disk");
     }

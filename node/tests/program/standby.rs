@@ -25,9 +25,10 @@ fn follow(sites: &mut Sites, heading: &str, issuer: &str) -> String {
         for name in names.split(", ") {
             let ticket = command.contains("TICKET").then(|| sites[issuer].invite());
             let command = command.replace("TICKET", &ticket.unwrap_or_default());
+            let site = sites.entry(name).or_insert_with(Site::empty);
+            let command = command.replace("FILE", &site.path("new.key"));
             let address = free_address().to_string();
             let mut args = Vec::from_iter(command.split_whitespace());
-            let site = sites.entry(name).or_insert_with(Site::empty);
             match args[0] {
                 "up" => {
                     site.up();
@@ -174,6 +175,7 @@ fn the_guide_fails_over_and_brings_the_writes_of_the_old_site_back() {
         2,
         "need `strong recover`",
     );
+    sites["u1"].refuses(&REMOVE, 2, "`meshwork mesh-key new FILE`");
     // An interrupted failover has removed only the first zone.
     sites["u1"].shows(
         &["members", "remove", "--zone=eu-a", "--yes"],

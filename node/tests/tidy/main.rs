@@ -31,7 +31,7 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 21] = [
+const LAYERS: [(&str, u8); 22] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
@@ -52,6 +52,7 @@ const LAYERS: [(&str, u8); 21] = [
     ("node/node", 7),
     ("node/server", 8),
     ("node/sim", 8),
+    ("node/backup", 8),
     ("node", 9),
 ];
 

@@ -471,7 +471,19 @@ impl Outbox {
         entries.map(OutboxEntry::as_waiting)
     }
 
-    fn seqs_at(&self, position: Position) -> impl Iterator<Item = u64> {
+    /// The entries of one key or of all keys, the latest first.
+    pub(super) fn latest(&self, position: Option<Position>) -> impl Iterator<Item = u64> {
+        let all = position.is_none().then(|| self.entries.keys().copied());
+        let of_key = position.into_iter().flat_map(|it| self.seqs_at(it));
+        all.into_iter().flatten().chain(of_key).rev()
+    }
+
+    /// The delta of an entry.
+    pub(super) fn delta(&self, seq: u64) -> Option<WaitingDelta<'_>> {
+        self.entries.get(&seq).map(OutboxEntry::as_waiting)
+    }
+
+    fn seqs_at(&self, position: Position) -> impl DoubleEndedIterator<Item = u64> {
         let of_key = self.by_position.range((position, 0)..=(position, u64::MAX));
         of_key.map(|(_, seq)| *seq)
     }

@@ -4,6 +4,7 @@
 //! is also delivered once the server and all reachable replicas have it. A quorum without a reachable
 //! server is not enough, because its members may fall asleep next.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_dht::{Partition, Position};
@@ -36,6 +37,60 @@ impl Undelivered {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.keys == 0 && self.partitions == 0
+    }
+}
+
+/// A wait until other replicas have confirmed the latest writes. Later writes do not prolong it.
+#[derive(Debug)]
+pub struct SecondCopy {
+    position: Option<Position>,
+    /// The unconfirmed entries of the outbox. `None` before the first check.
+    awaited: Option<Vec<u64>>,
+}
+
+impl SecondCopy {
+    /// The time after which a write counts as unconfirmed.
+    pub const PATIENCE: Duration = Duration::from_millis(500);
+    /// The number of checked writes. Replicas receive earlier ones first.
+    const WRITES_MAX: usize = 1_024;
+
+    /// Begins a wait for the writes to one key, or to all keys.
+    pub fn of(key: Option<&Key>) -> Self {
+        Self {
+            position: key.map(Key::position),
+            awaited: None,
+        }
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        delivery: &Delivery,
+        io: &Io,
+        holdings: &Holdings,
+    ) -> Option<bool> {
+        let latest = || {
+            delivery
+                .outbox
+                .latest(self.position)
+                .take(Self::WRITES_MAX)
+                .collect()
+        };
+        let (awaited, mut is_stalled) = (self.awaited.get_or_insert_with(latest), false);
+        awaited.retain(|seq| {
+            let Some(delta) = delivery.outbox.delta(*seq).filter(|it| it.votes == 0) else {
+                return false;
+            };
+            let others = || {
+                holdings
+                    .replicas(&delta.position)
+                    .iter()
+                    .filter(|it| **it != io.me)
+            };
+            let is_alone = others().count() > 0 && others().all(|it| delta.waiting.contains(it));
+            is_stalled |= is_alone && others().all(|it| io.is_silent(it, Self::PATIENCE));
+            is_alone
+        });
+        (is_stalled || awaited.is_empty()).then_some(!is_stalled)
     }
 }
 

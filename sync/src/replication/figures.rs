@@ -9,13 +9,19 @@ use meshwork_membership::{NodeId, Spared, Time};
 use crate::counts::Counts;
 use crate::delivery::outbox::Lag;
 use crate::delivery::pushes::lane_by_size;
-use crate::delivery::status::Undelivered;
+use crate::delivery::status::{SecondCopy, Undelivered};
 use crate::delivery::transit::Lane;
 use crate::key::{Key, Prefix};
 use crate::message::mirror::MirrorStep;
 use crate::message::{Message, SHORT_BYTES_MAX};
 use crate::neighbours::NEARBY;
 use crate::replication::Replication;
+
+/// Returns whether other replicas have confirmed the writes, or `None` while they may still do so.
+pub fn has_second_copy(replication: &Replication, wait: &mut SecondCopy) -> Option<bool> {
+    let node = &replication.node;
+    wait.check(&node.delivery, &node.io, &node.holdings)
+}
 
 impl Replication {
     /// The placement of keys on nodes.

@@ -32,7 +32,7 @@ mod system;
 
 pub use blocking::*;
 pub use denied::*;
-pub use fs4::available_space;
+pub use fs4::{allocation_granularity, available_space};
 pub use sockets::notice_silence;
 pub use write_file::*;
 

@@ -65,7 +65,7 @@ pub fn beside(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Makes the entries of a folder durable.
+/// Makes the entries of a folder durable, if its disk supports this.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     // The parent of a relative file name is the empty path.
     let folder = if folder.as_os_str().is_empty() {

@@ -1,7 +1,7 @@
 //! Merges the objects of a backup.
 
 use futures::{StreamExt, stream};
-use meshwork_crdt::{CausalContext, Kind, Limits, Object, Op};
+use meshwork_crdt::{CausalContext, Kind, Limits, Object, Op, Value};
 use meshwork_sync::internals::hear_saved_dot;
 use meshwork_sync::{Expires, Item, Key, KeyChange, SeenRecord, Work, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,10 @@ pub struct ImportedKey {
     pub has_changed: bool,
     /// Whether the key has other writes than the saved ones. [`RestoreMode::Merge`] does not check.
     pub may_differ: bool,
+    /// Facts about the saved state, which spare the caller its decoding.
+    pub shows_value: bool,
+    pub has_rights: bool,
+    pub expires_ms: Option<u64>,
 }
 
 /// The reason why a key was not imported.
@@ -43,6 +47,9 @@ pub enum ImportError {
     /// The node or its disk has failed, so the restore has to be repeated.
     #[error("{0}")]
     Failed(String),
+    /// The voters do not answer.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 impl From<RequestError<WriteError>> for ImportError {
@@ -77,6 +84,9 @@ impl Mesh {
         let before = read().await.unwrap_or_default();
         let mut imported = ImportedKey {
             has_changed: false,
+            shows_value: saved.shows_value(),
+            has_rights: saved.values().any(has_rights),
+            expires_ms: saved.expires_ms(),
             may_differ: mode != RestoreMode::Merge && differs(&before, saved),
         };
         if mode == RestoreMode::DryRun {
@@ -103,6 +113,12 @@ impl Mesh {
         for reference in files.iter().filter_map(|file| file.reference()) {
             Box::pin(self.add_reference(key, reference, PATIENT)).await?;
         }
+        // A restore may store a content before its file.
+        for (contents, file) in self.running.contents.iter().cycle().zip(&files) {
+            if imported.has_changed && file.reference().is_some() {
+                contents.protect_if_here(file.content_id());
+            }
+        }
         Ok(imported)
     }
 
@@ -118,9 +134,7 @@ impl Mesh {
             level: PATIENT.level,
             timeout: PATIENT.timeout,
         };
-        let written = self.write_in_session(change).await;
-        let written = written.ok_or(RequestError::Stopped)?;
-        Ok(written.map(drop).map_err(RequestError::Refused)?)
+        super::rewrite::write_anew(self, change).await
     }
 }
 
@@ -179,4 +193,9 @@ fn work_of(saved: &Object, before: &Object) -> Work {
 
 fn differs(one: &Object, other: &Object) -> bool {
     one.values().ne(other.values()) || one.expires_ms() != other.expires_ms()
+}
+
+fn has_rights(value: &Value) -> bool {
+    matches!(value, Value::BoundedCounter(_))
+        || matches!(value, Value::Map(map) if map.fields().any(|(_, _, it)| has_rights(it)))
 }

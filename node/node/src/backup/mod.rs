@@ -7,12 +7,16 @@
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 #![allow(clippy::missing_panics_doc, reason = "internal")]
 
+pub(crate) mod archives;
 pub(crate) mod changes;
 pub(crate) mod contents;
 pub(crate) mod import;
+pub(crate) mod last_saved;
 mod listing;
+pub(crate) mod losses;
 pub(crate) mod pages;
 pub(crate) mod records;
 pub(crate) mod request;
+pub(crate) mod rewrite;
 pub(crate) mod scan;
 pub(crate) mod testimony;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use meshwork_base::internals::MeshKey;
 use meshwork_crdt::ReplicaId;
-use meshwork_protocol::internals::SavedMembers;
+use meshwork_protocol::internals::{SavedMembers, adopt_mesh_key};
+use meshwork_sync::internals::was_valid_issuer;
 use meshwork_sync::{Policy, is_own};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +40,31 @@ impl MeshRecords {
     /// Returns the records of the namespaces of applications.
     pub fn namespaces(&self) -> impl Iterator<Item = &(String, Policy)> {
         self.policies.iter().filter(|(name, _)| !is_own(name))
+    }
+
+    /// Whether these records revoke a key of their mesh. A key that is newer than them is valid.
+    #[must_use]
+    pub fn revokes(&self, key: &MeshKey) -> bool {
+        !was_valid_issuer(&self.policies, key.id(), key.links().into_iter())
+    }
+
+    /// Whether a prefix was ever erased.
+    pub fn has_erasures(&self) -> bool {
+        self.policies
+            .iter()
+            .any(|it| it.0.starts_with("meshwork.z."))
+    }
+
+    /// Merges the policies that another member has saved. The list of members stays.
+    #[must_use]
+    pub fn joined(mut self, other: Self) -> Self {
+        let mut all = std::collections::BTreeMap::<String, Policy>::new();
+        for (name, record) in self.policies.into_iter().chain(other.policies) {
+            meshwork_sync::internals::merge_policy(all.entry(name).or_default(), record);
+        }
+        self.policies = Vec::from_iter(all);
+        self.stores.extend(other.stores);
+        self
     }
 
     /// Keeps only the records of some namespaces.
@@ -83,7 +110,7 @@ pub async fn import_records(
     if mode == RestoreMode::DryRun {
         return Some(imported);
     }
-    mesh.call(move |node, _| {
+    mesh.call(move |node, clock| {
         // A member that is down may be removed later, and its store is then lost, too.
         let lost = &saved.stores - &node.replication().connected_stores();
         let mut policies = node.replication_mut().administer();
@@ -99,6 +126,9 @@ pub async fn import_records(
             if let Err(error) = policies.revert_settings(name, record) {
                 imported.refused.push((name.clone(), error.to_string()));
             }
+        }
+        if takes_over {
+            adopt_mesh_key(node, clock);
         }
         imported
     })

@@ -1,4 +1,4 @@
-//! The requests by which the program `meshwork` saves and restores the state of its node.
+//! The requests by which the crate `meshwork-backup` saves and restores the state of a node.
 
 use meshwork_store::content::ContentId;
 use meshwork_sync::{Item, Key, SeenRecord};
@@ -7,13 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::{ChangeCursor, export_changes};
 use super::contents::missing_contents;
-use super::import::{RestoreMode, import_seen, import_states};
+use super::import::{ImportError, RestoreMode, import_seen, import_states};
+use super::last_saved::LastSaved;
 use super::pages::ExportResult;
 use super::records::{MeshRecords, export_records, import_records};
+use super::rewrite::{
+    SavedSettings, claim_again, read_state, reserve_claims, take_turn, write_turn,
+};
 use super::scan::{ScanPosition, export_states};
 use crate::mesh::{Mesh, RequestError};
 
-/// A call of the function with the same name.
+/// The order of the variants is the format.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum BackupRequest {
     ExportRecords,
@@ -25,6 +29,13 @@ pub enum BackupRequest {
     MissingContents(Vec<ContentId>),
     KeepOnlyDocument(Key),
     Testify(Vec<u8>),
+    NoteSaved(u64),
+    TakeTurn(u64),
+    EndTurn(u64),
+    ReadState(Key),
+    ReserveClaims(String),
+    Claim(Key, Vec<u8>),
+    SetNamespace(String, SavedSettings),
 }
 
 /// The first byte of each encoding.
@@ -59,6 +70,25 @@ impl BackupRequest {
                 .await
                 .as_ref()
                 .map(encode),
+            Self::NoteSaved(at_ms) => LastSaved {
+                at_ms,
+                is_followed: false,
+            }
+            .publish(mesh)
+            .await
+            .as_ref()
+            .map(encode),
+            Self::TakeTurn(run) => Some(encode(&Box::pin(take_turn(mesh, run)).await)),
+            Self::EndTurn(run) => {
+                write_turn(mesh, run, None).await;
+                Some(encode(&()))
+            }
+            Self::ReadState(key) => Some(encode(&read_state(mesh, key).await)),
+            Self::ReserveClaims(name) => Some(encode(
+                &reserve_claims(mesh, &name).await.map_err(ImportError::from),
+            )),
+            Self::Claim(key, value) => Some(encode(&claim_again(mesh, &key, value).await)),
+            Self::SetNamespace(name, settings) => Some(encode(&settings.set(mesh, &name).await)),
             Self::ImportSeen(seen) => import_seen(mesh, seen).await.as_ref().map(encode),
             Self::MissingContents(wanted) => Some(encode(&missing_contents(mesh, wanted).await)),
             Self::KeepOnlyDocument(key) => Some(encode(&mesh.keep_only_document(key).await)),

@@ -21,6 +21,6 @@ pub(crate) mod roster;
 pub(crate) mod session;
 pub(crate) mod sockets;
 pub(crate) mod tickets;
-mod uplink;
+pub(crate) mod uplink;
 mod uploads;
 mod visitors;

@@ -413,8 +413,8 @@ impl Mesh {
         ))
     }
 
-    /// Waits until the changes of tickets are durable, by a write that follows them.
-    async fn flush_tickets(&self) -> Issued<()> {
+    /// Waits until the changes of tickets and mesh keys are durable, by a write that follows them.
+    pub(crate) async fn flush_tickets(&self) -> Issued<()> {
         let (key, local) = (
             key_of("tickets-changed", ""),
             crate::mesh::Options::level(meshwork_sync::Level::Local),

@@ -16,7 +16,7 @@ use crate::mesh::{Mesh, Options, RequestError};
 
 /// The time for which a gateway waits for a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum QuorumWait {
+pub(crate) enum QuorumWait {
     UntilStalled,
     /// For the retry of held data, which must get through a slow uplink, too.
     UntilTimeout,
@@ -57,7 +57,7 @@ impl Mesh {
     }
 
     /// Returns the level of a majority, if one is reachable.
-    pub(super) async fn best_level(&self, key: &Key) -> Level {
+    pub(crate) async fn best_level(&self, key: &Key) -> Level {
         match self.reaches(key, Level::Quorum).await {
             true => Level::Quorum,
             false => Level::Any,
@@ -106,7 +106,7 @@ impl Mesh {
     }
 
     /// Reads a key from a majority, or else from the reachable copies.
-    pub(super) async fn read_best(&self, key: &Key) -> ReadObject {
+    pub(crate) async fn read_best(&self, key: &Key) -> ReadObject {
         match self
             .read_replicas(key, CausalContext::new(), Level::Quorum)
             .await
@@ -177,7 +177,7 @@ impl Mesh {
     }
 
     /// The work must be safe to repeat, because a gateway writes it again after a stall.
-    pub(super) async fn write_waiting(
+    pub(crate) async fn write_waiting(
         &self,
         key: &Key,
         work: Work,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_sync::internals::{SecondCopy, has_second_copy};
 use meshwork_sync::{Key, Located, Prefix, ReadError, Undelivered};
 use tokio::time::{Instant, sleep};
 
@@ -129,6 +130,22 @@ impl Mesh {
         timeout: Duration,
     ) -> Result<Located, RequestError<ReadError>> {
         Ok(locate_versions(self, key, timeout).await?.0)
+    }
+}
+
+/// Waits briefly until another replica has confirmed the latest writes to a key, or to all keys.
+/// Keys without another replica count as confirmed. Returns `None` if the node has stopped.
+pub async fn await_second_copy(mesh: &Mesh, key: Option<&Key>) -> Option<bool> {
+    let (mut wait, begun) = (SecondCopy::of(key), Instant::now());
+    loop {
+        let found;
+        (found, wait) = mesh
+            .call(move |node, _| (has_second_copy(node.replication(), &mut wait), wait))
+            .await?;
+        if found.is_some() || begun.elapsed() >= SecondCopy::PATIENCE {
+            return Some(found == Some(true));
+        }
+        sleep(Duration::from_millis(1).max(begun.elapsed() / 8)).await;
     }
 }
 

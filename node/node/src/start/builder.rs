@@ -562,7 +562,10 @@ impl Builder {
         let id = member.keypair.node_id();
         let setup = NodeSetup {
             id,
-            meta: meta(&member.settings, self.role, instance, adopted.replica),
+            meta: crate::backup::last_saved::LastSaved::recall(
+                &self.folder,
+                meta(&member.settings, self.role, instance, adopted.replica),
+            ),
             replica: adopted.replica,
             mesh_key: *member.mesh.as_bytes(),
             origin: adopted.origin,

@@ -117,7 +117,8 @@ pub(super) async fn adopt(
     };
     let mut batch = opened.dir.next_generation();
     batch.put(Space::Meta, REPLICA, replica);
-    takeover.inspect(|plan| plan.write(&mut batch));
+    let plan = takeover.map(|it| it.clone().with_chain(member.credential.links()));
+    plan.inspect(|plan| plan.write(&mut batch));
     for namespace in first_kept::read(opened.dir.folder()) {
         meshwork_sync::keep_from_start(&mut batch, &namespace);
     }

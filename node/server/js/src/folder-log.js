@@ -18,6 +18,8 @@ const LEFT_OVER_MS = 3_600_000;
 
 /** @param {any} error */
 const ignoreMissing = error => { if (error.code !== 'ENOENT') throw error; };
+/** @param {any} error */
+const ignoreUnsupported = error => { if (!['EINVAL', 'ENOSYS', 'ENOTSUP', 'ENOTTY'].includes(error.code)) throw error; };
 
 /**
  * @internal
@@ -67,9 +69,9 @@ export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUn
   }
 
   async #flushFolder(path = this.#folder) {
-    // Windows cannot flush a folder.
+    // Windows, some shares and some external disks cannot flush a folder.
     const folder = this.#system.sep === '/' ? await this.#system.open(path) : undefined;
-    await folder?.sync().finally(() => folder.close());
+    await folder?.sync().catch(ignoreUnsupported).finally(() => folder.close());
   }
 
   /**

@@ -144,6 +144,16 @@ test('a process does not append to another replica that has replaced its folder'
   assert.deepEqual([await node.run('get', 'replaced/a'), await node.run('get', 'replaced/b'), old.current.evicted], ['old', 'new', true]);
 });
 
+test('a disk may lack the flush of folders, but may not fail it', { ...LIMIT, skip: process.platform === 'win32' }, async t => {
+  const [log, handle] = [new (folderLogClass(MODULE_TOOLS))(scratch(), 'share', () => {}), await openFile(process.execPath)];
+  await handle.close();
+  let code = 'EINVAL';
+  t.mock.method(Object.getPrototypeOf(handle), 'sync', () => Promise.reject(Object.assign(new Error(code), { code })));
+  await log.inFolder((system, path, flush) => flush());
+  code = 'EIO';
+  await assert.rejects(log.inFolder((system, path, flush) => flush()), { code: 'storage' });
+});
+
 test('a read lists the folder once', LIMIT, async t => {
   const log = new (folderLogClass(MODULE_TOOLS))(scratch(), 'listed', () => {});
   const readdir = await log.inFolder(async system => t.mock.method(system, 'readdir'));

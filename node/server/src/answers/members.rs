@@ -62,6 +62,9 @@ pub struct DoctorReport {
     /// The first 16 zones by name. Absent unless there are several.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub zones: BTreeMap<String, ZoneRisk>,
+    /// The losses of machines that each part of the data survives.
+    #[serde(default)]
+    pub losses: Vec<super::node::LossAnswer>,
 }
 
 /// The state of the latest audit, which compares the contents of equal versions.
@@ -124,6 +127,14 @@ pub struct DeliveryStatus {
     pub partitions: u64,
     /// The members that lack changes.
     pub waits_for: Vec<ReplicaState>,
+}
+
+/// Whether the latest writes have left this node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct CopyStatus {
+    /// True if a key has other replicas, and none of them has confirmed its latest write.
+    pub only_here: bool,
 }
 
 /// The members that store a key.

@@ -19,6 +19,7 @@ pub mod keys;
 pub mod links;
 pub mod logs;
 pub mod members;
+pub mod mesh_keys;
 pub mod namespaces;
 pub mod node;
 pub mod projects;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+pub use meshwork_node::internals::backup::{ArchiveProgress, ArchiveStatus, LossAnswer};
 use meshwork_node::sagas::FailingService;
 use meshwork_protocol::internals::ZoneBacklog;
 use meshwork_protocol::{Availability, Status};
@@ -87,6 +88,9 @@ pub struct NodeReport {
     /// A readable report, for a week after this node has turned out to be an old snapshot or a clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<String>,
+    /// The losses of machines that each part of the data survives.
+    #[serde(default)]
+    pub losses: Vec<LossAnswer>,
 }
 
 /// The bytes per second of the latest transfers on a link, after compression.
@@ -97,45 +101,6 @@ pub struct LinkRates {
     pub up: u64,
     /// The rate from the member, or 0 before the first transfer.
     pub down: u64,
-}
-
-/// The state of a continuous backup.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ArchiveStatus {
-    /// The directory or bucket.
-    pub archive: String,
-    /// The archive may lack the writes of this last period.
-    pub lag_ms: u64,
-    /// The reason why the archive is late or incomplete.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub problem: Option<String>,
-}
-
-impl std::fmt::Display for ArchiveStatus {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "archive {} is {} s behind",
-            self.archive,
-            self.lag_ms / 1_000
-        )?;
-        self.problem
-            .iter()
-            .try_for_each(|problem| write!(f, ": {problem}"))
-    }
-}
-
-/// The report of a continuous backup to its node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ArchiveProgress {
-    /// The directory or bucket.
-    pub archive: String,
-    /// The archive may lack the writes of this last period. Absent before the first snapshot.
-    pub lag_ms: Option<u64>,
-    /// The reason why the backup fails or is incomplete.
-    pub problem: Option<String>,
 }
 
 /// Counters of the traffic to and from other members since the start.

@@ -68,6 +68,27 @@ pub struct SequenceNumbers {
     pub first: u64,
 }
 
+/// The sequences of applications.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SequenceList {
+    /// The sequences, ordered by name.
+    pub sequences: Vec<ListedSequence>,
+}
+
+/// The numbers of a sequence.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ListedSequence {
+    /// The sequence: `namespace/name`.
+    pub name: String,
+    /// The last number that is known to be issued, or 0. The long numbers after the jump of a
+    /// recovery or restore do not count.
+    pub last_known: u64,
+    /// The number that the next draw returns.
+    pub next: u64,
+}
+
 /// New ids.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::Address;
 use meshwork_node::internals::admin::{self, plan_failover, zone_backlogs, zone_risks};
+use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::{RemoveError, RequestError};
 use meshwork_protocol::internals::RemoveZones;
 use meshwork_protocol::{MemberShare, MemberStatus};
@@ -28,11 +29,9 @@ pub(super) async fn list(door: Door) -> JsonResult<MemberList> {
 pub(super) async fn doctor(door: Door) -> JsonResult<DoctorReport> {
     let found = door.mesh.diagnose().await;
     let mut found = found.ok_or_else(DoorFailure::stopped)?;
-    let late = door
-        .archives
-        .statuses()
+    let late = archive_statuses(&door.mesh)
         .into_iter()
-        .filter(|it| it.problem.is_some());
+        .filter(|it| it.problem.is_some() || it.warning.is_some());
     found
         .advice
         .extend(late.map(|status| format!("The {status}")));
@@ -45,7 +44,15 @@ pub(super) async fn doctor(door: Door) -> JsonResult<DoctorReport> {
             found.advice.push(format!("the zone {zone:?} is at least {age_s} s behind this node: check its machines, their room for files, and the line"));
         }
     }
+    let replicas = door.mesh.availability().await.unwrap_or_default();
+    let losses = loss_answers(&door.mesh, &door.status().await?, &replicas).await;
+    found.advice.extend(
+        losses
+            .iter()
+            .filter_map(|it| Some(format!("{}: {}", it.text, it.advice.as_ref()?))),
+    );
     Ok(Json(DoctorReport {
+        losses,
         network: found,
         zones: zone_risks(&door.mesh).await,
     }))

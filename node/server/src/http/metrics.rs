@@ -90,6 +90,15 @@ pub(super) fn archives(archives: &[ArchiveStatus]) -> String {
     page.text
 }
 
+pub(super) fn losses(answers: &[crate::answers::node::LossAnswer]) -> String {
+    let mut page = Page::default();
+    metrics! { page
+        /// Machines that can be lost for good without a loss of data. For `backup`, 0 means that the mesh cannot be restored.
+        gauge meshwork_survivable_losses by part: answers.iter().map(|it| (it.part.as_str(), it.survives));
+    }
+    page.text
+}
+
 /// Returns the part of the page about zones, which is empty unless several hold replicas.
 pub(super) fn zones(zones: &BTreeMap<String, ZoneBacklog>) -> String {
     if zones.is_empty() {

@@ -49,6 +49,7 @@ mod logs;
 mod many;
 mod marks;
 mod members;
+mod mesh_keys;
 mod metrics;
 mod names;
 mod namespaces;

@@ -8,6 +8,7 @@ use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::TicketTerms;
 use meshwork_node::internals::admin::{describe_rollback, link_rates, zone_backlogs};
+use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
@@ -52,7 +53,9 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
     let status = door.status().await?;
     let me = status.members.iter().find(|member| member.me);
     let neighbours = mesh.neighbours().await.unwrap_or_default();
+    let availability = mesh.availability().await.unwrap_or_default();
     Ok(Json(NodeReport {
+        losses: loss_answers(mesh, &status, &availability).await,
         id: mesh.id().to_string(),
         name: me.map(|me| me.name.clone()).unwrap_or_default(),
         mesh: mesh.mesh_name().to_owned(),
@@ -63,9 +66,9 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
         http: door.url.clone(),
         net: net(mesh.net_stats()),
         status,
-        availability: mesh.availability().await.unwrap_or_default(),
+        availability,
         failing_services: door.calls.caller().services().failing(),
-        archives: door.archives.statuses(),
+        archives: archive_statuses(&door.mesh),
         mesh_links: super::links::statuses(&door).await,
         zones: zone_backlogs(mesh).await,
         neighbours: neighbours
@@ -115,9 +118,12 @@ pub(super) async fn metrics(door: Door) -> Response {
         door.calls.caller().services(),
         &door.mesh.shared(),
         door.started_s,
-    ) + &metrics::archives(&door.archives.statuses())
+    ) + &metrics::archives(&archive_statuses(&door.mesh))
         + &metrics::mesh_links(&links);
-    let page = page + &metrics::zones(&zone_backlogs(&door.mesh).await);
+    let mut page = page + &metrics::zones(&zone_backlogs(&door.mesh).await);
+    if let Some((status, replicas)) = status.zip(door.mesh.availability().await) {
+        page += &metrics::losses(&loss_answers(&door.mesh, &status, &replicas).await);
+    }
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response()
 }
 

@@ -1,22 +1,22 @@
-//! `/v1/sync` and `/v1/where`: whether writes have arrived, and at which replicas.
+//! `/v1/sync`, `/v1/copied` and `/v1/where`: whether writes have arrived, and at which replicas.
 
 use std::collections::BTreeMap;
 
 use axum::Extension;
 use meshwork_membership::NodeId;
 use meshwork_node::internals::access::Access;
-use meshwork_node::internals::keys::locate_versions;
+use meshwork_node::internals::keys::{await_second_copy, locate_versions};
 use meshwork_node::internals::mesh::copies_least;
 use meshwork_node::{RequestError, SyncError};
 use meshwork_protocol::{MemberStatus, Status};
-use meshwork_sync::{Copy, Undelivered};
+use meshwork_sync::{Copy, Key, Undelivered};
 use serde::Deserialize;
 
 use super::request::options;
 use super::vectors::{describe, writer_names};
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters};
-use crate::answers::members::{DeliveryStatus, KeyPlaces, ReplicaState};
+use crate::answers::members::{CopyStatus, DeliveryStatus, KeyPlaces, ReplicaState};
 use crate::answers::vectors::KeyCopies;
 
 #[derive(Deserialize)]
@@ -34,6 +34,24 @@ pub(super) struct SyncQuery {
 #[serde(deny_unknown_fields)]
 pub(super) struct TimeQuery {
     timeout_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct CopiedQuery {
+    /// `namespace/name`. Without it, the latest 1,024 writes to all keys count.
+    key: Option<String>,
+}
+
+pub(super) async fn copied(
+    door: Door,
+    Parameters(CopiedQuery { key }): Parameters<CopiedQuery>,
+) -> JsonResult<CopyStatus> {
+    let key = key.as_deref().map(Key::parse).transpose()?;
+    let is_copied = await_second_copy(&door.mesh, key.as_ref()).await;
+    let only_here = !is_copied.ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(CopyStatus { only_here }))
 }
 
 fn replica(id: NodeId, status: &Status) -> ReplicaState {

@@ -19,7 +19,6 @@ use meshwork_protocol::Status;
 use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::archives::ArchiveReports;
 use super::clients::ClientActivity;
 use super::feeds::Feeds;
 use super::gate::Gate;
@@ -64,7 +63,8 @@ pub(super) struct DoorState {
     /// The documents that clients with their own automerge have open.
     pub(super) documents: Arc<OpenDocuments>,
     pub(super) history: Arc<UsageHistory>,
-    pub(super) archives: Arc<ArchiveReports>,
+    /// Keeps the reports of followers, which the node drops if no caller holds them.
+    _archives: Arc<meshwork_node::internals::backup::ArchiveReports>,
     pub(super) answers: Arc<GivenAnswers>,
     /// The locks of WebDAV clients, and the files that stay out of the mesh.
     pub(super) webdav: DavState,
@@ -123,7 +123,7 @@ impl Door {
             gate: plan.gate,
             documents: Arc::new(documents),
             history: mesh.shared(),
-            archives: mesh.shared(),
+            _archives: mesh.shared(),
             answers: GivenAnswers::of(&mesh),
             webdav: DavState::default(),
             jobs: JobsAtWork::default(),

@@ -4,7 +4,8 @@ use axum::response::{IntoResponse, Response};
 use meshwork_node::RequestError;
 use meshwork_node::internals::strong::find_stale;
 use meshwork_node::strong::{
-    Finding, KeyOp, Outcome, Owner, Query, Refusal, Request, StrongError, StrongStatus, Transaction,
+    ContinueSequence, Finding, KeyOp, Outcome, Owner, Query, Refusal, Request, StrongError,
+    StrongStatus, Transaction,
 };
 use meshwork_sync::Key;
 use serde::Deserialize;
@@ -14,7 +15,8 @@ use super::strong_request::{StrongOptions, strong_value, unexpected};
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parsed, Whole};
 use crate::answers::bytes::Bytes;
 use crate::answers::strong::{
-    AgreedRevision, DrawnIds, NamespaceCreated, SequenceNumbers, StaleStrongValue,
+    AgreedRevision, DrawnIds, ListedSequence, NamespaceCreated, SequenceList, SequenceNumbers,
+    StaleStrongValue,
 };
 
 pub(super) async fn status(door: Door) -> JsonResult<StrongStatus> {
@@ -151,6 +153,52 @@ pub(super) async fn draw(
         return Err(unexpected());
     };
     Ok(Json(SequenceNumbers { first }))
+}
+
+pub(super) async fn sequences(door: Door) -> JsonResult<SequenceList> {
+    let all = door.mesh.sequences().await?.into_iter();
+    let listed = all.map(|it| ListedSequence {
+        name: it.sequence.to_string(),
+        last_known: it.last_known,
+        next: it.next,
+    });
+    Ok(Json(SequenceList {
+        sequences: listed.collect(),
+    }))
+}
+
+/// The number at which a sequence continues.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct NextNumber {
+    /// The next number: above the last known one, and at most 10^12.
+    next: u64,
+}
+
+pub(super) async fn continue_at(
+    door: Door,
+    KeyPath(key): KeyPath,
+    wishes: StrongOptions,
+    Parsed(NextNumber { next }): Parsed<NextNumber>,
+) -> JsonResult<ListedSequence> {
+    let (sequence, name) = (
+        door.mesh.sequence(&key).within(wishes.timeout),
+        key.to_string(),
+    );
+    match sequence.continue_at(next).await {
+        Ok(last_known) => Ok(Json(ListedSequence {
+            name,
+            last_known,
+            next,
+        })),
+        Err(ContinueSequence::Request(error)) => Err(error.into()),
+        Err(error @ ContinueSequence::OutOfRange) => Err(DoorFailure::bad("bad_count", error)),
+        Err(error @ ContinueSequence::NeedsUpgrade { .. }) => {
+            Err(DoorFailure::conflict("needs_upgrade", error))
+        }
+        Err(error) => Err(DoorFailure::conflict("refused", error)),
+    }
 }
 
 /// Generates ids that are unique in the mesh.

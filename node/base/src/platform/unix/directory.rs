@@ -11,7 +11,7 @@ use meshwork_folder::FileMode;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 
-use super::files::{flush_file, lacks_support};
+use super::files::{flush_open_folder, lacks_support};
 use crate::platform::beneath::{DiskEntry, EntryType, FileUse};
 
 /// An open directory.
@@ -163,7 +163,7 @@ impl OpenDirectory {
     }
 
     pub(crate) fn flush(&self) -> io::Result<()> {
-        flush_file(&self.0)
+        flush_open_folder(&self.0)
     }
 }
 

@@ -113,11 +113,26 @@ pub fn flush_file(file: &File) -> io::Result<()> {
 }
 
 pub(crate) fn flush_folder(folder: &Path) -> io::Result<()> {
-    flush_file(&File::open(folder)?)
+    flush_open_folder(&File::open(folder)?)
+}
+
+/// Some shares and external disks cannot flush a folder, and offer no substitute.
+pub(super) fn flush_open_folder(folder: &File) -> io::Result<()> {
+    match flush_file(folder) {
+        Err(error) if Errno::from_io_error(&error).is_some_and(lacks_support) => Ok(()),
+        flushed => flushed,
+    }
 }
 
 pub(super) fn lacks_support(error: Errno) -> bool {
-    [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP].contains(&error)
+    [
+        Errno::INVAL,
+        Errno::NOSYS,
+        Errno::NOTSUP,
+        Errno::NOTTY,
+        Errno::OPNOTSUPP,
+    ]
+    .contains(&error)
 }
 
 /// Fills `bytes` from a position of the file.

@@ -6,7 +6,7 @@ const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], neighbours = {}, unreplicated = 0 }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], neighbours = {}, unreplicated = 0, losses = [] }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
@@ -14,7 +14,7 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
   shares = availability?.members ?? {};
-  const problems = [...findProblems(status, there, failing, availability, archives), ...neighbourNotes(there, neighbours, unreplicated)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  const problems = [...findProblems(status, there, failing, availability, archives), ...neighbourNotes(there, neighbours, unreplicated), ...lossProblems(losses)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;
@@ -24,6 +24,8 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   showKeyCount(status.counting ? null : status.objects);
   const backup = archives.map(({ lag_ms: ms }) => ` · archive ${span(Math.floor(ms / 1000))} behind`).join('');
   setText($('totals'), `${online} of ${many(there.length, 'member')} online · ${status.counting ? 'more than ' : ''}${many(status.objects, 'key')} on this node${backup} · release ${version}`);
+  $('losses').hidden = !losses.length;
+  keep($('losses').lastChild, losses, ({ part }) => part, () => el('li'), (item, { text }) => setText(item, asSentence(text)));
   $('more').hidden = !others.length;
   setText($('more').firstChild, isCalm ? many(others.length, 'note') : `${count(others.length)} more`);
   keep($('notes'), others, ({ text }, at) => `${at} ${text.replace(/\d+/g, '')}`, () => el('li', {}, el('span'), el('span')), (item, note) => {
@@ -46,6 +48,9 @@ function showCure(place, { command, cure }) {
   place.dataset.cure = wanted;
   place.replaceChildren(...command ? [copyable(command)] : cure ? [cure.question ? sureButton(cure.label, cure.question, cure.act) : button(cure.label, cure.act)] : []);
 }
+
+const asSentence = text => `${text[0].toUpperCase()}${text.slice(1)}.`;
+const lossProblems = losses => losses.filter(it => it.advice).map(it => ({ level: 'warn', text: asSentence(`${it.text}: ${it.advice}`) }));
 
 /** All that `meshwork status` warns of, and members that do not answer, each with its cure if there is one. */
 function findProblems(status, there, failing, availability, archives) {

@@ -5,7 +5,7 @@ function showStrong({ group, leader, role, revision, term, namespaces, members: 
   const facts = group ? {
     'Leader': leader ? memberName(leader) : 'unknown to this node',
     'Voters': people.join(', '),
-    'This node': { voter: 'voter', learner: 'learner, soon a voter', none: 'not a voter' }[role],
+    'This node': { voter: 'voter', learner: 'learner, with a copy', none: 'not a voter' }[role],
     'Revision': `${count(revision)}, in term ${count(term)}`,
     'Namespaces': namespaces.filter(name => !name.startsWith('meshwork.')).join(', ') || 'none yet: “meshwork namespace create bank --strong” creates one',
   } : { 'Group': 'None yet. It starts with a member that has “voter = true” in its settings.toml.' };

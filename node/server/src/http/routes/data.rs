@@ -27,7 +27,7 @@ use crate::answers::keys::{
 #[cfg(test)]
 use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
 #[cfg(test)]
-use crate::answers::members::DeliveryStatus;
+use crate::answers::members::{CopyStatus, DeliveryStatus};
 #[cfg(test)]
 use crate::answers::namespaces::{MirrorEnded, MirrorsAnswer, NamespaceAnswer};
 #[cfg(test)]
@@ -261,6 +261,13 @@ routes! {
         .answer::<DeliveryStatus>("Whether the writes have arrived, and the members that lack \
             some of them.")
         .fails(&[504]);
+
+    /// Check whether only this node has its latest writes
+    ///
+    /// Answers as soon as another replica has confirmed them, or after half a second.
+    GET "/v1/copied" => receipts::copied, Keys, Everywhere(Read), About::default()
+        .query::<receipts::CopiedQuery>()
+        .answer::<CopyStatus>("Whether a write is on this node alone.");
 
     /// List the deleted and overwritten values of a key, the latest first
     ///

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere};
 use super::super::{
-    archives, backup, dashboard, erasures, fleet, folders, links, members, node, tokens, usage,
+    archives, backup, dashboard, erasures, fleet, folders, links, members, mesh_keys, node, tokens,
+    usage,
 };
 #[cfg(test)]
 use super::About;
@@ -26,6 +27,8 @@ use crate::answers::members::{
     AddressForgotten, AuditReport, DoctorReport, MemberList, MemberRemoved, MemberRights,
     NamedMember, ZonesRemoved,
 };
+#[cfg(test)]
+use crate::answers::mesh_keys::{MeshKeyChain, MeshKeyList};
 #[cfg(test)]
 use crate::answers::node::{
     ArchiveProgress, InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer,
@@ -130,6 +133,25 @@ routes! {
     POST "/v1/members/limit" => members::limit, Node, Everywhere(Admin), About::default()
         .body::<members::MemberLimits>()
         .answer::<MemberRights>("The new rights of the member.").fails(&[404, 504]);
+
+    /// List the valid mesh keys
+    GET "/v1/mesh-keys" => mesh_keys::list, Node, Everywhere(Admin), About::default()
+        .answer::<MeshKeyList>("The keys that can continue or restore the mesh.");
+
+    /// Certify a new mesh key
+    ///
+    /// The earlier keys stay valid until the new key is confirmed. 409 `bad_mesh_key`: the id is in
+    /// use. 409 `early`: this node has met no member yet. 403 `may_not_admit`: this node is limited.
+    POST "/v1/mesh-keys" => mesh_keys::certify, Node, Everywhere(Admin), About::default()
+        .body::<mesh_keys::NewMeshKey>()
+        .answer::<MeshKeyChain>("The chain to save with the secret key.").fails(&[507]);
+
+    /// Confirm that a new mesh key is saved, and revoke all others
+    ///
+    /// 409 `bad_mesh_key`: the key is unknown or revoked.
+    POST "/v1/mesh-keys/confirm" => mesh_keys::confirm, Node, Everywhere(Admin), About::default()
+        .body::<mesh_keys::NewMeshKey>()
+        .answer::<MeshKeyList>("The remaining key.").fails(&[507]);
 
     /// Erase prefixes on all nodes, for good
     ///

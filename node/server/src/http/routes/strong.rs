@@ -19,8 +19,9 @@ use crate::answers::claims::{ClaimAnswer, ClaimsReport};
 use crate::answers::sagas::TransactionProgress;
 #[cfg(test)]
 use crate::answers::strong::{
-    AgreedRevision, CopyAnswer, DrawnIds, GroupRecovered, GroupReset, GroupResumed, LockAnswer,
-    NamespaceCreated, SequenceNumbers, StaleStrongValue, StrongValue, TransactionResult,
+    AgreedRevision, CopyAnswer, DrawnIds, GroupRecovered, GroupReset, GroupResumed, ListedSequence,
+    LockAnswer, NamespaceCreated, SequenceList, SequenceNumbers, StaleStrongValue, StrongValue,
+    TransactionResult,
 };
 
 routes! {
@@ -169,6 +170,20 @@ routes! {
         .body::<strong_keys::WantedCount>().optional()
         .answer::<SequenceNumbers>("The numbers begin at `first`, and are as many as requested.")
         .fails(&[504, 507]);
+
+    /// List the sequences with their last known and next numbers
+    GET "/v1/strong/sequences" => strong_keys::sequences, Strong, Everywhere(Admin), About::default()
+        .answer::<SequenceList>("The sequences.").fails(&[504]);
+
+    /// Continue a sequence at a chosen number, after the jump of a recovery or restore
+    ///
+    /// The lost group may have issued numbers after the last known one. 409 `refused`: the number
+    /// counts as issued. 409 `needs_upgrade`: a voter or learner runs 0.2.0 or earlier.
+    PUT "/v1/strong/sequences/{namespace}/{name}" => strong_keys::continue_at, Strong,
+        Everywhere(Admin), About::default()
+        .query::<StrongQuery>().without(&["raw", "stale", "lease"])
+        .body::<strong_keys::NextNumber>()
+        .answer::<ListedSequence>("The next draw returns this number.").fails(&[409, 504, 507]);
 
     /// Generate ids that are unique in the mesh
     ///
