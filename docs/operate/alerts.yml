@@ -56,6 +56,11 @@ groups:
         for: 10m
         annotations:
           summary: "A continuous backup of {{ $labels.instance }} is late, incomplete or stopped."
+      - alert: MeshworkSurvivesNoLoss
+        expr: meshwork_survivable_losses == 0
+        for: 1h
+        annotations:
+          summary: "The part {{ $labels.part }} survives no loss. Run `meshwork doctor` on {{ $labels.instance }}."
       - alert: MeshworkLinkBehind
         expr: meshwork_mesh_links_failing > 0
         for: 10m
