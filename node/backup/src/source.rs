@@ -107,7 +107,8 @@ pub(crate) fn line_of(key: &Key, object: &Object) -> Result<Json, BackupError> {
     // Only the text form can hold the numbers of all counters. The brackets stand for the line, so
     // that a value is left out here if it is nested too deeply for the reader of the file.
     let values = serde_json::to_vec(&[shown_values(object, ValueReader::detached(&merges))])?;
-    let [values]: [Json; 1] = serde_json::from_slice(&values).unwrap_or_default();
+    let [mut values]: [Json; 1] = serde_json::from_slice(&values).unwrap_or_default();
+    drop_lone_siblings(&mut values);
     let path = Bytes(
         [key.namespace().as_bytes(), b"/", key.name()]
             .concat()
@@ -127,4 +128,21 @@ pub(crate) fn line_of(key: &Key, object: &Object) -> Result<Json, BackupError> {
         line.insert("chunks".into(), chunks.collect());
     }
     Ok(line.into())
+}
+
+/// Removes the lists of siblings that only repeat their value.
+pub(crate) fn drop_lone_siblings(shown: &mut Json) {
+    match shown {
+        Json::Array(values) => values.iter_mut().for_each(drop_lone_siblings),
+        Json::Object(fields) => {
+            let siblings = fields.get("siblings").and_then(Json::as_array);
+            if fields.get("kind").is_some_and(|it| it == "register")
+                && siblings.is_some_and(|it| it.iter().eq(fields.get("value")))
+            {
+                fields.remove("siblings");
+            }
+            fields.values_mut().for_each(drop_lone_siblings);
+        }
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {}
+    }
 }

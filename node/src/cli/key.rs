@@ -156,6 +156,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 mod tests {
     use super::*;
 
+    fn of_json(json: &Json) -> Option<Key> {
+        of_bytes(&Bytes::deserialize(json).ok()?)
+    }
+
     #[test]
     fn below_a_key_the_question_mark_of_its_name_does_not_count() {
         let timeout = Duration::from_millis(1500);

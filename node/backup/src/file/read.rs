@@ -273,6 +273,9 @@ impl SavedFile {
 /// Whether the readable part of a line still shows its state.
 fn is_unedited(key: &Key, line: &Json, state: &Item) -> bool {
     let shown = object_of(state).and_then(|object| line_of(key, &object));
+    // Release 0.2.0 repeats each value as its own sibling.
+    let mut line = line.clone();
+    crate::source::drop_lone_siblings(&mut line);
     let fields = ["values", "expires_at_ms"];
     *key == state.key && shown.is_ok_and(|it| fields.iter().all(|of| it.get(of) == line.get(of)))
 }

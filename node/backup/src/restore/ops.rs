@@ -149,7 +149,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::source::from_json;
 
     #[test]
     fn each_kind_is_written_by_its_own_operations() {
