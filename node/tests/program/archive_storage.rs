@@ -210,19 +210,15 @@ fn a_service_gets_the_key_of_the_shell_and_later_keys_without_a_restart() {
     site.up();
     site.until_shown(&["status"], "bucket.env");
     for (key, folder) in [(0, "home/snapshots/"), (1, "home/logs/")] {
-        let count = || {
-            cloud
-                .lock()
-                .objects
-                .keys()
-                .filter(|it| it.starts_with(folder))
-                .count()
+        let newest = || {
+            let objects = &cloud.lock().objects;
+            objects.keys().rfind(|it| it.starts_with(folder)).cloned()
         };
         cloud.lock().key = key;
-        let before = count();
+        let before = newest();
         fs::write(&file, saved.replace("key0", &format!("key{key}"))).unwrap();
         ok(&site, &format!("put notes/b {key}"));
-        eventually("the follower saves", || (count() > before).then_some(()));
+        eventually("the follower saves", || (newest() > before).then_some(()));
     }
 }
 
