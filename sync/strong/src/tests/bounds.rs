@@ -171,6 +171,8 @@ fn check_queues(net: &Net, leader: usize) -> usize {
 fn what_a_leader_holds_for_a_follower_that_stands_still_is_bounded() {
     let mut net = group(43, 3);
     net.add_host();
+    // A change of the members sends an empty append outside the window.
+    net.run_for(ms(1_000));
     let leader = net.leader().unwrap();
     let still = (leader + 1) % 3;
     net.hosts[still].frozen = true;
