@@ -4,7 +4,7 @@
 //! Run it with `cargo bench -p meshwork --bench files`. Optional arguments after `--` change the
 //! sizes, for example `files=100000 photos=10000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0
 //! leaves its measurement out, and `rivals=0` the other products. All processes run in a network
-//! namespace of their own, on loopback.
+//! namespace of their own, on loopback. `neighbours=1` measures mirrors, with and without their server.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -55,6 +55,7 @@ struct Sizes {
     rounds: u64,
     /// 0 if only Meshwork is measured.
     rivals: u64,
+    neighbours: u64,
 }
 
 /// Files that cannot be compressed, in a temporary folder.
@@ -101,6 +102,9 @@ fn main() {
             products.extend((lengths.len() == 1).then_some(Product::Quic));
             if sizes.rivals == 0 {
                 products.truncate(1);
+            }
+            if sizes.neighbours > 0 {
+                products.splice(..1, [Product::Offline, Product::Mirrors]);
             }
             let round = |_| {
                 products
@@ -150,6 +154,7 @@ impl Sizes {
             renamed_mib: 256,
             rounds: 3,
             rivals: 1,
+            neighbours: 0,
         };
         // Cargo adds `--bench`.
         for argument in std::env::args().skip(1).filter(|it| it != "--bench") {
@@ -157,11 +162,12 @@ impl Sizes {
                 Some(("files", number)) => (&mut sizes.files, number),
                 Some(("photos", number)) => (&mut sizes.photos, number),
                 Some(("rivals", number)) => (&mut sizes.rivals, number),
+                Some(("neighbours", number)) => (&mut sizes.neighbours, number),
                 Some(("mib", number)) => (&mut sizes.mib, number),
                 Some(("renamed_mib", number)) => (&mut sizes.renamed_mib, number),
                 Some(("rounds", number)) => (&mut sizes.rounds, number),
                 _ => panic!(
-                    "{argument}: use files, photos, mib, renamed_mib, rounds or rivals, with =N"
+                    "{argument}: use files, photos, mib, renamed_mib, rounds, rivals or neighbours, with =N"
                 ),
             };
             *size = number.parse().unwrap();

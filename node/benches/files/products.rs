@@ -14,8 +14,8 @@ use crate::quic;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_meshwork");
 const SETTINGS: &str = "nearby = false\nport_mapping = false\nhole_punching = false\n";
-/// The addresses of the sender and the receiver, and those of the two APIs of Syncthing.
-const ADDRESSES: [&str; 2] = ["127.0.0.1:9000", "127.0.0.1:9001"];
+/// The addresses of the sender, the receiver and a server, and those of the two APIs of Syncthing.
+const ADDRESSES: [&str; 3] = ["127.0.0.1:9000", "127.0.0.1:9001", "127.0.0.1:9004"];
 const APIS: [&str; 2] = ["127.0.0.1:9002", "127.0.0.1:9003"];
 /// The time in which a new pair finishes the work of its start.
 const SETTLES: Duration = Duration::from_secs(3);
@@ -23,6 +23,10 @@ const SETTLES: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Product {
     Meshwork,
+    /// Two members without replicas, beside their server.
+    Mirrors,
+    /// The same, after their server has ended.
+    Offline,
     Syncthing,
     Rsync,
     /// A plain stream, for single files.
@@ -73,7 +77,7 @@ impl Pair {
         fs::create_dir_all(&pair.receiver).unwrap();
         fs::write(pair.sender.join("first"), "1").unwrap();
         match product {
-            Product::Meshwork => pair.start_meshwork(),
+            Product::Meshwork | Product::Mirrors | Product::Offline => pair.start_meshwork(),
             Product::Syncthing => pair.start_syncthing(),
             Product::Rsync => pair.start_rsync(),
             Product::Quic => pair.start_quic(),
@@ -81,6 +85,11 @@ impl Pair {
         wait_until("the first file", || pair.receiver.join("first").exists());
         // New replicas compare their partitions before they answer reads alone.
         sleep(SETTLES);
+        if product == Product::Offline {
+            let mut server = pair.servers.remove(0);
+            server.kill().and_then(|()| server.wait()).unwrap();
+            sleep(SETTLES);
+        }
         pair
     }
 
@@ -93,7 +102,7 @@ impl Pair {
     /// too, but only after ten seconds.
     pub(crate) fn announce_change(&mut self) {
         match self.product {
-            Product::Meshwork => {}
+            Product::Meshwork | Product::Mirrors | Product::Offline => {}
             Product::Syncthing => {
                 let answer = ask(APIS[0], "POST /rest/db/scan?folder=bench").unwrap();
                 assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
@@ -144,11 +153,19 @@ impl Pair {
     }
 
     fn start_meshwork(&mut self) {
-        self.start_node(0, &["init", "--mesh", "bench"]);
-        let invitation = run(&mut self.meshwork(0, &["invite"]));
-        let mut words = invitation.split_whitespace();
-        let ticket = words.find(|word| word.starts_with("meshwork:"));
-        self.start_node(1, &["join", ticket.unwrap()]);
+        let founder = if self.product == Product::Meshwork {
+            0
+        } else {
+            2
+        };
+        self.start_node(founder, &["init", "--mesh", "bench"]);
+        for side in (0..2).filter(|it| *it != founder) {
+            let invitation = run(&mut self.meshwork(founder, &["invite"]));
+            let ticket = invitation
+                .split_whitespace()
+                .find(|word| word.starts_with("meshwork:"));
+            self.start_node(side, &["join", ticket.unwrap()]);
+        }
         for (side, folder) in [&self.sender, &self.receiver].into_iter().enumerate() {
             let folder = folder.to_str().unwrap();
             run(&mut self.meshwork(side, &["folder", "sync", folder, "bench/"]));
@@ -159,7 +176,10 @@ impl Pair {
         let there = ["--listen", ADDRESSES[side], "--http", "127.0.0.1:0"];
         run(self.meshwork(side, setup).args(there));
         let file = self.data(side).join("settings.toml");
-        let chosen = fs::read_to_string(&file).unwrap();
+        let mut chosen = fs::read_to_string(&file).unwrap();
+        if self.product != Product::Meshwork && side < 2 {
+            chosen = chosen.replace("weight = 1", "weight = 0");
+        }
         fs::write(&file, SETTINGS.to_owned() + &chosen).unwrap();
         self.serve(&mut self.meshwork(side, &["up"]));
         wait_until("a node", || {
@@ -236,7 +256,7 @@ impl Drop for Pair {
 /// discovery, relays, NAT traversal, reports and upgrades.
 fn syncthing_config(side: usize, folder: &Path, [first, second]: &[String; 2]) -> String {
     let (folder, api, own) = (folder.display(), APIS[side], ADDRESSES[side]);
-    let [at_first, at_second] = ADDRESSES;
+    let [at_first, at_second, _] = ADDRESSES;
     format!(
         r#"<configuration version="36">
   <folder id="bench" path="{folder}" type="sendreceive" fsWatcherEnabled="false">
