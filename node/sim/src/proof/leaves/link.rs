@@ -9,11 +9,11 @@ use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
 use meshwork_leaf_core::internals::CopyGuard;
 use meshwork_leaf_core::{
-    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, Outcome, QueuedChange,
-    Readings, Record, Replica, ReplicaSetup, RunPositions, ToDevice, WhenFull, decode, encode,
+    DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, QueuedChange, Readings,
+    Record, Replica, ReplicaSetup, ToDevice, WhenFull, decode, encode,
 };
 use meshwork_node::internals::fleet::{LeafHub, LeafSession};
-use meshwork_sync::{EntryId, Key};
+use meshwork_sync::Key;
 use rand::RngExt;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand_chacha::ChaCha8Rng;
@@ -45,18 +45,6 @@ pub(super) struct SimLeaf {
     ahead_ms: u64,
     /// Whether a member has told it a wrong time, after which its readings may be out of order.
     pub(super) was_misled: bool,
-    /// How often its store was restored or cloned.
-    pub(super) copies: u32,
-    pub(super) batches: Vec<SentBatch>,
-}
-
-pub(super) struct SentBatch {
-    pub(super) ids: Vec<EntryId>,
-    /// The [`SimLeaf::copies`] of its sender.
-    pub(super) copies: u32,
-    pub(super) sent_at: Duration,
-    /// When the leaf learned that a majority has it.
-    pub(super) saved_at: Option<Duration>,
 }
 
 /// The budget is small, so that segments are begun and removed.
@@ -89,8 +77,7 @@ impl SimLeaf {
             preferred: None,
             ahead_ms: 0,
             was_misled: false,
-            copies: 0,
-            batches: Vec::new(),
+
             log,
             rng,
             ticket,
@@ -241,7 +228,6 @@ impl SimLeaf {
                     self.guard.handle_terms(&self.core, &terms);
                 }
                 ToDevice::Stored(it) => {
-                    self.batches.last_mut()?.saved_at = (it == Outcome::Saved).then(|| world.now());
                     self.guard.handle_stored();
                     self.readings.handle_outcome(clocks.now_ms, it).ok()?;
                 }
@@ -265,12 +251,7 @@ impl SimLeaf {
             .poll_batch(&self.core, &mut self.readings, world.true_ms(), random);
         if let Some((batch, trail)) = next {
             session.handle_trail(trail);
-            self.batches.push(SentBatch {
-                ids: Vec::from_iter(batch.entries_after(&RunPositions::default()).map(|it| it.0)),
-                copies: self.copies,
-                sent_at: world.now(),
-                saved_at: None,
-            });
+
             let bytes = damaged(encode(&batch), self.garbage, &mut self.rng);
             session.handle_readings(decode(&bytes)?).await.ok()?;
         }

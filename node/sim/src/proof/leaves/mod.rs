@@ -311,7 +311,7 @@ impl LeafBook {
             random_stream(device.leaf.rng.random(), 0),
         );
         leaf.readings.store = device.leaf.readings.store.clone();
-        leaf.copies = 1;
+
         leaf.crash();
         LeafDevice {
             leaf,
@@ -339,7 +339,7 @@ impl LeafBook {
         device.unconfirmed.clear();
         self.lose_waiting(device);
         (device.leaf.log, device.leaf.readings.store) = (log, segments);
-        device.leaf.copies += 1;
+
         device.leaf.crash();
     }
 

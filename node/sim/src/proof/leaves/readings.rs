@@ -28,28 +28,6 @@ pub(super) fn stream() -> Key {
     Key::new(READINGS, b"all/air").expect("it is short")
 }
 
-/// Whether two copies of a store have sent a reading under these ids, each before the other was
-/// confirmed. Copies can correct an estimated time differently: see `docs/fleets.md`.
-fn have_raced(devices: &[LeafDevice], ids: [EntryId; 2]) -> bool {
-    let batches = |id: EntryId| {
-        let all = devices.iter().enumerate();
-        all.flat_map(|(device, it)| it.leaf.batches.iter().map(move |batch| (device, batch)))
-            .filter(move |(_, batch)| batch.ids.contains(&id))
-    };
-    let saved = ids
-        .into_iter()
-        .flat_map(batches)
-        .filter_map(|it| it.1.saved_at)
-        .min();
-    let [one, other] = ids.map(|id| {
-        let (device, first) = batches(id).min_by_key(|it| it.1.sent_at)?;
-        saved
-            .is_none_or(|at| first.sent_at < at)
-            .then_some((device, first.copies))
-    });
-    one.zip(other).is_some_and(|(one, other)| one != other)
-}
-
 impl LeafBook {
     pub(super) fn append(&self, device: &mut LeafDevice) -> Option<()> {
         let (mut all, leaf) = (self.readings.borrow_mut(), &mut device.leaf);
@@ -98,16 +76,16 @@ impl LeafBook {
         };
         let (all, mut ids) = (self.readings.borrow(), BTreeMap::new());
         let has_order = devices.iter().all(|it| !it.leaf.was_misled);
-        let mut first_ids = BTreeMap::new();
+
         for (id, number) in entries {
             let double = ids.insert(number, id);
-            first_ids.entry(number).or_insert(id);
-            if number >= all.len() || double.is_some_and(|it| !have_raced(devices, [it, id])) {
+
+            if number >= all.len() || double.is_some() {
                 return wrong(format!("{number} is doubled or invented, as {id}"));
             }
         }
         for (number, reading) in all.iter().enumerate() {
-            let earlier = reading.follows.and_then(|it| first_ids.get(&it));
+            let earlier = reading.follows.and_then(|it| ids.get(&it));
             match ids.get(&number) {
                 None if !reading.may_be_lost => return wrong(format!("{number} is lost")),
                 Some(id) if has_order && earlier >= Some(id) => {
