@@ -22,6 +22,8 @@ pub struct SourceOptions {
     pub identities: Identities,
     /// Reads an archive as it was at this time, in milliseconds since 1970.
     pub at_ms: Option<u64>,
+    /// Reads only the state that the node with this id has saved in an archive.
+    pub follower: Option<String>,
     /// Reads the intact part of a file that is cut off, or of a damaged archive.
     pub partial: bool,
     /// Accepts a file that was changed on purpose, although its checksum no longer matches.

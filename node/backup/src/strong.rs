@@ -81,12 +81,12 @@ pub(crate) fn restore(
     let is_moved = saved_ms.is_some()
         && plan.mode != RestoreMode::DryRun
         && node.transport.strong_status()?.group != Some(part.group.to_string());
-    let sequences = part
-        .sequences
+    for it in meshwork_node::internals::strong::sequences_in(&part)
         .iter()
-        .filter(|it| is_moved && !meshwork_sync::is_own(it.0.namespace()));
-    for (name, last) in sequences.take(SEQUENCES_NAMED) {
-        plan.observer.note(&format!("the sequence {name} had reached {last}, and jumps far ahead: see `meshwork strong sequences` and `meshwork strong continue`"));
+        .take(if is_moved { SEQUENCES_NAMED } else { 0 })
+    {
+        let (name, last) = (&it.sequence, it.last_known);
+        plan.observer.note(&format!("the sequence {name} had reached {last}, and may have jumped far ahead: see `meshwork strong sequences`"));
     }
     all.restored += merged.restored;
     all.same += merged.same;

@@ -39,3 +39,19 @@ pub(super) fn warn_of_removal(report: &NodeReport, member: &str) {
         output::note(format_args!("# without {name}, {effect}"));
     }
 }
+
+/// Warns after a strong write if the only voter reaches none of its learners.
+pub(super) fn warn_of_lone_voter(door: &super::client::NodeClient) {
+    if let Ok(meshwork::strong::StrongStatus { members, .. }) = door.get("strong/status")
+        && members.len() > 1
+        && members
+            .iter()
+            .filter(|it| it.answers || it.role == "voter")
+            .count()
+            == 1
+    {
+        output::note(
+            "# saved only on the voter, because no learner answers: see `meshwork strong status`",
+        );
+    }
+}

@@ -129,7 +129,7 @@ fn replace(node: &NodeClient, file: &Path) -> Result<MeshKeyList, Failure> {
     })
 }
 
-fn check(node: &NodeClient, file: &Path) -> Result<MeshKeyList, Failure> {
+pub(super) fn check(node: &NodeClient, file: &Path) -> Result<MeshKeyList, Failure> {
     let key = MeshKey::load(file).map_err(|it| super::setup::failure(it.into()))?;
     let mut list: MeshKeyList = node.get(ROUTE)?;
     list.keys.retain(|it| it.id == key.id().to_string());

@@ -43,7 +43,7 @@ Examples:
   meshwork init --restore home.json.gz --mesh-key /media/safe/mesh.key")]
 pub(crate) struct InitArgs {
     /// The name of the new mesh
-    #[arg(long, value_name = "NAME", required_unless_present = "mesh_key")]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["mesh_key", "restore"])]
     mesh: Option<String>,
     /// Continue an existing mesh with a copy of mesh.key, or the file from `meshwork mesh-key new`
     #[arg(long, value_name = "FILE")]

@@ -156,6 +156,10 @@ fn damage_changes_nothing_and_a_further_backup_replaces_lost_objects() {
         assert_eq!(ok(&site, "get notes/a"), "later");
         fs::write(&object, intact).unwrap();
     }
+    fs::write(path(&site).join("owner/Thumbs.db"), "foreign").unwrap();
+    fs::write(&objects(&site, "contents")[0], "cut off").unwrap();
+    ok(&site, "backup --to nas");
+    ok(&site, "restore --from nas");
     for object in ["segments", "contents"]
         .iter()
         .flat_map(|it| objects(&site, it))
@@ -380,4 +384,54 @@ fn no_copy_of_a_node_overwrites_its_archive_until_it_takes_over() {
     clone.stop();
     site.up();
     site.until_shown(&["status"], "was cloned or rolled back");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_replaces_a_log_that_has_lost_a_segment() {
+    let site = Site::founded("one");
+    let _follower = start(&site, "backup --to nas --follow");
+    until_saved(&site);
+    ok(&site, "put notes/a saved");
+    until_saved(&site);
+    fs::remove_file(objects(&site, "logs").last().unwrap()).unwrap();
+    crate::site::within(Duration::from_secs(90), "a further snapshot", || {
+        (objects(&site, "snapshots").len() > 1).then_some(())
+    });
+    ok(&site, "restore --from nas notes/a");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_restored_mesh_and_its_running_original_are_never_joined() {
+    let mut site = Site::voter();
+    ok(&site, "put notes/a real");
+    ok(&site, "backup --to nas");
+    site.stop();
+    let [nas, key] =
+        [path(&site), site.folder().join("mesh.key")].map(|it| it.display().to_string());
+    let mut test = Site::with(&["init", "--restore", &nas, "--mesh-key", &key]);
+    ok(&test, "del notes/a");
+    ok(&test, &format!("backup --to {nas}"));
+    test.stop();
+    site.up();
+    site.until_led();
+    ok(&site, "backup --to nas");
+    ok(&site, "restore --from nas notes/a");
+    let id = site.json(&["status", "--json"])["id"].take();
+    site.stop();
+    test.up();
+    test.until_led();
+    ok(&test, &format!("backup --to {nas}"));
+    fails(&site, "restore --from nas --drill", 9, "--follower");
+    assert!(
+        ok(
+            &site,
+            &format!(
+                "restore --from nas --drill --follower {}",
+                id.as_str().unwrap()
+            )
+        )
+        .contains("Restored 1 key")
+    );
 }

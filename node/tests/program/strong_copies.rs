@@ -103,3 +103,19 @@ fn a_write_says_at_once_that_no_other_machine_has_it() {
     assert_eq!(noted, [true, true, true, false]);
     until_quiet();
 }
+
+#[test]
+#[ignore = "long"]
+fn a_strong_write_says_that_no_learner_has_it() {
+    let first = Site::voter();
+    let mut second = Site::with(&["join", &first.invite(), "--name", "two", "--voter"]);
+    second.until_shown(&words("strong status"), "role here  learner");
+    ok(&first, "namespace create bank --strong");
+    let is_noted = || {
+        String::from_utf8_lossy(&first.run(&words("put bank/till 1")).stderr)
+            .contains("only on the voter")
+    };
+    crate::site::eventually("the learner answers", || (!is_noted()).then_some(()));
+    second.kill();
+    crate::site::eventually("the write warns", || is_noted().then_some(()));
+}

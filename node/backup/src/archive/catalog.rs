@@ -6,7 +6,7 @@ use meshwork_base::wall_clock::now_ms;
 
 use super::objects::Archive;
 use super::storage::{LOGS, SNAPSHOTS};
-use crate::error::BackupError;
+use crate::error::{BackupError, FailureKind};
 use crate::transport::BackupNode;
 
 pub(super) struct ArchiveCatalog {
@@ -89,13 +89,33 @@ impl ArchiveCatalog {
         }
     }
 
-    /// Returns the snapshots of the other followers, which may have saved other writes.
-    pub(super) fn beside(&self, chosen: &SnapshotName, at_ms: u64) -> Vec<SnapshotName> {
+    /// Drops the snapshots and logs of all other nodes.
+    pub(super) fn keep_follower(&mut self, id: &str) -> Result<(), BackupError> {
+        let is_its = |it: LogPlace| follower_of(id) == Some(it.follower().unwrap_or(0));
+        self.snapshots.retain(|it| is_its(it.log));
+        self.logs.retain(|it, _| is_its(*it));
+        match self.snapshots.is_empty() {
+            true => Err(BackupError::new(
+                FailureKind::NotFound,
+                format!("the archive has no follower {id}"),
+            )
+            .hint("`meshwork backup --list ARCHIVE` shows the ids")),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the time of the first retained snapshot by the same follower.
+    pub(super) fn started_ms(&self, snapshot: &SnapshotName) -> u64 {
         let own = self
             .snapshots
             .iter()
-            .filter(|it| it.log.run == chosen.log.run);
-        let started_ms = own.map(|it| it.began_ms).min().unwrap_or(0);
+            .filter(|it| it.log.writer() == snapshot.log.writer());
+        own.map(|it| it.began_ms).min().unwrap_or(0)
+    }
+
+    /// Returns the snapshots of the other followers, which may have saved other writes.
+    pub(super) fn beside(&self, chosen: &SnapshotName, at_ms: u64) -> Vec<SnapshotName> {
+        let started_ms = self.started_ms(chosen);
         let mut best = BTreeMap::new();
         for snapshot in self.snapshots.iter().filter(|it| it.ended_ms <= at_ms) {
             let reach_ms = self.reach_ms(snapshot, at_ms);
@@ -114,9 +134,7 @@ impl ArchiveCatalog {
                     reach_ms,
                     *snapshot,
                 );
-                let known = best
-                    .entry(snapshot.log.follower().unwrap_or(snapshot.log.run))
-                    .or_insert(ranked);
+                let known = best.entry(snapshot.log.writer()).or_insert(ranked);
                 *known = ranked.max(*known);
             }
         }
@@ -226,6 +244,11 @@ impl LogPlace {
 
     pub(super) fn follower(self) -> Option<u64> {
         (self.run >> 52 == NAMED).then_some((self.run >> 32) & 0xf_ffff)
+    }
+
+    /// Identifies the node, or the run if it names none.
+    fn writer(self) -> u64 {
+        self.follower().unwrap_or(self.run)
     }
 
     pub(super) fn is_of(self, node: &str) -> bool {

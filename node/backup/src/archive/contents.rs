@@ -25,12 +25,13 @@ pub(super) fn is_stored(archive: &Archive, content: SavedContent) -> Result<bool
         .map_or(Ok(true), |last| archive.storage.has(&last))
 }
 
-/// Uploads the parts that the archive lacks. If the mesh cannot supply them, it returns the reason.
+/// Uploads the parts that are missing or `damaged`. If the mesh cannot supply them, it returns the reason.
 pub(super) fn upload(
     archive: &Archive,
     node: &BackupNode,
     file: &Key,
     content: SavedContent,
+    damaged: &[String],
 ) -> Result<Option<String>, BackupError> {
     let lack = |reason: &str| Ok(Some(format!("the content of {file}: {reason}")));
     let mut reader = match node.transport.read_content(content) {
@@ -52,7 +53,7 @@ pub(super) fn upload(
         if left == 0 && hasher.finalize() != content.root {
             return lack("the node has sent other bytes");
         }
-        if !archive.storage.has(&path)? {
+        if damaged.contains(&path) || !archive.storage.has(&path)? {
             archive.put(&path, archive.seal(part)?)?;
         }
     }

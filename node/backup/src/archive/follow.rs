@@ -25,7 +25,7 @@ use super::plan::ArchivePlan;
 use super::prune::prune;
 use super::records::{ChunkedRecords, RecordsOutline};
 use super::snapshot::SnapshotScan;
-use super::storage::USES;
+use super::storage::{LOGS, USES};
 use super::witness::{ArchiveWitness, is_copy};
 use crate::error::{BackupError, FailureKind};
 use crate::parallel::spawn;
@@ -210,6 +210,14 @@ impl ArchiveFollower {
                 }
             })?);
         Ok(())
+    }
+}
+
+struct LoggedNotes;
+
+impl crate::BackupObserver for LoggedNotes {
+    fn note(&self, text: &str) {
+        tracing::warn!("{text}");
     }
 }
 
@@ -455,7 +463,7 @@ impl FollowerShared {
             let mut lack = None;
             for part in contents::parts(*content) {
                 if !archive.storage.has(&part)? {
-                    lack = contents::upload(archive, node, &upload.file, *content)?;
+                    lack = contents::upload(archive, node, &upload.file, *content, &[])?;
                     break;
                 }
             }
@@ -490,11 +498,8 @@ impl FollowerShared {
             && !last.is_due(&end)
             && !self.state.lock().needs_scan()
         {
-            if last.checked.elapsed() > 60 * SECOND {
-                // A single run may be the repair of damage, which this log would otherwise hide.
-                let all = SnapshotName::list(archive)?;
-                let is_repair = |it: &SnapshotName| *it > last.name && it.log.number == 0;
-                if !all.contains(&last.name) || all.iter().any(is_repair) {
+            if last.checked.elapsed() > 30 * SECOND {
+                if !last.is_intact(archive, &end)? {
                     last.due = Instant::now();
                 }
                 last.is_pruned = last.is_pruned || prune(archive, *keep)?;
@@ -511,7 +516,7 @@ impl FollowerShared {
             log: end.next,
             start: source::ScanPosition::before(&end.cursor),
             keep: *keep,
-            observer: &(),
+            observer: &LoggedNotes,
         };
         let (name, report) = scan.write().inspect_err(|it| self.make_room(node, it))?;
         tracing::info!(archive = %archive.name, keys = report.keys, lacks = report.lacks.len(), "saved a snapshot");
@@ -567,6 +572,24 @@ impl LogEnd {
 }
 
 impl LastSnapshot {
+    /// Whether the archive still has this snapshot and its whole log.
+    fn is_intact(&self, archive: &Archive, end: &LogEnd) -> Result<bool, BackupError> {
+        let (all, first) = (SnapshotName::list(archive)?, self.name.log);
+        // A single run may be the repair of damage, which this log would otherwise hide.
+        let is_repair = |it: &SnapshotName| *it > self.name && it.log.number == 0;
+        let listed =
+            archive
+                .storage
+                .list_after(LOGS, &format!("{}-", first.run), &first.name(), 10_000)?;
+        let numbers = listed
+            .iter()
+            .filter_map(|it| Some(LogPlace::of_segment(it)?.0.number));
+        let has_log = numbers
+            .take_while(|it| *it < end.next.number)
+            .eq(first.number..end.next.number);
+        Ok(has_log && all.contains(&self.name) && !all.iter().any(is_repair))
+    }
+
     fn is_due(&self, end: &LogEnd) -> bool {
         Instant::now() >= self.due
             || end.bytes >= self.due_bytes

@@ -46,11 +46,22 @@ impl ArchivedBackup {
         );
         let mut catalog =
             ArchiveCatalog::read(&reader.archive, SnapshotName::list(&reader.archive)?, at_ms)?;
+        if let Some(follower) = &options.follower {
+            catalog.keep_follower(follower)?;
+        }
         let (snapshot, first) = reader.latest(&mut catalog, at_ms, observer)?;
         let (mut head, mut copies) = (first.head.clone(), vec![first]);
         for other in catalog.beside(&snapshot, at_ms) {
             match reader.load(&catalog, &other, Vec::new(), at_ms) {
-                Ok(copy) if is_replaced(&other, &copy.head, &head)? => {}
+                Ok(copy) if is_replaced(&other, &copy.head, &head)? => {
+                    let has_survived = copy.head.saved_ms > catalog.started_ms(&snapshot);
+                    head.lacks.extend(has_survived.then(|| other_mesh(&other)));
+                }
+                Ok(copy) if is_replaced(&snapshot, &head, &copy.head)? => match other.log.number {
+                    // A single backup from a restored mesh was a test, if the original has gone on.
+                    0 => observer.note(&format!("left out: {}", other_mesh(&other))),
+                    _ => head.lacks.push(other_mesh(&other)),
+                },
                 Ok(copy) => copies.push(copy),
                 Err(error) if is_damage(&error) => head
                     .lacks
@@ -157,6 +168,13 @@ fn is_replaced(
     let mut members = now.members.members.keys();
     let is_member = members.any(|id| snapshot.log.is_of(&id.to_string()));
     Ok(then.members.era < now.members.era && !is_member)
+}
+
+fn other_mesh(snapshot: &SnapshotName) -> String {
+    let follower = snapshot.log.follower().unwrap_or(0);
+    format!(
+        "the writes of the follower {follower:05x}, because a restored mesh and its original have both used this archive. Choose one with --follower"
+    )
 }
 
 /// Takes the newest state of the strong group with the members of its copy, and merges all policies.

@@ -141,6 +141,8 @@ impl Archive {
             .list(folder)?
             .into_iter()
             .map(|it| it.name)
+            // File managers leave files such as `Thumbs.db` behind.
+            .filter(|it| folder != OWNER || it.starts_with(|c: char| c.is_ascii_digit()))
             .collect())
     }
 
@@ -202,7 +204,7 @@ impl Archive {
             format!("{path} in {} {state}", self.name),
         );
         failure.code = Some(DAMAGE.to_owned());
-        failure.hint("restore an earlier state with --at TIME, or all intact parts with --partial. To repair the archive from a running mesh, delete this object and back up again")
+        failure.hint("restore an earlier state with --at TIME, or all intact parts with --partial. To repair the archive from a running mesh, delete this object if it exists, and back up again")
     }
 }
 

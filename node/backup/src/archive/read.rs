@@ -102,6 +102,12 @@ impl ArchiveReader {
                 "the strong group is restored as of {}",
                 exact(head.strong_ms)
             ));
+            let lacks = copy
+                .head
+                .lacks
+                .iter_mut()
+                .filter(|it| it.starts_with("the strong group"));
+            lacks.for_each(|it| it.insert_str(0, "later changes of "));
             (copy.head.strong, copy.head.strong_ms) = (head.strong, head.strong_ms);
         }
         Ok((snapshot, copy))

@@ -92,7 +92,7 @@ impl SnapshotScan<'_> {
             .map(|name| if_intact(archive.get_plain(&name.path())))
             .transpose()?;
         let base: SnapshotManifest = base.flatten().unwrap_or_default();
-        let stored = archive.names(SEGMENTS)?;
+        let (stored, _) = self.scrub(SEGMENTS)?;
 
         let mut states = SegmentWriter::new(self, &stored, base.states)?;
         let (mut report, seen) = self.scan(&mut states)?;
@@ -136,11 +136,41 @@ impl SnapshotScan<'_> {
         Ok((name, report))
     }
 
+    /// Lists a folder, and checks a random sample of it. Returns the names that may be reused, and
+    /// the paths of the damaged objects.
+    fn scrub(&self, folder: &str) -> Result<(BTreeSet<String>, Vec<String>), BackupError> {
+        let (mut names, mut damaged, mut bytes) = (self.archive.names(folder)?, Vec::new(), 0);
+        let start = format!("{:016x}", getrandom::u64()?);
+        let sample = names.range(start.clone()..).chain(names.range(..start));
+        for name in Vec::from_iter(
+            sample
+                .filter(|it| it.len() >= 64)
+                .take(SCRUBBED_MAX)
+                .cloned(),
+        ) {
+            let path = format!("{folder}/{name}");
+            if let Some(object) = if_intact(self.archive.get(&path))? {
+                bytes += object.len();
+            } else {
+                self.observer.note(&format!(
+                    "{path} is damaged, and is saved again if the mesh still has its data"
+                ));
+                names.remove(&name);
+                damaged.push(path);
+            }
+            if bytes >= SCRUBBED_BYTES_MAX {
+                break;
+            }
+        }
+        Ok((names, damaged))
+    }
+
     /// Saves the keys and their contents. Also returns the encoded `SeenRecord`s.
     fn scan(&self, states: &mut SegmentWriter<'_>) -> Result<(ScanReport, Vec<u8>), BackupError> {
-        let stored = self.archive.storage.list(CONTENTS)?.into_iter();
+        let (stored, damaged) = self.scrub(CONTENTS)?;
         let stored: BTreeSet<u64> = stored
-            .map(|it| short_hash(format!("{CONTENTS}/{}", it.name).as_bytes()))
+            .into_iter()
+            .map(|it| short_hash(format!("{CONTENTS}/{it}").as_bytes()))
             .collect();
         let (mut report, mut seen, mut wanted) =
             (ScanReport::default(), Vec::new(), BTreeMap::new());
@@ -178,7 +208,7 @@ impl SnapshotScan<'_> {
         drop(bar);
         let bar = Progress::of_bytes(self.observer, wanted.keys().map(|it| it.bytes).sum());
         let lacks = parallel::map(&Vec::from_iter(wanted), |(content, file)| {
-            contents::upload(self.archive, self.node, file, *content)
+            contents::upload(self.archive, self.node, file, *content, &damaged)
                 .inspect(|_| bar.inc(content.bytes))
         })?;
         report.lacks.extend(lacks.into_iter().flatten());
@@ -310,3 +340,5 @@ impl SegmentUse {
 
 const SEGMENT_BYTES: usize = 2 << 20;
 const SMALL_BYTES: usize = 64 << 10;
+const SCRUBBED_MAX: usize = 32;
+const SCRUBBED_BYTES_MAX: usize = 8 << 20;

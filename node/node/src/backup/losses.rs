@@ -180,9 +180,16 @@ fn strong(status: &Status) -> Option<LossAnswer> {
         .count()
         .saturating_sub(voters().count() / 2 + 1);
     if answer.survives > spare {
+        let names = status
+            .members
+            .iter()
+            .filter(|it| voters().any(|voter| voter.node == it.id));
+        let lost = match Vec::from_iter(names).as_slice() {
+            [only] => only.name.clone(),
+            _ => "a majority of the voters".into(),
+        };
         answer.text += &format!(
-            "; the loss of {} needs `meshwork strong recover`, and may take the last writes",
-            spare + 1
+            ", but without {lost} only by `meshwork strong recover`, which may lose the last writes"
         );
     }
     answer.depends_on = holders;

@@ -157,7 +157,7 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
         let follower = members
             .iter()
             .find(|it| it.id.starts_with(id))
-            .map_or(id, |it| &it.name);
+            .map_or_else(|| id.to_owned(), |it| format!("{id} ({})", it.name));
         let snapshots = match span.incomplete {
             0 => span.snapshots.to_string(),
             count => format!("{}, {count} incomplete", span.snapshots),
@@ -173,7 +173,7 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
         table.add_row([
             date(span.from_ms),
             date(span.until_ms),
-            output::one_line(follower),
+            output::one_line(&follower),
             snapshots,
             span.segments.to_string(),
             gap,

@@ -69,6 +69,9 @@ pub(crate) struct SourceArgs {
     /// Restore an archive as it was at this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
     #[arg(long, value_parser = crate::cli::undelete::past, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<u64>,
+    /// Restore only the state that this node has saved in the archive, by its id from `backup --list`
+    #[arg(long, value_name = "ID")]
+    follower: Option<String>,
     /// Restore the readable part of a file that is cut off, or of a damaged archive
     #[arg(long)]
     partial: bool,
@@ -80,6 +83,7 @@ pub(crate) struct SourceArgs {
 impl SourceArgs {
     pub(super) fn open(&self, source: &Path, folder: &Path) -> Result<BackupSource, Failure> {
         let mut options = SourceOptions::default();
+        options.follower.clone_from(&self.follower);
         (options.identities, options.folder) = (self.identities.load()?, Some(folder.to_owned()));
         (options.at_ms, options.partial, options.edited) = (self.at, self.partial, self.edited);
         Ok(match input::is_stdin(source) {
@@ -112,7 +116,7 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
         if !only.is_empty() {
             return Err(Failure::new(Exit::Usage, "--drill restores all keys"));
         }
-        return takeover::drill(backup, args);
+        return takeover::drill(folder, backup, args);
     }
     let mode = match (args.dry_run, args.merge) {
         (true, _) => RestoreMode::DryRun,

@@ -55,7 +55,11 @@ impl TakeoverArgs {
     }
 }
 
-pub(super) fn drill(backup: BackupSource, args: &RestoreKeysArgs) -> Result<(), Failure> {
+pub(super) fn drill(
+    folder: &Path,
+    backup: BackupSource,
+    args: &RestoreKeysArgs,
+) -> Result<(), Failure> {
     platform::raise_descriptor_limit();
     // The folder is announced before it exists, so that a signal cannot come between.
     let name = format!("meshwork-drill-{:016x}", getrandom::u64()?);
@@ -85,6 +89,18 @@ pub(super) fn drill(backup: BackupSource, args: &RestoreKeysArgs) -> Result<(), 
         output::line(format_args!(
             "The drill took {seconds:.1} s, and has changed nothing."
         ))?;
+    }
+    // An older backup knows of no later revocation, but the remaining members do.
+    if let Some((key, node)) = args
+        .mesh_key
+        .as_ref()
+        .zip(crate::cli::client::NodeClient::open(folder).ok())
+        && let Err(failure) = crate::cli::mesh_key::check(&node, key)
+    {
+        output::note(format_args!(
+            "# warning: {}",
+            output::one_line(&failure.message)
+        ));
     }
     Ok(drill.check()?)
 }
