@@ -8,7 +8,7 @@ use futures::executor::block_on;
 use futures::future::BoxFuture;
 use meshwork_node::internals::backup::{
     ArchiveProgress, BackupRequest, ImportError, RestoreMode, begin_content, export_content,
-    finish_content, report_archive,
+    finish_content, report_archive, write_anew,
 };
 use meshwork_node::internals::mesh::data_files;
 use meshwork_node::internals::strong::{
@@ -16,7 +16,7 @@ use meshwork_node::internals::strong::{
 };
 use meshwork_node::internals::values::Question;
 use meshwork_node::strong::{Backup, StrongStatus};
-use meshwork_node::{FileError, Mesh, Options};
+use meshwork_node::{FileError, Mesh};
 use meshwork_store::content::ContentId;
 use meshwork_sync::{Expires, Key, Level, Lifetime};
 use tokio::runtime::Handle;
@@ -96,23 +96,8 @@ impl BackupTransport for MeshTransport {
         lifetime: Option<Lifetime>,
         level: Level,
     ) -> Result<(), BackupError> {
-        let work = meshwork_sync::WorkFunction::new(move |draft| {
-            change.iter().try_for_each(|question| match question {
-                Question::Do(op) => draft.apply(op).map(drop),
-                Question::Beside(op) => draft.apply_beside(op).map(drop),
-                Question::MergeOver(..) | Question::Take(_) | Question::Expect(..) => Ok(()),
-            })
-        });
-        let change = meshwork_sync::KeyChange {
-            key: key.clone(),
-            work: work.into(),
-            expires: lifetime.map_or(Expires::Never, Expires::After),
-            level,
-            timeout: Options::default().timeout,
-        };
-        self.run(|mesh| async move {
-            Ok(meshwork_node::internals::backup::write_anew(&mesh, change).await?)
-        })
+        let (key, expires) = (key.clone(), lifetime.map_or(Expires::Never, Expires::After));
+        self.run(|mesh| async move { Ok(write_anew(&mesh, key, change, expires, level).await?) })
     }
 
     fn read_content(&self, content: ContentId) -> Result<Box<dyn Read>, BackupError> {

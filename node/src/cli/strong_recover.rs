@@ -116,9 +116,18 @@ pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
 /// voters answer.
 fn look(door: &NodeClient) -> Result<CopyAnswer, Failure> {
     let until = Instant::now() + RECOVERY;
+    // Voters that have just failed still count as connected, so a read has to confirm the majority.
+    let read = json!({"then": []});
+    let is_early = |failure: &Failure| {
+        failure.code.as_deref() == Some("early")
+            || failure.message == meshwork::strong::RecoverStrong::Majority.to_string()
+                && door
+                    .post::<serde_json::Value>("strong/txn", &read)
+                    .is_err_and(|it| it.exit == super::exit::Exit::Unavailable)
+    };
     loop {
         match door.get(recovery()) {
-            Err(failure) if failure.code.as_deref() == Some("early") && Instant::now() < until => {
+            Err(failure) if is_early(&failure) && Instant::now() < until => {
                 thread::sleep(AGAIN);
             }
             answer => return answer,

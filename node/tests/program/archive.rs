@@ -133,7 +133,8 @@ fn a_further_run_adds_the_difference_and_each_state_can_be_restored() {
         6,
         "another mesh",
     );
-    ok(&other, &format!("restore --from {}", nas.display()));
+    let report = other.json(&["restore", "--from", nas.to_str().unwrap(), "--json"]);
+    assert_eq!(report["content_bytes"], 5 << 20);
     assert_eq!(ok(&other, "get notes/a"), "second");
     assert_eq!(ok(&other, "get config/a1"), "on");
     assert!(photo(&other) == bytes);

@@ -211,6 +211,7 @@ fn endless_input_is_refused_early() {
 fn an_embedded_node_follows_its_settings_and_goes_back() {
     let mut site = Site::founded("one");
     let photo = crate::archive::put_photo(&site, 100_000);
+    let saved = site.json(&["get", "photos/photo", "--json"]);
     site.stop();
     let (nas, file) = (site.path("nas"), site.folder().join("settings.toml"));
     fs::write(
@@ -252,4 +253,9 @@ fn an_embedded_node_follows_its_settings_and_goes_back() {
     site.up();
     assert_eq!(ok(&site, "get shop/sold"), "7\n");
     assert!(crate::archive::photo(&site) == photo);
+    // The deletion has retired the saved reference to the content.
+    assert_ne!(
+        site.json(&["get", "photos/photo", "--json"])["values"],
+        saved["values"]
+    );
 }

@@ -46,6 +46,7 @@ fn the_second_of_two_voters_continues_keys_claims_and_sequences() {
     }
     second.until_ok("the learner has the key", &words("get bank/till --stale"));
     first.kill();
+    assert!(second.fails(&words("strong recover")).1.contains("--yes"));
     second.until_shown(&words("strong status"), "`meshwork strong recover` on two");
     ok(&second, "members remove one --yes");
     second.shows(&words("strong recover --yes"), "billing/invoices");

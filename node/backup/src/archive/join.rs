@@ -73,7 +73,12 @@ impl ArchivedBackup {
         if copies.len() > 1 {
             join_heads(&mut head, &copies)?;
             for (number, copy) in copies.iter().enumerate() {
-                for record in copy.seen.iter().filter(|it| it.has_forgotten) {
+                // A key that a copy could not read is not deleted.
+                for record in copy
+                    .seen
+                    .iter()
+                    .filter(|it| it.has_forgotten && copy.head.lacks.is_empty())
+                {
                     let seen = CausalContext::decode(&record.context, &Limits::LOCAL);
                     // The highest bit marks the writes of leaves.
                     collected

@@ -204,7 +204,7 @@ impl Archive {
             format!("{path} in {} {state}", self.name),
         );
         failure.code = Some(DAMAGE.to_owned());
-        failure.hint("restore an earlier state with --at TIME, or all intact parts with --partial. To repair the archive from a running mesh, delete this object if it exists, and back up again")
+        failure.hint("restore an earlier state with --at TIME, that of another follower with --follower ID, or all intact parts with --partial. To repair the archive from a running mesh, delete this object if it exists, and back up again")
     }
 }
 

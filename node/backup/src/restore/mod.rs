@@ -209,6 +209,9 @@ pub(crate) fn fill(
         call::<()>(node, BackupRequest::ImportSeen(seen.to_vec()))?;
     }
     report.is_incomplete = !report.lacks.is_empty();
+    if !report.is_incomplete {
+        crate::source::note_saved(node, backup.head().saved_ms);
+    }
     Ok(report)
 }
 
@@ -236,14 +239,12 @@ fn verify(
 
 fn missing_contents(
     node: &BackupNode,
+    request: fn(Vec<SavedContent>) -> BackupRequest,
     all: impl Iterator<Item = SavedContent>,
 ) -> Result<BTreeSet<SavedContent>, BackupError> {
     let mut missing = BTreeSet::new();
     for page in Vec::from_iter(all).chunks(PAGE) {
-        missing.extend(call::<Vec<SavedContent>>(
-            node,
-            BackupRequest::MissingContents(page.to_vec()),
-        )?);
+        missing.extend(call::<Vec<SavedContent>>(node, request(page.to_vec()))?);
     }
     Ok(missing)
 }
@@ -260,7 +261,11 @@ fn verify_contents(
     let is_open = !all.is_empty()
         && !crate::source::records(node)?.has_erasures()
         && !backup.head().records()?.is_some_and(|it| it.has_erasures());
-    let missing = missing_contents(node, all.iter().copied().filter(|_| is_open))?;
+    let missing = missing_contents(
+        node,
+        BackupRequest::ExpectContents,
+        all.iter().copied().filter(|_| is_open),
+    )?;
     let (bar, stored) = (
         Progress::of_bytes(observer, all.iter().map(|it| it.bytes).sum()),
         Locked::new(0),
@@ -413,7 +418,11 @@ impl<'a> Restoring<'a> {
     /// Copies the contents that the mesh lacks. Returns their size, and those that stay missing.
     fn file_contents(&self) -> Result<(u64, BTreeSet<SavedContent>), BackupError> {
         let (node, all) = (self.node, self.keys.contents.keys().copied());
-        let wanted = missing_contents(node, all.filter(|_| self.mode != RestoreMode::DryRun))?;
+        let wanted = missing_contents(
+            node,
+            BackupRequest::MissingContents,
+            all.filter(|_| self.mode != RestoreMode::DryRun),
+        )?;
         let bar = Progress::of_bytes(self.observer, wanted.iter().map(|it| it.bytes).sum());
         let left = Locked::new(wanted.clone());
         self.backup.contents(&wanted, &|content, from| {

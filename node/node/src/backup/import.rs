@@ -113,12 +113,7 @@ impl Mesh {
         for reference in files.iter().filter_map(|file| file.reference()) {
             Box::pin(self.add_reference(key, reference, PATIENT)).await?;
         }
-        // A restore may store a content before its file.
-        for (contents, file) in self.running.contents.iter().cycle().zip(&files) {
-            if imported.has_changed && file.reference().is_some() {
-                contents.protect_if_here(file.content_id());
-            }
-        }
+
         Ok(imported)
     }
 
@@ -134,7 +129,9 @@ impl Mesh {
             level: PATIENT.level,
             timeout: PATIENT.timeout,
         };
-        super::rewrite::write_anew(self, change).await
+        let written = self.write_in_session(change).await;
+        let written = written.ok_or(RequestError::<WriteError>::Stopped)?;
+        Ok(written.map(drop).map_err(RequestError::Refused)?)
     }
 }
 
@@ -146,6 +143,7 @@ pub async fn import_states(
 ) -> Vec<Result<ImportedKey, ImportError>> {
     mesh.call(|node, clock| node.replication_mut().pause_collection(clock.now))
         .await;
+    super::contents::note_step(mesh);
     let erasures = &erasures(mesh).await.unwrap_or_default();
     let writer = mesh.running.replica();
     let hear = |counter| {

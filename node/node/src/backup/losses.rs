@@ -71,7 +71,7 @@ pub async fn loss_answers(
     if settings.is_some_and(|it| it.backup_to.is_some()) {
         backup.advice = Some(NO_FOLLOWER.into());
     }
-    let parts = [keys(status, replicas), files(status, file_copies)];
+    let parts = [keys(status, replicas), files(status, replicas, file_copies)];
     parts
         .into_iter()
         .chain(strong(status))
@@ -116,19 +116,16 @@ fn storing(status: &Status) -> Vec<String> {
 }
 
 fn keys(status: &Status, replicas: &Availability) -> LossAnswer {
-    let (is_filling, mut holders) = (status.partitions_filling > 0, storing(status));
+    let (is_filling, holders) = (status.partitions_filling > 0, storing(status));
     let copies = replicas.running_least.min(holders.len());
     let mut answer = LossAnswer::of_copies(
         "keys",
         "ordinary keys",
         copies - usize::from(is_filling && copies > 1),
     );
-    holders.truncate(if holders.len() <= replicas.replicas {
-        usize::MAX
-    } else {
-        0
-    });
-    answer.depends_on = holders;
+    if holders.len() <= replicas.replicas {
+        answer.depends_on = holders;
+    }
     if copies < replicas.replicas {
         answer.text += "; offline replicas have only the earlier writes";
     } else if is_filling {
@@ -139,7 +136,7 @@ fn keys(status: &Status, replicas: &Availability) -> LossAnswer {
     answer
 }
 
-fn files(status: &Status, wanted: usize) -> LossAnswer {
+fn files(status: &Status, replicas: &Availability, wanted: usize) -> LossAnswer {
     let (holders, alone) = (storing(status), status.files.alone);
     let mut answer = LossAnswer::of_copies(
         "files",
@@ -147,7 +144,7 @@ fn files(status: &Status, wanted: usize) -> LossAnswer {
         if alone > 0 {
             1
         } else {
-            wanted.min(holders.len())
+            wanted.min(holders.len()).min(replicas.running_least)
         },
     );
     if holders.len() > 1 && alone > 0 {
@@ -179,7 +176,9 @@ fn strong(status: &Status) -> Option<LossAnswer> {
         .filter(|it| it.answers)
         .count()
         .saturating_sub(voters().count() / 2 + 1);
-    if answer.survives > spare {
+    if status.strong.no_majority.is_some() && !holders.is_empty() {
+        answer.text += "; if the missing voters are lost for good, run `meshwork strong recover` on a voter or learner";
+    } else if answer.survives > spare {
         let names = status
             .members
             .iter()

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::changes::{ChangeCursor, export_changes};
-use super::contents::missing_contents;
+use super::contents::{expect_contents, missing_contents};
 use super::import::{ImportError, RestoreMode, import_seen, import_states};
 use super::last_saved::LastSaved;
 use super::pages::ExportResult;
@@ -36,6 +36,7 @@ pub enum BackupRequest {
     ReserveClaims(String),
     Claim(Key, Vec<u8>),
     SetNamespace(String, SavedSettings),
+    ExpectContents(Vec<ContentId>),
 }
 
 /// The first byte of each encoding.
@@ -91,6 +92,7 @@ impl BackupRequest {
             Self::SetNamespace(name, settings) => Some(encode(&settings.set(mesh, &name).await)),
             Self::ImportSeen(seen) => import_seen(mesh, seen).await.as_ref().map(encode),
             Self::MissingContents(wanted) => Some(encode(&missing_contents(mesh, wanted).await)),
+            Self::ExpectContents(wanted) => Some(encode(&expect_contents(mesh, wanted).await)),
             Self::KeepOnlyDocument(key) => Some(encode(&mesh.keep_only_document(key).await)),
         };
         answer.ok_or(RequestError::Stopped)

@@ -16,6 +16,7 @@ use super::request::{decode, encode};
 use crate::claims::ClaimError;
 use crate::fleet::uplink::QuorumWait;
 use crate::mesh::{Mesh, RequestError};
+use crate::values::questions::Question;
 
 /// The answer to a restore that asks for its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,12 +114,34 @@ pub(super) async fn read_state(mesh: &Mesh, key: Key) -> Result<(Item, bool), Im
     ))
 }
 
-/// Writes a key like a client.
-pub async fn write_anew(mesh: &Mesh, change: KeyChange) -> Result<(), ImportError> {
+/// Writes operations like a client, with new references for the files among them.
+pub async fn write_anew(
+    mesh: &Mesh,
+    key: Key,
+    mut change: Vec<Question>,
+    expires: Expires,
+    level: Level,
+) -> Result<(), ImportError> {
+    let references = mesh.renew_references(&key, change.iter_mut().filter_map(Question::op_mut));
+    let held = mesh.refer_at_quorum(&key, &references, PATIENT).await?;
+    let work = WorkFunction::new(move |draft| {
+        change.iter().try_for_each(|question| match question {
+            Question::Do(op) => draft.apply(op).map(drop),
+            Question::Beside(op) => draft.apply_beside(op).map(drop),
+            Question::MergeOver(..) | Question::Take(_) | Question::Expect(..) => Ok(()),
+        })
+    });
     let written = mesh
-        .write_in_session(change)
-        .await
-        .ok_or(RequestError::<meshwork_sync::WriteError>::Stopped)?;
+        .write_in_session(KeyChange {
+            key,
+            work: work.into(),
+            expires,
+            level,
+            timeout: PATIENT.timeout,
+        })
+        .await;
+    held.settle_after(written.as_ref());
+    let written = written.ok_or(RequestError::<meshwork_sync::WriteError>::Stopped)?;
     Ok(written.map(drop).map_err(RequestError::Refused)?)
 }
 

@@ -103,12 +103,6 @@ impl Contents {
         }
     }
 
-    pub(crate) fn protect_if_here(&self, id: ContentId) {
-        if self.0.store.has_whole(id) {
-            self.protect(id);
-        }
-    }
-
     /// Deletes a content on this node soon, because its user needs the space, if other members
     /// keep it. Otherwise the content stays.
     pub fn spare(&self, id: ContentId) {

@@ -605,6 +605,7 @@ mod tests {
             &LeafCounts::default(),
             0,
         ) + &archives(&[])
+            + &losses(&[Default::default()])
             + &mesh_links(&[])
             + &zones(&[(String::new(), ZoneBacklog::default())].into());
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));

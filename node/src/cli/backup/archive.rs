@@ -182,10 +182,14 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
     output::line(output::spaced(table))?;
     spans
         .iter()
-        .flat_map(|it| &it.gaps)
-        .try_for_each(|(from, until)| {
+        .flat_map(|span| {
+            span.gaps
+                .iter()
+                .map(|it| (span.follower.as_deref().unwrap_or("-"), it))
+        })
+        .try_for_each(|(id, (from, until))| {
             output::line(format_args!(
-                "log segments are missing between {} and {}",
+                "log segments of {id} are missing between {} and {}",
                 date(*from),
                 date(*until)
             ))

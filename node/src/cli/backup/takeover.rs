@@ -61,6 +61,22 @@ pub(super) fn drill(
     args: &RestoreKeysArgs,
 ) -> Result<(), Failure> {
     platform::raise_descriptor_limit();
+    for entry in std::fs::read_dir(std::env::temp_dir())
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with("meshwork-drill-")
+        {
+            output::note(format_args!(
+                "# {} has the data of another drill: delete it if that drill has ended",
+                entry.path().display()
+            ));
+        }
+    }
     // The folder is announced before it exists, so that a signal cannot come between.
     let name = format!("meshwork-drill-{:016x}", getrandom::u64()?);
     let _unfinished = UnfinishedFile::new(&std::env::temp_dir().join(&name));
