@@ -69,8 +69,8 @@ impl Reach {
 
     /// Warns on standard error if no other machine has a write. `key` is `None` for several keys.
     pub(crate) fn tell(&self, door: &NodeClient, key: Option<&Key>, acknowledged: Option<usize>) {
-        if acknowledged.is_none() {
-            super::losses::warn_of_lone_voter(door);
+        if let Some(key) = key.filter(|_| acknowledged.is_none_or(|it| it == 1)) {
+            super::losses::warn_of_lone_voter(door, Some(key.namespace()));
         }
         // The one acknowledgement may be that of the node itself. Earlier releases lack the route.
         let is_only_here = || {

@@ -41,8 +41,13 @@ pub(super) fn warn_of_removal(report: &NodeReport, member: &str) {
 }
 
 /// Warns after a strong write if the only voter reaches none of its learners.
-pub(super) fn warn_of_lone_voter(door: &super::client::NodeClient) {
-    if let Ok(meshwork::strong::StrongStatus { members, .. }) = door.get("strong/status")
+pub(super) fn warn_of_lone_voter(door: &super::client::NodeClient, namespace: Option<&str>) {
+    if let Ok(meshwork::strong::StrongStatus {
+        members,
+        namespaces,
+        ..
+    }) = door.get("strong/status")
+        && namespace.is_none_or(|name| namespaces.iter().any(|it| it == name))
         && members.len() > 1
         && members
             .iter()

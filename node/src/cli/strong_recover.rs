@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::output;
 use super::status;
 use super::strong::name;
@@ -38,6 +38,9 @@ pub(crate) struct RecoverArgs {
     /// Recover only claims, if the group works and `meshwork strong status` shows that their move is stuck
     #[arg(long)]
     claims: bool,
+    /// Recover on a learner although a voter answers, which may have later writes
+    #[arg(long)]
+    force: bool,
     /// Recover without asking for confirmation; needed in scripts
     #[arg(long, short)]
     yes: bool,
@@ -51,6 +54,7 @@ impl RecoverArgs {
     pub(super) const fn confirmed() -> Self {
         Self {
             claims: false,
+            force: false,
             yes: true,
             json: false,
         }
@@ -84,6 +88,18 @@ pub(crate) fn run(folder: &Path, args: &RecoverArgs) -> Result<(), Failure> {
         return recover_claims(&door, args);
     }
     let copy = look(&door)?.copy;
+    if let Some(voter) = copy.voters.iter().find(|it| it.answers && !args.force)
+        && door
+            .get::<meshwork::strong::StrongStatus>("strong/status")?
+            .role
+            == "learner"
+    {
+        let voter = name(&status::members(&door), &voter.node);
+        let message =
+            format!("this node is a learner, and the voter {voter} may have later writes");
+        return Err(Failure::new(Exit::Refused, message)
+            .hint("run the command on that voter, or add --force if its copy is older or lost"));
+    }
     if !args.json {
         for line in losses(&copy, &status::members(&door)) {
             output::line(line)?;
@@ -123,7 +139,7 @@ fn look(door: &NodeClient) -> Result<CopyAnswer, Failure> {
             || failure.message == meshwork::strong::RecoverStrong::Majority.to_string()
                 && door
                     .post::<serde_json::Value>("strong/txn", &read)
-                    .is_err_and(|it| it.exit == super::exit::Exit::Unavailable)
+                    .is_err_and(|it| it.exit == Exit::Unavailable)
     };
     loop {
         match door.get(recovery()) {

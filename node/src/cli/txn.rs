@@ -110,7 +110,7 @@ impl Patience {
     ) -> Result<T, Failure> {
         let path = ApiPath::from("strong/txn").within(self.timeout);
         door.send(Method::POST, path, transaction.as_bytes())
-            .inspect(|_| super::losses::warn_of_lone_voter(door))
+            .inspect(|_| super::losses::warn_of_lone_voter(door, None))
     }
 }
 

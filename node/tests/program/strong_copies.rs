@@ -120,3 +120,22 @@ fn a_strong_write_says_that_no_learner_has_it() {
     second.kill();
     crate::site::eventually("the write warns", || is_noted().then_some(()));
 }
+
+#[test]
+#[ignore = "long"]
+fn a_learner_leaves_the_recovery_to_a_voter_that_answers() {
+    let first = Site::voter();
+    let join = |name| Site::with(&["join", &first.invite(), "--name", name, "--voter"]);
+    let mut lost = ["two", "three"].map(join);
+    lost.iter().for_each(|it| {
+        it.until_shown(&words("strong status"), "role here  voter");
+    });
+    let learner = join("four");
+    ok(&first, "namespace create bank --strong");
+    learner.until_shown(&words("strong status"), "role here  learner");
+    crate::site::eventually("the learner has a copy", || {
+        (learner.json(&words("strong status --json"))["applied"] != 0).then_some(())
+    });
+    lost.iter_mut().for_each(|it| it.kill());
+    learner.refuses(&words("strong recover --yes"), 6, "may have later writes");
+}

@@ -46,6 +46,8 @@ pub(crate) struct Growth {
     pub(crate) zones: BTreeMap<NodeId, String>,
     /// The voters that bid for the leadership, each with the term of its bid.
     pub(crate) bids: BTreeMap<NodeId, u64>,
+    /// The connected members of release 0.2.0 or earlier, with which a group with learners never sleeps.
+    pub(crate) older: BTreeSet<NodeId>,
     /// The earliest time at which this leader accepts another bid.
     next_bid_at: Time,
     /// When this leader checks the voters again.
@@ -98,7 +100,12 @@ impl Growth {
             able.retain(|_, able| !cannot_read.contains(&able.node));
         }
         let zone = |id: &VoterId| self.zones.get(&able.get(id)?.node);
-        work_out(group, &able, &wanted(&able, now, group, &zone))
+        let wanted = wanted(&able, now, group, &zone);
+        let mut learners = spares(group, &able, &wanted);
+        if able.values().any(|it| self.older.contains(&it.node)) {
+            learners.retain(|it| group.log().config().learners.contains(it));
+        }
+        work_out(group, &able, &wanted, learners)
     }
 
     /// Returns a voter that is much nearer to a majority than this leader, and ready to lead.
@@ -201,6 +208,7 @@ fn work_out(
     group: &Group,
     able: &BTreeMap<VoterId, Able>,
     wanted: &BTreeSet<VoterId>,
+    mut learners: BTreeSet<VoterId>,
 ) -> Option<VotersChange> {
     let config = group.log().config();
     if !config.outgoing.is_empty() {
@@ -208,7 +216,7 @@ fn work_out(
     }
     let node = |id: &VoterId| able.get(id).map(|able| able.node);
     let missing: Vec<VoterId> = wanted.difference(&config.voters).copied().collect();
-    let mut learners = spares(group, able, wanted);
+
     learners.extend(&missing);
     let new = learners.difference(&config.learners);
     let new = new.filter_map(|id| Some(Step::Learner(*id, node(id)?)));

@@ -268,6 +268,10 @@ impl Strong {
             true => self.rollbacks.peers.insert(peer),
             false => self.rollbacks.peers.remove(&peer),
         };
+        match terms.speaks(Terms::V6) {
+            true => self.growth.older.remove(&peer),
+            false => self.growth.older.insert(peer),
+        };
         self.client.handle_connected(now, peer);
         if let Some(group) = self.participation.group_mut() {
             group.flows_mut().0.insert(peer, LinkFlow::default());
@@ -318,6 +322,7 @@ impl Strong {
     /// Handles the loss of the connection to a member.
     pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
         self.connected.remove(&peer);
+        self.growth.older.remove(&peer);
         self.know_no_count.remove(&peer);
         self.know_no_recovery.remove(&peer);
         self.founding.peers.remove(&peer);
