@@ -17,10 +17,11 @@ impl Machine {
         is_mounted.then_some(machine)
     }
 
+    /// The mount namespace of another test may keep the disk mounted, so never overwrite its file.
     fn while_off(&mut self, script: &str) {
         self.0.stop();
         assert!(self.script(&format!(
-            "umount \"$0\"; {script}; mount -o loop disk \"$0\""
+            "sync -f \"$0\"; umount \"$0\"; {script}; mount -o loop disk \"$0\""
         )));
     }
 
@@ -91,7 +92,10 @@ fn the_only_server_gets_its_lost_writes_from_a_backup_and_writes_on() {
     };
     shop.0.set_up(&["init", "--mesh", "shop", "--voter"]);
     let [nas, file] = ["nas", "all.json"].map(|it| shop.0.path(it));
-    for (amount, then) in [("1", "cp disk snapshot"), ("10", "cp snapshot disk")] {
+    for (amount, then) in [
+        ("1", "cp disk snapshot"),
+        ("10", "rm disk; cp snapshot disk"),
+    ] {
         shop.0.up();
         shop.0.until_led();
         shop.sell(amount);
@@ -115,6 +119,6 @@ fn the_only_server_gets_its_lost_writes_from_a_backup_and_writes_on() {
         assert_eq!(shop.0.ok(&["get", "shop/sold"]).trim(), "1111");
         assert_eq!(shop.0.ok(&["set", "show", "shop/tags"]).lines().count(), 4);
         shop.0.refuses(&["backup", "--to", &nas], 6, "--take-over");
-        shop.while_off("cp snapshot disk");
+        shop.while_off("rm disk; cp snapshot disk");
     }
 }

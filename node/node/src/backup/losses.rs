@@ -164,10 +164,16 @@ fn strong(status: &Status) -> Option<LossAnswer> {
         .group
         .as_ref()
         .map(|_| &status.strong.members)?;
+    let is_alive = |id: &str| {
+        status
+            .members
+            .iter()
+            .any(|it| it.id == id && it.state == "alive")
+    };
     let holders = Vec::from_iter(
         group
             .iter()
-            .filter(|it| it.answers)
+            .filter(|it| it.answers && is_alive(&it.node))
             .map(|it| it.node.clone()),
     );
     let mut answer = LossAnswer::of_copies("strong", "strong keys and claims", holders.len());
