@@ -524,7 +524,8 @@ impl LeafCore {
             self.patience_ms = (2 * self.patience_ms).min(PATIENCE_MS_MAX);
             return Err(LinkEnd::Degraded);
         }
-        let message = match self.link.has_uploaded {
+        // Lost writes go first, because a delayed upload would take their turn each time.
+        let message = match self.link.has_uploaded || !self.link.lost.is_empty() {
             true => self.download(now_ms).or_else(|| self.upload(now_ms)),
             false => self.upload(now_ms).or_else(|| self.download(now_ms)),
         };

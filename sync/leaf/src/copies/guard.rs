@@ -132,9 +132,11 @@ impl CopyGuard {
         let id = core.replica.identity.id;
         if let ToLeaf::Outcomes(outcomes) = &mut message {
             self.uploads.keep_last(1);
-            // Only under the old id do members recognize the readings that both copies have.
+            // Only under the old id do members recognize the readings that both copies have, and
+            // accept the writes that a comparison shows to be lost.
+            let is_comparing = core.has_majority() && !core.is_current();
             if let Some(last @ Outcome::Cloned) = outcomes.last_mut()
-                && readings.sends_inherited(|it| !self.is_own(it, id))
+                && (is_comparing || readings.sends_inherited(|it| !self.is_own(it, id)))
             {
                 *last = Outcome::Later {
                     wait_ms: RECHECK_MS,
