@@ -18,6 +18,7 @@ use meshwork_protocol::{Clock, Node};
 use meshwork_sync::{EntryId, Expires, Grant, Key, Level, ReadError, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
 
+use super::announcements::Announcement;
 use super::feeds::LeafHub;
 use super::records::{unavailable, unwritten};
 use super::uplink::QuorumWait;
@@ -37,6 +38,8 @@ pub(super) struct DeviceRecord {
     pub(super) positions: RunPositions,
     #[serde(deserialize_with = "appended")]
     trails: BatchTrails,
+    #[serde(deserialize_with = "appended")]
+    announced: Vec<Announcement>,
 }
 
 /// The state of the connection of a device.
@@ -92,12 +95,18 @@ impl DeviceRecord {
         let merged = records.into_iter().reduce(|mut earlier, later| {
             earlier.positions.join(later.positions);
             earlier.trails.join(later.trails);
+            earlier.announced.retain(|it| !later.announced.contains(it));
+            earlier.announced.extend(later.announced);
             let Self {
-                positions, trails, ..
+                positions,
+                trails,
+                announced,
+                ..
             } = earlier;
             Self {
                 positions,
                 trails,
+                announced,
                 ..later
             }
         });
@@ -159,13 +168,16 @@ impl Appender<'_> {
             return Ok(Outcome::Refused(Refusal::NotAllowed));
         }
         let mesh = &self.hub.mesh;
-        let (mut record, read) = mesh.read_device(&self.record).await?;
+        let (mut record, read, has_turn) = self.announce(batch).await?;
         if !self
             .copies
             .lock()
             .continues(&mut record.trails, CopyNotice::SharedReadings)
         {
             return Ok(Outcome::Later { wait_ms: 0 });
+        }
+        if !has_turn {
+            return Ok(Outcome::Later { wait_ms: 250 });
         }
         let bytes = batch.values().map(|it| it.len().max(CHARGED_BYTES_MIN));
         if let Err(wait_ms) = record.usage.take(self.allowance, self.wall_ms, bytes.sum()) {
@@ -193,6 +205,7 @@ impl Appender<'_> {
         // A position before the majority would turn away the readings of a member that is then lost.
         if outcome == Outcome::Saved && batch.is_next {
             record.positions.confirm(batch);
+            self.copies.lock().has_caught_up |= batch.waiting == 0;
         }
         (record.contact_ms, record.report.readings_waiting) = (self.wall_ms, batch.waiting);
         let level = mesh
@@ -203,6 +216,30 @@ impl Appender<'_> {
         } else {
             outcome
         })
+    }
+
+    /// Returns the record with its version, and whether no other copy is sending the same readings.
+    async fn announce(
+        &self,
+        batch: &ReadingBatch,
+    ) -> Result<(DeviceRecord, CausalContext, bool), Denial> {
+        let (mesh, has_caught_up) = (&self.hub.mesh, self.copies.lock().has_caught_up);
+        let (mut record, read) = mesh.read_device(&self.record).await?;
+        let own = |it: &DeviceRecord| Announcement::of(batch, &it.positions, self.wall_ms);
+        let is_needed = !has_caught_up && mesh.best_level(&self.record).await == Level::Quorum;
+        let Some(announced) = is_needed.then(|| own(&record)).flatten() else {
+            return Ok((record, read, true));
+        };
+        if announced.has_rival(&record.announced) {
+            return Ok((record, read, false));
+        }
+        announced.clone().add_to(&mut record.announced);
+        mesh.write_leaf(&self.record, &record, read, self.wait)
+            .await?;
+        let (record, read) = mesh.read_device(&self.record).await?;
+        let has_turn =
+            own(&record).is_none_or(|it| it == announced && !it.has_rival(&record.announced));
+        Ok((record, read, has_turn))
     }
 
     /// Writes a reading. Two copies of a running program can give different readings the same id, and

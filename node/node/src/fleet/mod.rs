@@ -9,6 +9,7 @@
 //! [`gateways`] are limited members that serve the leaves of a site. Signed-in users share
 //! [`projects`].
 
+mod announcements;
 pub(crate) mod device;
 pub(crate) mod feeds;
 mod gateways;

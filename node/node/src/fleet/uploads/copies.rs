@@ -15,6 +15,8 @@ use crate::planted::{NodeBug, planted};
 /// The state of a session that concerns copies.
 #[derive(Debug, Default)]
 pub(in crate::fleet) struct CopyLink {
+    /// Whether all readings from before this connection are saved. No copy has the later ones.
+    pub(in crate::fleet) has_caught_up: bool,
     /// The trail of the last request. Only a device that sends trails reads notices.
     pub(in crate::fleet) trail: Option<Trail>,
     pub(in crate::fleet) notices: VecDeque<CopyNotice>,
