@@ -76,8 +76,10 @@ impl Mesh {
         transaction: Transaction,
         timeout: Duration,
     ) -> Result<Option<Written>, RequestError<WriteError>> {
-        let done = self.act_strong(None, Request::Transact(transaction), timeout);
-        let (branch, revision, _) = done.await.and_then(committed).map_err(of_group)?;
+        let done = self.act_within_share(None, Request::Transact(transaction), timeout);
+        let done = done.await.map_err(of_group)?;
+        let done = done.map_err(|over| WriteError::OverQuota(over.into()))?;
+        let (branch, revision, _) = committed(done).map_err(of_group)?;
         Ok((branch == Branch::Then).then_some(Written {
             dot: Dot::new(GROUP, revision.0),
             acknowledged: 1,

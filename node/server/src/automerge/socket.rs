@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use meshwork_node::internals::access::{Access, Authority, with_key};
+use meshwork_node::internals::driver::{PoolPermit, RefusePermit};
+use meshwork_node::internals::mesh::client_limits;
 use meshwork_sync::{Key, Prefix, Right};
 use serde_bytes::ByteBuf;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -48,6 +50,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     documents: Arc<OpenDocuments>,
     socket: WebSocketStream<S>,
     access: Access,
+    user: Option<String>,
     prefix: Prefix,
 ) {
     let (mut out, mut heard) = socket.split();
@@ -91,6 +94,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         me,
         peer,
         access,
+        user,
         prefix,
         frames,
         hang_up,
@@ -117,10 +121,11 @@ struct SocketClient {
     me: String,
     peer: String,
     access: Access,
+    user: Option<String>,
     prefix: Prefix,
     frames: mpsc::Sender<Frame>,
     hang_up: CancellationToken,
-    open: BTreeMap<Key, mpsc::Sender<ClientNews>>,
+    open: BTreeMap<Key, (mpsc::Sender<ClientNews>, PoolPermit)>,
 }
 
 impl SocketClient {
@@ -232,12 +237,20 @@ impl SocketClient {
             if self.open.len() >= DOCUMENTS_MAX {
                 return false;
             }
+            let place = client_limits(&self.documents.mesh)
+                .documents
+                .try_take(self.user.as_deref());
+            if let Err(RefusePermit::Share(over)) = &place {
+                drop(self.frames.try_send(self.error(&over.to_string())));
+            }
+            let Ok(place) = place else { return false };
             let right = match may(Right::Write) {
                 true => Right::Write,
                 false => Right::Read,
             };
             let came = NewsOfClient::Came(OpenClient {
                 peer: self.peer.clone(),
+                user: self.user.as_deref().map(Arc::from),
                 right,
                 frames: self.frames.clone(),
                 hang_up: self.hang_up.clone(),
@@ -249,10 +262,10 @@ impl SocketClient {
             let Some(document) = self.documents.tell(&key, news).await else {
                 return false;
             };
-            self.open.insert(key.clone(), document);
+            self.open.insert(key.clone(), (document, place));
         }
         match self.open.get(&key) {
-            Some(document) => document.send(ClientNews { client, what }).await.is_ok(),
+            Some((document, _)) => document.send(ClientNews { client, what }).await.is_ok(),
             None => false,
         }
     }
@@ -260,7 +273,7 @@ impl SocketClient {
     async fn leave(&mut self) {
         self.hang_up.cancel();
         let client = self.number;
-        for document in core::mem::take(&mut self.open).into_values() {
+        for (document, _) in core::mem::take(&mut self.open).into_values() {
             let what = NewsOfClient::Went;
             // A closed document has no clients to remove.
             drop(document.send(ClientNews { client, what }).await);

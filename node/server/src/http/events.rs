@@ -2,16 +2,15 @@
 
 use std::convert::Infallible;
 use std::future::ready;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
 use futures::{FutureExt, StreamExt, stream};
-use meshwork_node::internals::driver::HOLDS_MAX;
+use meshwork_node::internals::driver::{HOLDS_MAX, PoolPermit};
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::answer::text;
 use super::headers::{LAST_EVENT_ID, X_ACCEL_BUFFERING};
@@ -52,7 +51,7 @@ pub(super) fn stream<W: Future<Output = ()> + Send + 'static>(
 /// Returns an answer with the events that `work` sends until the API server stops.
 pub(super) fn feed<W: Future<Output = ()> + Send + 'static>(
     door: &Door,
-    place: OwnedSemaphorePermit,
+    place: PoolPermit,
     work: impl FnOnce(Events) -> W,
 ) -> Response {
     let stop = door.stop.clone();
@@ -66,24 +65,24 @@ pub(super) fn feed<W: Future<Output = ()> + Send + 'static>(
 }
 
 /// Returns a permit for one of the limited number of event streams.
-pub(super) fn place(door: &Door) -> Result<OwnedSemaphorePermit, DoorFailure> {
-    let limits = door.limits();
-    let place = Arc::clone(&limits.streams).try_acquire_owned();
-    place.map_err(|_full| {
-        let most = limits.streams_max;
-        DoorFailure::busy(format!(
-            "{most} event streams are open, the most that the memory and file descriptors of this machine allow: close one"
-        ))
+pub(super) fn place(door: &Door) -> Result<PoolPermit, DoorFailure> {
+    let place = door.limits().streams.try_take(door.user());
+    place.map_err(|it| {
+        DoorFailure::no_permit(
+            it,
+            &format!(
+                "event streams for its memory and file descriptors ({})",
+                door.limits().streams_max
+            ),
+        )
     })
 }
 
 /// Returns a permit for one of the limited number of locks, leases and workers.
-pub(super) fn hold_place(door: &Door) -> Result<OwnedSemaphorePermit, DoorFailure> {
-    let place = Arc::clone(&door.limits().holds).try_acquire_owned();
-    place.map_err(|_full| {
-        DoorFailure::busy(format!(
-            "clients of this node already hold or wait for {HOLDS_MAX} locks and leases"
-        ))
+pub(super) fn hold_place(door: &Door) -> Result<PoolPermit, DoorFailure> {
+    let place = door.limits().holds.try_take(door.user());
+    place.map_err(|it| {
+        DoorFailure::no_permit(it, &format!("locks, leases and workers ({HOLDS_MAX})"))
     })
 }
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
@@ -11,11 +12,12 @@ use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
 use hyper::body::{Body as HttpBody, Incoming};
 use hyper::rt::Executor;
-use meshwork_node::internals::access::Access;
-use meshwork_node::internals::driver::Taken;
-use tokio::sync::OwnedSemaphorePermit;
+use meshwork_node::internals::access::{Access, check_node};
+use meshwork_node::internals::driver::{FREE_BYTES, PoolPermit, Taken};
+use meshwork_node::internals::mesh::set_user;
+use meshwork_sync::Right;
 
-use super::answer::until_sent;
+use super::answer::{AnswerBody, until_sent};
 use super::connection_tasks::OfConnection;
 use super::dispatch::Next;
 use super::needs::need;
@@ -40,34 +42,43 @@ pub(super) struct Caller {
 /// The HTTP library copies this future several times for each request. Large futures within it that
 /// only some requests need are therefore boxed.
 pub(super) async fn guard(
-    door: Door,
+    mut door: Door,
     caller: Caller,
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     let route = routes::find(request.method(), request.uri().path()).map(|(route, _)| route);
     let class = route.map_or(RouteClass::Other, |route| route.class);
     let began = Instant::now();
-    let (rest, taken) = (Rest::default(), Taken::of(&door.limits().room));
+    let (rest, mut taken) = (Rest::default(), Taken::of(&door.limits().room));
     let waits =
         request.version() < Version::HTTP_2 && request.headers().contains_key(header::EXPECT);
     let from_page = request.headers().get(header::ORIGIN).cloned();
     let from_page = from_page.filter(|_| door.gate.check(request.uri(), request.headers()).is_ok());
     let mut request = request.map(|body| rest.of(body));
-    request.extensions_mut().insert(taken.clone());
     let mut response = match admit(&door, route, &caller, &request).await {
         Ok(Admitted::Answered(response)) => response,
-        Ok(Admitted::In(access, _under_way)) => {
+        Ok(Admitted::In(access, permits)) => {
+            let user = user_with_shares(&access).map(Arc::<str>::from);
+            set_user(&mut door.mesh, user.clone());
+            taken = taken.by(user);
+            request.extensions_mut().insert(taken.clone());
+            let open = permits.as_ref().and_then(|it| it.open.clone());
+            if let Some(open) = &open {
+                request.extensions_mut().insert(Arc::clone(open));
+            }
             request.extensions_mut().insert(access);
             if class == RouteClass::WebDav {
                 request.extensions_mut().insert(caller.address);
             }
             hide_token(request.uri_mut());
             let next = Next::new(door.clone(), route);
-            next.run(request.map(body_of)).await
+            open_until_sent(open, next.run(request.map(body_of)).await)
         }
         Err(failure) => {
+            // An idle connection of a user beyond its share would keep other users out.
+            let closes = failure.code == "over_quota" && request.version() < Version::HTTP_2;
             drop(request);
-            failure.into_response()
+            (closes.then_some([(header::CONNECTION, "close")]), failure).into_response()
         }
     };
     match rest.take() {
@@ -96,9 +107,38 @@ fn body_of(sent: Sent) -> Body {
     }
 }
 
+/// Returns the name of a signed-in user, unless that user is an administrator.
+fn user_with_shares(access: &Access) -> Option<&str> {
+    let has_shares =
+        matches!(access, Access::SignedIn(_, token, ..) if !token.allows(Right::Admin, None));
+    has_shares.then(|| access.client())
+}
+
+/// Counts a stream or a long answer as an open request until its last byte was sent.
+fn open_until_sent(open: Option<Arc<PoolPermit>>, response: Response) -> Response {
+    let is_long = || {
+        response
+            .body()
+            .size_hint()
+            .upper()
+            .is_none_or(|it| it > FREE_BYTES as u64)
+    };
+    match open.filter(|_| is_long()) {
+        Some(open) => response.map(|body| Body::new(AnswerBody::new(body, open))),
+        None => response,
+    }
+}
+
+/// The permits of an admitted request.
+struct RequestPermits {
+    /// Only the requests of users are counted as open.
+    open: Option<Arc<PoolPermit>>,
+    _under_way: PoolPermit,
+}
+
 /// The result of the checks.
 enum Admitted {
-    In(Access, Option<OwnedSemaphorePermit>),
+    In(Access, Option<RequestPermits>),
     Answered(Response),
 }
 
@@ -137,6 +177,13 @@ async fn admit<B>(
         Err(refused) if class == RouteClass::Socket => Access::Nobody(refused.message),
         access => access?,
     };
+    let refusal = |refused| DoorFailure::no_permit(refused, "open requests");
+    // Sockets have a share of their own.
+    let has_share = |_: &&str| class != RouteClass::Socket;
+    let open = user_with_shares(&access)
+        .filter(has_share)
+        .map(|user| door.limits().open.try_take(Some(user)));
+    let open = open.transpose().map_err(refusal)?.map(Arc::new);
     // The routes of projects read the records themselves, and must outlast their own changes.
     if access.projects().is_some() && !uri.path().starts_with(projects::PATH) {
         Box::pin(access.add_projects(&door.mesh, &need(route, uri)?)).await?;
@@ -145,14 +192,26 @@ async fn admit<B>(
     if class != RouteClass::Socket && !matches!(access, Access::Everything) {
         access.check(&need(route, uri)?)?;
     }
+    // The handler reports a malformed address.
+    if let Some(Ok(Some(need))) = route.map(|it| it.need_of_node(uri))
+        && let Err(refused) = Box::pin(check_node(&door.mesh, &need)).await
+    {
+        return Err(match need.right == Right::Invite {
+            true => DoorFailure::forbidden("may_not_admit", refused),
+            false => refused.into(),
+        });
+    }
     if class == RouteClass::Metrics {
         return Ok(Admitted::In(access, None));
     }
-    let under_way = door.limits().begin_request(patience(uri)).await;
-    let under_way = under_way.ok_or_else(|| {
-        DoorFailure::busy("this node has too many open requests: try again in a second")
-    })?;
-    Ok(Admitted::In(access, Some(under_way)))
+    let under_way = door
+        .limits()
+        .begin_request(user_with_shares(&access).filter(has_share), patience(uri));
+    let _under_way = under_way.await.map_err(refusal)?;
+    Ok(Admitted::In(
+        access,
+        Some(RequestPermits { open, _under_way }),
+    ))
 }
 
 /// Returns the access that the token of a request grants.

@@ -23,6 +23,7 @@ use body_hash::BodyHash;
 use given::{GivenAnswer, StoredAnswer, other_request};
 use identity::RequestIdentity;
 use meshwork_base::locked::Locked;
+use meshwork_node::internals::driver::PoolPermit;
 use meshwork_node::{Mesh, OnceTurn};
 use record::{Recorded, RequestAttempt, RequestRecord};
 use released::{ReleasedMembers, ReleasedMemory};
@@ -44,7 +45,10 @@ pub(super) struct GivenAnswers {
 #[derive(Debug, Default)]
 struct KeptAnswers {
     slots: BTreeMap<[u8; 32], Arc<SentOnce>>,
-    order: VecDeque<([u8; 32], Instant)>,
+    /// The names in the order of their arrival, each with a hash of its user, or 0.
+    order: VecDeque<([u8; 32], Instant, u64)>,
+    /// The number of names of each user.
+    counts: BTreeMap<u64, usize>,
 }
 
 /// Locked while a request is carried out, so that its repetitions wait.
@@ -71,27 +75,50 @@ struct RequestTurn {
 
 /// The number of answers that are kept in memory.
 const ANSWERS_MAX: usize = 16_384;
+const ANSWERS_OF_USER_MAX: usize = ANSWERS_MAX / 16;
 const KEPT_FOR: Duration = Duration::from_hours(24);
 const KEY_BYTES_MAX: usize = 255;
+
+impl KeptAnswers {
+    fn remove(&mut self, at: usize) {
+        let Some((name, _, user)) = self.order.remove(at) else {
+            return;
+        };
+        self.slots.remove(&name);
+        if let Some(count @ 2..) = self.counts.remove(&user) {
+            self.counts.insert(user, count - 1);
+        }
+    }
+}
 
 impl GivenAnswers {
     pub(super) fn of(mesh: &Mesh) -> Arc<Self> {
         mesh.shared()
     }
 
-    fn slot(&self, name: [u8; 32]) -> Arc<SentOnce> {
+    /// A user beyond its share displaces its own oldest answer.
+    fn slot(&self, name: [u8; 32], user: Option<&str>) -> Arc<SentOnce> {
         let mut kept = self.kept.lock();
-        let is_over = |(_, at): &mut ([u8; 32], Instant)| at.elapsed() > KEPT_FOR;
-        while kept.order.len() >= ANSWERS_MAX || kept.order.front_mut().is_some_and(is_over) {
-            let Some((oldest, _)) = kept.order.pop_front() else {
-                break;
-            };
-            kept.slots.remove(&oldest);
+        while kept.order.len() >= ANSWERS_MAX
+            || kept
+                .order
+                .front()
+                .is_some_and(|it| it.1.elapsed() > KEPT_FOR)
+        {
+            kept.remove(0);
         }
         if let Some(slot) = kept.slots.get(&name) {
             return Arc::clone(slot);
         }
-        kept.order.push_back((name, Instant::now()));
+        let user = user.map_or(0, |it| xxhash_rust::xxh3::xxh3_64(it.as_bytes()));
+        if user != 0
+            && kept.counts.get(&user) >= Some(&ANSWERS_OF_USER_MAX)
+            && let Some(oldest) = kept.order.iter().position(|it| it.2 == user)
+        {
+            kept.remove(oldest);
+        }
+        *kept.counts.entry(user).or_default() += 1;
+        kept.order.push_back((name, Instant::now(), user));
         Arc::clone(kept.slots.entry(name).or_default())
     }
 
@@ -226,12 +253,13 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
     }
     let identity = RequestIdentity::of(&door.mesh, &request, key, scope);
     let has_secret = WITH_SECRET.contains(&path);
-    let slot = door.answers.slot(identity.name);
+    let slot = door.answers.slot(identity.name, door.user());
+    let open = request.extensions().get::<Arc<PoolPermit>>().cloned();
     let (answer, answered) = oneshot::channel();
     let here = door.clone();
     // The task continues if the client disconnects.
     let begun = door.tasks.begin(async move {
-        let mut known = slot.lock().await;
+        let (mut known, _open) = (slot.lock().await, open);
         let (request, body) = BodyHash::of(request);
         let turn = match known.clone() {
             Some(given) => Ok(Err(given)),

@@ -74,12 +74,20 @@ pub(super) struct WantedView {
 
 /// Answers a query once.
 pub(super) async fn once(
+    door: Door,
     SessionMesh(mesh): SessionMesh,
     Extension(access): Extension<Access>,
     extensions: Extensions,
     Parsed(asked): Parsed<AskedRows>,
 ) -> Result<Response, DoorFailure> {
-    let rows = run(&mesh, query(&access, asked)?).await?;
+    let query = query(&access, asked)?;
+    let place = door
+        .limits()
+        .queries
+        .take_within(door.user(), 1, query.timeout)
+        .await;
+    let _place = place.map_err(|it| DoorFailure::no_permit(it, "queries"))?;
+    let rows = run(&mesh, query).await?;
     let response = Json(shown(&rows)).into_response();
     let bytes = response.body().size_hint().lower();
     let taken = taken_by(&extensions);

@@ -7,6 +7,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper_util::rt::TokioIo;
 use meshwork_node::internals::access::Access;
+use meshwork_node::internals::driver::PoolPermit;
 use meshwork_sync::Prefix;
 use percent_encoding::percent_decode_str;
 use tokio_tungstenite::WebSocketStream;
@@ -28,11 +29,26 @@ pub(super) async fn automerge(door: Door, request: Request) -> Result<Response, 
         prefix.name.push(b'/');
     }
     let documents = Arc::clone(&door.documents);
+    let user = door.user().map(str::to_owned);
     let serve = move |mut socket: ClientSocket, access| {
         socket.get_mut().end_after_silence();
-        automerge::serve(documents, socket, access, prefix)
+        automerge::serve(documents, socket, access, user, prefix)
     };
-    upgrade(&door, request, automerge::bounds(), serve).await
+    let place = socket_place(&door, &request)?;
+    upgrade(&door, request, place, automerge::bounds(), serve).await
+}
+
+/// Returns a permit for a socket. All clients without a valid token have one share together.
+pub(super) fn socket_place(door: &Door, request: &Request) -> Result<PoolPermit, DoorFailure> {
+    let sockets = &door.limits().sockets;
+    if let Some(access @ Access::Nobody(_)) = request.extensions().get::<Access>()
+        && let Err(denied) = access.check(&None)
+    {
+        return sockets.try_take(Some("")).or(Err(denied.into()));
+    }
+    sockets
+        .try_take(door.user())
+        .map_err(|it| DoorFailure::no_permit(it, "open sockets"))
 }
 
 pub(super) type ClientSocket = WebSocketStream<Patient<TokioIo<hyper::upgrade::Upgraded>>>;
@@ -41,14 +57,13 @@ pub(super) type ClientSocket = WebSocketStream<Patient<TokioIo<hyper::upgrade::U
 pub(super) async fn upgrade<F: Future<Output = ()> + Send>(
     door: &Door,
     mut request: Request,
+    place: PoolPermit,
     bounds: WebSocketConfig,
     serve: impl FnOnce(ClientSocket, Access) -> F + Send + 'static,
 ) -> Result<Response, DoorFailure> {
     let accept = accept(request.version(), request.headers())?;
     let access = request.extensions_mut().remove::<Access>();
     let access = access.unwrap_or_else(|| Access::Nobody("the request has no token".into()));
-    let place = Arc::clone(&door.limits().sockets).try_acquire_owned();
-    let place = place.map_err(|_full| DoorFailure::busy("too many sockets are open"))?;
     let upgraded = hyper::upgrade::on(&mut request);
     let open = door.clients.open(&access);
     let begun = door.tasks.begin(async move {

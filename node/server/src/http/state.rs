@@ -12,7 +12,7 @@ use meshwork_base::admission::{NoEntropy, random};
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::driver::Limits;
-use meshwork_node::internals::mesh::{Departure, client_limits, data_files, depart};
+use meshwork_node::internals::mesh::{Departure, client_limits, data_files, depart, user_of};
 use meshwork_node::internals::sagas::CallRunner;
 use meshwork_node::strong::Ids;
 use meshwork_protocol::Status;
@@ -38,12 +38,15 @@ use crate::token::Token;
 
 /// A handle on the state of an API server, which every request receives.
 #[derive(Clone, Debug)]
-pub(super) struct Door(Arc<DoorState>);
+pub(super) struct Door {
+    state: Arc<DoorState>,
+    /// The node, with the user of the request.
+    pub(super) mesh: Mesh,
+}
 
 /// The state of an API server.
 #[derive(Debug)]
 pub(super) struct DoorState {
-    pub(super) mesh: Mesh,
     pub(super) tokens: ShownTokens,
     /// The URL of the server.
     pub(super) url: String,
@@ -92,7 +95,7 @@ impl Deref for Door {
     type Target = DoorState;
 
     fn deref(&self) -> &DoorState {
-        &self.0
+        &self.state
     }
 }
 
@@ -108,7 +111,7 @@ impl Door {
     pub(super) fn new(mesh: &Mesh, plan: DoorPlan) -> Result<Self, NoEntropy> {
         let mesh = mesh.without_session();
         let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
-        Ok(Self(Arc::new(DoorState {
+        let state = Arc::new(DoorState {
             tokens: ShownTokens::new(plan.token, plan.sign_in, data_files(&mesh)),
             url: plan.url,
             faults: plan.faults,
@@ -130,12 +133,15 @@ impl Door {
             steps: StepsAtWork::default(),
             calls: CallRunner::new(&mesh),
             leaving: AtomicBool::new(false),
-            mesh,
-        })))
+        });
+        Ok(Self { state, mesh })
     }
-}
 
-impl DoorState {
+    /// Returns the user of the request, if shares apply to it.
+    pub(super) fn user(&self) -> Option<&str> {
+        user_of(&self.mesh)
+    }
+
     /// Returns the status of the node.
     pub(super) async fn status(&self) -> Result<Status, DoorFailure> {
         self.mesh.status().await.ok_or_else(DoorFailure::stopped)

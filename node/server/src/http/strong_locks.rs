@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::response::Response;
 use axum::response::sse::Event;
 use futures::{FutureExt, TryFutureExt};
+use meshwork_node::internals::driver::PoolPermit;
 use meshwork_node::strong::{AcquireError, Finding, Lease, LockGuard, LockHolder, Mode, Query};
 use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::events::{KEEP_ALIVE, LINGER, event, hold_place, stream};
 use super::request::is_one;
@@ -105,7 +105,7 @@ pub(super) async fn lease(
 /// Returns a stream that lasts for as long as the client holds the lock or lease.
 fn hold(
     door: &Door,
-    place: OwnedSemaphorePermit,
+    place: PoolPermit,
     ttl: Duration,
     acquired: impl Future<Output = Result<Grant, AcquireError>> + Send + 'static,
 ) -> Response {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use meshwork_node::internals::strong::act_within_share;
 use meshwork_node::strong::{
     Finding, Found, Outcome, Query, Request, STRONG_TIMEOUT, SessionId, StrongError,
 };
@@ -63,8 +64,8 @@ impl StrongOptions {
 
     /// Carries out a change exactly once.
     pub(super) async fn act(&self, door: &Door, request: Request) -> Result<Outcome, DoorFailure> {
-        let done = door.mesh.act_strong(self.lease, request, self.timeout);
-        Ok(done.await?)
+        let done = act_within_share(&door.mesh, self.lease, request, self.timeout);
+        Ok(done.await??)
     }
 }
 

@@ -24,6 +24,11 @@ pub(super) async fn publish(
     KeyPath(topic): KeyPath,
     Whole(message): Whole,
 ) -> JsonResult<Done> {
+    // The envelope counts, too. A message above the limit is refused without being sent.
+    door.limits().messages.spend(
+        door.user(),
+        message.len().min(64 << 10) + topic.name().len() + 256,
+    )?;
     door.mesh.publish(&topic, &message).await?;
     Ok(Json(Done {}))
 }

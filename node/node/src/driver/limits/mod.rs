@@ -3,14 +3,17 @@
 
 mod capacity;
 pub(crate) mod room;
+pub(crate) mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use capacity::Capacity;
 pub(crate) use capacity::object_cache_bytes;
+use meshwork_sync::QuotaKind;
 pub(crate) use room::{FREE_BYTES, Room};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use shares::{PoolPermit, RefusePermit, SharedPool, SharedRate};
+use tokio::sync::Semaphore;
 
 /// An operation on a value panicked. This is a bug, and the log of the node has the details.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
@@ -21,18 +24,30 @@ pub struct WorkFailed;
 #[derive(Debug)]
 pub struct Limits {
     pub connections: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
+    /// The requests of users from their arrival to their last byte. Each may occupy a connection.
+    pub open: SharedPool,
+    requests: SharedPool,
     /// Permits for requests that wait for others to end.
     waiting: Semaphore,
-    pub streams: Arc<Semaphore>,
+    pub streams: SharedPool,
     /// Maximum number of event streams.
     pub streams_max: usize,
-    pub holds: Arc<Semaphore>,
-    pub sockets: Arc<Semaphore>,
+    pub holds: SharedPool,
+    pub sockets: SharedPool,
+    /// Sockets that are only opened to tell a browser why it gets none.
+    pub refusals: SharedPool,
+    /// The documents that the sockets of `automerge-repo` have open.
+    pub documents: SharedPool,
+    /// The single queries of users, over all views.
+    pub queries: SharedPool,
+    /// The bytes of messages on topics.
+    pub messages: SharedRate,
+    /// One turn for each user to add to the state of the strong group.
+    pub(crate) strong_turns: SharedPool,
     /// Memory for large request bodies and responses.
     pub room: Room,
     /// Permits for operations on documents, which occupy a thread for a while.
-    editors: Semaphore,
+    editors: SharedPool,
 }
 
 impl Default for Limits {
@@ -40,39 +55,65 @@ impl Default for Limits {
         let capacity = Capacity::of_machine();
         Self {
             connections: Arc::new(Semaphore::new(capacity.connections)),
-            requests: Arc::new(Semaphore::new(capacity.requests)),
+            open: SharedPool::of_shares(QuotaKind::Requests, capacity.connections / 4),
+            requests: SharedPool::new(
+                QuotaKind::Requests,
+                capacity.requests,
+                capacity.requests / 8,
+            ),
             waiting: Semaphore::new(capacity.waiting),
-            streams: Arc::new(Semaphore::new(capacity.streams)),
+            streams: SharedPool::new(
+                QuotaKind::Streams,
+                capacity.streams,
+                (capacity.streams / 8).min(256),
+            ),
             streams_max: capacity.streams,
-            holds: Arc::new(Semaphore::new(HOLDS_MAX)),
-            sockets: Arc::new(Semaphore::new(capacity.sockets)),
+            holds: SharedPool::new(QuotaKind::Locks, HOLDS_MAX, HOLDS_MAX / 8),
+            sockets: SharedPool::new(
+                QuotaKind::Sockets,
+                capacity.sockets,
+                (capacity.sockets / 8).min(64),
+            ),
+            refusals: SharedPool::new(QuotaKind::Sockets, 64, 16),
+            documents: SharedPool::of_shares(QuotaKind::Documents, 4_096),
+            queries: SharedPool::of_shares(QuotaKind::Queries, 4),
+            messages: SharedRate::new(QuotaKind::Messages, 512 << 10, Duration::from_secs(1)),
+            strong_turns: SharedPool::of_shares(QuotaKind::Requests, 1),
             room: Room::default(),
-            editors: Semaphore::new(EDITORS_MAX),
+            editors: SharedPool::new(QuotaKind::Documents, EDITORS_MAX, EDITORS_MAX / 2),
         }
     }
 }
 
 impl Limits {
     /// Returns a permit to process a request. If none is available, the request waits for up to
-    /// `patience`. Returns `None` after that time, or if too many requests are waiting already.
-    pub async fn begin_request(&self, patience: Duration) -> Option<OwnedSemaphorePermit> {
-        if let Ok(place) = Arc::clone(&self.requests).try_acquire_owned() {
-            return Some(place);
+    /// `patience`, unless too many requests are waiting already.
+    pub async fn begin_request(
+        &self,
+        user: Option<&str>,
+        patience: Duration,
+    ) -> Result<PoolPermit, RefusePermit> {
+        if let Ok(place) = self.requests.try_take(user) {
+            return Ok(place);
         }
-        let _waits = self.waiting.try_acquire().ok()?;
-        let place = Arc::clone(&self.requests).acquire_owned();
-        tokio::time::timeout(patience, place).await.ok()?.ok()
+        let _waits = self.waiting.try_acquire().or(Err(RefusePermit::Full))?;
+        Box::pin(self.requests.take_within(user, 1, patience)).await
     }
 
     /// Runs a long computation, such as building a document, on a thread outside of the async
     /// runtime. The number of concurrent computations is limited.
     pub async fn busy_work<T: Send + 'static>(
         &self,
+        user: Option<&str>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, WorkFailed> {
-        let permit = self.editors.acquire().await;
-        let done = tokio::task::spawn_blocking(work).await;
-        drop(permit);
+        let permit = self.editors.take(user, 1).await;
+        // The work continues if its client disconnects.
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        })
+        .await;
         done.map_err(|error| {
             tracing::error!(%error, "work on a value ended in a panic");
             WorkFailed

@@ -26,6 +26,7 @@ struct RememberedFile {
     file: FileValue,
     /// The number of the write. The oldest file is dropped first.
     number: u64,
+    user: Option<String>,
 }
 
 /// Maximum length of such a file.
@@ -41,19 +42,20 @@ impl DesktopFiles {
     }
 
     /// Writes a file. The oldest ones are dropped if there are too many.
-    pub(super) fn write(&self, place: &DavPlace, file: FileValue) {
+    pub(super) fn write(&self, place: &DavPlace, file: FileValue, user: Option<&str>) {
         let mut known = self.0.lock();
         known.written += 1;
         let number = known.written;
-        let new = RememberedFile { file, number };
+        let new = RememberedFile {
+            file,
+            number,
+            user: user.map(str::to_owned),
+        };
         known.files.insert(place.clone(), new);
-        while known.files.len() > FILES_MAX || known.bytes() > BYTES_MAX {
-            let oldest = known.files.iter().min_by_key(|(_, known)| known.number);
-            let Some(oldest) = oldest.map(|(place, _)| place.clone()) else {
-                return;
-            };
-            known.files.remove(&oldest);
+        if user.is_some() {
+            known.shrink(4, |it| it.user.as_deref() == user);
         }
+        known.shrink(1, |_| true);
     }
 
     /// Removes all files at or below a place. Returns whether there were some.
@@ -87,8 +89,19 @@ impl DesktopFiles {
 }
 
 impl RememberedFiles {
-    fn bytes(&self) -> u64 {
-        self.files.values().map(|known| known.file.bytes).sum()
+    /// Drops the oldest of some files, until these fit the limits divided by `part`.
+    fn shrink(&mut self, part: usize, is_among: impl Fn(&RememberedFile) -> bool) {
+        loop {
+            let files = self.files.iter().filter(|it| is_among(it.1));
+            let bytes: u64 = files.clone().map(|it| it.1.file.bytes).sum();
+            let is_over =
+                files.clone().count() > FILES_MAX / part || bytes > BYTES_MAX / part as u64;
+            let oldest = files.min_by_key(|it| it.1.number).filter(|_| is_over);
+            let Some(oldest) = oldest.map(|it| it.0.clone()) else {
+                return;
+            };
+            self.files.remove(&oldest);
+        }
     }
 }
 
@@ -117,6 +130,7 @@ mod tests {
             files.write(
                 &place(number),
                 desktop_file(vec![0; DESKTOP_FILE_BYTES_MAX]),
+                None,
             );
         }
         assert_eq!(files.read(&place(1)), None);
@@ -126,5 +140,9 @@ mod tests {
         assert_eq!(files.read(&place(2)), None);
         files.rename(&place(9).parent(), &place(2).parent());
         assert!(files.read(&place(9)).is_none() && files.read(&place(2)).is_some());
+        for number in 10..30 {
+            files.write(&place(number), desktop_file(vec![0; 1 << 20]), Some("ann"));
+        }
+        assert!(files.read(&place(21)).is_none() && files.read(&place(4)).is_some());
     }
 }

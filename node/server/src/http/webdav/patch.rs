@@ -66,7 +66,11 @@ pub(super) async fn patch(
     let is_done = statuses.iter().all(StatusCode::is_success);
     let is_changed = is_done && after != before;
     if is_changed && place.is_of_desktop() {
-        client.door.webdav.desktop.write(place, after);
+        client
+            .door
+            .webdav
+            .desktop
+            .write(place, after, client.door.user());
     } else if is_changed {
         let entry = client.entry(key?);
         let (rule, version) = (
