@@ -52,7 +52,9 @@ pub enum QueryError {
         seconds: u64,
     },
     /// An intermediate result of the query is too large.
-    #[error("the query needs too much memory: select fewer or shorter values")]
+    #[error(
+        "the query needs too much memory, or has too many steps for the length of its values: select fewer or shorter values, or raise `timeout_ms`"
+    )]
     TooLarge,
     /// No reachable member has a view of the namespace.
     #[error(

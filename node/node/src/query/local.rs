@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
-use meshwork_sync::{Cursor, MirrorState};
+use meshwork_sync::{Cursor, MirrorState, QuotaKind};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
@@ -19,8 +19,8 @@ use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::{FailView, ViewFile, is_in_memory, remove};
 use super::own_rows::RowCopies;
-use super::places::QueryPlaces;
 use super::reader::{QueryScope, ReadRows, ViewQuery, ViewReader};
+use crate::driver::limits::shares::SharedPool;
 
 /// A view that this node keeps.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub struct LocalView {
     /// The reason why the writer has to check the file.
     doubt: Locked<Option<FailView>>,
     doubted: Notify,
-    places: QueryPlaces,
+    places: SharedPool,
     /// The state of the mirror, and when it was determined.
     mirror: Locked<Option<(Instant, MirrorState)>>,
 }
@@ -121,7 +121,11 @@ impl LocalView {
             progress: watch::Sender::new(progress),
             doubt: Locked::default(),
             doubted: Notify::new(),
-            places: QueryPlaces::new(QUERIES_MAX),
+            places: SharedPool::new(
+                QuotaKind::Queries,
+                QUERIES_MAX as usize,
+                QUERIES_MAX as usize / 2,
+            ),
             mirror: Locked::default(),
         }
     }
@@ -258,7 +262,7 @@ impl LocalView {
     pub(super) async fn close(self: &Arc<Self>) {
         self.set_stage(ViewStage::Ended);
         // Until its last reader has ended, SQLite leaves changes in the journal.
-        let readers = self.places.take_all();
+        let readers = self.places.take(None, QUERIES_MAX);
         let _ended = until(Instant::now() + QUERIES_END, readers).await;
         let close = |view: &Self| {
             view.readers.lock().idle.clear();
@@ -317,10 +321,10 @@ impl LocalView {
         day_ms: i64,
         deadline: Instant,
     ) -> Result<Option<RowSet>, QueryError> {
-        let place = self.places.take(&query.scope.client);
-        let place = until(deadline, place).await.flatten();
+        let place = self.places.take(Some(&query.scope.client), 1);
+        let place = until(deadline, place).await;
         let place = place.ok_or(QueryError::Busy)?;
-        let (view, query) = (Arc::clone(self), Arc::clone(query));
+        let (view, timeout, query) = (Arc::clone(self), query.timeout, Arc::clone(query));
         let cancelled = CancellationToken::new();
         // If the caller is dropped, the query ends.
         let _guard = cancelled.clone().drop_guard();
@@ -329,7 +333,9 @@ impl LocalView {
             drop(place);
             read
         });
-        read.await.unwrap_or_else(|| {
+        // The full-text index has steps that cannot be interrupted. They keep their place.
+        let read = until(Instant::now() + timeout + QUERIES_END, read).await;
+        read.ok_or(QueryError::slow(timeout))?.unwrap_or_else(|| {
             Err(QueryError::Stalled {
                 namespace: self.namespace.clone(),
                 reason: "the query has panicked, and the log has the details".to_owned(),

@@ -38,7 +38,6 @@ mod message;
 mod node_views;
 pub(crate) mod own_rows;
 mod own_scan;
-mod places;
 pub(crate) mod reader;
 mod remote;
 pub(crate) mod restrict;
@@ -51,6 +50,7 @@ mod serve;
 mod shown;
 pub(crate) mod splice;
 mod split;
+mod steps;
 mod tokens;
 mod typed;
 

@@ -17,6 +17,7 @@ use super::definition::ViewDefinition;
 use super::reader::{SEARCHED_LENGTH_MAX, ViewReader};
 use super::restrict::QueryBrake;
 use super::schema::{FIXED_COLUMNS, FOLDED, ViewTables, quoted};
+use super::steps::failed_with;
 
 /// The copies of the rows in one file.
 #[derive(Debug, Default)]
@@ -219,10 +220,7 @@ impl OwnRows<'_> {
             }
             for (id, _) in new.difference(&old) {
                 if self.brake.is_over() {
-                    return Err(rusqlite::Error::SqliteFailure(
-                        ffi::Error::new(ffi::SQLITE_INTERRUPT),
-                        None,
-                    ));
+                    return Err(failed_with(ffi::SQLITE_INTERRUPT));
                 }
                 select.query_row([id], |row| {
                     (0..columns.len())

@@ -19,6 +19,7 @@ use super::own_scan::confined;
 use super::restrict::{QueryBrake, QueryGuard, restrict};
 use super::schema::{JSON_COLUMNS, ViewTables};
 use super::search::{SEPARATOR, with_searched_texts};
+use super::steps::{QueryAlarm, fit_values, guard_functions};
 use super::{math, search};
 use crate::planted::{NodeBug, planted};
 
@@ -112,6 +113,7 @@ impl ViewReader {
         search::register_for_reader(&connection, definition)?;
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, LENGTH_MAX)?;
         let guard = restrict(&mut connection, namespace)?;
+        guard_functions(&connection, &guard)?;
         Ok(Self {
             connection,
             tables: ViewTables::of(namespace),
@@ -144,7 +146,7 @@ impl ViewReader {
     ) -> Result<RowSet, QueryError> {
         *self.guard.brake.lock() = QueryBrake { until, cancelled };
         let statement = self.prepared(&query.sql);
-        let rows = statement.and_then(|mut it| Ok(self.rows(&mut it, &query.parameters)?));
+        let rows = statement.and_then(|mut it| Ok(self.rows(&mut it, &query.sql, query)?));
         rows.map_err(|failure| self.refusal(failure, query))
     }
 
@@ -239,7 +241,7 @@ impl ViewReader {
                 sql,
                 prefixes,
             )?;
-            self.prepared(&sql).ok()
+            Some((self.prepared(&sql).ok()?, sql))
         };
         self.connection
             .set_limit(Limit::SQLITE_LIMIT_LENGTH, LENGTH_MAX)?;
@@ -248,10 +250,11 @@ impl ViewReader {
         };
         let columns = distinct(self.checked(query)?.column_names().map(str::to_owned));
         let typed = self.typed(query, |sql| self.prepared(sql).is_ok());
-        let Some(mut statement) = typed.as_ref().map_or(Some(plain), |it| prepare(&it.sql)) else {
+        let Some((mut statement, sql)) = typed.as_ref().map_or(Some(plain), |it| prepare(&it.sql))
+        else {
             return Ok(None);
         };
-        let mut answer = self.rows(&mut statement, &query.parameters)?;
+        let mut answer = self.rows(&mut statement, &sql, query)?;
         if let Some(typed) = typed {
             typed.apply(&mut answer);
         }
@@ -291,19 +294,21 @@ impl ViewReader {
         let mut statement = self.checked(query)?;
         let columns = distinct(statement.column_names().map(str::to_owned));
         let typed = self.typed(query, |sql| self.prepared(sql).is_ok());
-        let sql = typed.as_ref().map_or(&query.sql, |typed| &typed.sql);
+        let mut sql = typed.as_ref().map_or(&query.sql, |typed| &typed.sql);
         let searched = with_searched_texts(sql, &self.tables);
         let length_max = searched
             .as_ref()
             .map_or(LENGTH_MAX, |_| SEARCHED_LENGTH_MAX);
         self.connection
             .set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max)?;
-        if let Some(Ok(rewritten)) = searched.as_ref().map(|sql| self.prepared(sql)) {
-            statement = rewritten;
+        if let Some(searched) = &searched
+            && let Ok(rewritten) = self.prepared(searched)
+        {
+            (statement, sql) = (rewritten, searched);
         } else if typed.is_some() {
             statement = self.prepared(sql)?;
         }
-        let mut answer = self.rows(&mut statement, &query.parameters)?;
+        let mut answer = self.rows(&mut statement, sql, query)?;
         if searched.is_some() {
             let origins = statement.columns_with_metadata();
             let is_stored: Vec<bool> = origins
@@ -384,7 +389,23 @@ impl ViewReader {
         }
     }
 
-    fn rows(&self, statement: &mut Statement<'_>, parameters: &[Cell]) -> rusqlite::Result<RowSet> {
+    /// Runs the statement that was prepared from `sql`, within the time of the query.
+    fn rows(
+        &self,
+        statement: &mut Statement<'_>,
+        sql: &str,
+        query: &ViewQuery,
+    ) -> rusqlite::Result<RowSet> {
+        let _alarm = QueryAlarm::set(&self.connection, self.guard.brake.lock().clone());
+        let length_max = self.connection.limit(Limit::SQLITE_LIMIT_LENGTH)?;
+        fit_values(&self.connection, sql, query.timeout)?;
+        let rows = self.run(statement, &query.parameters);
+        self.connection
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max)?;
+        rows
+    }
+
+    fn run(&self, statement: &mut Statement<'_>, parameters: &[Cell]) -> rusqlite::Result<RowSet> {
         for (at, parameter) in (1..=statement.parameter_count()).zip(parameters) {
             statement.raw_bind_parameter(at, parameter)?;
         }

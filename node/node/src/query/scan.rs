@@ -18,10 +18,10 @@ use super::definition::ViewDefinition;
 use super::error::QueryError;
 use super::file::RowChange;
 use super::local::until;
-use super::places::QueryPlaces;
 use super::reader::ViewQuery;
 use super::row::ViewRow;
 use super::scratch::ScratchTables;
+use crate::driver::limits::shares::SharedPool;
 use crate::keys::names::Names;
 use crate::mesh::session::SeenVersion;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -49,7 +49,7 @@ pub(super) struct ScannedShare {
 /// The scans of a node.
 #[derive(Debug)]
 pub(super) struct Scanner {
-    places: QueryPlaces,
+    places: SharedPool,
 }
 
 /// One scan in progress.
@@ -64,7 +64,7 @@ struct RunningScan<'a> {
 }
 
 /// The number of scans at the same time. Further ones wait.
-const SCANS_MAX: u32 = 4;
+const SCANS_MAX: usize = 4;
 /// The number of rows and of bytes after which a batch is reduced.
 const BATCH_ROWS: usize = 8_192;
 const BATCH_BYTES: usize = 16 << 20;
@@ -79,7 +79,7 @@ pub(super) fn partition_of(seen: &SeenVersion) -> Option<Partition> {
 
 impl Scanner {
     pub(super) fn new() -> Self {
-        let places = QueryPlaces::new(SCANS_MAX);
+        let places = SharedPool::new(meshwork_sync::QuotaKind::Queries, SCANS_MAX, SCANS_MAX / 2);
         Self { places }
     }
 
@@ -99,7 +99,7 @@ impl Scanner {
         let tables = ScratchTables::new(query.clone(), definition, cancelled);
         let place = until(
             Instant::now() + query.timeout,
-            self.places.take(&query.scope.client),
+            self.places.take(Some(&query.scope.client), 1),
         );
         let _place = place.await.ok_or(QueryError::Busy)?;
         let wanted = Partitions::from_bits(&share.partitions);
