@@ -106,6 +106,11 @@ pub trait Store {
     fn bytes_free(&self) -> u64 {
         u64::MAX
     }
+
+    /// The same for deletions, which may also use the reserve of a full disk.
+    fn bytes_free_for_deletions(&self) -> u64 {
+        self.bytes_free()
+    }
 }
 
 /// One change of a [`Batch`].

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use meshwork_store::{
@@ -37,6 +37,8 @@ pub(crate) struct Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DiskLimit {
     Size,
+    /// Only the reserve is free, which deletions may use.
+    Reserve,
     /// A quota, while the system still reports free space.
     Quota,
 }
@@ -44,15 +46,14 @@ pub(crate) enum DiskLimit {
 /// The free space that the system reports.
 #[derive(Debug, Default)]
 struct DiskRoom {
-    is_seen_full: AtomicBool,
+    used_bytes: AtomicU64,
 }
+
+const RESERVE_BYTES: u64 = 32 << 20;
 
 impl FreeSpace for DiskRoom {
     fn bytes_free(&self) -> io::Result<u64> {
-        Ok(match self.is_seen_full.load(Ordering::Relaxed) {
-            true => 0,
-            false => u64::MAX,
-        })
+        Ok(u64::MAX - self.used_bytes.load(Ordering::Relaxed))
     }
 }
 
@@ -80,20 +81,24 @@ impl Disk {
     pub(crate) fn records(&self) -> Arc<Records> {
         let engine: Arc<dyn Engine> = self.engine.clone();
         let room: Arc<dyn FreeSpace> = self.room.clone();
-        Arc::new(Records::within(engine, Headroom::new(room, 0)))
+        Arc::new(Records::within(engine, Headroom::new(room, RESERVE_BYTES)))
     }
 
-    /// Makes the disk refuse all writes, because it has reached this limit.
+    /// Makes the disk refuse writes, because it has reached this limit.
     pub(crate) fn fill(&mut self, limit: DiskLimit) {
-        self.full = true;
-        let is_seen = limit == DiskLimit::Size;
-        self.room.is_seen_full.store(is_seen, Ordering::Relaxed);
+        self.full = limit != DiskLimit::Reserve;
+        let used_bytes = match limit {
+            DiskLimit::Size => u64::MAX,
+            DiskLimit::Reserve => u64::MAX - RESERVE_BYTES,
+            DiskLimit::Quota => 0,
+        };
+        self.room.used_bytes.store(used_bytes, Ordering::Relaxed);
     }
 
     /// Makes the disk accept writes again.
     pub(crate) fn make_room(&mut self) {
         self.full = false;
-        self.room.is_seen_full.store(false, Ordering::Relaxed);
+        self.room.used_bytes.store(0, Ordering::Relaxed);
     }
 
     /// Adds a batch to the queue. If the disk was idle, a flush begins, and its duration is
@@ -124,12 +129,15 @@ impl Disk {
     pub(crate) fn end(&mut self) -> Vec<DiskEnded> {
         let batches = std::mem::take(&mut self.under_way);
         let group = Group::of(batches.iter().map(|(_, batch)| &**batch));
+        // The strong group may not use the reserve.
+        let lacks_room = self.room.used_bytes.load(Ordering::Relaxed) > 0
+            && group.changes().any(|(space, ..)| space == Space::Strong);
         if self.broken || std::mem::take(&mut self.fail_next_flush) {
             // The system has the data, but has not flushed it. After a power cut, any part of it
             // may be there.
             self.broken = true;
             self.engine.inject(Fault::FailFlush);
-        } else if self.full {
+        } else if self.full || lacks_room {
             self.engine.inject(Fault::Full);
         }
         let outcome = self.engine.commit(&group).map_err(|error| match error {

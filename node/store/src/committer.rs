@@ -36,7 +36,7 @@ use super::storage_thread::{CommitLimits, OnOutcome, QueuedBatch, Reserve, Store
 pub struct Committer {
     engine: Arc<dyn Engine>,
     queue: SyncSender<QueuedBatch>,
-    shared: Arc<StoreShared>,
+    pub(super) shared: Arc<StoreShared>,
     queue_bytes_max: u64,
     reserve_bytes: u64,
     thread: JoinHandle<Result<(), String>>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use meshwork_sync::{Record, Space};
 
+use super::free_space::FreeSpace;
 use super::group::Group;
 
 /// The progress of an engine's maintenance.
@@ -112,6 +113,26 @@ pub trait Engine: Debug + Send + Sync {
     /// The error of the engine. Nothing has changed.
     fn merge(&self, _bytes_free: u64) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Returns the disk space that the engine has set aside for deletions, in bytes.
+    ///
+    /// With `Some`, the engine supports [`Engine::reclaim`], and accepts groups while it rests.
+    fn spare_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns up to so many of the [spare bytes](Engine::spare_bytes) to the file system.
+    fn release_spare(&self, _bytes: u64) {}
+
+    /// Frees the space of journals and deleted records on a full disk, and then rests.
+    ///
+    /// Returns whether tables were merged. No group may be committed meanwhile.
+    ///
+    /// # Errors
+    /// The error of the engine. No record has changed.
+    fn reclaim(&self, _free_space: &dyn FreeSpace) -> Result<bool, String> {
+        Ok(false)
     }
 
     /// Returns the memory and disk usage.

@@ -9,9 +9,10 @@ use std::time::Duration;
 use std::{io, thread};
 
 use fjall::{
-    CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch,
-    PersistMode,
+    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError,
+    OwnedWriteBatch, PersistMode,
 };
+use lsm_tree::SeqNo;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::allocated;
 use meshwork_sync::{Record, Space};
@@ -22,6 +23,8 @@ use super::fjall_brake::{Brake, Due};
 use super::fjall_freed::FreedRecords;
 use super::fjall_memtables::SealedMemtables;
 use super::fjall_prefill::JournalPrefill;
+use super::fjall_reclaim::{RUNS_UNAIDED_MAX, TableSurvey, evacuate, may_add_table};
+use super::free_space::FreeSpace;
 use super::group::Group;
 use super::open::StoreConfig;
 use super::{fjall_creation, fjall_journal, fjall_remains, fjall_settling, fjall_sums, spare};
@@ -39,12 +42,14 @@ pub struct FjallEngine {
     brake: Locked<Brake>,
     due: Arc<Due>,
     freed: FreedRecords,
+    growth: spare::SpareGrowth,
     /// A merge holds this lock, because it writes to the journal from another thread.
     prefill: Mutex<JournalPrefill>,
 }
 
 /// The open database. The field `database` comes last, so that it is dropped after its keyspaces.
 pub(super) struct OpenDatabase {
+    background: Background,
     spaces: BTreeMap<Space, Keyspace>,
     pub(super) memtables: SealedMemtables,
     pub(super) database: Database,
@@ -55,7 +60,7 @@ pub(super) struct OpenDatabase {
 enum Background {
     /// The engine writes tables and merges them.
     Works,
-    /// The engine does no background work, and uses no more disk space. It must not be written to.
+    /// The engine does no background work, so only its journal grows.
     Rests,
 }
 
@@ -73,6 +78,7 @@ impl FjallEngine {
             brake: Locked::new(Brake::new(config.memtable_sizes(), due.clone())),
             due,
             freed: FreedRecords::open(folder),
+            growth: spare::SpareGrowth::default(),
             prefill: Mutex::default(),
         })
     }
@@ -80,11 +86,12 @@ impl FjallEngine {
     /// Opens the engine again, which removes unfinished tables.
     fn reopen(&self, background: Background) -> Result<(), String> {
         let mut guard = self.open.write().unwrap_or_else(PoisonError::into_inner);
+        let spare_bytes = spare::length(&self.folder);
         self.replace(&mut guard, || {
             spare::give(&self.folder);
             OpenDatabase::new(&self.folder, &self.config, background)
         })?;
-        spare::keep(&self.folder);
+        spare::extend(&self.folder, spare_bytes.max(spare::BYTES));
         // While the node is running, this file can only record a loss since its start, and the node
         // still considers its store complete.
         if self.folder.join(fjall_journal::LOST).exists() {
@@ -118,6 +125,68 @@ impl FjallEngine {
         unless_halted(|| open.write_out())
     }
 
+    /// Writes the records in memory to tables, and deletes the journals and all replaced tables.
+    fn empty_journals(&self) -> Result<(), String> {
+        let mut guard = self.open.write().unwrap_or_else(PoisonError::into_inner);
+        let open = guard.as_ref().ok_or("the store is closed")?;
+        // The lock excludes all readers, so no earlier version of a record or table is in use.
+        as_text(|| {
+            for space in open.spaces.values() {
+                space
+                    .tree
+                    .get_version_history_lock()
+                    .maintenance(space.path(), SeqNo::MAX)?;
+            }
+            Ok(open
+                .spaces
+                .values()
+                .try_for_each(|it| it.tree.flush_active_memtable(SeqNo::MAX))?)
+        })?;
+        self.replace(&mut guard, || {
+            fjall_journal::discard_all(&self.folder).map_err(|error| error.to_string())?;
+            as_text(|| OpenDatabase::open_engine(&self.folder, &self.config, Background::Rests))
+        })?;
+        Ok(())
+    }
+
+    /// Merges the tables of a space if this is worthwhile and possible, and returns whether it was.
+    fn reclaim_space(&self, space: Space, room: impl Fn() -> u64) -> Result<bool, String> {
+        let (bytes, runs) = self.with_open(|it| {
+            Ok((
+                it.space(space).disk_space(),
+                it.space(space).tree.l0_run_count(),
+            ))
+        })?;
+        if bytes > SURVEYED_BYTES && self.freed.due(space, bytes).is_none() {
+            return Ok(false);
+        }
+        let mut survey = self.with_open(|open| TableSurvey::of(open.space(space)))?;
+        if survey.stale_bytes() <= bytes / 50 && runs < RUNS_MERGED {
+            return Ok(false);
+        }
+        while self.with_open(|open| Ok(open.takes_unaided()))?
+            && let Some(keys) = survey.next_evacuation(room())
+        {
+            self.with_open(|open| evacuate(open, open.space(space), &keys))?;
+            self.empty_journals()?;
+        }
+        if !survey.can_merge(room()) {
+            return Ok(false);
+        }
+        self.with_open(|open| open.space(space).major_compact())?;
+        self.freed.merged(space);
+        self.empty_journals().map(|()| true)
+    }
+
+    fn with_open<T>(
+        &self,
+        call: impl FnOnce(&OpenDatabase) -> fjall::Result<T>,
+    ) -> Result<T, String> {
+        let guard = self.read();
+        let open = guard.as_ref().ok_or("the store is closed")?;
+        as_text(|| call(open))
+    }
+
     /// Closes the database, and then opens it again.
     fn replace<'a>(
         &self,
@@ -149,6 +218,7 @@ impl Engine for FjallEngine {
             Ok(Ok(())) => {
                 self.brake.lock().committed(open, group);
                 self.freed.note(group);
+                self.growth.note(&self.folder, group);
                 if let Ok(mut prefill) = self.prefill.try_lock() {
                     prefill.committed(&self.folder, group);
                 }
@@ -194,6 +264,12 @@ impl Engine for FjallEngine {
         let Some(open) = guard.as_ref() else {
             return Ok(None);
         };
+        if open.background == Background::Rests {
+            return open
+                .takes_unaided()
+                .then_some(None)
+                .ok_or(CommitGroup::Full);
+        }
         let mut brake = self.brake.lock();
         match unless_halted(|| brake.wait_for(open, group))? {
             None => Ok(None),
@@ -237,6 +313,39 @@ impl Engine for FjallEngine {
         let _journal = self.prefill.lock();
         catch_panic(|| fjall_settling::merge(open, &self.freed, bytes_free))?
             .map_err(|error| error.to_string())
+    }
+
+    fn spare_bytes(&self) -> Option<u64> {
+        Some(spare::for_deletions(&self.folder))
+    }
+
+    fn release_spare(&self, bytes: u64) {
+        spare::release(&self.folder, bytes);
+    }
+
+    fn reclaim(&self, free_space: &dyn FreeSpace) -> Result<bool, String> {
+        self.rest()?;
+        let spare_bytes = spare::length(&self.folder);
+        spare::release(&self.folder, spare_bytes);
+        let room = || free_space.bytes_free().unwrap_or_default();
+        let reclaim = || -> Result<bool, String> {
+            // The smaller spaces make room for the larger spaces.
+            let mut spaces =
+                self.with_open(|open| Ok(Space::ALL.map(|it| (open.space(it).disk_space(), it))))?;
+            spaces.sort_unstable();
+            for space in Space::ALL {
+                if !self.with_open(|open| may_add_table(open.space(space), room()))? {
+                    return Ok(false);
+                }
+            }
+            self.empty_journals()?;
+            spaces.into_iter().try_fold(false, |merged, (_, space)| {
+                Ok(self.reclaim_space(space, room)? || merged)
+            })
+        };
+        let merged = reclaim().or_else(|reason| self.rest().and(Err(reason)));
+        spare::extend(&self.folder, spare_bytes);
+        merged
     }
 
     fn load(&self) -> EngineLoad {
@@ -316,6 +425,7 @@ impl OpenDatabase {
         let keyspace = |space: Space| Ok((space, database.keyspace(space.name(), options)?));
         let spaces: fjall::Result<_> = Space::ALL.into_iter().map(keyspace).collect();
         Ok(Self {
+            background,
             spaces: spaces?,
             memtables: SealedMemtables::default(),
             database,
@@ -348,6 +458,13 @@ impl OpenDatabase {
         Ok(())
     }
 
+    /// Whether a commit returns without workers. Beyond these limits, `fjall` waits for them.
+    fn takes_unaided(&self) -> bool {
+        self.spaces
+            .values()
+            .all(|it| it.tree.l0_run_count() < RUNS_UNAIDED_MAX && it.sealed_memtable_count() < 4)
+    }
+
     /// Whether any records are waiting for their table.
     pub(super) fn is_writing_out(&self) -> bool {
         let mut spaces = self.spaces.values();
@@ -364,7 +481,7 @@ impl OpenDatabase {
         batch.commit()
     }
 
-    fn durable_batch(&self) -> OwnedWriteBatch {
+    pub(super) fn durable_batch(&self) -> OwnedWriteBatch {
         let batch = self.database.batch();
         batch.durability(Some(PersistMode::SyncData))
     }
@@ -432,6 +549,10 @@ fn unless_halted<T>(call: impl FnOnce() -> fjall::Result<T>) -> Result<T, Commit
     }
 }
 
+fn as_text<T>(call: impl FnOnce() -> fjall::Result<T>) -> Result<T, String> {
+    catch_panic(call)?.map_err(|error| error.to_string())
+}
+
 fn halted(error: &fjall::Error) -> CommitGroup {
     CommitGroup::Halted {
         reason: error.to_string(),
@@ -494,6 +615,11 @@ const MEMTABLE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// A journal that is longer than this many full memtables is replaced by a new one when there are
 /// few writes.
 const JOURNAL_MEMTABLES: u64 = 2;
+
+/// On a full disk, a larger space is read only if much of it is known to be deleted.
+const SURVEYED_BYTES: u64 = 256 << 20;
+/// The number of unmerged tables at which `fjall` begins a merge.
+const RUNS_MERGED: usize = 4;
 
 /// Longer than any key in the store.
 const NO_KEY: [u8; KEY_BYTES_MAX + 1] = [0xff; KEY_BYTES_MAX + 1];

@@ -146,6 +146,15 @@ pub(super) fn begin_next(folder: &Path) -> io::Result<()> {
     sync_folder(folder)
 }
 
+/// Replaces the journals of a closed store by an empty journal. All records must be in tables.
+pub(super) fn discard_all(folder: &Path) -> io::Result<()> {
+    let old = journals(folder)?;
+    begin_next(folder)?;
+    // Replaying a journal without its successors could bring deleted records back.
+    old.iter()
+        .try_for_each(|path| fs::remove_file(path).and_then(|()| sync_folder(folder)))
+}
+
 /// The file that names the damaged journals until the store has a new replica id.
 pub(super) const LOST: &str = "lost";
 const LOST_BYTES_MAX: usize = 16 * 1024;

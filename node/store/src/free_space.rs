@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meshwork_base::locked::Locked;
@@ -38,6 +39,8 @@ pub trait FreeSpace: Debug + Send + Sync {
 pub struct Headroom {
     free_space: Arc<dyn FreeSpace>,
     reserve_bytes: u64,
+    /// The free space that a resting engine needs in order to continue, or 0.
+    pub(super) resumes_at: Arc<AtomicU64>,
 }
 
 impl Headroom {
@@ -45,14 +48,34 @@ impl Headroom {
         Self {
             free_space,
             reserve_bytes,
+            resumes_at: Arc::default(),
         }
     }
 
     /// Returns the free space besides the reserve, in bytes.
     pub fn bytes(&self) -> u64 {
         let room = self.free_space.room_for(self.reserve_bytes);
-        room.saturating_sub(self.reserve_bytes)
+        match room < self.resumes_at.load(Ordering::Acquire) {
+            true => 0,
+            false => room.saturating_sub(self.reserve_bytes),
+        }
     }
+
+    /// Returns the space for deletions. It excludes twice the [`floor`], so that their batches fit.
+    pub(super) fn for_deletions(&self, spare_bytes: Option<u64>) -> u64 {
+        let room = self.free_space.room_for(self.reserve_bytes);
+        if spare_bytes.is_none() && room < self.resumes_at.load(Ordering::Acquire) {
+            return 0;
+        }
+        let room = room.saturating_add(spare_bytes.unwrap_or_default());
+        room.saturating_sub(2 * floor(self.reserve_bytes, spare_bytes))
+    }
+}
+
+/// Returns the free space that the batches of accepted changes must leave. An engine with spare
+/// bytes can do without background work, and thus needs hardly any.
+pub(super) fn floor(reserve_bytes: u64, spare_bytes: Option<u64>) -> u64 {
+    (reserve_bytes / 8).min(spare_bytes.map_or(u64::MAX, |_| 64 << 10))
 }
 
 /// The free space above which an earlier measurement is good enough. No program fills this much

@@ -134,6 +134,11 @@ impl Group {
         &self.freed
     }
 
+    /// Returns the length of all keys and values.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Whether the group contains no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -217,7 +217,7 @@ impl OpenStore {
             reserve_bytes: config.reserve_bytes,
             load: load_max(config),
         };
-        let headroom = Headroom::new(Arc::clone(&free_space), config.reserve_bytes);
+        let mut headroom = Headroom::new(Arc::clone(&free_space), config.reserve_bytes);
         let committer = Committer::start(
             engine.clone(),
             free_space,
@@ -226,6 +226,7 @@ impl OpenStore {
             on_outcome,
         )
         .map_err(|source| OpenStoreError::NoThread { source })?;
+        headroom.resumes_at = Arc::clone(&committer.shared.resumes_at);
         Ok((
             Arc::new(Records::within(engine, headroom).with_cipher(cipher)),
             committer,

@@ -63,6 +63,11 @@ impl Store for Records {
         headroom.map_or(u64::MAX, Headroom::bytes)
     }
 
+    fn bytes_free_for_deletions(&self) -> u64 {
+        let headroom = self.headroom.as_ref();
+        headroom.map_or(u64::MAX, |it| it.for_deletions(self.engine.spare_bytes()))
+    }
+
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
         let sealed = self.engine.get(space, key).map_err(|cause| match cause {
             ReadEngine::Damaged { .. } => damaged(space, key),

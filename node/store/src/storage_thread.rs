@@ -12,9 +12,10 @@ use meshwork_sync::{Batch, Change, Space};
 
 use super::committer::{Outcome, StoreFailure};
 use super::engine::{CommitGroup, Engine, EngineLoad, Settled};
-use super::free_space::FreeSpace;
+use super::free_space::{FreeSpace, floor};
 use super::group::Group;
 use super::load_watch::{EVERY, LoadWatch};
+use super::reclaim_pace::ReclaimPace;
 
 /// The limits of a committer.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +62,9 @@ pub(super) struct Worker {
     /// When the latest batch arrived.
     committed: Instant,
     lull: Lull,
+    reclaims: ReclaimPace,
+    /// The spare bytes of the engine at the start, which show whether it can write while it rests.
+    spare_bytes: Option<u64>,
     /// The thread that merges tables, which frees the disk space of removed records.
     merging: Option<JoinHandle<()>>,
 }
@@ -115,9 +119,12 @@ impl Worker {
             queued_bytes: AtomicU64::new(0),
             resumed_after: AtomicU64::new(NO_BATCH),
             bytes_needed: AtomicU64::new(0),
+            resumes_at: Arc::default(),
         };
         Self {
             cipher,
+            reclaims: ReclaimPace::new(),
+            spare_bytes: engine.spare_bytes(),
             engine,
             free_space,
             limits,
@@ -160,7 +167,60 @@ impl Worker {
             }
             self.watch_load();
             self.settle();
+            self.reclaim();
         }
+    }
+
+    /// Frees the space of deleted records on a full disk, where ordinary merges lack the room.
+    fn reclaim(&mut self) {
+        let reserve_bytes = self.limits.reserve_bytes;
+        let mut bytes_needed = match self.health {
+            Health::Writing => reserve_bytes,
+            Health::Full { bytes_needed } => bytes_needed,
+            Health::ReadOnly { .. } => return,
+        };
+        let scarce_room = |freed| {
+            // Files are refused long before other writes, so a large deletion counts earlier.
+            let more = if freed > BACKGROUND_BYTES / 4 {
+                BACKGROUND_BYTES
+            } else {
+                reserve_bytes / 4
+            };
+            let room = self.free_space.bytes_free().ok();
+            Some(
+                room.filter(|it| *it < bytes_needed.saturating_add(more))?
+                    + self.engine.spare_bytes()?,
+            )
+        };
+        if !self.reclaims.is_due(scarce_room) {
+            return;
+        }
+        self.merged();
+        let (began, before) = (Instant::now(), self.room());
+        match self.engine.reclaim(&*self.free_space) {
+            Ok(true) if self.room() > before.saturating_add(MORE_BYTES) => {
+                bytes_needed = reserve_bytes
+            }
+            Ok(_) => {}
+            Err(reason) => tracing::warn!(%reason, "the store could not free its disk space"),
+        }
+        self.reclaims = ReclaimPace::after(began.elapsed());
+        self.rest_until(bytes_needed);
+        if self.room() >= bytes_needed
+            && let Err(failure) = self.recover()
+        {
+            tracing::warn!(%failure, "the store cannot continue yet");
+        }
+    }
+
+    fn rest_until(&mut self, bytes_needed: u64) {
+        self.health = Health::Full { bytes_needed };
+        self.shared
+            .resumes_at
+            .store(bytes_needed, Ordering::Release);
+        self.shared
+            .bytes_needed
+            .store(bytes_needed, Ordering::Release);
     }
 
     /// Performs maintenance when there are few writes, which gradually frees memory and disk space.
@@ -266,7 +326,8 @@ impl Worker {
 
     fn commit(&mut self, round: Vec<QueuedBatch>) -> Answers {
         self.committed = Instant::now();
-        self.lull.bytes += round.iter().map(|one| one.bytes).sum::<u64>();
+        let written = round.iter().map(|one| one.bytes).sum::<u64>();
+        self.lull.bytes += written;
         let mut room = self.room_for(&round);
         let mut admitted: Vec<&Batch> = Vec::with_capacity(round.len());
         let mut answers = Answers::with_capacity(round.len());
@@ -279,7 +340,9 @@ impl Worker {
         }
         let group = Group::with_cipher(self.cipher.as_ref(), admitted);
         drop(round);
-        self.lull.frees |= group.freed().values().sum::<u64>() >= LULL_BYTES;
+        let freed = group.freed().values().sum::<u64>();
+        self.lull.frees |= freed >= LULL_BYTES;
+        self.reclaims.note([written, freed]);
         if !group.is_empty()
             && let Err(cause) = self.commit_group(&group)
         {
@@ -351,14 +414,25 @@ impl Worker {
         let bytes = one.bytes.saturating_mul(2);
         let reserve_bytes = match one.reserve {
             Reserve::Stays => self.limits.reserve_bytes,
-            Reserve::LeavesPart => self.limits.reserve_bytes / 8,
+            Reserve::LeavesPart => floor(self.limits.reserve_bytes, self.spare_bytes),
             Reserve::MayBeUsed => 0,
         };
         let mut bytes_needed = bytes.saturating_add(reserve_bytes);
+        let is_accepted = one.reserve != Reserve::Stays && self.spare_bytes.is_some();
+        let missing = bytes_needed.saturating_sub(*room);
+        if is_accepted && missing > 0 && self.engine.spare_bytes() >= Some(missing) {
+            self.engine.release_spare(missing);
+            *room = bytes_needed;
+        }
         if let Health::Full {
             bytes_needed: least,
         } = self.health
         {
+            // Deletions go to the journal, while the engine keeps resting.
+            if is_accepted && (bytes_needed..least).contains(room) {
+                *room -= bytes;
+                return Ok(());
+            }
             bytes_needed = bytes_needed.max(least);
         }
         let admitted = if *room < bytes_needed {
@@ -407,6 +481,7 @@ impl Worker {
                 .map_err(|reason| StoreFailure::NotRecovered { reason })?;
             tracing::info!("the store accepts writes again");
             self.health = Health::Writing;
+            self.shared.resumes_at.store(0, Ordering::Release);
         }
         self.shared.bytes_needed.store(0, Ordering::Release);
         Ok(())
@@ -462,11 +537,8 @@ impl Worker {
             bytes_needed,
             "the disk is full: writes are refused until there is room"
         );
-        self.health = Health::Full { bytes_needed };
+        self.rest_until(bytes_needed);
         self.stops.last = Some(Instant::now());
-        self.shared
-            .bytes_needed
-            .store(bytes_needed, Ordering::Release);
         StoreFailure::Full {
             bytes_free,
             bytes_needed,
@@ -567,6 +639,8 @@ pub(super) struct StoreShared {
     pub(super) resumed_after: AtomicU64,
     /// The free space at which writes are accepted again, in bytes, or 0 while they are accepted.
     pub(super) bytes_needed: AtomicU64,
+    /// The same while the engine rests, which no refused batch changes.
+    pub(super) resumes_at: Arc<AtomicU64>,
 }
 
 impl StoreShared {

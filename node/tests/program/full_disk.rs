@@ -11,7 +11,7 @@ use std::time::Duration;
 use meshwork_leaf::{Leaf, LeafError, LeafLimit, LeafTicket};
 use meshwork_sync::{Grant, Right};
 
-use crate::site::{PATIENCE, Site, eventually};
+use crate::site::{PATIENCE, Site, eventually, within};
 
 const FOLDER: &str = "MESHWORK_TEST_SMALL_DISK";
 const LOG: &str = "MESHWORK_TEST_LOG";
@@ -23,6 +23,14 @@ const SKIPPED: &str = "SKIPPED: making a small disk is not permitted here";
 #[ignore = "long"]
 fn a_full_disk_refuses_writes_says_so_and_takes_them_again() {
     if !run_on_small_disk("child_fills_the_disk", 96) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn deletions_free_a_disk_that_another_program_has_filled() {
+    if !run_on_small_disk("child_deletes_on_a_full_disk", 320) {
         eprintln!("{SKIPPED}");
     }
 }
@@ -192,4 +200,56 @@ fn child_fills_the_disk_of_a_leaf() {
     let leaf = open();
     assert_eq!(leaf.counter("a/n").get().unwrap(), added + 1);
     assert_eq!(leaf.status().readings_waiting, readings);
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_deletes_on_a_full_disk() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+        return;
+    };
+    let log = PathBuf::from(std::env::var(LOG).unwrap());
+    let (film, mut value) = (log.with_file_name("film"), vec![0; 1_000_000]);
+    std::fs::write(&film, vec![7; 40 << 20]).unwrap();
+    let mut site = Site::founded("one");
+    site.ok(&["files", "put", "films/", film.to_str().unwrap()]);
+    let mut noise = blake3::Hasher::new().finalize_xof();
+    for number in 0..80 {
+        noise.fill(&mut value);
+        let key = format!("app/{number}");
+        assert!(site.given(&["put", &key, "-"], &value).status.success());
+    }
+    site.ok(&["put", "notes/first", "kept"]);
+    let ticket = site.ok(&["invite", "--leaf", "--read", "notes/", "--write", "notes/"]);
+    let leaf = Leaf::open_or_join(log.with_file_name("leaf"), ticket.trim()).unwrap();
+    leaf.put("notes/leaf", "x").unwrap();
+    leaf.sync(PATIENCE).unwrap();
+    let mut ballast = std::fs::File::create(folder.join("ballast")).unwrap();
+    let mut fill = || std::io::copy(&mut std::io::repeat(1), &mut ballast).unwrap_err();
+    let is_writable = |site: &Site| site.run(&["put", "notes/more", "x"]).status.success();
+    fill();
+    leaf.delete("notes/leaf").unwrap();
+    eventually("the leaf deletes", || {
+        (!site.run(&["get", "notes/leaf"]).status.success()).then_some(())
+    });
+    site.log = Some(log);
+    let deletions: [&[&str]; 3] = [
+        &["del", "app/", "--all", "--yes"],
+        &["files", "rm", "films/film"],
+        &["erase", "notes/more", "--yes"],
+    ];
+    for deletion in deletions {
+        site.kill();
+        fill();
+        site.up();
+        assert!(!is_writable(&site));
+        site.ok(deletion);
+        if deletion[0] != "erase" {
+            within(2 * PATIENCE, deletion[0], || {
+                is_writable(&site).then_some(())
+            });
+        }
+    }
+    site.ok(&["history", "notes/first", "--purge", "--yes"]);
+    assert_eq!(site.ok(&["get", "notes/first"]), "kept");
 }

@@ -94,7 +94,7 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
         node.policies.rights.note_refused(from);
         return Err(Refusal::NotAllowed);
     }
-    if node.io.journal.is_full() || node.io.check_room(item.object.len()).is_err() {
+    if node.io.journal.is_full() || super::room::check_item(item, node).is_err() {
         node.io.note_missed();
         return Err(Refusal::Storage);
     }

@@ -56,7 +56,7 @@ impl Tombstones {
         };
         let until_ms = day_ms.saturating_sub(tolerance);
         let can =
-            node.io.takes_writes && node.io.store_failure().is_none() && !node.io.journal.is_full();
+            node.io.takes_writes && node.io.check_reserve(0).is_ok() && !node.io.journal.is_full();
         if until_ms == 0 || !can {
             return;
         }

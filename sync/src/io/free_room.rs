@@ -57,12 +57,22 @@ impl Io {
     /// After the disk has refused a batch, no change is accepted until this batch is stored,
     /// because later batches build on it.
     pub(crate) fn check_room(&self, bytes: usize) -> Result<(), StoreFailure> {
+        self.check_within(bytes, self.store.bytes_free())
+    }
+
+    /// Does the same for a change that makes room, and may therefore use the reserve.
+    pub(crate) fn check_reserve(&self, bytes: usize) -> Result<(), StoreFailure> {
+        self.check_room(bytes)
+            .or_else(|_full| self.check_within(bytes, self.store.bytes_free_for_deletions()))
+    }
+
+    fn check_within(&self, bytes: usize, bytes_free: u64) -> Result<(), StoreFailure> {
         if let Some(failure) = self.journal.failure() {
             return Err(failure.clone());
         }
         let pending = self.journal.pending_bytes().saturating_add(bytes);
         let needed = u64::try_from(pending.saturating_mul(BYTES_FACTOR)).unwrap_or(u64::MAX);
-        match self.journal.is_stuck() || needed.max(1) > self.store.bytes_free() {
+        match self.journal.is_stuck() || needed.max(1) > bytes_free {
             true => Err(StoreFailure::Full),
             false => Ok(()),
         }

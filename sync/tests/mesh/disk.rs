@@ -11,6 +11,8 @@ pub(crate) struct Disk {
     records: MemoryStore,
     room: RwLock<Option<u64>>,
     written: RwLock<usize>,
+    /// The further room for deletions.
+    pub(crate) reserve: RwLock<u64>,
 }
 
 impl Disk {
@@ -85,6 +87,11 @@ impl Disk {
 impl Store for Disk {
     fn bytes_free(&self) -> u64 {
         self.room.read().unwrap().unwrap_or(u64::MAX)
+    }
+
+    fn bytes_free_for_deletions(&self) -> u64 {
+        self.bytes_free()
+            .saturating_add(*self.reserve.read().unwrap())
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use meshwork_crdt::Op;
-use meshwork_sync::{Level, StoreFailure, WriteError};
+use meshwork_sync::{ErasureState, Level, Space, StoreFailure, WriteError};
 
 use crate::claims::mesh;
 use crate::offline::{name, read, sum, write};
@@ -96,4 +96,40 @@ fn what_a_full_disk_refused_is_offered_as_soon_as_there_is_room() {
     sim.on(1, |core| core.handle_short_of_room(now, BTreeSet::new()));
     sim.run_for(secs(1));
     assert_eq!(sums(&mut sim, 0), [1, 1]);
+}
+
+#[test]
+fn full_replicas_delete_and_erase_but_store_nothing_new() {
+    let mut sim = mesh(3);
+    let put = || Op::Put(vec![7; 100_000]);
+    let fill = |sim: &Sim, node: usize| {
+        sim.nodes[node].disk.fill();
+        *sim.nodes[node].disk.reserve.write().unwrap() = 1 << 20;
+    };
+    let values = |sim: &Sim| [0, 1, 2].map(|n| sim.nodes[n].disk.bytes(Space::Objects) / 100_000);
+    for key in [0, 1] {
+        write(&mut sim, 0, &name(key), put(), Level::All).unwrap();
+    }
+    fill(&sim, 0);
+    write(&mut sim, 1, &name(2), put(), Level::Quorum).unwrap();
+    sim.run_for(secs(1));
+    fill(&sim, 1);
+    fill(&sim, 2);
+    assert_eq!(values(&sim), [2, 3, 3]);
+    for (key, op) in [(0, put()), (3, Op::Add(1)), (3, Op::Delete)] {
+        let refused = write(&mut sim, 0, &name(key), op, Level::All);
+        assert_eq!(refused, Err(WriteError::Store(StoreFailure::Full)));
+    }
+    // The coordinator has missed the second of these keys.
+    for key in [0, 2] {
+        write(&mut sim, 0, &name(key), Op::Delete, Level::All).unwrap();
+    }
+    assert_eq!(values(&sim), [1; 3]);
+    sim.on(0, |core| {
+        core.administer()
+            .set_erasure("alerts/", ErasureState::Erased)
+            .unwrap()
+    });
+    sim.run_for(secs(10));
+    assert_eq!(values(&sim), [0; 3]);
 }

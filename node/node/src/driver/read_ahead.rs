@@ -122,6 +122,10 @@ impl Store for TimedStore {
         self.store.bytes_free()
     }
 
+    fn bytes_free_for_deletions(&self) -> u64 {
+        self.store.bytes_free_for_deletions()
+    }
+
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadStore> {
         let began = (space == Space::Objects).then(Instant::now);
         let found = self.store.get(space, key);

@@ -91,6 +91,9 @@ pub async fn read_references(
         };
         uses = left;
     }
+    if is_delivered && yields_room(mesh, &uses).await {
+        uses.clear();
+    }
     let namespaces = namespaces_of(&uses);
     let is_kept = !namespaces.is_disjoint(kept);
     found.need = match (uses.is_empty(), is_delivered) {
@@ -100,6 +103,27 @@ pub async fn read_references(
         (false, _) => ContentNeed::CopiesAndHere(copies_for(mesh, namespaces).await),
     };
     found
+}
+
+/// Whether only the history needs a content, on a disk that is nearly full. The references stay, so
+/// members with room keep their copies.
+async fn yields_room(mesh: &Mesh, uses: &[ContentUse]) -> bool {
+    let is_past = uses.iter().all(|it| matches!(it, ContentUse::Past(..)));
+    if !is_past
+        || !mesh
+            .running
+            .contents
+            .as_ref()
+            .is_some_and(|it| it.uploads().is_disk_short())
+    {
+        return false;
+    }
+    for file in uses.iter().filter_map(ContentUse::file) {
+        if state_of(mesh, file, Level::Quorum).await != ReferredFile::Gone {
+            return false;
+        }
+    }
+    true
 }
 
 fn is_erased(found: &ContentUse, erasures: &Erasures) -> bool {
@@ -134,9 +158,9 @@ pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
 
 /// Returns the files that refer to a content, as far as this node can find out.
 pub(super) async fn files_of(mesh: &Mesh, root: &[u8; 32]) -> Vec<Key> {
-    let uses = read_uses_at(mesh, root, Level::Any).await;
-    let files = uses.iter().flatten().filter_map(ContentUse::file);
-    files.map(|file| file.key.clone()).collect()
+    mesh.referring_files(root, Level::Any)
+        .await
+        .unwrap_or_default()
 }
 
 /// Whether a version exists and may lack its reference, or `None` if this is unknown.

@@ -63,6 +63,8 @@ pub(super) struct HolderService {
     erased_at: Option<Instant>,
     /// When the search for erased contents is repeated, because some were undecided or in use.
     erase_again_at: Option<Instant>,
+    /// When a full disk may cause the next search for the contents of deleted files.
+    reclaim_at: Instant,
 }
 
 /// The handover of a node that is about to leave the mesh.
@@ -82,6 +84,8 @@ const SURVEY_PAUSE_ON_BATTERY: Duration = Duration::from_secs(30);
 const COUNT_EVERY: Duration = Duration::from_mins(10);
 const COUNT_AFTER_CHANGE: Duration = Duration::from_secs(5);
 const COUNT_EVERY_FULL: Duration = Duration::from_secs(30);
+/// The pause between two searches on a full disk, for each content.
+const RECLAIM_MS_EACH: u64 = 20;
 /// The time after an erasure in which sweeps are repeated, with exponential backoff.
 const ERASES_FOR: Duration = Duration::from_mins(30);
 /// The time after which other members replace one that is down. Most machines return before.
@@ -125,6 +129,7 @@ impl HolderService {
             leaving: None,
             erased_at: None,
             erase_again_at: None,
+            reclaim_at: now,
         }
     }
 
@@ -532,6 +537,11 @@ impl HolderService {
 
     fn handle_count(&mut self, count: SpaceCount) {
         let now = Instant::now();
+        let is_short = count.contents > 0 && self.tools.contents.uploads().is_disk_short();
+        if is_short && self.reclaim_at <= now {
+            self.reclaim_at = now + Duration::from_millis(RECLAIM_MS_EACH * count.contents);
+            self.schedule.hurry(now);
+        }
         // Counting takes at most a fiftieth of the time.
         self.count_pause = COUNT_AFTER_CHANGE.max(50 * count.took);
         self.count_at = match std::mem::take(&mut self.count_again) {
@@ -539,7 +549,7 @@ impl HolderService {
             false => {
                 self.needed_here.clear();
                 // A node with a full disk offers room again soon after space was freed.
-                let is_full = count.limits.cache_bytes < ROOM_UNIT_MIB << 20
+                let is_full = (is_short || count.limits.cache_bytes < ROOM_UNIT_MIB << 20)
                     && self.survey.as_ref().is_none_or(|it| !it.is_on_battery);
                 Some(
                     now + self.count_pause.max(if is_full {

@@ -78,6 +78,7 @@ impl Inner {
 
     fn fill_disk(&mut self, machine: usize, lasts: Duration) {
         let limit = match self.disk_rng.random_bool(0.5) {
+            true if machine.is_multiple_of(2) => DiskLimit::Reserve,
             true => DiskLimit::Size,
             false => DiskLimit::Quota,
         };

@@ -102,3 +102,68 @@ fn a_few_long_records_that_were_removed_give_back_their_disk_after_a_restart_too
     assert_eq!(left.len(), 4);
     engine.close().unwrap();
 }
+
+/// A disk that holds only a folder.
+#[derive(Debug)]
+struct FolderDisk(std::path::PathBuf, u64);
+
+impl crate::FreeSpace for FolderDisk {
+    fn bytes_free(&self) -> std::io::Result<u64> {
+        Ok(self.1.saturating_sub(folder_bytes(&self.0)))
+    }
+}
+
+#[test]
+fn deleted_records_leave_a_disk_without_room_for_the_live_records() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || open_engine(folder.path(), &config(EngineKind::Fjall)).unwrap();
+    let (engine, files) = (open(), folder.path().join("fjall"));
+    let value = |key: [u8; 2]| {
+        let mut bytes = vec![0; 20_000];
+        blake3::Hasher::new()
+            .update(&key)
+            .finalize_xof()
+            .fill(&mut bytes);
+        bytes
+    };
+    let keys = |table: u8| (0..40_u8).map(move |number| [table, number]);
+    // Without any room, each batch becomes a table, and none is merged.
+    let write_table = |change: &dyn Fn(&mut Batch)| {
+        let mut batch = Batch::default();
+        change(&mut batch);
+        commit(&*engine, batch);
+        assert!(!engine.reclaim(&FolderDisk(files.clone(), 0)).unwrap());
+    };
+    // An evacuation must keep the tombstones that hide the values in this wider table.
+    write_table(&|batch| (0..8).for_each(|table| batch.put(Space::Objects, [table, 1], *b"old")));
+    for table in 0..8 {
+        write_table(&|batch| {
+            keys(table).for_each(|key| batch.put(Space::Objects, key, value(key)))
+        });
+        write_table(&|batch| {
+            keys(table)
+                .filter(|key| key[1] % 4 > 0)
+                .for_each(|key| batch.delete(Space::Objects, key))
+        });
+    }
+    let before = folder_bytes(&files);
+    assert!(
+        engine
+            .reclaim(&FolderDisk(files.clone(), before + before / 16))
+            .unwrap()
+    );
+    assert!(folder_bytes(&files) < before / 3);
+    commit(
+        &*engine,
+        super::put(Space::Objects, &[8, 0], &value([8, 0])),
+    );
+    drop(engine);
+    let left = Records::new(open())
+        .scan(Space::Objects, &[], None, 999)
+        .unwrap();
+    let expected = (0..8).flat_map(keys).step_by(4).chain([[8, 0]]);
+    assert!(
+        left.into_iter()
+            .eq(expected.map(|key| (key.to_vec(), value(key))))
+    );
+}
