@@ -15,6 +15,7 @@ use super::client::NodeClient;
 use super::exit::{Exit, Failure};
 use super::files_get::{self, FilesGetArgs};
 use super::files_put::{self, FilesPutArgs};
+use super::files_uploads::{self, FilesUploadsArgs};
 use super::key::{self, Reach, prefix_bytes};
 use super::ls;
 use super::{output, show};
@@ -39,6 +40,8 @@ pub(crate) enum FilesCommand {
     /// Delete files
     #[command(visible_aliases = ["del", "delete", "remove"])]
     Rm(FilesRmArgs),
+    /// List or discard the unfinished uploads on this node
+    Uploads(FilesUploadsArgs),
 }
 
 #[derive(Debug, Args)]
@@ -89,6 +92,7 @@ pub(crate) fn run(folder: &Path, command: &FilesCommand) -> Result<(), Failure> 
         FilesCommand::Get(args) => files_get::run(folder, args),
         FilesCommand::Ls(args) => list(folder, args),
         FilesCommand::Rm(args) => remove(folder, args),
+        FilesCommand::Uploads(args) => files_uploads::run(folder, args),
     }
 }
 

@@ -1,3 +1,4 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
 pub use crate::content::plan::TransferPlan;
+pub use crate::content::store::unfinished::{UnfinishedUpload, UnfinishedUploads};

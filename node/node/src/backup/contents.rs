@@ -105,7 +105,7 @@ async fn absent(mesh: &Mesh, mut wanted: Vec<ContentId>) -> Vec<ContentId> {
 pub async fn begin_content(mesh: &Mesh, id: ContentId) -> Result<FileUpload, FileError> {
     let contents = mesh.stored_contents()?;
     contents.check_room(id.bytes).await?;
-    Ok(FileUpload::new(contents))
+    Ok(FileUpload::new(contents, None))
 }
 
 /// Stores the content, and lets other members copy it. Returns whether it has this address.

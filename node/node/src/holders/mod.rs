@@ -42,6 +42,7 @@ mod schedule;
 mod service;
 mod space;
 mod tasks;
+mod uploads;
 mod verify;
 
 use service::HolderService;
@@ -63,6 +64,10 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         mesh: mesh.downgrade(),
         contents,
     };
+    tokio::spawn(uploads::end_uploads(
+        tools.contents.clone(),
+        follow_erasures(mesh),
+    ));
     tokio::spawn(verify::verify_all(tools.clone()));
     tokio::spawn(owed::add_owed(tools.clone()));
     tokio::spawn(carried::fetch_carried(tools.clone()));

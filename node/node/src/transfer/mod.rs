@@ -48,6 +48,7 @@ use meshwork_store::content::{
     ContentId, ContentStore, GROUP_BYTES, GroupRanges, KeptNamespaces, NewContent, StoreContent,
 };
 use meshwork_store::encryption::DataFiles;
+use meshwork_store::internals::{UnfinishedUpload, UnfinishedUploads};
 use meshwork_sync::Key;
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{DESCRIBED_MAX, KeepAnswer, KeepWish, WrittenReference};
@@ -71,6 +72,7 @@ pub struct Contents(Arc<ContentsState>);
 #[derive(Debug)]
 struct ContentsState {
     store: Arc<ContentStore>,
+    uploads: UnfinishedUploads,
     net: Net,
     /// The fetches in progress, which end with their last reader.
     fetches: Locked<BTreeMap<ContentId, Weak<FetchHandle>>>,
@@ -128,7 +130,7 @@ impl Contents {
     pub(crate) fn start(files: &DataFiles, net: Net, settings: &Settings) -> Self {
         let stop = net.stopping();
         let store = Arc::new(ContentStore::of(files));
-        store.clean_uploads();
+        let uploads = UnfinishedUploads::load(Arc::clone(&store));
         let (errands, new_errands) = mpsc::channel(ERRANDS_MAX);
         let figures = Arc::new(ContentFigures::default());
         let traffic = Arc::new(ContentTraffic::new(settings));
@@ -145,6 +147,7 @@ impl Contents {
         }
         Self(Arc::new(ContentsState {
             store,
+            uploads,
             net,
             fetches: Locked::default(),
             slots: Arc::new(Semaphore::new(FETCHES_MAX)),
@@ -239,13 +242,33 @@ impl Contents {
         self.0.stop.clone()
     }
 
+    pub fn uploads(&self) -> &UnfinishedUploads {
+        &self.0.uploads
+    }
+
+    /// Deletes some unfinished uploads, and returns them.
+    pub async fn discard_uploads(
+        &self,
+        is_unwanted: impl Fn(&UnfinishedUpload) -> bool + Send + 'static,
+    ) -> Vec<UnfinishedUpload> {
+        let uploads = self.0.uploads.clone();
+        blocking(move || uploads.discard(is_unwanted))
+            .await
+            .unwrap_or_default()
+    }
+
     /// Begins an upload, or continues the one with this name.
     pub(crate) async fn receive(
         &self,
+        key: Option<Key>,
         upload: Option<Vec<u8>>,
     ) -> Result<NewContent, StoreContent> {
-        let store = Arc::clone(&self.0.store);
-        blocking(move || store.receive(upload.as_deref())).await?
+        let state = Arc::clone(&self.0);
+        blocking(move || match key {
+            Some(key) => state.uploads.receive(key, upload.as_deref()),
+            None => state.store.receive(None),
+        })
+        .await?
     }
 
     /// Refuses bytes for which the disk has no room.

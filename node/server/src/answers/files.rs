@@ -77,3 +77,28 @@ pub struct FilePlaces {
     /// The number of other connected members that have the whole content.
     pub members: usize,
 }
+
+/// Unfinished uploads on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UploadList {
+    /// The uploads, the largest first.
+    pub uploads: Vec<ListedUpload>,
+}
+
+/// An upload that has begun and not ended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ListedUpload {
+    /// The key of the file. It is absent if an earlier release has begun the upload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The number of received bytes.
+    pub bytes: u64,
+    /// When the last bytes arrived, in milliseconds since 1970.
+    pub changed_ms: u64,
+    /// Whether a request is sending more bytes.
+    pub running: bool,
+}

@@ -181,6 +181,47 @@ async fn an_interrupted_upload_continues() {
 }
 
 #[tokio::test]
+async fn unfinished_uploads_are_listed_discarded_and_erased() {
+    let home = Home::open().await;
+    for user in ["ann", "bob", "eve"] {
+        let head = home.head(
+            "PUT",
+            &format!("/v1/files/films/{user}/a?upload=u"),
+            "Content-Length: 900000\r\n",
+        );
+        let mut stream = tokio::net::TcpStream::connect(home.http.address())
+            .await
+            .unwrap();
+        let begun = [head.as_bytes(), &film(800_000)].concat();
+        tokio::io::AsyncWriteExt::write_all(&mut stream, &begun)
+            .await
+            .unwrap();
+    }
+    let are_left = async |count| {
+        let list = home.read("/v1/uploads").await;
+        let uploads = list["uploads"].as_array().unwrap();
+        uploads.len() == count && uploads.iter().all(|it| it["running"] == false)
+    };
+    until("the uploads are not listed", async || are_left(3).await).await;
+    let discarded = home
+        .ask("DELETE", "/v1/uploads?prefix=films/eve/", "", b"")
+        .await;
+    assert_eq!(discarded.json()["uploads"][0]["key"], "films/eve/a");
+    let erased = home
+        .post("/v1/erasures", r#"{"prefixes":["films/ann/"]}"#)
+        .await;
+    assert_eq!(erased.status, 200);
+    until("the upload is not erased", async || are_left(1).await).await;
+    for user in ["ann", "bob", "eve"] {
+        let progress = home
+            .read(&format!("/v1/uploads/films/{user}/a?upload=u"))
+            .await;
+        assert_eq!(progress["bytes"] != 0, user == "bob");
+    }
+    home.close().await;
+}
+
+#[tokio::test]
 async fn another_member_fetches_the_parts_that_are_read() {
     let home = Home::open().await;
     let film = film(40_000_000);

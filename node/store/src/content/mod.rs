@@ -16,7 +16,7 @@ mod pieces;
 pub(crate) mod plan;
 mod ranges;
 mod reuse;
-mod store;
+pub(crate) mod store;
 mod stored;
 #[expect(deprecated, reason = "released types")]
 mod timed_plan;

@@ -1,6 +1,7 @@
 //! The folder with the contents of a node.
 
 mod convert;
+pub(crate) mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -158,14 +159,17 @@ impl ContentStore {
 
     /// Begins an upload, or continues the one with this name.
     pub fn receive(self: &Arc<Self>, upload: Option<&[u8]>) -> Result<NewContent, StoreContent> {
-        let files = match upload {
+        NewContent::open(Arc::clone(self), self.files_of(upload)?)
+    }
+
+    fn files_of(&self, upload: Option<&[u8]>) -> io::Result<UploadFiles> {
+        Ok(match upload {
             Some(name) => self.upload(name),
             None => {
                 let disk = Arc::clone(&self.disk);
                 UploadFiles::unnamed(disk, &self.folder.join(NEW)).map_err(io::Error::other)?
             }
-        };
-        NewContent::open(Arc::clone(self), files)
+        })
     }
 
     /// Returns the number of bytes of an unfinished upload with this name.
@@ -301,7 +305,9 @@ impl ContentStore {
     pub fn clean_uploads(&self) {
         let too_old = SystemTime::now().checked_sub(UPLOAD_KEPT_FOR);
         for path in self.disk.list(&self.folder.join(NEW)) {
-            if !UploadFiles::is_named(&path) || self.disk.changed(&path) < too_old {
+            if !UploadFiles::is_named(&path)
+                || self.disk.changed(&path.with_extension("")) < too_old
+            {
                 self.remove_file(&path);
             }
         }

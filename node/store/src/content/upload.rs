@@ -11,6 +11,7 @@ use meshwork_base::admission::{NoEntropy, random};
 use super::disk::ContentDisk;
 use super::id::{CONTENT_BYTES_MAX, ContentId};
 use super::pieces::{Piece, PieceFile, in_memory};
+use super::store::unfinished::RunningUpload;
 use super::store::{ContentStore, PinnedContent, StoreContent};
 use super::tree::{
     GROUP_BYTES, HASH_BYTES, HASHED_GROUPS, PAGE_HASHES, TreeBuilder, TreeShape, group_hash,
@@ -34,6 +35,7 @@ pub struct NewContent {
     fresh: Vec<u8>,
     // The files are closed before they are removed.
     files: UploadFiles,
+    running: Option<RunningUpload>,
 }
 
 /// The paths of an upload.
@@ -65,6 +67,10 @@ impl UploadFiles {
     pub(super) fn is_named(path: &Path) -> bool {
         let name = path.file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| name.starts_with(NAMED))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.data
     }
 
     pub(super) fn exist(&self) -> bool {
@@ -112,9 +118,15 @@ impl NewContent {
             rest: Vec::new(),
             fresh: Vec::new(),
             files,
+            running: None,
         };
         new.resume()?;
         Ok(new)
+    }
+
+    pub(super) fn tracked_by(mut self, running: RunningUpload) -> Result<Self, StoreContent> {
+        self.running.insert(running).note(self.bytes)?;
+        Ok(self)
     }
 
     /// Returns the number of received bytes.
@@ -182,6 +194,11 @@ impl NewContent {
         self.add_groups(complete)?;
         self.rest.extend_from_slice(rest);
         self.bytes += bytes.len() as u64;
+        if let Some(running) = &self.running {
+            running.note(self.bytes)?;
+            // Many uploads of unknown lengths must not use up the room of the records.
+            self.store.check_room(1)?;
+        }
         if self.fresh.len() as u64 >= FLUSH_GROUPS * HASH_BYTES {
             self.flush()?;
             self.store.check_room(FLUSH_GROUPS * GROUP_BYTES)?;
