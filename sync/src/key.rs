@@ -302,6 +302,15 @@ impl Prefix {
     }
 }
 
+/// The prefix of the namespaces that the mesh itself uses.
+const OWN: &str = "meshwork.";
+
+/// Whether the mesh itself uses a namespace.
+#[must_use]
+pub fn is_own(namespace: &str) -> bool {
+    namespace.starts_with(OWN)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

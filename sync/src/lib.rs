@@ -47,6 +47,7 @@ mod partitions;
 mod placement;
 mod planted;
 mod policy;
+mod quota;
 pub mod reconcile;
 mod records;
 mod replication;
@@ -94,6 +95,7 @@ pub use message::mirror::MirrorMessage;
 pub use message::policy::{Policy, is_own};
 pub use message::published::Published;
 pub use message::survey::{SurveyAnswer, SurveyQuestion, Surveyed};
+pub use message::usage::UsageMessage;
 pub use message::{
     DecodeMessage, Exchange, Item, Message, Refusal, RejectMessage, Step, TAKEN, WIRE_VERSION,
 };
@@ -113,6 +115,8 @@ pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;
 pub use policy::tokens::{Grant, Right, TokenRecord};
 pub use policy::{Administration, Policies};
+pub use quota::error::{OverQuota, QuotaKind};
+pub use quota::weight::FILE_MARK;
 pub use replication::Replication;
 pub use request::lifetime::{Expires, InvalidLifetime, Lifetime};
 pub use request::lists::{Copy, List, Listed, Located};
@@ -125,7 +129,6 @@ pub use request::{
 pub use rollback::Rollback;
 pub use storage::dots::{stored_dots, stored_writes};
 pub use storage::names::stored_names;
-pub use storage::objects::FILE_MARK;
 pub use storage::seen::stored_seen;
 pub use store::{Batch, Change, ReadStore, Record, Space, Store, readable_records, scan_slots};
 pub use terms::Terms;
@@ -136,12 +139,20 @@ pub use watch::topics::PublishError;
 /// Items for the other crates of Meshwork. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::coordinator::admission::WeighedChange;
     pub use crate::delivery::status::SecondCopy;
     pub use crate::planted::NeighbourBug;
     pub use crate::policy::mesh_keys::{
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
     };
+    pub use crate::policy::quotas::set_quota;
+    pub use crate::quota::rules::{QuotaLimits, QuotaRule};
+    pub use crate::quota::verdict::{AccountUsage, Author};
     pub use crate::replication::figures::has_second_copy;
+    pub use crate::replication::quotas::{
+        PendingData, judge_pending, judge_transaction, largest_accounts, note_author,
+        poll_usage_counted, quota_rules, weigh_change,
+    };
     pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
 

@@ -170,6 +170,12 @@ pub enum Refusal {
         "the change was found in a restored or cloned store, and its original may have sent it"
     )]
     CopiedStore,
+    #[error("the quota of bytes is used up: delete some data, and retry the change")]
+    ByteQuota,
+    #[error("the quota of keys is used up: delete some, and retry the change")]
+    KeyQuota,
+    #[error("the quota of projects is used up: delete some, and retry the change")]
+    ProjectQuota,
 }
 
 /// The reason why a member does not serve a leaf.

@@ -34,6 +34,7 @@ impl Coordinator {
         | Output::History { id, .. } = output
         {
             self.open_ended.remove(id);
+            self.authors.remove(id);
         }
     }
 

@@ -15,6 +15,7 @@
 //! is offline or holds no copy, and states merge instead of being left to the client.
 
 mod acknowledgements;
+pub(crate) mod admission;
 mod deadlines;
 pub(crate) mod histories;
 pub(crate) mod incoming;
@@ -23,6 +24,7 @@ pub(crate) mod locate;
 mod own_writes;
 pub(crate) mod pending;
 pub(crate) mod reads;
+mod room;
 pub(crate) mod waiting;
 pub(crate) mod writes;
 
@@ -38,7 +40,8 @@ use crate::coordinator::reads::pending::PendingRead;
 use crate::coordinator::reads::windows::ValueWindows;
 use crate::coordinator::waiting::Waiting;
 use crate::message::listing::ListPage;
-use crate::request::RequestId;
+use crate::quota::verdict::Author;
+use crate::request::{KeyChange, RequestId};
 
 /// The requests in progress.
 pub(crate) struct Coordinator {
@@ -54,6 +57,8 @@ pub(crate) struct Coordinator {
     /// The requests with a timeout of silence, each with its start and this timeout.
     open_ended: BTreeMap<RequestId, (Time, Duration)>,
     windows: ValueWindows,
+    /// The authors of the writes in progress, apart from the default.
+    pub(crate) authors: BTreeMap<RequestId, Author>,
 }
 
 impl Coordinator {
@@ -69,6 +74,7 @@ impl Coordinator {
             histories: Histories::default(),
             open_ended: BTreeMap::new(),
             windows: ValueWindows::default(),
+            authors: BTreeMap::new(),
         }
     }
 
@@ -80,6 +86,14 @@ impl Coordinator {
     /// Whether a request waits for the delivery of this change.
     pub(crate) fn awaits(&self, seq: u64) -> bool {
         self.waiting_for.contains_key(&seq)
+    }
+
+    /// Returns the author of a write. A claim is judged before its decision, which is final.
+    fn author(&self, id: RequestId, write: &KeyChange) -> Author {
+        match write.work.is_decision() {
+            true => Author::Admitted,
+            false => self.authors.get(&id).cloned().unwrap_or_default(),
+        }
     }
 
     /// The number of reads and writes in progress.

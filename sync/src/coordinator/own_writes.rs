@@ -11,6 +11,7 @@ use crate::decided::decision;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
 use crate::output::Output;
+use crate::quota::verdict::Author;
 use crate::request::lifetime::Expires;
 use crate::request::work::{Work, WorkFunction};
 use crate::request::{KeyChange, Level};
@@ -76,7 +77,13 @@ impl Coordinator {
             timeout: Duration::ZERO,
         };
         node.io.assume_clock();
-        let applied = self.apply(&change, CopyQuality::Current, node, cache);
+        let applied = self.apply(
+            &change,
+            &Author::Admitted,
+            CopyQuality::Current,
+            node,
+            cache,
+        );
         applied.inspect(|_| node.delivery.wake()).is_ok()
     }
 }

@@ -11,9 +11,10 @@ use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 
 use crate::cache::Cache;
-use crate::coordinator::Coordinator;
+use crate::coordinator::admission::judge;
 use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
+use crate::coordinator::{Coordinator, room};
 use crate::entry_id::changes_entry;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::history::renewals::deadline_of_parts;
@@ -26,6 +27,7 @@ use crate::output::Output;
 use crate::policy::erasures::ErasureState;
 use crate::policy::namespaces::is_kept_by_nodes;
 use crate::policy::tokens::Right;
+use crate::quota::verdict::Author;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
 use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError};
@@ -61,8 +63,9 @@ impl Coordinator {
         let is_replica = node.holdings.is_replica(position.partition());
         let reaches = node.reaches_any(&position);
         let here = node.quality(position.partition());
-        let is_short =
-            (write.work.looks() || write.expires == Expires::KEEP) && here < CopyQuality::Current;
+        let is_short = (write.work.looks() || write.expires == Expires::KEEP)
+            && here < CopyQuality::Current
+            || write.work.is_deletion() && node.io.lags();
         let is_alone =
             write.level <= Level::Any && !is_replica && cache.writes_alone(&write.key, node);
         if reaches && (!is_replica || is_short) && !is_alone && !is_mirrored(&write, node, cache) {
@@ -74,7 +77,7 @@ impl Coordinator {
         if reaches {
             cache.know_whole(&position, node);
         }
-        match self.apply(&write, here, node, cache) {
+        match self.apply(&write, &self.author(id, &write), here, node, cache) {
             Err(WriteError::NotHere) if reaches => {
                 let timeout = write.timeout;
                 self.fetch_before(id, write, timeout, node, cache);
@@ -94,7 +97,7 @@ impl Coordinator {
         let Work::Merge(delta) = &write.work else {
             return Ok(());
         };
-        check_fits(object, None, delta, node)
+        check_fits(&write.key, object, None, delta, node)
     }
 
     fn admit(&self, write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
@@ -122,7 +125,7 @@ impl Coordinator {
             let namespace = namespace.to_owned();
             return Err(WriteError::Reserved { namespace });
         }
-        node.io.check_room(write.work.bytes())?;
+        room::check_before(write, node)?;
         if self.requests() >= node.io.config.requests_max || node.io.journal.is_full() {
             return Err(WriteError::Busy);
         }
@@ -181,6 +184,9 @@ impl Coordinator {
         node: &mut LocalNode,
         cache: &mut Cache,
     ) {
+        if let Err(full) = room::check_fetched(found, node) {
+            return self.refuse_write(id, write, full.into(), node);
+        }
         drop(cache.wake_copy(&write.key.position(), node));
         if !found.version().is_empty() {
             drop(node.merge(&write.key, found, None));
@@ -199,7 +205,7 @@ impl Coordinator {
             Asked::Some | Asked::Nobody => node.quality(position.partition()),
         };
         let again = asked == Asked::Nobody && !write.timeout.is_zero();
-        match self.apply(&write, here, node, cache) {
+        match self.apply(&write, &self.author(id, &write), here, node, cache) {
             // A slow replica is waited for until the timeout ends.
             Err(WriteError::NotHere) if again && node.reaches_any(&position) => {
                 let timeout = write.timeout;
@@ -240,19 +246,19 @@ impl Coordinator {
     pub(super) fn apply(
         &mut self,
         change @ KeyChange { key, work, .. }: &KeyChange,
+        author: &Author,
         here: CopyQuality,
         node: &mut LocalNode,
         cache: &mut Cache,
     ) -> Result<(Dot, Option<u64>), WriteError> {
         let position = key.position();
         let is_here = work.looks() && cache.is_here(&position, node);
-        let woken = cache.wake_copy(&position, node);
-        woken.map_err(not_merged)?;
+        cache.wake_copy(&position, node).map_err(not_merged)?;
         if let Work::Merge(delta) = work {
             // This node's clock advances with the timestamps of the object, as it does with those
             // of peers.
             let _is_ahead: bool = node.io.is_ahead(delta);
-            return take_in(key, delta, node, cache);
+            return take_in(key, delta, author, node, cache);
         }
         let (object, written, bytes) = match node.storage.load(&position, &node.io) {
             Ok(Some(it)) => (it.object.clone(), it.mark.written, it.encoded_bytes()),
@@ -296,6 +302,8 @@ impl Coordinator {
         }
         let (brought, delta) = (draft.bytes(), draft.into_delta());
         check_write(work, [&object, &delta], [bytes, brought], node)?;
+        room::check_delta(key, [&object, &delta], brought, node)?;
+        judge(author, key, [&object, &delta], &mut node.io)?;
         if expires_ms.is_none() && ends_lifetime(change, &object, node) {
             node.io.output(Output::LifetimeEnded {
                 dot: Dot::new(dot.replica, counter),
@@ -331,7 +339,6 @@ fn check_write(
 ) -> Result<(), WriteError> {
     check_brought(brought, node)?;
     node.io.version_limits().check(object, delta)?;
-    node.io.check_room(brought)?;
     if bytes + brought > node.io.config.object_bytes_max && !work.is_deletion() {
         check_size(object, delta, node)?;
     }
@@ -402,6 +409,7 @@ fn is_newcomer(position: &Position, node: &LocalNode) -> bool {
 fn take_in(
     key: &Key,
     delta: &Object,
+    author: &Author,
     node: &mut LocalNode,
     cache: &mut Cache,
 ) -> Result<(Dot, Option<u64>), WriteError> {
@@ -418,7 +426,8 @@ fn take_in(
         .storage
         .cached(&position)
         .map(CachedObject::encoded_bytes);
-    check_fits(&object, stored, &delta, node)?;
+    check_fits(key, &object, stored, &delta, node)?;
+    judge(author, key, [&object, &delta], &mut node.io)?;
     renew_overtaken(key, &object, &delta, node);
     drop(object);
     node.merge(key, &delta, None).map_err(not_merged)?;
@@ -446,6 +455,7 @@ fn renew_overtaken(key: &Key, object: &Object, delta: &Object, node: &mut LocalN
 
 /// Checks the limits for a merge. `stored` is the size of the object on disk, if it is known.
 fn check_fits(
+    key: &Key,
     object: &Object,
     stored: Option<usize>,
     delta: &Object,
@@ -456,7 +466,7 @@ fn check_fits(
         check_size(object, delta, node)?;
     }
     node.io.version_limits().check(object, delta)?;
-    Ok(node.io.check_room(brought)?)
+    Ok(room::check_delta(key, [object, delta], brought, node)?)
 }
 
 /// Queues a delta for the other replicas. Returns its number in the outbox, if there are any.

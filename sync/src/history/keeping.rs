@@ -13,6 +13,7 @@
 //! deadline. Later states contain its values, and the next removal keeps the last of these in full.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use meshwork_crdt::{Expiry, Hlc, Object};
 use meshwork_dht::Position;
@@ -25,6 +26,8 @@ use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::policy::Policies;
+use crate::quota::ledger::Column;
+use crate::quota::weight::{Weight, content_bytes, signed};
 use crate::records;
 use crate::records::meta;
 use crate::storage::Storage;
@@ -54,6 +57,8 @@ pub(crate) struct History {
     /// The batch that deletes the records that were collected last. Until it is durable, the store
     /// still returns them.
     batch: u64,
+    /// The entries that have left their accounts, and that the store may still return.
+    credited: BTreeSet<Vec<u8>>,
     lately_kept: LatelyKept,
 }
 
@@ -83,6 +88,9 @@ pub(super) struct PastRecord {
     /// The encoded outline, if any. It follows the record, where earlier releases ignore it.
     #[serde(skip)]
     pub(super) outline: Vec<u8>,
+    /// The size of the contents of its files. It is stored behind the [`AgedRecord`].
+    #[serde(skip)]
+    pub(super) content_bytes: u64,
 }
 
 impl PastRecord {
@@ -94,6 +102,7 @@ impl PastRecord {
             bytes: u32::try_from(object.len()).unwrap_or(u32::MAX),
             object,
             outline: Vec::new(),
+            content_bytes: content_bytes(state),
         }
     }
 
@@ -229,7 +238,42 @@ fn last_kept(store: &dyn Store, position: &Position) -> Option<(u64, PastRecord)
 }
 
 impl History {
-    fn begin_walk(&mut self) {
+    pub(crate) const fn is_walking(&self) -> bool {
+        self.walks
+    }
+
+    /// Applies the quotas of a key to the decision whether its state is kept.
+    ///
+    /// The content of a file stays in any case, and counts only through its kept state. Other states
+    /// must fit the quota, and must not displace the history of all other users.
+    fn fits_quota(&self, entry: &CachedObject, delta: &Object, io: &Io) -> Option<bool> {
+        io.ledger.covers(&entry.key).then_some(())?;
+        let (object, free) = (&entry.object, io.store().bytes_free());
+        if content_bytes(object) > 0 {
+            return (removes(object, delta) && io.check_room(0).is_ok()).then_some(true);
+        }
+        let quarter = io.config.history_bytes_max / 4;
+        let share = if self.bytes > 3 * quarter {
+            signed(quarter)
+        } else {
+            i64::MAX
+        };
+        let is_full = |used: Weight, max: i64| used.history > max.min(share);
+        io.ledger
+            .any_account(&entry.key, free, is_full)
+            .then_some(false)
+    }
+
+    /// Adds to the accounts of the state with this entry.
+    fn note_weight(&self, key: &Key, entry: &[u8], change: Weight, io: &mut Io) {
+        io.ledger.add(key, Column::Past, change);
+        if self.has_passed(entry) {
+            io.ledger.add(key, Column::NextPast, change);
+        }
+    }
+
+    fn begin_walk(&mut self, io: &mut Io) {
+        io.ledger.clear(Column::NextPast);
         self.walks = true;
         (self.reached, self.shrunk) = (None, None);
         self.counted = 0;
@@ -304,6 +348,7 @@ impl History {
             && io.check_room(2 * bytes).is_ok()
             && (!deleted || next.take_deletion(minute) || is_late_expiry);
         // No limit applies to the values of outlines, which are kept already.
+        let is_wanted = self.fits_quota(entry, delta, io).unwrap_or(is_wanted);
         let is_kept = is_wanted || next.is_outlined && !stays_outlined();
         if is_kept {
             if is_due && !deleted {
@@ -384,11 +429,22 @@ impl History {
         let aged_key = at.aged_key(deleted.into());
         let is_passed = self.has_passed(&aged_key);
         self.shrunk.take_if(|shrunk| aged_key <= *shrunk);
-        journal.put(Space::Meta, aged_key, records::encode(&aged));
+        let content = Some(past.content_bytes).filter(|it| *it > 0);
+        let entry = content.map_or_else(
+            || records::encode(&aged),
+            |it| records::encode(&(&aged, it)),
+        );
+        journal.put(Space::Meta, aged_key.clone(), entry);
         if deleted {
             let gone = gone_key(key.namespace(), key.name());
             journal.put(Space::Meta, gone, at.until_ms.to_be_bytes().to_vec());
         }
+        self.note_weight(
+            key,
+            &aged_key,
+            Weight::of_past(bytes, past.content_bytes),
+            io,
+        );
         self.bytes += u64::from(bytes);
         if is_passed {
             self.counted += u64::from(bytes);
@@ -400,7 +456,7 @@ impl History {
 
     /// Examines all states again, because the setting of a namespace has changed.
     pub(crate) fn review_history(&mut self, io: &mut Io) {
-        self.begin_walk();
+        self.begin_walk(io);
         self.collect_history_soon(io);
     }
 
@@ -418,7 +474,7 @@ impl History {
             return;
         }
         if !self.walks && self.next_walk <= io.now {
-            self.begin_walk();
+            self.begin_walk(io);
         }
         if io.journal.is_durable(self.batch) {
             let collected = self
@@ -446,7 +502,11 @@ impl History {
                 let kept_for = policies.history(aged.key.namespace());
                 match is_past(aged.at.until_ms, kept_for, day_ms) {
                     true => self.drop_past(&aged, io),
-                    false => self.counted += u64::from(aged.bytes),
+                    false => {
+                        self.counted += u64::from(aged.bytes);
+                        let weight = stored_weight(&aged.key, &record, io).unwrap_or_default();
+                        io.ledger.add(&aged.key, Column::NextPast, weight);
+                    }
                 }
             }
             self.reached = Some(record);
@@ -455,6 +515,7 @@ impl History {
             self.bytes = core::mem::take(&mut self.counted);
             self.reached = None;
             self.walks = false;
+            io.ledger.replace(Column::Past, Column::NextPast);
             self.next_walk = io.now + WALK_PERIOD;
         }
         Ok(())
@@ -479,8 +540,18 @@ impl History {
 
     pub(super) fn drop_past(&mut self, aged: &AgedState, io: &mut Io) {
         let AgedState { at, deleted, .. } = *aged;
+        if io.journal.is_durable(self.batch) {
+            self.credited.clear();
+        }
+        let entry = at.aged_key(deleted.into());
+        if let Some(weight) = stored_weight(&aged.key, &entry, io)
+            && self.credited.insert(entry.clone())
+        {
+            self.note_weight(&aged.key, &entry, Weight::default() - weight, io);
+        }
         let journal = &mut io.journal;
         journal.delete(Space::Meta, at.past_key());
+        journal.frees(Space::Meta, aged.bytes as usize);
         if usize::try_from(aged.bytes).is_ok_and(|bytes| bytes > SHORT_BYTES) {
             journal.delete(Space::Meta, at.object_key());
         }
@@ -500,6 +571,17 @@ impl History {
             io.delete_meta(gone);
         }
     }
+}
+
+/// Reads the weight of a state from its entry, if its key may belong to an account.
+fn stored_weight(key: &Key, entry: &[u8], io: &Io) -> Option<Weight> {
+    io.ledger.covers(key).then_some(())?;
+    let value = io.store().get(Space::Meta, entry).ok()??;
+    let (AgedRecord { bytes, .. }, behind) = records::decode_first(&value).ok()?;
+    Some(Weight::of_past(
+        bytes,
+        postcard::from_bytes(behind).unwrap_or(0),
+    ))
 }
 
 /// The next states in the order of collection, each with the key of its entry. A damaged entry
@@ -539,6 +621,17 @@ fn pace_of(entry: &CachedObject) -> KeptPace {
     match is_short && !has_parts(&entry.object) {
         true => KeptPace::SHORT,
         false => KeptPace::LONG,
+    }
+}
+
+/// The size of the state that a removal may have to keep for its outlines, even on a full disk.
+pub(crate) fn outlined_bytes(entry: &CachedObject) -> usize {
+    let (bytes, next) = (entry.encoded_bytes(), entry.next_kept);
+    let is_kept = may_outline(entry) && (next.is_outlined || !next.is_known);
+    if is_kept && bytes as u64 <= OUTLINED_BYTES_MAX {
+        bytes
+    } else {
+        0
     }
 }
 

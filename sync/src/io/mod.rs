@@ -44,6 +44,7 @@ use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::message::{Message, RejectMessage, Step};
 use crate::output::Output;
+use crate::quota::ledger::Ledger;
 use crate::store::{Space, Store};
 use crate::version_limits::VersionLimits;
 
@@ -65,6 +66,7 @@ pub(crate) struct Io {
     answers_due: Option<Time>,
     outputs: VecDeque<Output>,
     pub(crate) counts: Counts,
+    pub(crate) ledger: Ledger,
     tasks: VecDeque<Task>,
     last_id: u64,
     pub(crate) takes_writes: bool,
@@ -94,6 +96,7 @@ impl Io {
             answers_due: None,
             outputs: VecDeque::new(),
             counts: Counts::default(),
+            ledger: Ledger::default(),
             tasks: VecDeque::new(),
             last_id: 0,
             takes_writes: true,

@@ -61,6 +61,8 @@ pub(crate) enum Timer {
     Carried,
     /// The search for erased keys continues.
     Erase,
+    /// The usage of quotas is counted or reported.
+    Usage,
     /// Peers that have not testified are asked again.
     Testimony,
     /// The position of this store goes to its witnesses.

@@ -18,6 +18,7 @@ pub(crate) mod mirror;
 pub(crate) mod policy;
 pub(crate) mod published;
 pub(crate) mod survey;
+pub(crate) mod usage;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -326,6 +327,8 @@ pub enum Message {
     AskTestimony,
     /// A comparison of the contents of equal versions.
     Audit(audit::AuditMessage),
+    /// The usage of quotas.
+    Usage(usage::UsageMessage),
 }
 
 impl From<MirrorStep> for Message {
@@ -430,7 +433,7 @@ impl Message {
             Self::AskExport { .. } | Self::Exported { .. } => Terms::V5,
             Self::AskNeighbors | Self::Neighbors(_) | Self::Forward { .. } => Terms::V5,
             Self::Forwarded { .. } | Self::NotForwarded { .. } => Terms::V5,
-            Self::Mirror(_) | Self::Audit(_) => Terms::V6,
+            Self::Mirror(_) | Self::Audit(_) | Self::Usage(_) => Terms::V6,
             Self::Witness(_) | Self::Testimony(_) | Self::AskTestimony => Terms::V6,
             Self::Push { .. }
             | Self::PushAck { .. }
@@ -547,6 +550,7 @@ impl Message {
             }
             Self::AskNeighbors | Self::Forwarded { .. } | Self::NotForwarded { .. } => Ok(()),
             Self::Witness(it) | Self::Testimony(it) => limit(it.len() <= 512, "position"),
+            Self::Usage(_) => Ok(()),
             Self::Audit(step) => limit(step.is_sound(), "audit"),
             Self::Mirror(step) => limit(step.is_sound(), "mirror"),
             Self::Published(published) => limit(published.is_sound(), "topic"),

@@ -7,6 +7,7 @@ use meshwork_crdt::Hlc;
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
+pub use crate::key::is_own;
 use crate::message::admitted::join_let_in;
 use crate::request::lifetime::Lifetime;
 
@@ -230,15 +231,6 @@ impl Policy {
         let bytes: usize = self.0.values().map(|said| said.value.len()).sum();
         bytes <= Self::BYTES_MAX && self.0.keys().all(|field| *field < Self::FIELDS_MAX)
     }
-}
-
-/// The prefix of the namespaces that the mesh itself uses.
-const OWN: &str = "meshwork.";
-
-/// Whether the mesh itself uses a namespace.
-#[must_use]
-pub fn is_own(namespace: &str) -> bool {
-    namespace.starts_with(OWN)
 }
 
 /// Whether a record from a peer is valid.

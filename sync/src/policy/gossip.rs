@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::message::Message;
 use crate::message::policy::Policy;
 use crate::policy::erasures::{self, ERASURE_RECORD, ErasureState};
-use crate::policy::namespaces::{KEPT_FOR, LINK_RECORD};
+use crate::policy::namespaces::{KEPT_FOR, LINK_RECORD, QUOTA_RECORD};
 use crate::policy::removed_members::LIST_RECORD;
 use crate::policy::retention::COLLECTS_GRANTS;
 use crate::policy::rights::{is_of_member, record_of};
@@ -76,6 +76,9 @@ impl Policies {
         if self.namespaces.erasures.note(&name, &known).is_some() {
             self.rights.revision += 1;
             io.add_task(Task::Erase);
+        }
+        if name.starts_with(QUOTA_RECORD) {
+            io.ledger.set_rules(self.quota_rules());
         }
         if was_gathered || known.is_gathered() {
             io.add_task(Task::AssignMirrors);
@@ -150,8 +153,10 @@ impl Policies {
         let wall_ms = io.own_ms().unwrap_or_default();
         let mut news = Vec::new();
         for (name, policy) in records {
-            let may = self.may_say(&from, &name, &policy);
-            if may && !policy.is_over(wall_ms) && self.make_room(&name, Some(&policy), io) {
+            if let Some(policy) = self.accepted_from(&from, &name, policy)
+                && !policy.is_over(wall_ms)
+                && self.make_room(&name, Some(&policy), io)
+            {
                 news.extend(self.learn_policy(name, policy, io));
             }
         }
@@ -192,8 +197,10 @@ impl Policies {
         let own = [peer, &io.me].map(record_of);
         let takes_all = !self.rights.are_limited(peer);
         records
-            .filter(|(name, it)| takes_all || own.contains(name) || self.may_say(&io.me, name, it))
-            .map(|(name, it)| (name.clone(), it.clone()))
+            .filter_map(|(name, it)| match takes_all || own.contains(name) {
+                true => Some((name.clone(), it.clone())),
+                false => Some((name.clone(), self.accepted_from(&io.me, name, it.clone())?)),
+            })
             .collect()
     }
 }

@@ -157,22 +157,28 @@ impl Policies {
             | Message::History(_)
             | Message::Exported { .. }
             | Message::Audit(_)
+            | Message::Usage(_)
             | Message::Displaced { .. } => return Ok(false),
         };
         may.then_some(true).ok_or(RejectMessage::NotAllowed)
     }
 
-    /// Whether a member may change this record.
-    pub(super) fn may_say(&self, from: &NodeId, name: &str, policy: &Policy) -> bool {
-        let of_namespace = || {
-            let keys = Prefix::whole(name);
-            let writes = self.rights.allow_all(from, Right::Write, Some(&keys));
-            writes
-                && !is_own(name)
-                && !policy.is_strong()
-                && (!policy.has_claims() || self.has_claims(name))
-        };
-        !self.rights.are_limited(from) || of_namespace()
+    /// Returns the part of a record that a member may change.
+    ///
+    /// A limited member may only mark a namespace in which it writes documents of `automerge-repo`,
+    /// as the client of a token does. The mark has the earliest time, so it replaces no other value.
+    pub(super) fn accepted_from(
+        &self,
+        from: &NodeId,
+        name: &str,
+        policy: Policy,
+    ) -> Option<Policy> {
+        if !self.rights.are_limited(from) {
+            return Some(policy);
+        }
+        let written = || self.granted_within(from, Right::Write, &Prefix::whole(name));
+        (policy.recalls_deleted() && !is_own(name) && !written().is_empty())
+            .then(|| Policy::saying(Policy::RECALLS, Hlc::default(), Vec::new()))
     }
 }
 
@@ -332,10 +338,8 @@ impl Administration<'_> {
         if node == self.io.me {
             return Err(LimitMember::Itself);
         }
-        if self.policies.rights.are_limited(&self.io.me) {
-            let may = self.policies.rights.in_words(&self.io.me);
-            return Err(LimitMember::NotAllowed { may });
-        }
+        let allowed = self.policies.rights.check_unlimited(&self.io.me);
+        allowed.map_err(|may| LimitMember::NotAllowed { may })?;
         if !grants.is_none_or(are_sound) {
             return Err(LimitMember::TooLong);
         }

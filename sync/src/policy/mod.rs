@@ -23,6 +23,7 @@ pub(crate) mod members;
 pub(crate) mod mesh_keys;
 mod mesh_links;
 pub(crate) mod namespaces;
+pub(crate) mod quotas;
 pub(crate) mod removed_members;
 mod restore;
 pub(crate) mod retention;

@@ -181,12 +181,15 @@ pub const KEPT_BY_NODES: [&str; 5] = [
     MESH_LINKS,
 ];
 
-/// The namespace with the tokens and positions of links. Limited members have no right to it.
+/// The namespace with the tokens and positions of links. Only administrators have a right to it.
 #[doc(hidden)]
 pub const MESH_LINKS: &str = "meshwork.links";
 
 /// The prefix of the names of links' records.
 pub(super) const LINK_RECORD: &str = "meshwork.link.";
+
+/// The prefix of the names of quotas' records.
+pub(super) const QUOTA_RECORD: &str = "meshwork.quota.";
 
 /// Whether this is one of the mesh's own namespaces that hold ordinary keys.
 #[must_use]

@@ -194,6 +194,8 @@ impl Replication {
                 by_size == Lane::Bulk
             }
             Message::Surveyed(_) | Message::Exported { .. } | Message::Audit(_) => true,
+            // A later sum must not overtake an earlier sum.
+            Message::Usage(_) => false,
             // The order of the other messages matters.
             _ => bytes > 4 * SHORT_BYTES_MAX,
         }

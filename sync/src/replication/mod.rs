@@ -13,6 +13,7 @@ mod members;
 mod mirrors;
 mod neighbours;
 mod node;
+pub(crate) mod quotas;
 mod requests;
 pub(crate) mod rollback;
 mod tasks;
@@ -68,6 +69,7 @@ pub struct Replication {
     coordinator: Coordinator,
     exports: Exports,
     erasure: ErasureProgress,
+    usage: quotas::UsageExchange,
     rollback: Option<RollbackRecord>,
     /// The connections that wait while the writes of a rolled-back store move.
     paused: Option<BTreeMap<NodeId, Terms>>,
@@ -105,6 +107,7 @@ impl Replication {
             coordinator: Coordinator::new(merges, now),
             exports: Exports::default(),
             erasure: ErasureProgress::default(),
+            usage: quotas::UsageExchange::default(),
             rollback,
             paused: None,
             node,
@@ -129,6 +132,7 @@ impl Replication {
         node.watch.lapse(&mut node.io);
         cache.watch_kept(node);
         node.begin_index();
+        node.io.ledger.set_rules(node.policies.quota_rules());
         self.begin_erasure();
         if self.rollback.as_ref().is_some_and(|it| it.next.is_some()) {
             self.pause_links();
@@ -190,6 +194,7 @@ impl Replication {
         self.anti_entropy.sync_where_due(node, &self.gc);
         self.anti_entropy.seek_contact(node);
         node.delivery.wake();
+        self.review_usage();
         self.carry_out();
     }
 
@@ -225,6 +230,7 @@ impl Replication {
         self.anti_entropy.seek_contact(node);
         self.gc.collect_soon();
         node.delivery.wake();
+        self.review_usage();
         self.carry_out();
     }
 
@@ -259,6 +265,7 @@ impl Replication {
         self.neighbours.forget_peer(peer, &mut node.io);
         self.coordinator.ask_history_without(peer, node);
         self.exports.forget_peer(peer, &mut node.io);
+        self.forget_usage(peer);
         self.carry_out();
     }
 
@@ -369,6 +376,7 @@ impl Replication {
             Message::Witness(position) => node.witnesses.witness(from, position, &mut node.io),
             Message::Testimony(position) => return self.receive_testimony(from, &position),
             Message::AskTestimony => node.witnesses.testify(from, &mut node.io),
+            Message::Usage(step) => self.receive_usage(from, step.0),
             Message::Audit(step) => drop(self.audit.receive(from, step.0, node)),
             Message::Mirror(step) => self.neighbours.receive(from, *step.0, node, cache),
             // A neighbour announces the same change, which the replicas may not have yet.
@@ -519,6 +527,7 @@ impl Replication {
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
             Timer::Export(id) => self.exports.timed_out(id, &mut node.io),
+            Timer::Usage => self.continue_usage(),
             Timer::Erase => self.continue_erasure(),
             Timer::Neighbours => self.neighbours.review(node, cache),
             Timer::Announce => self.neighbours.send_announcements(node),
@@ -545,6 +554,7 @@ impl Replication {
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             self.carry_out();
+            self.plan_usage();
             match self.node.io.next_output() {
                 Some(Output::Send { to, message }) if self.holds(&to, &message) => {
                     if self.paused.is_none() {
@@ -621,6 +631,7 @@ impl Replication {
             .take_if(|log| log.is_idle(node.io.now));
         node.policies.forget_old_tokens(&mut node.io);
         node.io.review_carriers();
+        node.io.ledger.age_shared(node.io.now);
         node.witnesses.sweep(&mut node.io);
         node.storage.reservations_mut().end_unused_reservation();
         let (io, holdings) = (&mut node.io, &node.holdings);

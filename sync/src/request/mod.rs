@@ -12,6 +12,7 @@ use core::time::Duration;
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Object, Op};
 
 use crate::key::Key;
+use crate::quota::error::OverQuota;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
 
@@ -330,6 +331,9 @@ pub enum WriteError {
         /// The erased prefix or key.
         prefix: String,
     },
+    /// The write would exceed a quota. Nothing has changed.
+    #[error(transparent)]
+    OverQuota(Box<OverQuota>),
 }
 
 /// The result of a read.
@@ -419,7 +423,7 @@ pub enum ReadError {
 #[non_exhaustive]
 pub enum StoreFailure {
     /// The disk is full. Reads continue, and writes are accepted again once there is room.
-    #[error("the disk is full: free some space, and writes work again")]
+    #[error("the disk is full: delete data or free some space, and writes work again")]
     Full,
     /// The disk has not stored the batch by the request's deadline. It may still do so.
     #[error(

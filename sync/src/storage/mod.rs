@@ -33,6 +33,7 @@ pub(crate) mod packing;
 pub(crate) mod planted;
 pub(crate) mod reservation;
 pub(crate) mod seen;
+mod weighing;
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ use crate::identity::Identity;
 use crate::io::Io;
 use crate::io::tasks::{Applied, Task};
 use crate::key::Key;
+use crate::quota::weight::Weight;
 use crate::records;
 use crate::storage::change_log::ChangeLog;
 use crate::storage::dots::Dots;
@@ -192,9 +194,13 @@ impl Storage {
         written: Option<u64>,
         io: &mut Io,
     ) -> Result<Applied, ReadStore> {
+        let position = key.position();
+        let weight = self.weight_before(key, &position, io);
         let (store, journal) = io.disk();
         let applied = self.objects.merge(store, journal, key, delta, written)?;
-        let position = key.position();
+        if let Some(before) = weight {
+            self.note_weight(&position, delta, before, io);
+        }
         if applied.damaged {
             // The sketch of the partition is built anew.
             let record = records::object_key(&position, 0);
@@ -219,7 +225,10 @@ impl Storage {
             .filter(|it| it.next_seq > 1)
         {
             objects.bytes -= entry.bytes(objects.bytes_max);
+            let before = entry.weight();
             entry.write_base(position, &mut io.journal);
+            io.ledger
+                .note(&entry.key, position, entry.weight() - before);
             objects.bytes += entry.bytes(objects.bytes_max);
         }
     }
@@ -232,6 +241,8 @@ impl Storage {
     ) -> Result<Option<[u8; 32]>, ReadStore> {
         if let Some(entry) = self.entry(position, io) {
             io.add_task(Task::Recount(entry.key.clone()));
+            io.ledger
+                .note(&entry.key, position, Weight::default() - entry.weight());
         }
         let (store, journal) = io.disk();
         let digest = self.objects.remove(store, journal, position)?;

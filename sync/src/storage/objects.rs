@@ -16,6 +16,7 @@ use meshwork_membership::planted::{Bug, planted};
 use crate::io::journal::Journal;
 use crate::io::tasks::Applied;
 use crate::key::Key;
+use crate::quota::weight::FILE_MARK;
 use crate::records;
 use crate::records::{BaseRecord, LogRecord, Mark};
 use crate::storage::expiries;
@@ -76,9 +77,6 @@ pub(crate) struct CachedObject {
 pub(crate) const ENTRY_BYTES: usize = 430;
 
 pub(crate) const REPLICA_BYTES: usize = 220;
-
-/// The first bytes of the value of a key that holds a file. No text begins with them.
-pub const FILE_MARK: [u8; 7] = *b"\xffmwfile";
 
 /// The memory for the values of files. A sync reads each of them once, so more would save no reads.
 const FILES_BYTES_MAX: usize = 32 << 20;
@@ -507,7 +505,9 @@ impl CachedObject {
     }
 
     pub(crate) fn write(&mut self, position: &Position, delta: &Object, journal: &mut Journal) {
-        let small = self.next_seq == 0 || self.base_bytes <= WHOLE_BYTES_MAX;
+        // A tombstone replaces the records of the value, which frees their space.
+        let small =
+            self.next_seq == 0 || self.base_bytes <= WHOLE_BYTES_MAX || !self.object.has_value();
         let delta = if small { Vec::new() } else { delta.encode() };
         let log_bytes = self.log_bytes + delta.len();
         let records_max = LOG_RECORDS_MAX + self.base_bytes / BYTES_PER_DELTA;

@@ -64,6 +64,8 @@ mod offline;
 #[cfg(test)]
 mod pace;
 #[cfg(test)]
+mod quotas;
+#[cfg(test)]
 mod renewals;
 #[cfg(test)]
 mod retention;

@@ -1,0 +1,54 @@
+//! The records of quotas, one for each pattern.
+#![allow(clippy::missing_errors_doc, reason = "internal")]
+
+use crate::message::policy::Policy;
+use crate::policy::namespaces::QUOTA_RECORD;
+use crate::policy::settings::SetNamespace;
+use crate::policy::{Administration, Policies};
+use crate::quota::rules::{QuotaLimits, QuotaRule};
+use crate::records;
+
+impl Policy {
+    /// The pattern and the limits that an operator has set.
+    const QUOTA: u16 = 28;
+    /// The pattern as a grant has it. Nodes set this field by themselves, so it is apart from the limits.
+    const GRANTED: u16 = 29;
+}
+
+impl Policies {
+    pub(crate) fn quota_rules(&self) -> Vec<QuotaRule> {
+        let rule_of = |record: &Policy| {
+            let field = |field| records::decode::<(String, QuotaLimits)>(record.said(field)?).ok();
+            let set = field(Policy::QUOTA).filter(|it| it.1 != QuotaLimits::default());
+            let granted = field(Policy::GRANTED);
+            let is_granted = granted.is_some();
+            let (pattern, limits) = set.or(granted)?;
+            Some(QuotaRule {
+                limits,
+                is_granted,
+                ..QuotaRule::parse(&pattern)?
+            })
+        };
+        self.namespaces
+            .named(QUOTA_RECORD)
+            .filter_map(|it| rule_of(it.1))
+            .collect()
+    }
+}
+
+/// Replaces the limits for a pattern on all nodes. A rule that `is_granted` only enables the defaults.
+pub fn set_quota(mut admin: Administration<'_>, rule: &QuotaRule) -> Result<(), SetNamespace> {
+    let hash = blake3::hash(rule.pieces.join("{}").as_bytes()).to_hex();
+    let name = format!("{QUOTA_RECORD}{:.32}", hash.as_str());
+    let known = admin.policies.policy(&name);
+    let field = match rule.is_granted {
+        true if known.said(Policy::GRANTED).is_some() => return Ok(()),
+        true => Policy::GRANTED,
+        false => Policy::QUOTA,
+    };
+    admin.admit_settings(&name)?;
+    let value = records::encode(&(&rule.pattern, rule.limits));
+    let record = known.with(field, admin.io.next_stamp(), value);
+    admin.policies.say(name, record, admin.io);
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Keeps the [ledger](crate::quota::ledger) of quotas equal to the stored objects.
+
+use std::collections::BTreeSet;
+
+use meshwork_crdt::Object;
+use meshwork_dht::Position;
+
+use crate::io::Io;
+use crate::key::Key;
+use crate::quota::weight::{Weight, register_bytes};
+use crate::records;
+use crate::storage::Storage;
+use crate::storage::objects::{CachedObject, WHOLE_BYTES_MAX, read};
+use crate::store::{ReadStore, Space, scan_slots};
+
+/// Number of records that a step of the count reads.
+const AT_ONCE: usize = 256;
+/// The longest collection that is rewritten after each removal while its account is nearly full.
+const REWRITTEN_BYTES_MAX: usize = 1 << 20;
+
+impl CachedObject {
+    pub(super) fn weight(&self) -> Weight {
+        Weight::of(&self.key, &self.object, || self.encoded_bytes())
+    }
+}
+
+impl Storage {
+    /// Returns the weight of an object before a merge, if it may belong to an account.
+    pub(super) fn weight_before(
+        &mut self,
+        key: &Key,
+        position: &Position,
+        io: &Io,
+    ) -> Option<Weight> {
+        let weight = || self.entry(position, io).map(CachedObject::weight);
+        io.ledger
+            .covers(key)
+            .then(weight)
+            .map(Option::unwrap_or_default)
+    }
+
+    /// Records the effect of a merge. Removed values leave the disk when they leave the account.
+    pub(super) fn note_weight(
+        &mut self,
+        position: &Position,
+        delta: &Object,
+        before: Weight,
+        io: &mut Io,
+    ) {
+        let Some(entry) = self.cached(position) else {
+            return;
+        };
+        let (after, stored) = (entry.weight(), entry.encoded_bytes());
+        io.ledger.note(&entry.key, position, after - before);
+        let is_nearly_full = |used: Weight, max: i64| used.bytes > max - max / 4;
+        let has_waste = || match register_bytes(&entry.object) {
+            Some(bytes) => after.bytes < before.bytes && stored > 2 * bytes + WHOLE_BYTES_MAX,
+            None => {
+                !delta.has_value()
+                    && stored <= REWRITTEN_BYTES_MAX
+                    && io
+                        .ledger
+                        .any_account(&entry.key, io.store().bytes_free(), is_nearly_full)
+            }
+        };
+        if entry.next_seq > 1 && has_waste() {
+            self.rewrite(position, io);
+        }
+    }
+
+    /// Counts the next objects. Returns the position that it has reached, or `None` at the end.
+    pub(crate) fn count_after(
+        &self,
+        after: Option<Position>,
+        io: &mut Io,
+    ) -> Result<Option<Position>, ReadStore> {
+        let from = after.map(|it| records::object_key(&it, u64::MAX));
+        let (mut positions, mut reached) = (BTreeSet::new(), None);
+        for (record, value) in
+            scan_slots(io.store(), Space::Objects, &[], from.as_deref(), AT_ONCE)?
+        {
+            let Some((position, seq)) = records::parse_object_key(&record) else {
+                continue;
+            };
+            reached = Some(position);
+            let key = value
+                .filter(|_| seq == 0)
+                .and_then(|it| records::decode(&it).ok());
+            if key.is_some_and(|it| io.ledger.covers(&it)) && !self.objects.is_removed(&position) {
+                positions.insert(position);
+            }
+        }
+        // Memory is ahead of the store.
+        positions.extend(self.objects.in_memory(after, reached).map(|it| it.0));
+        for position in &positions {
+            let cached = self.cached(position);
+            let stored = cached
+                .is_none()
+                .then(|| read(io.store(), position).ok()?)
+                .flatten();
+            if let Some(entry) = cached.or(stored.as_ref()) {
+                io.ledger.count_object(&entry.key, position, entry.weight());
+            }
+        }
+        Ok(reached)
+    }
+}
