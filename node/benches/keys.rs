@@ -4,7 +4,7 @@
 //! of keys to list and delete, the number of keys to mirror, and the seconds after which a node
 //! hands over an unused copy of a key that is not placed on it. All nodes run in this process, on
 //! loopback and one disk. With `--features jemalloc`, the program uses the same memory allocator as
-//! the packaged one.
+//! the packaged one. With `--quotas`, it only compares the rates of puts with and without a quota.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -24,6 +24,9 @@ use std::time::{Duration, Instant};
 use meshwork::internals::protocol::NodeConfig;
 use meshwork::setup::SetupOptions;
 use meshwork::{Level, Mesh, Namespace, Options, Prefix, Settings, WatchEvent};
+use meshwork_node::internals::mesh::set_user;
+use meshwork_node::internals::quotas::{await_usage, set_quota};
+use meshwork_sync::internals::QuotaRule;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -52,6 +55,9 @@ fn main() {
         let folders: Vec<TempDir> = (0..NODES).map(|_| tempfile::tempdir().unwrap()).collect();
         let nodes = nodes::start(&folders, &SetupOptions::default(), &config).await;
         println!("{NODES} nodes on loopback, three copies");
+        if std::env::args().any(|it| it == "--quotas") {
+            return quotas(&nodes, numbers.first().copied().unwrap_or(10_000)).await;
+        }
         keep(&nodes, kept).await;
         let (before, held) = (Taken::by(&folders), objects(&nodes).await);
         fill(&nodes, "listed", listed).await;
@@ -144,6 +150,53 @@ async fn fill(nodes: &[Mesh], namespace: &str, keys: u64) {
     each(nodes, namespace, keys, put).await;
     let took = began.elapsed().as_secs_f64();
     println!("{keys} keys written in {took:.0} s");
+}
+
+/// Writes new keys of 256 owners in pairs of rounds: as the operator without a quota, and as a
+/// signed-in user with the default quota. The order alternates, because the stores grow.
+async fn quotas(nodes: &[Mesh], keys: u64) {
+    const PAIRS: usize = 41;
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let mut rule = QuotaRule::parse("quota/@{sub}/").unwrap();
+    rule.is_granted = true;
+    let mut users = nodes.to_vec();
+    for node in &mut users {
+        set_quota(node, rule.clone()).await.unwrap();
+        assert!(await_usage(node).await);
+        set_user(node, Some("user ann".into()));
+    }
+    let put = |keys: Namespace, _: String| async move {
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("@{}/project/{}", number % 256, name(number));
+        keys.register(&name).put("a short value").await.unwrap();
+    };
+    let (mut costs, mut total) = (Vec::new(), [0.0; 2]);
+    for pair in 0..PAIRS {
+        let mut took = [0.0; 2];
+        for side in [pair % 2, 1 - pair % 2] {
+            let began = Instant::now();
+            each(
+                [nodes, &users[..]][side],
+                ["plain", "quota"][side],
+                keys,
+                put,
+            )
+            .await;
+            took[side] = began.elapsed().as_secs_f64();
+            total[side] += took[side];
+        }
+        costs.push(100.0 * (1.0 - took[0] / took[1]));
+    }
+    costs.sort_by(f64::total_cmp);
+    let [plain, limited] = total.map(|it| keys as f64 * PAIRS as f64 / it);
+    let [low, median, high] = [1, 2, 3].map(|it| costs[PAIRS * it / 4]);
+    println!("puts a second: {plain:.0} without a quota, {limited:.0} with a quota");
+    println!(
+        "cost in {PAIRS} pairs of rounds: median {median:.1} %, quartiles {low:.1} and {high:.1} %"
+    );
+    for node in nodes {
+        node.stop().await;
+    }
 }
 
 async fn list(node: &Mesh, keys: u64) {

@@ -262,6 +262,7 @@ impl ClaimNamespace {
         let copied = mesh.request(|answer| NodeRequest::Write {
             change,
             seen,
+            author: meshwork_sync::internals::Author::Admitted,
             answer,
         });
         if let Some(copied) = copied.await

@@ -4,7 +4,8 @@
 
 pub mod access {
     pub use crate::access::authority::{Authority, DeadlineClock, SystemClock};
-    pub use crate::access::rights::{Access, AccessDenied, Need, with_key};
+    pub use crate::access::origin::RightOrigin;
+    pub use crate::access::rights::{Access, AccessDenied, Need, check_node, with_key};
     pub use crate::access::tokens::{known_token, look_up_token, store_token};
 }
 
@@ -49,6 +50,7 @@ pub mod driver {
     pub use crate::driver::followers::Follower;
     pub use crate::driver::leaving::Leaving;
     pub use crate::driver::limits::room::{FREE_BYTES, NoRoom, ROOM_BYTES, Room, Taken};
+    pub use crate::driver::limits::shares::{PoolPermit, RefusePermit, SharedPool, SharedRate};
     pub use crate::driver::limits::{HOLDS_MAX, Limits, WorkFailed};
     pub use crate::driver::listeners::Listener;
     pub use crate::driver::removing::Removal;
@@ -64,13 +66,16 @@ pub mod files {
     pub use crate::files::entry::{FileEntry, FileRule, FoundFile, NewVersion, files_in};
     pub use crate::files::info::time_of;
     pub use crate::files::paths::{content_type_of, is_of_desktop};
+    pub use crate::files::permission::may_write_value;
     pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
-    pub use crate::files::upload::{FileUpload, ReceivedFile};
+    pub use crate::files::upload::{FileUpload, ReceivedFile, discard_uploads, unfinished_uploads};
+    pub use meshwork_store::internals::UnfinishedUpload;
 }
 
 pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
     pub use crate::fleet::inventory::leaf_writers;
+    pub use crate::fleet::projects::deletion::delete_project;
     pub use crate::fleet::projects::follow::JoinedProjects;
     pub use crate::fleet::projects::record::ProjectInvitation;
     pub use crate::fleet::projects::requests::{ProjectRequests, ShareProject};
@@ -110,8 +115,8 @@ pub mod mesh {
     pub use crate::mesh::serving::{
         ClaimsStatus, OtherMembers, claims_status, client_limits, copies_least, data_files,
         derive_key, export_span, exports_spans, file_contents, has_ended_lifetime, has_writes,
-        is_encrypted, is_mirror_synced, mirror_for, other_members, responds, store_failure,
-        unused_name, wake_link,
+        is_encrypted, is_mirror_synced, mirror_for, other_members, responds, set_user,
+        store_failure, unused_name, user_of, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};
 }
@@ -144,6 +149,12 @@ pub mod queues {
     pub use crate::queues::worker::Turn;
 }
 
+pub mod quotas {
+    pub use crate::mesh::quotas::{
+        ITEM_BYTES, admit_item, await_usage, largest_accounts, quota_rules, set_quota,
+    };
+}
+
 #[cfg(feature = "sagas")]
 pub mod sagas {
     pub use crate::sagas::call::ServiceCaller;
@@ -170,6 +181,7 @@ pub mod spans {
 }
 
 pub mod strong {
+    pub use crate::fleet::strong_share::act_within_share;
     pub use crate::strong::plain::revision_of;
     pub use crate::strong::records;
     pub use crate::strong::stale::{find_stale, poll_strong_revision};
@@ -193,6 +205,7 @@ pub mod values {
     };
     pub use crate::values::json::{bytes, contents};
     pub use crate::values::open_texts::{HeldText, TextState, hold_text};
+    pub use crate::values::past::VisiblePast;
     pub use crate::values::questions::{
         Answer, Question, Unanswered, UnansweredReason, answer_all,
     };

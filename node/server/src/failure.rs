@@ -7,7 +7,7 @@ use meshwork_crdt::ApplyOp;
 use meshwork_leaf_core::json::refusal_code;
 use meshwork_net::FailContact;
 use meshwork_node::internals::access::AccessDenied;
-use meshwork_node::internals::driver::{NoRoom, WorkFailed};
+use meshwork_node::internals::driver::{NoRoom, RefusePermit, WorkFailed};
 use meshwork_node::strong::{
     AcquireError, IdError, RecoverStrong, Refusal, ResetStrong, ResumeStrong, StrongError,
     StrongKeyError,
@@ -88,6 +88,16 @@ impl DoorFailure {
         Self::new(FailureClass::Busy, "busy", message)
     }
 
+    /// The failure if a pool has no permit. `things` are the contents of the pool.
+    pub(super) fn no_permit(refused: RefusePermit, things: &str) -> Self {
+        match refused {
+            RefusePermit::Share(over) => over.into(),
+            RefusePermit::Full => Self::busy(format!(
+                "this node has too many {things}: close some, or try again in a second"
+            )),
+        }
+    }
+
     pub(super) fn too_large(message: impl ToString) -> Self {
         Self::new(FailureClass::TooLarge, "too_large", message)
     }
@@ -162,7 +172,10 @@ impl From<AccessDenied> for DoorFailure {
 
 impl From<NoRoom> for DoorFailure {
     fn from(error: NoRoom) -> Self {
-        Self::busy(error)
+        match error {
+            NoRoom::Share(over) => over.into(),
+            NoRoom::Full => Self::busy(error),
+        }
     }
 }
 
@@ -177,6 +190,7 @@ impl From<KeepNamespace> for DoorFailure {
         match error {
             KeepNamespace::Name(error) => error.into(),
             KeepNamespace::Strong { .. } => Self::conflict(STRONG_NAMESPACE, error),
+            KeepNamespace::NotAllowed { .. } => Self::not_allowed(error),
             KeepNamespace::Store(error) => error.into(),
             KeepNamespace::Full | _ => Self::conflict("too_many", error),
         }
@@ -256,6 +270,7 @@ impl From<WriteError> for DoorFailure {
                 Self::conflict("written_once", error)
             }
             WriteError::NotAllowed { .. } => Self::not_allowed(error),
+            WriteError::OverQuota(error) => (*error).into(),
             WriteError::Busy => Self::busy(error),
             WriteError::OutboxFull { .. } => Self::full("outbox_full", error),
             WriteError::Unavailable { .. } => Self::unavailable("unavailable", error),

@@ -31,6 +31,7 @@ mod file_copies;
 pub(crate) mod files;
 mod files_get;
 mod files_put;
+mod files_uploads;
 pub(crate) mod first_start;
 pub(crate) mod folder;
 mod folder_key;
@@ -69,8 +70,10 @@ pub(crate) mod output_file;
 #[cfg(feature = "planted")]
 pub(crate) mod planted;
 mod progress;
+pub(crate) mod project;
 pub(crate) mod query;
 pub(crate) mod queue;
+pub(crate) mod quota;
 pub(crate) mod receipts;
 pub(crate) mod saga;
 pub(crate) mod saga_run;

@@ -7,8 +7,9 @@ use clap::{Args, Parser, Subcommand};
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh, mesh_key,
-    namespace, op, open, query, queue, receipts, saga, schedule, service, setup, sim, status,
-    store, strong, synced_folder, token, txn, undelete, up, update, values, view, watch,
+    namespace, op, open, project, query, queue, quota, receipts, saga, schedule, service, setup,
+    sim, status, store, strong, synced_folder, token, txn, undelete, up, update, values, view,
+    watch,
 };
 use crate::{bench, demo};
 
@@ -83,6 +84,10 @@ pub(crate) enum Command {
     Log(Sub<log::LogCommand>),
     /// Create and revoke access tokens for applications
     Token(Sub<token::TokenCommand>),
+    /// Limit the data of each user or project
+    Quota(Sub<quota::QuotaCommand>),
+    /// Show the users and projects with the most data
+    Usage(quota::UsageArgs),
     /// Wait until other members have the changes of this node
     Sync(receipts::SyncArgs),
     /// Delete a key, or all keys of a namespace
@@ -95,6 +100,8 @@ pub(crate) enum Command {
     History(history::HistoryArgs),
     /// Erase keys with their history on all machines, for good
     Erase(erase::EraseArgs),
+    /// Delete a project that users share
+    Project(Sub<project::ProjectCommand>),
     /// Copy, list and delete files of any size
     Files(Sub<files::FilesCommand>),
     /// Keep folders in sync with files in the mesh

@@ -7,11 +7,11 @@ const GROUPS: [(&str, &str); 6] = [
     ("Start here", "init up invite join put get"),
     (
         "Data",
-        "ls update del query view log files folder watch incr set map flag list doc op history undelete erase backup restore namespace keep where sync",
+        "ls update del query view log files folder watch incr set map flag list doc op history undelete erase project backup restore namespace keep where sync",
     ),
     (
         "Members",
-        "status open members leaves doctor connect link service token mesh-key leave",
+        "status open members leaves doctor connect link service token quota usage mesh-key leave",
     ),
     (
         "Strong keys and locks (agreed on by a majority of the voters)",

@@ -18,9 +18,9 @@ use crate::cli::exit::Failure;
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     folder, history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
-    mesh_key, namespace, op, open, output, query, queue, receipts, saga, schedule, service, setup,
-    sim, status, store, strong, synced_folder, token, txn, undelete, up, update, values, view,
-    watch,
+    mesh_key, namespace, op, open, output, project, query, queue, quota, receipts, saga, schedule,
+    service, setup, sim, status, store, strong, synced_folder, token, txn, undelete, up, update,
+    values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -93,6 +93,9 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Sync(args) => receipts::sync(&folder, args),
         Command::Del(args) => values::delete(&folder, args),
         Command::Undelete(args) => undelete::run(&folder, args),
+        Command::Project(args) => project::run(&folder, &args.command),
+        Command::Quota(sub) => quota::run(&folder, &sub.command),
+        Command::Usage(args) => quota::usage(&folder, args),
         Command::Erase(args) => erase::run(&folder, args),
         Command::History(args) => history::run(&folder, args),
         Command::Files(args) => files::run(&folder, &args.command),

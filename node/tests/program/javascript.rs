@@ -8,13 +8,26 @@ use crate::site::run_script;
 
 #[test]
 fn the_javascript_client_passes_its_tests() {
-    run_tests(&["client", "outbox", "last-seen", "guide", "types"], None);
+    run_tests(
+        &[
+            "client",
+            "outbox",
+            "last-seen",
+            "guide",
+            "types",
+            "dashboard",
+        ],
+        None,
+    );
 }
 
 #[test]
 #[ignore = "long"]
 fn replicas_keep_records_and_transactions() {
-    run_tests(&["replica", "records", "transaction", "custom"], None);
+    run_tests(
+        &["replica", "records", "transaction", "custom", "quotas"],
+        None,
+    );
 }
 
 #[test]

@@ -169,6 +169,15 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "quotas",
+        set_up: |w| {
+            w.server.does("quota set users/{sub}/ --keys 7");
+            w.server.does("put users/ann/note tea");
+        },
+        alone: |w| w.server.soon_has("usage users/", "1 of 7"),
+        ..NOTHING
+    },
+    Feature {
         name: "strong keys",
         set_up: |w| {
             w.server.does("namespace create bank --strong");
@@ -749,8 +758,13 @@ impl World {
     }
 }
 
-/// Starts a server with sign-in. Its own address stands for a failed provider, so it uses stored keys.
 fn serve_apps(server: &mut Site, address: &str) {
+    let options = store_sign_in_keys(server, address);
+    server.up_with(&[words(&options), vec!["--grant", "share p/"]].concat());
+}
+
+/// Returns the options for sign-in. The node stands for a failed provider, so it uses stored keys.
+pub(crate) fn store_sign_in_keys(server: &Site, address: &str) -> String {
     let issuer = format!("http://{address}");
     let keys = json!({
         "issuer": issuer,
@@ -758,8 +772,7 @@ fn serve_apps(server: &mut Site, address: &str) {
         "keys": [TrialIssuer::new(b"").public_key()],
     });
     fs::write(server.folder().join("sign-in-keys.json"), keys.to_string()).unwrap();
-    let options = format!("--apps {address} --sign-in-with {issuer} --audience dev --grant");
-    server.up_with(&[words(&options), vec!["share p/"]].concat());
+    format!("--apps {address} --sign-in-with {issuer} --audience dev")
 }
 
 /// The folder with the mesh key and the backup, which no fire reaches.

@@ -178,6 +178,9 @@ impl From<Refusal> for Failure {
                 "the token may not write this key, or its namespace is a strong one",
             ),
             Refusal::TooLarge => Self::new("too_large", refusal),
+            Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota => {
+                Self::new("over_quota", refusal)
+            }
             Refusal::EarlierRefused => Self::new("earlier_refused", refusal),
             Refusal::CopiedStore => Self::new("outcome_unknown", refusal),
             _ => Self::new("invalid", refusal),

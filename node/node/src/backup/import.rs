@@ -100,7 +100,10 @@ impl Mesh {
                 level: PATIENT.level,
                 timeout: PATIENT.timeout,
             };
-            let merged = self.change_in_time(change, &CausalContext::new()).await;
+            let merged = self
+                .admitted()
+                .change_in_time(change, &CausalContext::new())
+                .await;
             merged.ok_or(RequestError::Stopped)??;
             // The replicas drop writes that were deleted after the backup.
             let after = read().await.unwrap_or_default();

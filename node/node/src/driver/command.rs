@@ -92,6 +92,7 @@ pub enum NodeRequest {
         change: KeyChange,
         /// The version of the key that this node must have before it writes.
         seen: CausalContext,
+        author: meshwork_sync::internals::Author,
         answer: oneshot::Sender<Result<Written, WriteError>>,
     },
     Read {

@@ -129,9 +129,11 @@ impl Dispatcher {
             NodeRequest::Write {
                 change,
                 seen,
+                author,
                 answer,
             } => {
                 self.writes.insert(id, answer);
+                meshwork_sync::internals::note_author(node.replication_mut(), id, author);
                 node.replication_mut()
                     .write_after((now, wall_ms), id, change, seen);
             }

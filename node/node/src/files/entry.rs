@@ -16,6 +16,7 @@ use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
 use super::references::{ContentUse, key_of, new_reference, uses_in, would_wait};
 use super::upload::{FileUpload, ReceivedFile};
+use super::upload_quota::UploadQuota;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
 use crate::{Answered, ChangeError};
@@ -199,7 +200,9 @@ impl FileEntry {
 
     /// Begins to receive content.
     pub fn upload(&self) -> Result<FileUpload, FileError> {
-        Ok(FileUpload::new(self.contents()?))
+        let mut upload = FileUpload::new(self.contents()?, Some(self.key.clone()));
+        upload.quota = Some(UploadQuota::new(&self.mesh, &self.key));
+        Ok(upload)
     }
 
     /// Refuses a write that would fail later, before its content is received. `bytes` is the length
@@ -218,6 +221,7 @@ impl FileEntry {
         }
         if bytes > INLINE_BYTES_MAX as u64 {
             self.contents()?.check_room(bytes).await?;
+            Box::pin(UploadQuota::new(&self.mesh, &self.key).admit(bytes, 0)).await?;
         }
         if *rule == FileRule::None {
             return Ok(());

@@ -11,9 +11,11 @@ mod error;
 mod handle;
 pub(crate) mod info;
 pub(crate) mod paths;
+pub(crate) mod permission;
 mod reader;
 pub(crate) mod references;
 pub(crate) mod upload;
+mod upload_quota;
 
 pub(crate) use entry::{FileEntry, files_in};
 pub use error::FileError;

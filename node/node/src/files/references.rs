@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use meshwork_base::platform::blocking;
 use meshwork_crdt::{ApplyOp, CausalContext, Draft, Object, Op};
+use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_protocol::Node;
 use meshwork_store::content::{ContentId, ContentStore, PinnedContent};
@@ -268,13 +269,27 @@ impl Mesh {
             level: options.level,
             timeout: options.timeout,
         };
-        let changed = self.change_in_time(change, &CausalContext::new()).await;
+        let changed = self
+            .admitted()
+            .change_in_time(change, &CausalContext::new())
+            .await;
         changed.ok_or(RequestError::Stopped)??;
         Ok(())
     }
 
     /// Adds the reference of a limited member. Returns whether a quorum has it.
-    pub(crate) async fn refer_for(&self, file: &Key, reference: FileReference) -> bool {
+    pub(crate) async fn refer_for(
+        &self,
+        member: NodeId,
+        file: &Key,
+        reference: FileReference,
+    ) -> bool {
+        let Some(others) = self.referring_files(&reference.root, Level::Quorum).await else {
+            return false;
+        };
+        if !self.may_refer(member, file, reference.root, others).await {
+            return false;
+        }
         let added = vec![ContentUse::present(file, reference.id)];
         let options = Options::level(Level::Quorum);
         let added = self.exchange_uses(&reference.root, Vec::new(), added, options);

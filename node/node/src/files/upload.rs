@@ -5,10 +5,14 @@ use std::mem;
 
 use meshwork_store::content::{NewContent, PinnedContent, StoreContent};
 use meshwork_store::file_value::INLINE_BYTES_MAX;
+use meshwork_store::internals::UnfinishedUpload;
+use meshwork_sync::Key;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::error::FileError;
+use super::upload_quota::UploadQuota;
+use crate::mesh::Mesh;
 use crate::transfer::Contents;
 
 /// The content of a file that arrives in pieces.
@@ -19,6 +23,10 @@ use crate::transfer::Contents;
 #[derive(Debug)]
 pub struct FileUpload {
     contents: Contents,
+    /// The file that owns the upload. A content from a backup has none.
+    key: Option<Key>,
+    /// A copy from a backup or a link has none.
+    pub(super) quota: Option<UploadQuota>,
     /// The name by which a later request can continue the upload.
     name: Option<Vec<u8>>,
     /// The number of bytes that earlier requests have sent.
@@ -40,9 +48,11 @@ const PIECE_BYTES: usize = 1 << 20;
 
 impl FileUpload {
     /// Begins an upload.
-    pub(crate) const fn new(contents: Contents) -> Self {
+    pub(crate) const fn new(contents: Contents, key: Option<Key>) -> Self {
         Self {
             contents,
+            key,
+            quota: None,
             name: None,
             begun: 0,
             piece: Vec::new(),
@@ -50,15 +60,14 @@ impl FileUpload {
         }
     }
 
-    /// Begins an upload that can be continued, or continues it after `begun` bytes.
-    pub async fn named(contents: Contents, name: Vec<u8>, begun: u64) -> Result<Self, FileError> {
-        let mut upload = Self::new(contents);
-        (upload.name, upload.begun) = (Some(name), begun);
+    /// Names a new upload so that it can be continued, or continues it after `begun` bytes.
+    pub async fn named(mut self, name: Vec<u8>, begun: u64) -> Result<Self, FileError> {
+        (self.name, self.begun) = (Some(name), begun);
         if begun > 0 {
-            let new = upload.open().await?;
-            upload.writing = Some(spawn_blocking(move || Ok(new)));
+            let new = self.open().await?;
+            self.writing = Some(spawn_blocking(move || Ok(new)));
         }
-        Ok(upload)
+        Ok(self)
     }
 
     /// Adds bytes.
@@ -81,12 +90,21 @@ impl FileUpload {
         }
         self.store().await?;
         let new = self.written().await?;
+        if let Some(quota) = self.quota.take() {
+            quota.finish().await?;
+        }
         let finished = spawn_blocking(move || new.finish()).await;
         Ok(ReceivedFile::Stored(finished.map_err(panicked)??))
     }
 
     /// Begins to write the present piece.
     async fn store(&mut self) -> Result<(), FileError> {
+        if let Some(quota) = &mut self.quota {
+            // An upload with a name would otherwise store the refused piece when it is dropped.
+            let piece = mem::take(&mut self.piece);
+            Box::pin(quota.admit(self.begun, piece.len())).await?;
+            self.piece = piece;
+        }
         let mut new = self.written().await?;
         let piece = mem::take(&mut self.piece);
         self.writing = Some(spawn_blocking(move || {
@@ -108,7 +126,10 @@ impl FileUpload {
     }
 
     async fn open(&self) -> Result<NewContent, FileError> {
-        let new = self.contents.receive(self.name.clone()).await?;
+        let new = self
+            .contents
+            .receive(self.key.clone(), self.name.clone())
+            .await?;
         match new.received() {
             received if received == self.begun => Ok(new),
             received => Err(FileError::OtherOffset { received }),
@@ -122,8 +143,13 @@ impl Drop for FileUpload {
         let (Some(writing), Ok(runtime)) = (writing, Handle::try_current()) else {
             return;
         };
-        let piece = mem::take(&mut self.piece);
+        let (mut piece, quota, begun) = (mem::take(&mut self.piece), self.quota.take(), self.begun);
         runtime.spawn(async move {
+            if let Some(mut quota) = quota
+                && quota.admit(begun, piece.len()).await.is_err()
+            {
+                piece.clear();
+            }
             let Ok(Ok(mut new)) = writing.await else {
                 return;
             };
@@ -135,6 +161,25 @@ impl Drop for FileUpload {
                 tracing::debug!(%error, "an interrupted upload cannot be continued from its end");
             }
         });
+    }
+}
+
+pub fn unfinished_uploads(mesh: &Mesh) -> Vec<UnfinishedUpload> {
+    mesh.running
+        .contents
+        .iter()
+        .flat_map(|it| it.uploads().list())
+        .collect()
+}
+
+/// Deletes some unfinished uploads on this node, and returns them.
+pub async fn discard_uploads(
+    mesh: &Mesh,
+    is_unwanted: impl Fn(&UnfinishedUpload) -> bool + Send + 'static,
+) -> Vec<UnfinishedUpload> {
+    match &mesh.running.contents {
+        Some(contents) => contents.discard_uploads(is_unwanted).await,
+        None => Vec::new(),
     }
 }
 

@@ -287,6 +287,9 @@ impl Appender<'_> {
             Ok(_) => Outcome::Held,
             Err(RequestError::Refused(WriteError::WrittenOnce)) => return Ok(None),
             Err(RequestError::Refused(WriteError::Busy)) => Outcome::Later { wait_ms: 1_000 },
+            Err(RequestError::Refused(WriteError::OverQuota(_))) => {
+                Outcome::Later { wait_ms: 60_000 }
+            }
             Err(RequestError::Refused(
                 WriteError::Strong { .. } | WriteError::Claims { .. } | WriteError::Erased { .. },
             )) => Outcome::Refused(Refusal::NotAllowed),

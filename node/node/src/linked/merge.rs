@@ -106,6 +106,7 @@ impl<L: LinkLine> LinkPull<'_, L> {
         };
         let written = self
             .mesh
+            .admitted()
             .change_in_time(change, &CausalContext::new())
             .await;
         written
@@ -181,7 +182,9 @@ impl<L: LinkLine> LinkPull<'_, L> {
             .check_room(id.bytes.saturating_sub(offset))
             .await
             .map_err(FileError::from)?;
-        let mut upload = FileUpload::named(contents, name, offset).await?;
+        let mut upload = FileUpload::new(contents, Some(file.clone()))
+            .named(name, offset)
+            .await?;
         while offset < id.bytes {
             let piece: ByteBuf = self
                 .ask(LinkQuestion::Content {

@@ -1,6 +1,7 @@
 //! The handle of a running node.
 
 mod patience;
+pub(crate) mod quotas;
 pub(crate) mod serving;
 pub(crate) mod session;
 
@@ -68,6 +69,10 @@ pub struct Mesh {
     /// The session of this handle. `None` if the handle serves many clients, such as that of an API
     /// server.
     pub(crate) session: Option<Arc<ClientSession>>,
+    /// The signed-in user of a request, if shares apply to it.
+    pub(crate) user: Option<Arc<str>>,
+    /// Whether the writes of this handle pass all quotas.
+    is_admitted: bool,
     /// All handles of the application share this guard. Those of background work have none.
     _in_use: Option<Arc<DropGuard>>,
 }
@@ -87,6 +92,8 @@ impl WeakMesh {
             commands: self.commands.upgrade()?,
             running: self.running.upgrade()?,
             session: None,
+            user: None,
+            is_admitted: false,
             _in_use: None,
         })
     }
@@ -174,6 +181,8 @@ impl Mesh {
     pub fn new(commands: mpsc::Sender<Command>, running: Arc<Running>) -> Self {
         Self {
             commands,
+            user: None,
+            is_admitted: false,
             _in_use: Some(running.background.in_use()),
             running,
             session: Some(Arc::default()),
@@ -192,6 +201,7 @@ impl Mesh {
     pub fn in_background(&self) -> Self {
         Self {
             session: None,
+            user: None,
             _in_use: None,
             ..self.clone()
         }

@@ -72,6 +72,7 @@ impl Mesh {
                 ..change.clone()
             },
             seen: seen.clone(),
+            author: self.author(),
             answer,
         };
         self.ask_patiently(change.timeout, write).await

@@ -301,7 +301,7 @@ export class ReplicaFiles {
    */
   #send(entry, version = entry.version) {
     return (version ? this.#upload(entry, version) : this.#delete(entry)).catch(({ code, message, status, retryAfterMs }) => {
-      const isRefusal = ['conflict', 'not_a_file', 'not_granted', 'evicted', 'disk_full'].includes(code)
+      const isRefusal = ['conflict', 'not_a_file', 'not_granted', 'evicted', 'disk_full'].includes(code) || (code === 'over_quota' && status === 507)
         || (status >= 400 && status < 500 && ![401, 412].includes(status) && !['other_offset', 'bad_body'].includes(code) && !this.#tools.isPassing({ code, status }));
       if (isRefusal) return { code, message };
       throw new this.#tools.MeshworkError(code, message, { retryAfterMs });

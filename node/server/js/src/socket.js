@@ -148,7 +148,7 @@ export class ReplicaSocket {
       resolve(this.#fail(error));
     };
     socket.binaryType = 'arraybuffer';
-    socket.onopen = () => socket.send(toJson({ ...hello, unpacks: !LOOPBACK.test(url) }));
+    socket.onopen = () => socket.send(toJson({ ...hello, quotas: true, unpacks: !LOOPBACK.test(url) }));
     socket.onclose = socket.onerror = lost;
     socket.onmessage = ({ data }) => {
       if (typeof data === 'string') {

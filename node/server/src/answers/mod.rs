@@ -26,6 +26,7 @@ pub mod projects;
 #[cfg(feature = "query")]
 pub mod queries;
 pub mod queues;
+pub mod quotas;
 pub mod sagas;
 pub mod strong;
 pub mod tokens;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::{CausalContext, Op, RefuseSync, SyncClient, SyncReceived, SyncedDocument};
-use meshwork_node::internals::mesh::recall_documents;
-use meshwork_node::{Options, WatchEvent};
-use meshwork_sync::{Key, Level, Prefix, Right};
+use meshwork_node::internals::mesh::{recall_documents, set_user};
+use meshwork_node::{Options, RequestError, WatchEvent};
+use meshwork_sync::{Key, Level, Prefix, Right, WriteError};
 use serde_bytes::ByteBuf;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::documents::OpenDocuments;
@@ -41,6 +41,8 @@ pub(super) enum NewsOfClient {
 pub(super) struct OpenClient {
     /// The name that the client gave itself.
     pub(super) peer: String,
+    /// The signed-in user, if quotas apply to it.
+    pub(super) user: Option<Arc<str>>,
     /// Whether the client may read or write.
     pub(super) right: Right,
     pub(super) frames: mpsc::Sender<Frame>,
@@ -73,6 +75,8 @@ pub(super) struct OpenDocument {
 
 /// How long a client that requests a document waits for another client that has announced it.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The time after which a client beyond a quota reconnects, and so sends its changes again.
+const RETRIED_AFTER: Duration = Duration::from_secs(60);
 /// The number of writes after which this node tries to pack its commits.
 const PACKED_COMMITS: usize = 128;
 /// The number of messages that are written together.
@@ -218,7 +222,14 @@ impl OpenDocument {
         if !chunk.is_empty() {
             let op = self.operation(chunk).await;
             let is_pack = matches!(op, Op::Pack { .. });
-            let mesh = &self.documents.mesh;
+            let mut mesh = self.documents.mesh.clone();
+            let longest = received
+                .iter()
+                .max_by_key(|(_, it)| it.chunk().map(|chunk| chunk.len()));
+            set_user(
+                &mut mesh,
+                longest.and_then(|it| self.clients.get(&it.0)?.user.clone()),
+            );
             match mesh.write(&self.key, op, Options::default()).await {
                 Ok(written) => {
                     let mut fits = true;
@@ -236,7 +247,7 @@ impl OpenDocument {
                     // The clients send the changes again when they reconnect.
                     for (client, _) in received.iter().filter(|(_, it)| it.chunk().is_some()) {
                         if let Some(known) = self.clients.get_mut(client) {
-                            known.fail(&self.me, &error);
+                            known.refuse(&self.me, &error);
                         }
                     }
                     return;
@@ -407,6 +418,21 @@ impl OpenClient {
         let mut frame = Frame::new("error", me, &self.peer);
         frame.message = Some(error.to_string());
         self.send(frame);
+    }
+
+    /// Reports a failed write. Beyond a quota, the client goes on reading before it has to try again.
+    fn refuse(&mut self, me: &str, error: &RequestError<WriteError>) {
+        if !matches!(error, RequestError::Refused(WriteError::OverQuota(_))) {
+            return self.fail(me, error);
+        }
+        if !core::mem::replace(&mut self.was_told, true) {
+            self.tell(me, error);
+            let hang_up = self.hang_up.clone();
+            tokio::spawn(async move {
+                hang_up.run_until_cancelled(sleep(RETRIED_AFTER)).await;
+                hang_up.cancel();
+            });
+        }
     }
 
     fn fail(&self, me: &str, error: &impl ToString) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_node::claims::ClaimError;
 use meshwork_node::internals::mesh::claims_status;
+use meshwork_node::internals::quotas::admit_item;
 
 use super::strong_keys::NamespaceName;
 use super::strong_request::StrongOptions;
@@ -23,6 +24,7 @@ pub(super) async fn claim(
         .mesh
         .claims(key.namespace())?
         .within(timeout(&options)?);
+    admit_item(&door.mesh, &key, value.len()).await?;
     let claimed = namespace.claim(key.name(), value).await?;
     Ok(Json(ClaimAnswer {
         won: claimed.won,

@@ -65,6 +65,7 @@ mod projects;
 #[cfg(feature = "query")]
 mod query;
 mod queues;
+mod quotas;
 mod receipts;
 mod replicas;
 mod request;
@@ -90,6 +91,7 @@ mod text;
 mod tokens;
 mod topics;
 mod two_phase;
+mod uploads;
 mod usage;
 mod vectors;
 mod versions;

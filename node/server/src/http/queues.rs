@@ -6,7 +6,9 @@ use std::time::Duration;
 use axum::response::Response;
 use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
+use meshwork_node::internals::quotas::{ITEM_BYTES, admit_item};
 use meshwork_node::queues::{Job, JobOutcome, JobWorker, NewJob, QueueError, QueueStatus};
+use meshwork_sync::Key;
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
@@ -126,6 +128,7 @@ pub(super) async fn push(
     Parameters(asked): Parameters<PushQuery>,
     Whole(payload): Whole,
 ) -> JsonResult<JobAdded> {
+    admit_item(&door.mesh, &Key::new("queues", b"*")?, payload.len()).await?;
     let job = asked.job(payload);
     let job = door.mesh.queue(&queue)?.push(job).await?;
     Ok(Json(JobAdded { job }))
@@ -141,7 +144,9 @@ pub(super) async fn push_lines(
     let lines = lines.split(|byte| *byte == b'\n');
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let jobs = lines.filter(|line| !line.is_empty());
+    let bytes = jobs.clone().map(|line| line.len() + ITEM_BYTES).sum();
     let jobs: Vec<NewJob> = jobs.map(|line| asked.job(line.to_vec())).collect();
+    admit_item(&door.mesh, &Key::new("queues", b"*")?, bytes).await?;
     let numbers = door.mesh.queue(&queue)?.push_all(jobs).await?;
     Ok(Json(JobsAdded {
         jobs: numbers.end - numbers.start,

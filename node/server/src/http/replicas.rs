@@ -19,7 +19,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
-use super::sockets::{ClientSocket, upgrade};
+use super::sockets::{ClientSocket, socket_place, upgrade};
 use super::{Door, DoorFailure};
 
 #[derive(Deserialize)]
@@ -29,6 +29,9 @@ struct ReplicaHello {
     /// Whether the client reads compressed messages, and messages in pieces.
     #[serde(default)]
     unpacks: bool,
+    /// Whether the client reads the refusals for quotas.
+    #[serde(default)]
+    quotas: bool,
 }
 
 const PREFIXES_MAX: usize = 64;
@@ -47,8 +50,22 @@ pub(super) async fn open(door: Door, request: Request) -> Result<Response, DoorF
         .read_buffer_size(4 << 10)
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX));
+    let place = match socket_place(&door, &request) {
+        Ok(place) => place,
+        // A browser hides the answer to a refused handshake, so the reason needs an open socket.
+        Err(failure) => {
+            let client = request.extensions().get::<Access>().map(Access::client);
+            let Ok(place) = door.limits().refusals.try_take(client) else {
+                return Err(failure);
+            };
+            return upgrade(&door, request, place, bounds, |socket, _| {
+                refuse(socket, failure)
+            })
+            .await;
+        }
+    };
     let own = door.clone();
-    upgrade(&door, request, bounds, |socket, access| {
+    upgrade(&door, request, place, bounds, |socket, access| {
         serve(own, socket, access)
     })
     .await
@@ -61,6 +78,10 @@ async fn serve(door: Door, mut socket: ClientSocket, access: Access) {
         ended = authority.ended() => ended.into(),
         Err(failure) = sync(&door, &mut socket, &access) => failure,
     };
+    refuse(socket, failure).await;
+}
+
+async fn refuse(mut socket: ClientSocket, failure: DoorFailure) {
     // Unread messages would reset the connection before the client has the reason.
     let refusing = async {
         send(&mut socket, refusal(&failure)).await.ok()?;
@@ -94,6 +115,7 @@ async fn sync(
         .map(|it| Prefix::parse(it))
         .collect::<Result<Vec<_>, _>>()?;
     let mut session = open_session(door, access, LeafId::of_secret(&hello.secret), &keep).await?;
+    (session.user, session.knows_quotas) = (door.user().map(Into::into), hello.quotas);
     let mut heartbeat = interval(HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     heartbeat.reset();
@@ -159,6 +181,7 @@ async fn open_session(
     };
     LeafSession::open_with_grants(&hub, id, grants, quota)
         .await
+        .map(|it| it.seeing(access.past()))
         .map_err(denied)
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_node::internals::quotas::admit_item;
 use meshwork_node::sagas::{SagaDefinition, SagaError, SagaId, SagaStatus};
 use serde::Deserialize;
 use serde_json::Value;
@@ -65,6 +66,8 @@ pub(super) async fn begin(
     Path(saga): Path<String>,
     Parsed(asked): Parsed<SagaBegin>,
 ) -> JsonResult<SagaBegun> {
+    let bytes = asked.definition.to_string().len() + asked.input.to_string().len();
+    admit_item(&door.mesh, &meshwork_sync::Key::new("sagas", b"*")?, bytes).await?;
     let definition = read(&saga, asked.definition)?;
     let run = asked.run.as_deref();
     let saga = door.calls.begin(definition, &asked.input, run).await?;

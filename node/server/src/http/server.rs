@@ -260,6 +260,7 @@ impl Http {
         let notice = Notice::write(&opening.folder.join(opening.notice), &url)?;
         let stop = CancellationToken::new();
         let (tasks, begun) = DoorTasks::new();
+        let quotas = opening.sign_in.as_ref().map(SignInConfig::quotas);
         let plan = DoorPlan {
             token,
             url: url.clone(),
@@ -270,6 +271,9 @@ impl Http {
             stop: stop.clone(),
         };
         let door = Door::new(mesh, plan)?;
+        if let Some(quotas) = quotas {
+            super::quotas::announce(&door, quotas);
+        }
         // The sagas and links of a backup must call no server before the restore is complete.
         if !meshwork_node::internals::backup::is_restoring(&opening.folder) {
             go_on_with_sagas(&door);

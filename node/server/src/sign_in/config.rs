@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use axum::http::Uri;
 use jsonwebtoken::DecodingKey;
+use meshwork_sync::internals::QuotaRule;
 
 use super::rule::SignInRule;
 
@@ -61,6 +62,10 @@ pub enum InvalidSignIn {
 }
 
 impl SignInConfig {
+    pub(crate) fn quotas(&self) -> Vec<QuotaRule> {
+        self.rules.iter().filter_map(SignInRule::quota).collect()
+    }
+
     /// Trusts the tokens that an issuer makes for an audience.
     ///
     /// Commas separate several audiences, and further spellings of the issuer.

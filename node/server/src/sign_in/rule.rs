@@ -1,5 +1,6 @@
 //! The rules that turn the claims of an identity provider into grants.
 
+use meshwork_sync::internals::QuotaRule;
 use meshwork_sync::{Grant, Prefix, Right};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -95,6 +96,17 @@ impl SignInRule {
             condition: condition.transpose()?,
             shares,
         })
+    }
+
+    /// Returns the default quota, if this rule lets users write below prefixes from their claims.
+    pub(super) fn quota(&self) -> Option<QuotaRule> {
+        let keys = self
+            .within
+            .as_ref()
+            .filter(|it| self.right == Right::Write && it.contains('{'))?;
+        let mut rule = QuotaRule::parse(keys)?;
+        rule.is_granted = true;
+        Some(rule)
     }
 
     /// Returns the prefixes below which this rule lets a user own projects.

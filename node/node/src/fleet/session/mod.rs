@@ -14,8 +14,8 @@ use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::internals::{CopyNotice, Trail};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId, NoFile,
-    OBJECT_BYTES_MAX, Outcome, ReadingBatch, Summary, ToDevice, ToLeaf, ToMember, Update, Upload,
-    WANTS_MAX, decode, encode,
+    OBJECT_BYTES_MAX, Outcome, ReadingBatch, Refusal, Summary, ToDevice, ToLeaf, ToMember, Update,
+    Upload, WANTS_MAX, decode, encode,
 };
 use meshwork_membership::Time;
 use meshwork_sync::{Grant, Key, Level, Prefix};
@@ -31,6 +31,7 @@ use super::roster::roster_key;
 use super::uplink::QuorumWait;
 use super::uploads::{CopyLink, Uploader};
 use crate::planted::{NodeBug, planted};
+use crate::values::past::VisiblePast;
 
 /// The state of a connected leaf. Send all [messages](Self::poll_message) after each other call.
 #[derive(Debug)]
@@ -53,6 +54,11 @@ pub struct LeafSession {
     /// The rights of a browser, which has a token instead of a ticket.
     token_grants: Option<Vec<Grant>>,
     quota: Option<ReplicaQuota>,
+    /// The signed-in user of a browser.
+    pub user: Option<Arc<str>>,
+    /// Whether a browser can decode the refusals for quotas. A device can if it sends trails.
+    pub knows_quotas: bool,
+    past: VisiblePast,
     /// The comparison on which the positions for a browser build.
     compared: Option<Comparison>,
     settings: watch::Receiver<u64>,
@@ -94,6 +100,13 @@ const UNLIMITED: Allowance = Allowance {
 };
 
 impl LeafSession {
+    /// Hides the past of the projects that the user of a browser has joined.
+    #[must_use]
+    pub fn seeing(mut self, past: VisiblePast) -> Self {
+        self.past = past;
+        self
+    }
+
     /// Waits until [`handle_news`](Self::handle_news) has work. Dropping the future loses nothing.
     pub async fn news(&mut self) {
         tokio::select! {
@@ -210,7 +223,10 @@ impl LeafSession {
             true => self.hub.mesh.wait_of_retry(&self.record_key()).await,
             false => QuorumWait::UntilStalled,
         };
+        let mut writer = self.hub.mesh.clone();
+        writer.user.clone_from(&self.user);
         let uploader = Uploader {
+            writer,
             hub: &self.hub,
             id: self.id,
             record: self.record_key(),
@@ -219,13 +235,24 @@ impl LeafSession {
             grants,
             allowance: ticket.and_then(|it| it.allowance).unwrap_or(UNLIMITED),
             quota: self.quota.as_ref(),
+            past: &self.past,
             wall_ms,
             link,
             upload,
             wait,
             corrections: &self.corrections,
         };
-        let outcomes = uploader.run(self.ticket).await?;
+        let mut outcomes = uploader.run(self.ticket).await?;
+        if !self.knows_quotas && self.copies.lock().trail.is_none() {
+            for outcome in &mut outcomes {
+                if let Outcome::Refused(
+                    Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota,
+                ) = outcome
+                {
+                    *outcome = Outcome::Refused(Refusal::TooLarge);
+                }
+            }
+        }
         if outcomes.last() == Some(&Outcome::Cloned) {
             tracing::debug!(leaf = %self.id, "two copies of a leaf are running, and one becomes a new leaf");
             let (device, _) = self.hub.mesh.read_device(&self.device_key()).await?;
@@ -374,8 +401,17 @@ impl LeafSession {
             .position()
             .await
             .filter(|it| compared.replaces(&it.0))?;
-        self.updates
-            .extend(self.hub.updates_since(&self.prefixes, &since).await?);
+        let updates = self.hub.updates_since(&self.prefixes, &since).await?;
+        let deleted = Vec::from_iter(
+            updates
+                .iter()
+                .filter(|it| it.id.is_none())
+                .map(|it| it.key.clone()),
+        );
+        if self.past.hides_any(&self.hub.mesh, deleted).await {
+            return None;
+        }
+        self.updates.extend(updates);
         self.report_position(Some((compared, cursors)));
         Some(ToLeaf::Compared {
             unknown: Vec::new(),

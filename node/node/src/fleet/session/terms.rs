@@ -54,6 +54,9 @@ impl LeafSession {
             recorded_ms: 0,
             token_grants,
             quota: None,
+            user: None,
+            knows_quotas: false,
+            past: Default::default(),
             compared: None,
             settings: hub
                 .mesh

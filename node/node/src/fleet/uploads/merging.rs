@@ -7,11 +7,12 @@ use futures::future::join_all;
 use meshwork_crdt::Object;
 use meshwork_crdt::internals::{MissedParts, write_parts};
 use meshwork_leaf_core::{Denial, Outcome, Refusal, SentChange};
-use meshwork_sync::{Expires, Key, KeyChange, Level, Work, WriteError};
+use meshwork_sync::internals::{WeighedChange, judge_transaction, weigh_change};
+use meshwork_sync::{Expires, Key, KeyChange, Level, QuotaKind, Work, WriteError};
 
 use super::Uploader;
 use crate::fleet::records::unwritten;
-use crate::mesh::{Options, RequestError};
+use crate::mesh::{Mesh, Options, RequestError};
 
 /// The counters of each transaction in an upload.
 pub(super) type Transactions = [RangeInclusive<u64>];
@@ -72,16 +73,18 @@ impl Uploader<'_> {
 
     async fn merge_key(&self, key: &Key, changes: &[&SentChange]) -> Result<Outcomes, Denial> {
         let (checked, _) = self.check_key(key, changes).await?;
-        self.write(checked).await
+        self.write(checked, &self.writer).await
     }
 
     /// Checks all changes before it writes any. Removals come last, so that a move that is
     /// interrupted leaves two copies rather than none.
     async fn merge_together(&self, changes: &[SentChange]) -> Result<Outcomes, Denial> {
         let (mut outcomes, mut values, mut removals) = (Outcomes::new(), Vec::new(), Vec::new());
+        let mut merges = Vec::new();
         for keys in by_key(changes).chunks(KEYS_AT_ONCE) {
             for checked in join_all(keys.iter().map(|(key, it)| self.rehearse(key, it))).await {
-                let checked = checked?;
+                let (checked, weighed) = checked?;
+                merges.extend(weighed);
                 let refused = checked.outcomes.iter();
                 outcomes.extend(refused.filter_map(|it| Some((it.0, Outcome::Refused(it.1?)))));
                 match checked.merged.has_value() {
@@ -90,10 +93,14 @@ impl Uploader<'_> {
                 }
             }
         }
+        if !has_refusal(&outcomes) && !merges.is_empty() {
+            outcomes = self.judge_together(changes, merges).await?;
+        }
+        let admitted = self.writer.admitted();
         for mut keys in [values, removals] {
             while !keys.is_empty() && !has_refusal(&outcomes) {
                 let next = keys.drain(..keys.len().min(KEYS_AT_ONCE));
-                for written in join_all(next.map(|it| self.write(it))).await {
+                for written in join_all(next.map(|it| self.write(it, &admitted))).await {
                     outcomes.extend(written?);
                 }
             }
@@ -112,15 +119,36 @@ impl Uploader<'_> {
         Ok(outcomes)
     }
 
+    /// Returns the refusals for a transaction that exceeds a quota as a whole.
+    async fn judge_together(
+        &self,
+        changes: &[SentChange],
+        merges: Vec<WeighedChange>,
+    ) -> Result<Outcomes, Denial> {
+        let author = self.writer.author();
+        let verdict = self
+            .writer
+            .call(move |node, _| judge_transaction(node.replication_mut(), &author, merges));
+        let Err((key, error)) = verdict.await.ok_or(Denial::Unavailable)? else {
+            return Ok(Outcomes::new());
+        };
+        let refused = Outcome::Refused(refusal_of(error.into())?);
+        Ok(changes
+            .iter()
+            .filter(|it| it.key == key)
+            .map(|it| (it.first, refused))
+            .collect())
+    }
+
     /// Adds the checks that the write itself would make.
     async fn rehearse<'a>(
         &self,
         key: &'a Key,
         changes: &[&SentChange],
-    ) -> Result<CheckedKey<'a>, Denial> {
+    ) -> Result<(CheckedKey<'a>, Option<WeighedChange>), Denial> {
         let (mut checked, object) = self.check_key(key, changes).await?;
         if checked.merged.is_empty() {
-            return Ok(checked);
+            return Ok((checked, None));
         }
         let write = KeyChange {
             key: key.clone(),
@@ -129,21 +157,26 @@ impl Uploader<'_> {
             level: Level::Any,
             timeout: Options::default().timeout,
         };
-        let tried = self
-            .hub
-            .mesh
-            .call(move |node, _| node.replication().check_merge(&write, &object));
-        if let Err(error) = tried.await.ok_or(Denial::Unavailable)? {
+        let (author, delta) = (self.writer.author(), checked.merged.clone());
+        let tried = self.writer.call(move |node, _| {
+            let engine = node.replication();
+            (
+                engine.check_merge(&write, &object),
+                weigh_change(engine, &author, &write.key, [&object, &delta]),
+            )
+        });
+        let (tried, weighed) = tried.await.ok_or(Denial::Unavailable)?;
+        if let Err(error) = tried {
             let refusal = refusal_of(RequestError::Refused(error))?;
             checked
                 .outcomes
                 .iter_mut()
                 .for_each(|it| it.1 = Some(refusal));
         }
-        Ok(checked)
+        Ok((checked, weighed))
     }
 
-    async fn write(&self, checked: CheckedKey<'_>) -> Result<Outcomes, Denial> {
+    async fn write(&self, checked: CheckedKey<'_>, mesh: &Mesh) -> Result<Outcomes, Denial> {
         let CheckedKey {
             key,
             merged,
@@ -166,8 +199,7 @@ impl Uploader<'_> {
         let written = match merged.is_empty() {
             true => Ok(Level::Quorum),
             false => {
-                let (mesh, work) = (&self.hub.mesh, Work::Merge(merged));
-                mesh.write_waiting(key, work, Expires::Never, self.wait)
+                mesh.write_waiting(key, Work::Merge(merged), Expires::Never, self.wait)
                     .await
             }
         };
@@ -215,6 +247,11 @@ fn refusal_of(error: RequestError<WriteError>) -> Result<Refusal, Denial> {
             Ok(Refusal::Invalid)
         }
         RequestError::Refused(WriteError::Erased { .. }) => Ok(Refusal::NotAllowed),
+        RequestError::Refused(WriteError::OverQuota(over)) => Ok(match over.kind {
+            QuotaKind::Keys => Refusal::KeyQuota,
+            QuotaKind::Projects => Refusal::ProjectQuota,
+            _ => Refusal::ByteQuota,
+        }),
         error => Err(unwritten(error)),
     }
 }

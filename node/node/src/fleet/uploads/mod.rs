@@ -19,7 +19,7 @@ use meshwork_leaf_core::{
 };
 use meshwork_membership::NodeId;
 use meshwork_sync::{
-    EntryId, Grant, Key, Level, Right, WorkFunction, settled_register, settled_writes,
+    EntryId, Grant, Key, Level, ReadError, Right, WorkFunction, settled_register, settled_writes,
 };
 
 pub(super) use self::copies::CopyLink;
@@ -28,11 +28,16 @@ use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
 use super::records::{LeafRecord, unwritten};
 use super::uplink::QuorumWait;
-use crate::mesh::Options;
+use crate::files::files_in;
+use crate::files::permission::may_write_value;
+use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
+use crate::values::past::VisiblePast;
 
 pub(super) struct Uploader<'a> {
     pub(super) hub: &'a LeafHub,
+    /// The handle for the changes themselves, with the user of a browser.
+    pub(super) writer: Mesh,
     pub(super) id: LeafId,
     pub(super) record: Key,
     pub(super) area: &'a str,
@@ -40,6 +45,7 @@ pub(super) struct Uploader<'a> {
     pub(super) grants: Vec<Grant>,
     pub(super) allowance: Allowance,
     pub(super) quota: Option<&'a ReplicaQuota>,
+    pub(super) past: &'a VisiblePast,
     pub(super) wall_ms: u64,
     pub(super) link: (NodeId, u64, u64),
     pub(super) upload: Upload,
@@ -342,7 +348,7 @@ impl Uploader<'_> {
         if object.version().has_writes_of(delta.version()) {
             return Ok(Ok(delta));
         }
-        if !may_write(&self.grants, self.id, key) {
+        if !may_write(&self.grants, self.id, key) || self.has_foreign_content(key, &delta).await? {
             return Ok(Err(Refusal::NotAllowed));
         }
         let is_reused = object
@@ -392,6 +398,20 @@ impl Uploader<'_> {
         }
     }
 
+    /// Whether a delta has the value of a file with a content that its key never had.
+    async fn has_foreign_content(&self, key: &Key, delta: &Object) -> Result<bool, Denial> {
+        for file in files_in(key, delta) {
+            match Box::pin(may_write_value(&self.hub.mesh, self.past, key, &file)).await {
+                Ok(true) => {}
+                Ok(false) | Err(RequestError::Refused(ReadError::Strong { .. })) => {
+                    return Ok(true);
+                }
+                Err(_) => return Err(Denial::Unavailable),
+            }
+        }
+        Ok(false)
+    }
+
     /// Counts the dots that a delta removes, and that neither the object nor a collected tombstone has.
     async fn unknown_dots(&self, key: &Key, delta: &Object, object: &Object) -> Option<u64> {
         let replica = self.id.replica(self.upload.writer);
@@ -420,7 +440,8 @@ impl Uploader<'_> {
                 at_ms: self.wall_ms + lifetime.ms(),
                 covers: object.version().clone(),
             };
-            mesh.write_best(key, deadline.into())
+            mesh.admitted()
+                .write_best(key, deadline.into())
                 .await
                 .map_err(unwritten)?;
         }

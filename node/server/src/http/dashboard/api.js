@@ -53,6 +53,7 @@ const parts = {
   'work': { every: 5000, within: 'work', read: readWork, show: showWork },
   'tokens': { every: 10000, within: 'access', show: showTokens, needs: 'admin' },
   'leaves': { every: 10000, within: 'fleet', read: readLeaves, show: showLeaves, needs: 'admin' },
+  'usage?limit=8': { every: 30000, within: 'users', show: showUsers, needs: 'admin' },
   'names': { within: 'data' },
 };
 

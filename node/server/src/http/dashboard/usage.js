@@ -49,3 +49,15 @@ function chart(title, points, every, show) {
   return el('figure', {}, el('figcaption', {}, el('span', {}, title), el('b', {}, show(latest.value)), el('small', {}, `${range}${restarts}`)),
     el('svg', { class: 'chart', viewBox: '0 0 300 52', preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title} over the last ${span(reach / 1000)}: ${range}, ${show(latest.value)} now${restarts}` }, lines));
 }
+
+// ---- The prefixes with a quota that hold the most data ----
+function showUsers({ usage }) {
+  $('users').hidden = !usage.length;
+  const share = (used, max, show) => max === null ? show(used) : `${show(used)} of ${show(max)}`;
+  $('largest').replaceChildren(...usage.map(user => el('li', {}, el('span', {}, el('b', {}, user.prefix), el('small', {}, [
+    share(user.bytes, user.bytes_max, size),
+    `${share(user.keys, user.keys_max, count)} keys`,
+    user.projects !== null && `${share(user.projects, user.projects_max, count)} projects`,
+    `${size(user.history_bytes)} of history`,
+  ].filter(Boolean).join(' · '))))));
+}

@@ -4,10 +4,10 @@ use meshwork_sync::Right::{Admin, Invite, Read};
 #[cfg(test)]
 use serde_json::{Map, Value};
 
-use super::super::needs::RouteRight::{AnyToken, Everywhere};
+use super::super::needs::RouteRight::{AnyToken, Everywhere, Machine, Prefix};
 use super::super::{
-    archives, backup, dashboard, erasures, fleet, folders, links, members, mesh_keys, node, tokens,
-    usage,
+    archives, backup, dashboard, erasures, fleet, folders, links, members, mesh_keys, node, quotas,
+    tokens, uploads, usage,
 };
 #[cfg(test)]
 use super::About;
@@ -16,6 +16,8 @@ use super::routes;
 use crate::answers::Done;
 #[cfg(test)]
 use crate::answers::erasures::ErasureReport;
+#[cfg(test)]
+use crate::answers::files::UploadList;
 #[cfg(test)]
 use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 #[cfg(test)]
@@ -34,6 +36,8 @@ use crate::answers::node::{
     ArchiveProgress, InviteAnswer, Liveness, NodeLeft, NodeReport, NodeStays, PlacementAnswer,
     Readiness, UsageAnswer,
 };
+#[cfg(test)]
+use crate::answers::quotas::{PrefixUsageList, QuotaList};
 #[cfg(test)]
 use crate::answers::tokens::{DashboardLink, OwnToken, TokenAnswer, TokenList, TokenRevoked};
 
@@ -141,7 +145,7 @@ routes! {
     /// Certify a new mesh key
     ///
     /// The earlier keys stay valid until the new key is confirmed. 409 `bad_mesh_key`: the id is in
-    /// use. 409 `early`: this node has met no member yet. 403 `may_not_admit`: this node is limited.
+    /// use. 409 `early`: this node has met no member yet.
     POST "/v1/mesh-keys" => mesh_keys::certify, Node, Everywhere(Admin), About::default()
         .body::<mesh_keys::NewMeshKey>()
         .answer::<MeshKeyChain>("The chain to save with the secret key.").fails(&[507]);
@@ -152,6 +156,16 @@ routes! {
     POST "/v1/mesh-keys/confirm" => mesh_keys::confirm, Node, Everywhere(Admin), About::default()
         .body::<mesh_keys::NewMeshKey>()
         .answer::<MeshKeyList>("The remaining key.").fails(&[507]);
+
+    /// List the unfinished uploads on this node
+    GET "/v1/uploads" => uploads::list, Node, Machine, About::default()
+        .query::<uploads::UploadsQuery>()
+        .answer::<UploadList>("The running and the interrupted uploads.");
+
+    /// Discard unfinished uploads on this node
+    DELETE "/v1/uploads" => uploads::discard, Node, Machine, About::default()
+        .query::<uploads::UploadsQuery>()
+        .answer::<UploadList>("The discarded uploads.");
 
     /// Erase prefixes on all nodes, for good
     ///
@@ -170,6 +184,22 @@ routes! {
     POST "/v1/erasures/reopen" => erasures::reopen, Node, Everywhere(Admin), About::default()
         .body::<erasures::ErasedPaths>()
         .answer::<ErasureReport>("The prefixes are open.").fails(&[507]);
+
+    /// Set or remove a quota on all nodes
+    ///
+    /// Writes beyond it fail with 507 `over_quota`.
+    PUT "/v1/quotas" => quotas::set, Node, Everywhere(Admin), About::default()
+        .body::<quotas::NewQuota>()
+        .answer::<QuotaList>("All quotas.").fails(&[507]);
+
+    /// List the quotas
+    GET "/v1/quotas" => quotas::list, Node, Everywhere(Admin), About::default()
+        .answer::<QuotaList>("All quotas.");
+
+    /// List the users and projects with the most data
+    GET "/v1/usage" => quotas::usage, Node, Prefix(Read), About::default()
+        .query::<quotas::UsageQuery>()
+        .answer::<PrefixUsageList>("The prefixes that have a quota, the largest first.");
 
     /// Issue a ticket for members or leaves
     POST "/v1/invites" => node::invite, Node, Everywhere(Invite), About::default()
@@ -213,7 +243,7 @@ routes! {
     /// Hand the data over, leave the mesh for good, and stop
     ///
     /// Continues if the client disconnects.
-    POST "/v1/leave" => node::leave, Node, Everywhere(Admin), About::default()
+    POST "/v1/leave" => node::leave, Node, Machine, About::default()
         .body::<node::LeaveQuery>().optional()
         .answer::<NodeLeft>("The node has left.");
 
@@ -221,7 +251,7 @@ routes! {
     ///
     /// Possible until the node says goodbye to the other members. The node takes back the
     /// partitions that other nodes had taken over, and the request to leave is answered with 409.
-    DELETE "/v1/leave" => node::stay, Node, Everywhere(Admin), About::default()
+    DELETE "/v1/leave" => node::stay, Node, Machine, About::default()
         .answer::<NodeStays>("Whether the node stays.");
 
     /// Add an address at which to look for members
@@ -229,14 +259,14 @@ routes! {
     /// For a mesh in which all machines have new addresses. The node remembers the address, and
     /// tries it again while the member there is not connected. It accepts the connection only if
     /// the other end proves that it is a member of this mesh.
-    POST "/v1/connect" => members::connect, Node, Everywhere(Admin), About::default()
+    POST "/v1/connect" => members::connect, Node, Machine, About::default()
         .body::<members::MemberAddress>()
         .answer::<NamedMember>("The member at this address, which is now connected.").fails(&[504]);
 
     /// Delete an address at which the node looks for members
     ///
     /// An open connection stays.
-    POST "/v1/disconnect" => members::disconnect, Node, Everywhere(Admin), About::default()
+    POST "/v1/disconnect" => members::disconnect, Node, Machine, About::default()
         .body::<members::MemberAddress>()
         .answer::<AddressForgotten>("The node does not use the address any more.");
 
@@ -245,17 +275,17 @@ routes! {
     /// This needs the token in `door.token`, or that of an earlier address, which then ends. The new
     /// token begins with `mwd_`. It grants everything on this API server, for a day or until the node
     /// stops.
-    POST "/v1/dashboard" => dashboard::link, Node, Everywhere(Admin), About::default()
+    POST "/v1/dashboard" => dashboard::link, Node, Machine, About::default()
         .answer::<DashboardLink>("The address.");
 
     /// Stop the node
-    POST "/v1/stop" => node::stop, Node, Everywhere(Admin), About::default()
+    POST "/v1/stop" => node::stop, Node, Machine, About::default()
         .answer::<Done>("The node is about to stop.");
 
     /// Simulate broken connections to these members, and to no others
     ///
     /// Only on a node that runs with `--allow-faults`. An empty list repairs all connections.
-    POST "/v1/faults/cut" => node::cut, Node, Everywhere(Admin), About::default()
+    POST "/v1/faults/cut" => node::cut, Node, Machine, About::default()
         .body::<node::Cut>()
         .answer::<Done>("The connections are cut.");
 
@@ -333,13 +363,13 @@ routes! {
     /// Keep a folder in sync
     ///
     /// If the folder is in sync already, this changes its options.
-    POST "/v1/folders" => folders::sync, Node, Everywhere(Admin), About::default()
+    POST "/v1/folders" => folders::sync, Node, Machine, About::default()
         .body::<folders::FolderBody>()
         .answer::<FolderStatus>("The node compares the folder with the files in the mesh.")
         .fails(&[404, 504, 507]);
 
     /// Change the sync of a folder, or the files in it
-    POST "/v1/folders/{word}" => folders::change, Node, Everywhere(Admin), About::default()
+    POST "/v1/folders/{word}" => folders::change, Node, Machine, About::default()
         .word(folders::CHANGES, "`stop` ends the sync, and the files stay. If a large part of the \
             folder was deleted, `confirm` deletes these files in the mesh, and `undo` brings them \
             back. `fetch` gets the content of placeholders, and `free` lets files become \

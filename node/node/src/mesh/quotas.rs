@@ -1,0 +1,116 @@
+//! The quotas on stored data. The replication engine counts the usage, and judges each write.
+#![allow(clippy::missing_errors_doc, reason = "internal")]
+
+use std::time::Duration;
+
+use meshwork_sync::internals::{self as engine, AccountUsage, Author, PendingData, QuotaRule};
+use meshwork_sync::{Key, SetNamespace, WriteError};
+
+use super::{Mesh, RequestError};
+
+/// A request waits for a count of the usage in this many pauses.
+const LOOKS_MAX: usize = 100;
+const LOOK_EVERY: Duration = Duration::from_millis(30);
+
+impl Mesh {
+    /// Returns a handle for writes that were judged before: copies, and parts of a checked transaction.
+    pub(crate) fn admitted(&self) -> Self {
+        Self {
+            is_admitted: true,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        match self.is_admitted {
+            true => Author::Admitted,
+            false => self.user.clone().map_or(Author::Program, Author::User),
+        }
+    }
+
+    pub(crate) async fn judge_pending(
+        &self,
+        key: &Key,
+        data: PendingData,
+    ) -> Result<(), RequestError<WriteError>> {
+        let (author, key) = (self.author(), key.clone());
+        let verdict = self.call(move |node, _| {
+            engine::judge_pending(node.replication_mut(), &author, &key, &data)
+        });
+        Ok(verdict
+            .await
+            .ok_or(RequestError::Stopped)?
+            .map_err(WriteError::from)?)
+    }
+
+    /// The key and the size of each unfinished upload on this node.
+    pub(crate) fn upload_sizes(&self) -> Vec<(Key, u64)> {
+        let uploads = self
+            .running
+            .contents
+            .iter()
+            .flat_map(|it| it.uploads().list());
+        uploads.filter_map(|it| Some((it.key?, it.bytes))).collect()
+    }
+}
+
+/// Checks a new item of a user that no ordinary write stores: a claim, a job or a saga.
+pub async fn admit_item(
+    mesh: &Mesh,
+    key: &Key,
+    bytes: usize,
+) -> Result<(), RequestError<WriteError>> {
+    if mesh.user.is_none() {
+        return Ok(());
+    }
+    let charged = i64::try_from(bytes + key.name().len() + ITEM_BYTES).unwrap_or(i64::MAX);
+    let data = PendingData {
+        growth: [charged, 1],
+        charged,
+        uploads: Vec::new(),
+    };
+    mesh.judge_pending(key, data).await
+}
+
+/// The space that such an item takes in addition to its name and its value.
+pub const ITEM_BYTES: usize = 200;
+
+/// Replaces the limits for a pattern on all nodes. A rule that `is_granted` only enables the defaults.
+pub async fn set_quota(mesh: &Mesh, rule: QuotaRule) -> Result<(), RequestError<SetNamespace>> {
+    let set =
+        mesh.call(move |node, _| engine::set_quota(node.replication_mut().administer(), &rule));
+    Ok(set.await.ok_or(RequestError::Stopped)??)
+}
+
+/// Returns all rules, or `None` if the node has stopped.
+pub async fn quota_rules(mesh: &Mesh) -> Option<Vec<QuotaRule>> {
+    mesh.call(|node, _| engine::quota_rules(node.replication()).to_vec())
+        .await
+}
+
+/// Waits a few seconds for a count of the usage, and returns whether it has ended.
+pub async fn await_usage(mesh: &Mesh) -> bool {
+    for _ in 0..LOOKS_MAX {
+        match mesh
+            .call(|node, _| engine::poll_usage_counted(node.replication_mut()))
+            .await
+        {
+            Some(false) => tokio::time::sleep(LOOK_EVERY).await,
+            ended => return ended.is_some(),
+        }
+    }
+    false
+}
+
+/// Returns the largest accounts below a prefix, or `None` if the node has stopped.
+pub async fn largest_accounts(
+    mesh: &Mesh,
+    prefix: String,
+    count: usize,
+) -> Option<Vec<AccountUsage>> {
+    let uploads = mesh.upload_sizes();
+    mesh.call(move |node, _| {
+        engine::largest_accounts(node.replication_mut(), &prefix, count, &uploads)
+    })
+    .await
+}
