@@ -612,6 +612,12 @@ export type Projects<T = Record<string, any>> = {
     leave: (prefix: string) => Promise<{
         confirmed: boolean;
     }>;
+    /**
+     * Deletes the members, invitations, keys and history.
+     */
+    delete: (prefix: string) => Promise<{
+        confirmed: boolean;
+    }>;
 };
 /**
  * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.

@@ -2,7 +2,9 @@
 
 use meshwork::Mesh;
 use meshwork::sim::World;
-use meshwork_node::internals::fleet::{JoinedProjects, ProjectRequests, ProjectUser, ShareProject};
+use meshwork_node::internals::fleet::{
+    JoinedProjects, ProjectRequests, ProjectUser, ShareProject, delete_project,
+};
 use meshwork_node::internals::planted::{NodeBug, with};
 use meshwork_sync::{Level, Right};
 
@@ -163,5 +165,39 @@ fn the_limits_count_only_present_members_and_projects() {
             .await
             .unwrap();
         assert_eq!(bob.rights().await.len(), 100);
+    });
+}
+
+#[test]
+fn a_deletion_wins_over_a_split_and_its_repetition_purges_the_other_side() {
+    run(5, 3, |world| async move {
+        start_all(&world, secs(10)).await;
+        let (project, key) = ("p/@ann/a/", "p/@ann/a/tiles".parse().unwrap());
+        let (ann, bob) = (User::at(&world, 0, "ann"), User::at(&world, 2, "bob"));
+        ann.0
+            .namespace("p")
+            .unwrap()
+            .register("@ann/a/tiles")
+            .put(vec![1])
+            .await
+            .unwrap();
+        ann.on(project)
+            .await
+            .invite(b"code", Right::Read)
+            .await
+            .unwrap();
+        world.sleep(secs(2)).await;
+        world.split(&[&[0, 1], &[2]]);
+        world.sleep(secs(40)).await;
+        assert!(!delete_project(&ann.0, Some(&ann.1), project).await.unwrap());
+        bob.on(project).await.join(b"code").await.unwrap();
+        world.heal();
+        world.sleep(secs(60)).await;
+        assert_eq!(bob.rights().await, []);
+        assert!(delete_project(&ann.0, Some(&ann.1), project).await.unwrap());
+        assert_eq!(
+            bob.0.history(&key, None, secs(5)).await.unwrap().versions,
+            []
+        );
     });
 }

@@ -11,9 +11,11 @@ use std::time::Duration;
 use meshwork_base::wall_clock;
 use meshwork_sync::Right;
 
-use super::rights::{Access, AccessDenied, Need};
+use super::origin::RightOrigin;
+use super::rights::{Access, AccessDenied, Need, check_node};
 use super::tokens::known_token;
-use crate::fleet::projects::follow::JoinedProjects;
+use crate::fleet::projects::follow::{JoinedProjects, ProjectWatch};
+use crate::fleet::projects::user::deletion_key;
 use crate::mesh::{Mesh, RequestError};
 
 /// The rights that an open stream depends on: those of its token, and those of this node.
@@ -109,7 +111,31 @@ impl Authority {
             refusal = revoked => refusal,
             () = self.expired(clock) => over(),
             why = Box::pin(self.projects_changed(clock)) => AccessDenied::RightsChanged(why),
+            Some(why) = Box::pin(self.own_project_deleted(clock)) => AccessDenied::RightsChanged(why),
         }
+    }
+
+    /// Completes with the reason when a project is deleted in which its owner holds a lock. Returns
+    /// `None` at once for other streams.
+    async fn own_project_deleted(&self, clock: &impl DeadlineClock) -> Option<String> {
+        let keys = self
+            .need
+            .as_ref()
+            .filter(|_| !self.is_for_reading())?
+            .within
+            .as_ref();
+        let origin = RightOrigin::of(&self.mesh, &self.access, keys)
+            .await
+            .ok()??;
+        let RightOrigin::Ownership { project, .. } = &origin else {
+            return None;
+        };
+        let watch = ProjectWatch::new(&self.mesh, vec![deletion_key(project)]).await;
+        let mut pause = LOOK_EVERY;
+        while !origin.has_ended(&self.mesh, clock.now_ms()).await {
+            pause = next_look(&watch, clock, pause).await;
+        }
+        Some("the project was deleted".into())
     }
 
     /// Completes with the reason when the rights in projects have changed, or cannot be read.
@@ -127,12 +153,7 @@ impl Authority {
                 Err(RequestError::Stopped) => return pending().await,
                 Err(error) => return format!("the user's projects cannot be read: {error}"),
             }
-            pause = tokio::select! {
-                biased;
-                // One replica reports a change before a majority has it, so a second read follows.
-                () = watch.changed() => LOOK_EVERY,
-                () = clock.sleep(pause) => PROJECTS_EVERY,
-            };
+            pause = next_look(&watch, clock, pause).await;
         }
     }
 
@@ -148,13 +169,7 @@ impl Authority {
             }
         }
         let reads = self.need.as_ref().filter(|_| self.is_for_reading())?;
-        let own = self.mesh.own_grants().await?;
-        let keys = reads.within.as_ref();
-        let may = own.iter().any(|own| own.allows(Right::Read, keys));
-        (!may).then(|| {
-            let message = format!("this node is a member with limits, and may not {reads}");
-            AccessDenied::MemberLimited(message)
-        })
+        check_node(&self.mesh, reads).await.err()
     }
 
     /// Completes when the wall clock reaches the deadline of the token.
@@ -174,6 +189,16 @@ impl Authority {
             let left = Duration::from_millis(left_ms);
             clock.sleep(LOOK_EVERY.min(left)).await;
         }
+    }
+}
+
+/// Waits until the records of projects should be read again, and returns the next pause.
+async fn next_look(watch: &ProjectWatch, clock: &impl DeadlineClock, pause: Duration) -> Duration {
+    tokio::select! {
+        biased;
+        // One replica reports a change before a majority has it, so a second read follows.
+        () = watch.changed() => LOOK_EVERY,
+        () = clock.sleep(pause) => PROJECTS_EVERY,
     }
 }
 

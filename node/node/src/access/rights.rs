@@ -7,6 +7,7 @@ use meshwork_sync::{Grant, Key, Prefix, ReadError, Right, TokenRecord};
 
 use crate::fleet::projects::follow::JoinedProjects;
 use crate::mesh::{Mesh, RequestError};
+use crate::values::past::VisiblePast;
 
 /// The reason for which a client has no access, with the message for it.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +46,22 @@ pub fn with_key(right: Right, key: &Key) -> Need {
     Some(Grant { right, within })
 }
 
+/// Checks that this node has a right itself. No token exceeds the limits of its node.
+pub async fn check_node(mesh: &Mesh, need: &Grant) -> Result<(), AccessDenied> {
+    let (me, need) = (mesh.id(), need.clone());
+    let refusal = mesh.call(move |node, _| {
+        let mut own = node.grants_of(me)?.iter();
+        let is_for_keys = matches!(need.right, Right::Read | Right::Write);
+        let is_allowed = is_for_keys && own.any(|it| it.allows(need.right, need.within.as_ref()));
+        (!is_allowed).then(|| node.replication().policies().may_in_words(&me))
+    });
+    refusal.await.flatten().map_or(Ok(()), |may| {
+        Err(AccessDenied::MemberLimited(format!(
+            "this node is limited: it may only {may}. Run this on a member without limits"
+        )))
+    })
+}
+
 impl Access {
     /// Identifies the client: clients with different tokens have different names.
     pub fn client(&self) -> &str {
@@ -61,6 +78,13 @@ impl Access {
         }
     }
 
+    /// Returns the part of the history that the client may see.
+    pub fn past(&self) -> VisiblePast {
+        self.projects()
+            .map(|it| it.past.clone())
+            .unwrap_or_default()
+    }
+
     /// Adds the grants of the projects that a user has joined, unless the token meets the need alone.
     pub async fn add_projects(
         &mut self,
@@ -72,12 +96,26 @@ impl Access {
                 .as_ref()
                 .is_some_and(|it| token.allows(it.right, it.within.as_ref()))
         {
-            *projects = JoinedProjects::read(mesh, &projects.user, need.as_ref())
-                .await?
-                .into();
+            let mut joined = JoinedProjects::read(mesh, &projects.user, need.as_ref()).await?;
+            joined
+                .past
+                .0
+                .retain(|it| !token.allows(Right::Read, Some(&it.0)));
+            *projects = joined.into();
             Arc::make_mut(token).grants.extend(projects.grants());
         }
         Ok(())
+    }
+
+    /// Does the same as [`check`](Self::check) without the cost of a message.
+    pub fn allows(&self, need: &Grant) -> bool {
+        match self {
+            Self::Everything => true,
+            Self::Granted(_, token) | Self::SignedIn(_, token, _) => {
+                token.allows(need.right, need.within.as_ref())
+            }
+            Self::Nobody(_) => false,
+        }
     }
 
     pub fn check(&self, need: &Need) -> Result<(), AccessDenied> {

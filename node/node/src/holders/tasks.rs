@@ -273,7 +273,7 @@ impl HolderTools {
             return ServiceEvent::Served;
         };
         let is_added =
-            may_write(&mesh, from, &file).await && mesh.refer_for(&file, reference).await;
+            may_write(&mesh, from, &file).await && mesh.refer_for(from, &file, reference).await;
         reply(answer, is_added);
         ServiceEvent::Served
     }

@@ -120,6 +120,17 @@ impl Contents {
         None
     }
 
+    /// Whether a member shows a preimage of the hash of a content, which only its holders know.
+    pub(crate) async fn ask_for_proof(&self, member: NodeId, id: ContentId) -> bool {
+        let request = ContentRequest::Page(id, id.shape().top());
+        let read = |answer: ContentAnswer<'_>| {
+            Some(matches!(answer, ContentAnswer::Page(page) if id.has_top_page(&page)))
+        };
+        self.ask(member, &request, super::ANSWERS_WITHIN, read)
+            .await
+            == Some(true)
+    }
+
     /// Asks the nearest of some members for the descriptions of files.
     pub(crate) async fn ask_to_describe(
         &self,

@@ -258,7 +258,7 @@ impl Mesh {
     }
 
     /// Finds the wanted state, and fetches its object.
-    async fn find_version(
+    pub(super) async fn find_version(
         &self,
         key: &Key,
         wanted: WantedVersion,

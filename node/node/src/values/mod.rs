@@ -19,6 +19,7 @@ mod namespace;
 mod numbers;
 mod open;
 pub(crate) mod open_texts;
+pub(crate) mod past;
 pub(crate) mod questions;
 mod registers;
 mod sequence;

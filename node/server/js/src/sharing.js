@@ -29,10 +29,12 @@
  * @property {(prefix: string, user: string) => Promise<{ confirmed: boolean }>} remove
  * @property {(prefix: string, id: string) => Promise<{ confirmed: boolean }>} withdraw Withdraws an invitation.
  * @property {(prefix: string) => Promise<{ confirmed: boolean }>} leave
+ * @property {(prefix: string) => Promise<{ confirmed: boolean }>} delete Deletes the members, invitations, keys and history.
  */
 
 /** The key of a project's record, after the root. */
 const PROJECT_RECORD = /^@[^/]+\/[\w-]{1,64}\/project$/;
+const SYNC_WAIT_MS = 10_000;
 
 /** @param {any} answer */
 const invitationOf = ({ expires_ms, ...fields }) => ({ ...fields, expiresMs: expires_ms });
@@ -104,5 +106,10 @@ export function openProjects(mesh, root, subject) {
     remove: (project, user) => ask('DELETE', 'members', { project, user }),
     withdraw: (project, invitation) => ask('DELETE', 'invitations', { project, invitation }),
     leave: project => ask('DELETE', 'members', { project }),
+    async delete(project) {
+      // Unsent changes would create the project again. Those above a quota must not block the deletion.
+      await mesh.synced({ signal: AbortSignal.timeout(SYNC_WAIT_MS) }).catch(() => {});
+      return mesh.remote.call('DELETE', `projects?${new URLSearchParams({ project })}`);
+    },
   };
 }

@@ -25,9 +25,22 @@ async function users(t, ...names) {
     link.cut();
     const mesh = await Meshwork.open({ url: link.url, token, keep: ['projects/'], backoff: { minMs: 10, maxMs: 50 } });
     t.after(() => mesh.close());
-    return { link, mesh, projects: await mesh.projects('projects/') };
+    return { link, mesh, url, token, projects: await mesh.projects('projects/') };
   }));
 }
+
+test('a replica reports that its user has too many sockets, and recovers', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const [ann, bob] = await users(t, 'ann', 'bob');
+  const sockets = Array.from({ length: 64 }, () => new WebSocket(`${ann.url.replace('http', 'ws')}/replica?token=${ann.token}`));
+  await until(() => sockets.every(socket => socket.readyState));
+  ann.link.isCut = bob.link.isCut = false;
+  await until(() => ann.mesh.current.error?.code === 'over_quota');
+  assert.match(ann.mesh.current.error.message, /ann.* sockets/);
+  await bob.mesh.synced();
+  for (const socket of sockets) socket.close();
+  await until(() => ann.mesh.current.connection === 'online');
+});
 
 test('replicas follow invitations, roles and removals', LIMIT, async t => {
   t.mock.method(console, 'warn', () => {});
@@ -69,6 +82,22 @@ test('replicas follow invitations, roles and removals', LIMIT, async t => {
     await end(again.id);
     await until(() => !shown.length);
   }
+});
+
+test('a deleted project leaves all replicas, and the value of its file brings no content back', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const [ann, bob] = await users(t, 'ann', 'bob');
+  ann.link.isCut = bob.link.isCut = false;
+  const prefix = ann.projects.create({ title: 'Roof' });
+  await ann.mesh.putFile(`${prefix}plan`, new Blob([new Uint8Array(100_000)])).saved;
+  const { value } = await until(() => ann.mesh.get(`${prefix}plan`));
+  await ann.mesh.put(`${prefix}plan`, value).saved;
+  await bob.projects.join((await ann.projects.invite(prefix, 'writer')).code);
+  await assert.rejects(bob.projects.delete(prefix), { code: 'not_granted' });
+  ann.mesh.put(`${prefix}unsent`, '1');
+  assert.deepEqual(await ann.projects.delete(prefix), { confirmed: true });
+  for (const { mesh } of [ann, bob]) await until(async () => !(await mesh.list('projects/')).length);
+  await assert.rejects(ann.mesh.put(`${prefix}plan`, value).saved, { code: 'not_granted' });
 });
 
 test('a project needs a user that has signed in once', LIMIT, async t => {

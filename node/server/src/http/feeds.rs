@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
-use meshwork_node::{Watch, WatchEvent};
+use meshwork_node::internals::values::VisiblePast;
+use meshwork_node::{Mesh, Watch, WatchEvent};
 use meshwork_sync::{Key, Prefix};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -273,6 +274,24 @@ impl Log {
 }
 
 impl FeedReader {
+    /// Reports the waiting changes as missed if they reach into a past that the client may not see.
+    pub(super) async fn skip_hidden(&mut self, mesh: &Mesh, past: &VisiblePast) {
+        let Some(told) = self.told.filter(|_| !past.is_whole()) else {
+            return;
+        };
+        let keys = Vec::from_iter(
+            self.feed
+                .log
+                .lock()
+                .changes
+                .range(told + 1..)
+                .map(|it| it.1.clone()),
+        );
+        if past.hides_any(mesh, keys).await {
+            self.told = None;
+        }
+    }
+
     /// Returns the next notification and the place after it, or `None` when the node has stopped.
     /// Dropping the future loses no change.
     pub(super) async fn next(&mut self) -> Option<(FeedPlace, Told)> {

@@ -8,8 +8,10 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
 use meshwork_crdt::CausalContext;
 use meshwork_node::internals::driver::FREE_BYTES;
-use meshwork_node::internals::mesh::client_limits;
-use meshwork_node::internals::values::{ShownValue, ValueReader, is_slow, shown_values};
+use meshwork_node::internals::mesh::{client_limits, user_of};
+use meshwork_node::internals::values::{
+    ShownValue, ValueReader, VisiblePast, is_slow, shown_values,
+};
 use meshwork_node::{CursorEvent, Mesh, Options, RequestError, WatchStart};
 use meshwork_sync::{Cursor, Found, Key, LostPlace, Prefix, ReadError};
 use serde_json::value::{RawValue, to_raw_value};
@@ -35,6 +37,7 @@ pub(super) async fn follow(
     prefix: Prefix,
     from: Option<&str>,
     tells: Tells,
+    past: VisiblePast,
 ) -> Result<Response, DoorFailure> {
     let place = place(&door)?;
     let start = match from {
@@ -44,7 +47,16 @@ pub(super) async fn follow(
     };
     // An invalid cursor is answered like one of another node.
     let mut garbage = start.is_err().then_some(LostPlace::Elsewhere);
-    let watch = door.mesh.watch_from(prefix, start.unwrap_or_default());
+    let mut start = start.unwrap_or_default();
+    if matches!(start, WatchStart::After(_))
+        && !past.is_whole()
+        && past
+            .hides_any(&door.mesh, backlog(&door.mesh, &prefix, start).await)
+            .await
+    {
+        (start, garbage) = (WatchStart::All, Some(LostPlace::Forgotten));
+    }
+    let watch = door.mesh.watch_from(prefix, start);
     let watch = match watch.await {
         Err(RequestError::Refused(ReadError::Strong { namespace })) => {
             let message = format!(
@@ -84,6 +96,19 @@ pub(super) async fn follow(
             }
         }
     }))
+}
+
+/// Returns the keys that a watch reports before it is up to date.
+async fn backlog(mesh: &Mesh, prefix: &Prefix, start: WatchStart) -> Vec<Key> {
+    let mut keys = Vec::new();
+    if let Ok(mut watch) = mesh.watch_from(prefix.clone(), start).await {
+        while keys.len() < BACKLOG_MAX
+            && let Some(CursorEvent::Changed { key, .. }) = watch.next().await
+        {
+            keys.push(key);
+        }
+    }
+    keys
 }
 
 const fn key_of(change: &CursorEvent) -> Option<&Key> {
@@ -169,7 +194,7 @@ async fn shown(
     found: Found,
 ) -> Option<Box<RawValue>> {
     let slow = found.object.kinds().any(is_slow);
-    let limits = client_limits(mesh);
+    let (limits, user) = (client_limits(mesh), user_of(mesh));
     let mesh = mesh.clone();
     let show = move || {
         to_raw_value(&ListedKey {
@@ -181,7 +206,7 @@ async fn shown(
         })
     };
     match slow {
-        true => limits.busy_work(show).await.ok()?.ok(),
+        true => limits.busy_work(user, show).await.ok()?.ok(),
         false => show().ok(),
     }
 }
@@ -189,3 +214,5 @@ async fn shown(
 /// Maximum number of values that one stream holds in memory.
 const VALUES_AT_ONCE: usize = 64;
 const READ_AGAIN: Duration = Duration::from_millis(100);
+/// More changes than a node remembers, so that further ones are new.
+const BACKLOG_MAX: usize = 100_000;

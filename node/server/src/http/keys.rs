@@ -56,6 +56,7 @@ async fn replace(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
     };
     match &asked.seen {
         Some(seen) if !is_strong().await => {
+            asked.check_content(&op).await?;
             let seen = seen.clone();
             Box::pin(acknowledge_change(asked, move |draft| {
                 seen.replace(draft, &op)

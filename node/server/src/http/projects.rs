@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use axum::Extension;
 use data_encoding::BASE64URL_NOPAD;
 use meshwork_base::admission::random;
-use meshwork_node::internals::access::Access;
-use meshwork_node::internals::fleet::{JoinedProjects, ProjectRequests, ProjectUser, ShareProject};
-use meshwork_sync::{Level, Right};
+use meshwork_node::internals::access::{Access, check_node};
+use meshwork_node::internals::fleet::{
+    JoinedProjects, ProjectRequests, ProjectUser, ShareProject, delete_project,
+};
+use meshwork_sync::{Grant, Level, Right};
 use serde::Deserialize;
 
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed};
@@ -198,6 +200,24 @@ pub(super) async fn remove(
     let member = named.user.as_ref().unwrap_or(&user(&access)?.id);
     let requests = begin(&door, &access, &named.project).await?;
     Ok(changed(requests.remove(member).await?))
+}
+
+pub(super) async fn delete(
+    door: Door,
+    Extension(access): Extension<Access>,
+    Parameters(named): Parameters<NamedProject>,
+) -> JsonResult<ProjectChanged> {
+    let everything = Grant {
+        right: Right::Admin,
+        within: None,
+    };
+    let owner = match access.allows(&everything) {
+        true => None,
+        false => Some(user(&access)?),
+    };
+    check_node(&door.mesh, &everything).await?;
+    let confirmed = Box::pin(delete_project(&door.mesh, owner, &named.project)).await?;
+    Ok(Json(ProjectChanged { confirmed }))
 }
 
 async fn begin<'a>(

@@ -9,12 +9,14 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
 use meshwork_crdt::{ApplyOp, CausalContext, Draft, Object, Op};
+use meshwork_node::internals::access::Access;
 use meshwork_node::internals::driver::{FREE_BYTES, Taken};
-use meshwork_node::internals::files::HeldReferences;
-use meshwork_node::internals::mesh::{client_limits, responds};
-use meshwork_node::internals::values::Question;
+use meshwork_node::internals::files::{HeldReferences, may_write_value};
+use meshwork_node::internals::mesh::{client_limits, responds, user_of};
+use meshwork_node::internals::values::{Question, VisiblePast};
 use meshwork_node::{Answered, Appended, ChangeError, EventLog, Mesh, Options, RequestError};
-use meshwork_sync::{Expires, Found, Key, Level, ReadError, Silence, Written};
+use meshwork_store::file_value::FileValue;
+use meshwork_sync::{Expires, Found, Grant, Key, Level, ReadError, Right, Silence, Written};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -48,6 +50,8 @@ pub(super) struct KeyRequest {
     pub(super) taken: Taken,
     /// The handle on the node, which carries the client's session if there is one.
     pub(super) mesh: Mesh,
+    /// The history that the client may see, or `None` if it may read all keys.
+    past: Option<VisiblePast>,
 }
 
 /// The options of a request for one or several keys.
@@ -58,6 +62,7 @@ pub(super) struct KeylessRequest {
     raw: bool,
     taken: Taken,
     mesh: Mesh,
+    past: Option<VisiblePast>,
 }
 
 /// The part of a document that a request is about.
@@ -241,7 +246,13 @@ impl KeylessRequest {
             let message = "`path` selects a field of a document: use it with GET /v1/docs/KEY";
             return Err(DoorFailure::bad("bad_query", message));
         }
+        let all_keys = Grant {
+            right: Right::Read,
+            within: None,
+        };
+        let access = parts.extensions.get::<Access>();
         Ok(Self {
+            past: access.filter(|it| !it.allows(&all_keys)).map(Access::past),
             options: options(wishes.level.as_deref(), wishes.timeout_ms)?,
             expires: expires(wishes.expires_ms.as_deref())?,
             raw: is_one("raw", wishes.raw)?,
@@ -264,6 +275,7 @@ impl KeylessRequest {
             seen: None,
             taken: self.taken,
             mesh: self.mesh,
+            past: self.past,
         }
     }
 }
@@ -311,8 +323,21 @@ impl KeyRequest {
         }
     }
 
+    /// Refuses the value of a file with a content that the client may not read.
+    pub(super) async fn check_content(&self, op: &Op) -> Result<(), DoorFailure> {
+        if let (Some(past), Op::Put(value)) = (&self.past, op)
+            && let Some(file) = FileValue::decode(&self.key, value)
+            && !Box::pin(may_write_value(&self.mesh, past, &self.key, &file)).await?
+        {
+            let message = "this value names the content of another file: send the content with PUT /v1/files/KEY, or copy the file with WebDAV";
+            return Err(DoorFailure::forbidden("not_granted", message));
+        }
+        Ok(())
+    }
+
     /// Changes the key.
     pub(super) async fn write(&self, op: Op) -> Result<Written, DoorFailure> {
+        self.check_content(&op).await?;
         let (expires, options) = (self.expires, self.options());
         let write = self.mesh.write_until(&self.key, op, expires, options);
         let written = self.in_time(write).await??;
@@ -332,6 +357,11 @@ impl KeyRequest {
         &self,
         questions: &mut [Question],
     ) -> Result<HeldReferences, DoorFailure> {
+        for question in &mut *questions {
+            if let Some(op) = question.op_mut() {
+                self.check_content(op).await?;
+            }
+        }
         let ops = questions.iter_mut().filter_map(Question::op_mut);
         let references = self.mesh.renew_references(&self.key, ops);
         let options = self.options();
@@ -366,7 +396,11 @@ impl KeyRequest {
     ) -> Result<T, DoorFailure> {
         let began = Instant::now();
         let patience = self.left().max(WORK_TIMEOUT);
-        let done = tokio::time::timeout(patience, client_limits(&self.mesh).busy_work(work)).await;
+        let done = tokio::time::timeout(
+            patience,
+            client_limits(&self.mesh).busy_work(user_of(&self.mesh), work),
+        )
+        .await;
         let worked_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.worked_ms.fetch_add(worked_ms, Ordering::Relaxed);
         Ok(done.map_err(|_late| too_late())??)

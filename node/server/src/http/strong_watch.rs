@@ -1,9 +1,11 @@
 //! `/v1/strong/watch` and `/v1/strong/elections`: the changes of the strong group in their order.
 
+use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::response::sse::Event;
-use meshwork_node::strong::{Reign, Revision, StrongEvent, StrongWatch};
+use meshwork_node::internals::access::Access;
+use meshwork_node::strong::{Reign, Revision, StrongEvent};
 use serde::Deserialize;
 
 use super::events::{event_at, feed, last_event, place};
@@ -26,6 +28,7 @@ pub(super) struct StrongWatchQuery {
 
 pub(super) async fn keys(
     door: Door,
+    Extension(access): Extension<Access>,
     headers: HeaderMap,
     Parameters(StrongWatchQuery { prefix, after }): Parameters<StrongWatchQuery>,
 ) -> Result<Response, DoorFailure> {
@@ -38,17 +41,30 @@ pub(super) async fn keys(
         Some(revision) => namespace.watch_after(name, Revision(revision)),
         None => namespace.watch(name).await?,
     };
+    let (mesh, past) = (door.mesh.clone(), access.past());
+    let checked_upto = match past.is_whole() {
+        true => Revision(0),
+        false => namespace.watch(name).await?.revision(),
+    };
     Ok(feed(&door, place, |events| async move {
         let begin = at_revision("watching", watch.revision());
         events.send(begin).await;
-        while let Some(event) = changed(&mut watch).await {
-            events.send(event).await;
+        while let Some(mut event) = watch.next().await {
+            if let StrongEvent::Changed { revision, keys } = &event
+                && *revision <= checked_upto
+                && past.hides_any(&mesh, keys.clone()).await
+            {
+                event = StrongEvent::Missed {
+                    revision: *revision,
+                };
+            }
+            events.send(changed(event)).await;
         }
     }))
 }
 
-async fn changed(watch: &mut StrongWatch) -> Option<Event> {
-    Some(match watch.next().await? {
+fn changed(event: StrongEvent) -> Event {
+    match event {
         StrongEvent::Changed { revision, keys } => {
             let changed = ChangedKeys {
                 revision: revision.0,
@@ -58,7 +74,7 @@ async fn changed(watch: &mut StrongWatch) -> Option<Event> {
         }
         StrongEvent::Missed { revision } => at_revision("missed", revision),
         _ => unreachable!("the layers have the same version"),
-    })
+    }
 }
 
 fn at_revision(name: &str, Revision(revision): Revision) -> Event {

@@ -1,13 +1,14 @@
 //! `/v1/versions`, `/v1/deleted` and `/v1/undelete`: deleted and overwritten values.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use axum::Extension;
 use axum::http::Uri;
 use meshwork_membership::NodeId;
+use meshwork_node::internals::access::Access;
 use meshwork_node::internals::values::{ValueReader, shown_values};
 use meshwork_node::{Mesh, PresentValue, UndeleteError, WantedVersion};
-use meshwork_sync::{HistoryPage, Key, PastVersion};
+use meshwork_sync::{HistoryPage, PastVersion};
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -67,6 +68,7 @@ type ShownVersion = KeyVersion<Box<RawValue>>;
 
 pub(super) async fn list(
     door: Door,
+    Extension(access): Extension<Access>,
     KeyPath(key): KeyPath,
     Parameters(asked): Parameters<VersionsQuery>,
 ) -> JsonResult<VersionsPage<ShownVersion>> {
@@ -74,10 +76,15 @@ pub(super) async fn list(
     let id = asked.version.as_deref().map(version_id).transpose()?;
     let page = match id {
         Some(id) => HistoryPage {
-            versions: one(&door.mesh, &key, id, timeout).await?,
+            versions: vec![access.past().version(&door.mesh, &key, id, timeout).await?],
             ..HistoryPage::default()
         },
-        None => door.mesh.history(&key, asked.before_ms, timeout).await?,
+        None => {
+            access
+                .past()
+                .history(&door.mesh, &key, asked.before_ms, timeout)
+                .await?
+        }
     };
     let (mesh, versions) = (door.mesh.clone(), page.versions);
     let show = move || {
@@ -86,23 +93,12 @@ pub(super) async fn list(
             .map(|version| show(&mesh, version))
             .collect()
     };
-    let versions: Result<Vec<ShownVersion>, _> = door.limits().busy_work(show).await?;
+    let versions: Result<Vec<ShownVersion>, _> = door.limits().busy_work(door.user(), show).await?;
     Ok(Json(VersionsPage {
         versions: versions?,
         before_ms: page.before_ms,
         silent: silent(&door.mesh, &page.silent).await,
     }))
-}
-
-async fn one(
-    mesh: &Mesh,
-    key: &Key,
-    id: u64,
-    timeout: Duration,
-) -> Result<Vec<PastVersion>, DoorFailure> {
-    let version = mesh.past_version(key, id, timeout).await?;
-    let silent = Vec::new();
-    Ok(vec![version.ok_or(UndeleteError::NotFound { silent })?])
 }
 
 fn show(mesh: &Mesh, version: &PastVersion) -> Result<ShownVersion, DoorFailure> {
@@ -139,6 +135,7 @@ pub(super) async fn purge(
 
 pub(super) async fn deleted(
     door: Door,
+    Extension(access): Extension<Access>,
     uri: Uri,
     Parameters(asked): Parameters<DeletedQuery>,
 ) -> JsonResult<DeletedPage> {
@@ -146,7 +143,8 @@ pub(super) async fn deleted(
     let namespace = prefix.namespace.clone();
     let behind = after(&uri).map(|after| behind(Some(&prefix), after));
     let timeout = options(None, asked.timeout_ms)?.timeout;
-    let keys = door.mesh.deleted_keys(prefix, behind.transpose()?, timeout);
+    let past = access.past();
+    let keys = past.deleted_keys(&door.mesh, &prefix, behind.transpose()?, timeout);
     let page = keys.await?;
     let whole = |name: &[u8]| Bytes([namespace.as_bytes(), b"/", name].concat().into());
     let deleted = page.deleted.iter().map(|key| DeletedKey {
@@ -162,6 +160,7 @@ pub(super) async fn deleted(
 
 pub(super) async fn undelete(
     door: Door,
+    Extension(access): Extension<Access>,
     KeyPath(key): KeyPath,
     Parameters(asked): Parameters<UndeleteQuery>,
 ) -> JsonResult<RestoredVersion> {
@@ -179,6 +178,7 @@ pub(super) async fn undelete(
         true => PresentValue::IsReplaced,
         false => PresentValue::Stays,
     };
+    let wanted = access.past().restorable(&door.mesh, &key, wanted).await?;
     let undeleted = door.mesh.undelete(&key, wanted, present, options).await?;
     Ok(Json(RestoredVersion {
         version: format!("{:016x}", undeleted.id),

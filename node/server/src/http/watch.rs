@@ -1,8 +1,10 @@
 //! `/v1/watch`: changes as they happen.
 
+use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::response::sse::Event;
+use meshwork_node::internals::access::Access;
 use meshwork_sync::{Key, Prefix};
 use serde::Deserialize;
 
@@ -34,6 +36,7 @@ pub(super) struct WatchQuery {
 /// changes. A client that reads nothing is disconnected.
 pub(super) async fn watch(
     door: Door,
+    Extension(access): Extension<Access>,
     headers: HeaderMap,
     Parameters(asked): Parameters<WatchQuery>,
 ) -> Result<Response, DoorFailure> {
@@ -44,10 +47,18 @@ pub(super) async fn watch(
     };
     let last = last_event(&headers);
     if asked.from.is_some() || tells == Tells::Values {
-        return follow(door, prefix, last.or(asked.from.as_deref()), tells).await;
+        return follow(
+            door,
+            prefix,
+            last.or(asked.from.as_deref()),
+            tells,
+            access.past(),
+        )
+        .await;
     }
     let place = place(&door)?;
     let mut reader = Feeds::read(&door, prefix, last).await?;
+    reader.skip_hidden(&door.mesh, &access.past()).await;
     Ok(feed(&door, place, |events| async move {
         // An event without a name and data is invisible to applications. It gives the client the
         // place from which to continue if the connection ends before the first change.

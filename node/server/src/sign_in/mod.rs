@@ -144,6 +144,7 @@ impl SignIn {
             Arc::new(JoinedProjects {
                 user,
                 rights: Vec::new(),
+                past: Default::default(),
             })
         });
         Ok(Access::SignedIn(

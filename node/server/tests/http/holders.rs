@@ -4,12 +4,12 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use meshwork_crdt::Merges;
-use meshwork_node::internals::files::FileEntry;
+use meshwork_node::internals::files::{FileEntry, FileRule};
 use meshwork_node::internals::holders::{HeldPart, HolderPlan};
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::setup::{self, SetupOptions};
 use meshwork_node::{ByteSize, FileError, NetworkCost, Options, Settings};
-use meshwork_sync::{Grant, Key, Prefix, Right};
+use meshwork_sync::{Grant, Key, Level, Prefix, Right};
 use serde_json::{Value, json};
 
 use crate::{Home, until};
@@ -259,6 +259,50 @@ async fn a_limited_member_gets_only_the_contents_of_its_files() {
     // The references show the right, even if the member names another file.
     host.put(FILE, film()).await;
     assert_eq!(fetch("films/b").await, Ok(()));
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn a_limited_member_needs_more_than_the_hash_of_a_content() {
+    let host = node(None, offer).await;
+    let limited = limited_member(&host).await;
+    host.put("/v1/files/private/a", film()).await;
+    let entry = |node: &Home, key, level| {
+        FileEntry::new(
+            node.mesh.clone(),
+            Key::parse(key).unwrap(),
+            Options::level(level),
+        )
+    };
+    let found = entry(&host, "private/a", Level::Any)
+        .read()
+        .await
+        .unwrap()
+        .unwrap();
+    let copy = async |key, level| {
+        let own = entry(&limited, key, level);
+        own.write(own.copy_of(found.latest()), FileRule::None)
+            .await
+            .is_ok()
+    };
+    until("the value is refused", async || {
+        copy("films/a", Level::Any).await
+    })
+    .await;
+    until("the value does not arrive", async || {
+        host.get("/v1/keys/films/a").await.status == 200
+    })
+    .await;
+    assert!(!copy("films/b", Level::Quorum).await);
+    for node in [&limited, &host] {
+        assert_eq!(node.get(FILE).await.refusal(), "503 content_unreachable");
+    }
+    // A member with the same content may store and copy it.
+    limited.put("/v1/files/films/c?level=quorum", film()).await;
+    assert!(copy("films/b", Level::Quorum).await);
+    limited.close().await;
+    assert!(host.get("/v1/files/films/b").await.body == film());
+    host.close().await;
 }
 
 #[tokio::test]

@@ -10,27 +10,27 @@ use crate::automerge::Client;
 use crate::client::{self, Reply, Stream};
 use crate::{Home, until};
 
-const ROOF: &str = "p/@ann/roof/";
+pub(crate) const ROOF: &str = "p/@ann/roof/";
 const INVITE: &str = "POST /v1/projects/invitations";
 const SET_ROLE: &str = "PUT /v1/projects/members";
-const MEMBERS: &str = "GET /v1/projects/members?project=p/@ann/roof/";
-const REMOVE_BOB: &str = "DELETE /v1/projects/members?project=p/@ann/roof/&user=bob";
-const WATCH: &str = "/v1/watch?prefix=p/@ann/roof/";
+pub(crate) const MEMBERS: &str = "GET /v1/projects/members?project=p/@ann/roof/";
+pub(crate) const REMOVE_BOB: &str = "DELETE /v1/projects/members?project=p/@ann/roof/&user=bob";
+pub(crate) const WATCH: &str = "/v1/watch?prefix=p/@ann/roof/";
 
-fn open(home: &Home) -> Apps {
+pub(crate) fn open(home: &Home) -> Apps {
     let mut config = AppsConfig::new(home.folder.path().into(), "127.0.0.1:0".parse().unwrap());
     let grants = ["share p/", "share staff/ if sub=ann"];
     config.sign_in = Some(TrialIssuer::new(b"").config(&grants).unwrap());
     Apps(Http::start_for_apps(&home.mesh, config).unwrap())
 }
 
-struct User<'a> {
-    apps: &'a Apps,
-    token: String,
+pub(crate) struct User<'a> {
+    pub(crate) apps: &'a Apps,
+    pub(crate) token: String,
 }
 
 impl<'a> User<'a> {
-    fn at(apps: &'a Apps, name: &str) -> Self {
+    pub(crate) fn at(apps: &'a Apps, name: &str) -> Self {
         let token = TrialIssuer::new(b"").token(name);
         Self { apps, token }
     }
@@ -47,12 +47,12 @@ impl<'a> User<'a> {
         client::raw(address, &head, body.as_bytes()).await
     }
 
-    async fn invite(&self, project: &str, role: &str) -> Reply {
+    pub(crate) async fn invite(&self, project: &str, role: &str) -> Reply {
         self.send(INVITE, json!({"project": project, "role": role}))
             .await
     }
 
-    async fn join(&self, invitation: &Value) -> Reply {
+    pub(crate) async fn join(&self, invitation: &Value) -> Reply {
         self.send(
             "POST /v1/projects/members",
             json!({"code": invitation["code"]}),

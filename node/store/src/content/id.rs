@@ -5,7 +5,7 @@ use std::fmt;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use super::tree::{GROUP_BYTES, TreeShape};
+use super::tree::{GROUP_BYTES, HashPage, TreeShape};
 
 /// The maximum length of a content in bytes: 16 TiB.
 pub(crate) const CONTENT_BYTES_MAX: u64 = 1 << 44;
@@ -24,6 +24,11 @@ impl ContentId {
     /// Whether a content can have this length. Shorter ones are part of a value.
     pub const fn is_valid(&self) -> bool {
         self.bytes > GROUP_BYTES && self.bytes <= CONTENT_BYTES_MAX
+    }
+
+    /// Whether some bytes are the top page of the hash tree, which the address does not reveal.
+    pub fn has_top_page(&self, page: &[u8]) -> bool {
+        HashPage::decode(page).and_then(|it| it.root()) == Some(self.root)
     }
 
     pub const fn shape(&self) -> TreeShape {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use meshwork_sync::{Grant, Prefix, ReadError, Right};
+use meshwork_sync::{Grant, Key, Prefix, ReadError, Right};
 
 use super::requests::projects_in;
 use super::user::{ProjectUser, project_key};
 use crate::fleet::feeds::{Inbox, LeafHub};
 use crate::mesh::{Mesh, RequestError};
+use crate::values::past::VisiblePast;
 
 /// The joined projects of a user, as they were when a request arrived.
 #[derive(Clone, Debug)]
@@ -15,6 +16,7 @@ pub struct JoinedProjects {
     pub user: ProjectUser,
     /// The prefix of each project, with the user's right.
     pub rights: Vec<(String, Right)>,
+    pub past: VisiblePast,
 }
 
 /// A subscription to the records on which some [`JoinedProjects`] depend.
@@ -34,6 +36,7 @@ impl JoinedProjects {
         let mut joined = Self {
             user: user.clone(),
             rights: Vec::new(),
+            past: VisiblePast::default(),
         };
         if mesh.own_grants().await.is_some() {
             return Ok(joined);
@@ -48,8 +51,11 @@ impl JoinedProjects {
         let projects = projects_in(&index)
             .filter(|it| user.may_join(it) && is_needed(it))
             .collect();
-        for (project, right) in mesh.project_rights(user, projects).await? {
-            joined.rights.extend(right.map(|right| (project, right)));
+        for (project, membership) in mesh.project_rights(user, projects).await? {
+            if let Some(((right, since_ms), keys)) = membership.zip(Prefix::parse(&project).ok()) {
+                joined.past.0.push((keys, since_ms));
+                joined.rights.push((project, right));
+            }
         }
         Ok(joined)
     }
@@ -76,9 +82,15 @@ impl JoinedProjects {
             .iter()
             .map(|it| project_key(&it.0))
             .chain([self.user.index_key()]);
-        let watch = ProjectWatch {
+        ProjectWatch::new(mesh, keys.collect()).await
+    }
+}
+
+impl ProjectWatch {
+    pub(crate) async fn new(mesh: &Mesh, keys: Vec<Key>) -> Self {
+        let watch = Self {
             hub: LeafHub::of(mesh),
-            records: keys.map(|key| Prefix::from(&key)).collect(),
+            records: keys.iter().map(Prefix::from).collect(),
             inbox: Arc::default(),
         };
         if let Some(hub) = &watch.hub {
@@ -88,9 +100,7 @@ impl JoinedProjects {
         }
         watch
     }
-}
 
-impl ProjectWatch {
     pub(crate) async fn changed(&self) {
         self.inbox.arrived.notified().await;
         self.inbox.news.lock().0.clear();

@@ -8,6 +8,7 @@
 //! The [`requests`] of users change the records, and open streams [`follow`] them.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
+pub(crate) mod deletion;
 pub(crate) mod follow;
 pub(crate) mod record;
 pub(crate) mod requests;

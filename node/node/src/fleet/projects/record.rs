@@ -14,10 +14,22 @@ use serde::{Deserialize, Serialize};
 /// An element of the set is the id of an invitation with one of these. The order is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum InvitationFact {
-    Issued { expires_ms: u64 },
+    Issued {
+        expires_ms: u64,
+    },
     MayWrite,
-    Accepted { user: String, name: String },
+    Accepted {
+        user: String,
+        name: String,
+    },
+    /// The time of an acceptance. Release 0.2.0 neither writes nor reads it.
+    Joined {
+        at_ms: u64,
+    },
 }
+
+/// The time in which an invitation can be accepted.
+pub(super) const VALID_MS: u64 = 7 * 24 * 3_600_000;
 
 /// An invitation, open or accepted.
 #[derive(Clone, Debug)]
@@ -45,7 +57,9 @@ impl ProjectInvitation {
     pub fn expires_ms(&self) -> Option<u64> {
         self.facts.iter().find_map(|fact| match fact {
             InvitationFact::Issued { expires_ms } => Some(*expires_ms),
-            InvitationFact::MayWrite | InvitationFact::Accepted { .. } => None,
+            InvitationFact::MayWrite
+            | InvitationFact::Accepted { .. }
+            | InvitationFact::Joined { .. } => None,
         })
     }
 
@@ -61,8 +75,23 @@ impl ProjectInvitation {
         let facts = self.facts.iter().filter(|_| self.expires_ms().is_some());
         facts.filter_map(|fact| match fact {
             InvitationFact::Accepted { user, name } => Some((user.as_str(), name.as_str())),
-            InvitationFact::Issued { .. } | InvitationFact::MayWrite => None,
+            InvitationFact::Issued { .. }
+            | InvitationFact::MayWrite
+            | InvitationFact::Joined { .. } => None,
         })
+    }
+
+    /// Returns the time of the acceptance, or of the invitation if 0.2.0 has accepted it.
+    fn joined_ms(&self) -> Option<u64> {
+        let times = self.facts.iter().filter_map(|fact| match fact {
+            InvitationFact::Joined { at_ms } => Some(*at_ms),
+            InvitationFact::Issued { .. }
+            | InvitationFact::MayWrite
+            | InvitationFact::Accepted { .. } => None,
+        });
+        times
+            .max()
+            .or(self.expires_ms().map(|it| it.saturating_sub(VALID_MS)))
     }
 
     pub fn is_accepted(&self) -> bool {
@@ -102,6 +131,12 @@ impl ProjectRecord {
         self.invitations.iter().filter(move |it| it.admits(user))
     }
 
+    pub(super) fn joined_ms(&self, user: &str) -> Option<u64> {
+        self.accepted_by(user)
+            .filter_map(ProjectInvitation::joined_ms)
+            .min()
+    }
+
     pub(super) fn right_of(&self, user: &str) -> Option<Right> {
         self.accepted_by(user).map(ProjectInvitation::right).max()
     }
@@ -117,6 +152,10 @@ mod tests {
         assert_eq!(
             InvitationFact::Issued { expires_ms: 7 }.about("i"),
             b"\x01i\0\x07"
+        );
+        assert_eq!(
+            InvitationFact::Joined { at_ms: 7 }.about("i"),
+            b"\x01i\x03\x07"
         );
         assert_eq!(InvitationFact::MayWrite.about("i"), b"\x01i\x01");
         assert_eq!(

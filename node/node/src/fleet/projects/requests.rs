@@ -6,7 +6,7 @@ use meshwork_leaf_core::printable;
 use meshwork_sync::{Expires, Key, KeyChange, Level, ReadError, Right, WorkFunction, WriteError};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::record::{InvitationFact, ProjectInvitation, ProjectRecord};
+use super::record::{InvitationFact, ProjectInvitation, ProjectRecord, VALID_MS};
 use super::user::{ProjectUser, project_key};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
@@ -49,7 +49,6 @@ pub enum ShareProject {
 const INVITATIONS_MAX: usize = 100;
 /// Each socket and query of a user reads this many records at most.
 const JOINED_MAX: usize = 100;
-const VALID_MS: u64 = 7 * 24 * 3_600_000;
 
 impl<'a> ProjectRequests<'a> {
     pub async fn begin(
@@ -127,6 +126,9 @@ impl<'a> ProjectRequests<'a> {
             let mut ops = vec![Op::Insert(
                 InvitationFact::Accepted { user, name }.about(&id),
             )];
+            let day_ms = self.mesh.call(|node, _| node.replication().day_ms()).await;
+            let at_ms = day_ms.filter(|it| *it > 0).unwrap_or(self.wall_ms);
+            ops.push(Op::Insert(InvitationFact::Joined { at_ms }.about(&id)));
             if let Some(expires_ms) = found
                 .expires_ms()
                 .filter(|_| planted(NodeBug::JoinRenewsInvitation))
@@ -226,21 +228,31 @@ impl Mesh {
         Box::pin(self.read_best(key)).await
     }
 
-    /// Returns each of these projects with the user's right in it.
+    /// Returns the right of a member of a project, and the time at which it joined.
+    pub(crate) async fn membership(
+        &self,
+        project: &str,
+        user: &str,
+    ) -> Result<Option<(Right, u64)>, RequestError<ReadError>> {
+        let record = ProjectRecord::of(&self.read_sharing(&project_key(project)).await?);
+        Ok(record.right_of(user).zip(record.joined_ms(user)))
+    }
+
+    /// Returns each of these projects with the user's membership.
     pub(super) async fn project_rights(
         &self,
         user: &ProjectUser,
         projects: Vec<String>,
-    ) -> Result<Vec<(String, Option<Right>)>, RequestError<ReadError>> {
+    ) -> Result<Vec<(String, Option<(Right, u64)>)>, RequestError<ReadError>> {
         try_join_all(projects.into_iter().map(|project| async move {
-            let record = ProjectRecord::of(&self.read_sharing(&project_key(&project)).await?);
-            Ok((project, record.right_of(&user.id)))
+            let membership = self.membership(&project, &user.id).await?;
+            Ok((project, membership))
         }))
         .await
     }
 
     /// Applies operations as one change, after this node has fetched the version that was `read`.
-    async fn write_sharing(
+    pub(super) async fn write_sharing(
         &self,
         key: Key,
         ops: Vec<Op>,

@@ -18,6 +18,14 @@ routes! {
     GET "/v1/projects" => projects::list, Node, AnyToken, About::default()
         .answer::<ProjectList>("The projects.").fails(&[503, 504]);
 
+    /// Delete a project
+    ///
+    /// The owner or an administrator deletes its members, invitations, keys and history. Repeat the
+    /// request after a failure, or if the answer is not `confirmed`.
+    DELETE "/v1/projects" => projects::delete, Node, AnyToken, About::default()
+        .query::<projects::NamedProject>()
+        .answer::<ProjectChanged>("The project is deleted.").fails(&[503, 504]);
+
     /// Invite a user to a project
     ///
     /// Only the owner may do this. The code admits one user within seven days.

@@ -1,11 +1,14 @@
 //! `LOCK`, `UNLOCK`, and the checks of locks and conditions in other requests.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use meshwork_base::admission::random;
+use meshwork_base::wall_clock;
+use meshwork_node::internals::access::RightOrigin;
 use meshwork_node::internals::files::FileRule;
 use meshwork_node::{FileError, FileInfo};
 
@@ -35,6 +38,27 @@ const LASTS_MAX: Duration = Duration::from_hours(1);
 const OWNER_BYTES_MAX: usize = 4 << 10;
 
 impl DavClient {
+    /// Removes the locks above and below a place if the rights of their holders have ended.
+    pub(super) async fn drop_ended_locks(&self, place: &DavPlace) {
+        let is_in_the_way = |lock: &&DavLock| {
+            lock.place.contains(place)
+                || place.contains(&lock.place) && self.check_write_below(&lock.place).is_ok()
+        };
+        let locks = &self.door.webdav.locks;
+        let origins = BTreeSet::from_iter(
+            locks
+                .lock()
+                .all()
+                .filter(is_in_the_way)
+                .filter_map(|it| it.origin.clone()),
+        );
+        for origin in origins {
+            if Box::pin(origin.has_ended(self.mesh(), wall_clock::now_ms())).await {
+                locks.lock().remove_from(&origin);
+            }
+        }
+    }
+
     /// Checks the conditions of a request, and returns the locks that the client has.
     pub(super) async fn shown_locks(
         &self,
@@ -153,6 +177,7 @@ pub(super) async fn lock(
         scope,
         owner,
         client: client.access.client().to_owned(),
+        origin: RightOrigin::of(client.mesh(), &client.access, place.below().as_ref()).await?,
         lasts,
         ends: Instant::now() + lasts,
         opened: if let DavTarget::File(file) = &found {
@@ -176,6 +201,11 @@ pub(super) async fn lock(
 
 fn add(client: &DavClient, new: &DavLock) -> Result<(), DavRefusal> {
     let mut locks = client.door.webdav.locks.lock();
+    if let Some(user) = client.door.user() {
+        locks
+            .check_share(Instant::now(), user)
+            .map_err(DoorFailure::from)?;
+    }
     locks
         .lock(Instant::now(), new.clone())
         .map_err(|refused| match refused {

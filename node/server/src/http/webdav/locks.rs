@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use meshwork_node::internals::access::RightOrigin;
+use meshwork_sync::{OverQuota, QuotaKind};
 use serde::{Deserialize, Serialize};
 
 use super::place::DavPlace;
@@ -27,6 +29,8 @@ pub(super) struct DavLock {
     pub(super) owner: String,
     /// The client that may use the lock, as in [`Access::client`](meshwork_node::internals::access::Access).
     pub(super) client: String,
+    /// The lock ends with this right. Locks of release 0.2.0 have none.
+    pub(super) origin: Option<RightOrigin>,
     pub(super) lasts: Duration,
     #[serde(skip, default = "Instant::now")]
     pub(super) ends: Instant,
@@ -78,6 +82,7 @@ pub(super) struct ShownLocks {
 }
 
 const LOCKS_MAX: usize = 4_096;
+const LOCKS_OF_USER_MAX: usize = LOCKS_MAX / 32;
 
 impl ShownLocks {
     fn has(&self, lock: &DavLock) -> bool {
@@ -134,6 +139,32 @@ impl LockTable {
 
     pub(super) fn expire(&mut self, now: Instant) {
         self.0.retain(|_, lock| lock.ends > now);
+    }
+
+    /// Refuses a user that has its share of the locks.
+    pub(super) fn check_share(&self, now: Instant, user: &str) -> Result<(), OverQuota> {
+        let own = self
+            .0
+            .values()
+            .filter(|it| it.ends > now && it.client == user);
+        match own.count() < LOCKS_OF_USER_MAX {
+            true => Ok(()),
+            false => Err(OverQuota::new(
+                QuotaKind::Locks,
+                user,
+                LOCKS_OF_USER_MAX as u64,
+            )),
+        }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &DavLock> {
+        self.0.values()
+    }
+
+    /// Removes the locks that came from a right.
+    pub(super) fn remove_from(&mut self, origin: &RightOrigin) {
+        self.0
+            .retain(|_, lock| lock.origin.as_ref() != Some(origin));
     }
 
     /// Adds a lock.
@@ -228,6 +259,7 @@ mod tests {
             scope: kind.1,
             owner: String::new(),
             client: "ann".into(),
+            origin: None,
             lasts: MINUTE,
             ends: now + MINUTE,
             opened: None,

@@ -159,6 +159,9 @@ async fn carry_out(client: &DavClient, parts: &Parts, body: Body) -> DavResult {
         return Ok(options().await);
     }
     let place = client.settled(DavPlace::of_path(parts.uri.path())?).await?;
+    if !method.is_safe() {
+        client.drop_ended_locks(&place).await;
+    }
     match method.as_str() {
         "GET" | "HEAD" => content::get(client, &place, method, headers).await,
         "PUT" => Box::pin(content::put(client, &place, headers, body)).await,

@@ -175,11 +175,11 @@ pub(super) async fn copy(client: &DavClient, place: &DavPlace, headers: &HeaderM
         true => TransferKind::CopyAlone,
         false => TransferKind::Copy,
     };
-    transfer(client, place, headers, kind).await
+    Box::pin(transfer(client, place, headers, kind)).await
 }
 
 pub(super) async fn rename(client: &DavClient, place: &DavPlace, headers: &HeaderMap) -> DavResult {
-    transfer(client, place, headers, TransferKind::Move).await
+    Box::pin(transfer(client, place, headers, TransferKind::Move)).await
 }
 
 /// Copies or moves a file or folder after all checks.
@@ -196,6 +196,7 @@ async fn transfer(
         let message = "nothing can be copied or moved to itself, or into itself";
         return Err(DoorFailure::forbidden("same_place", message).into());
     }
+    client.drop_ended_locks(&to).await;
     let shown = client.shown_locks(from, headers).await?;
     let source = client.find(from).await?;
     if matches!(&source, DavTarget::File(file) if !rule(headers).allows(Some(file))) {

@@ -1,0 +1,252 @@
+//! Rights end completely, and a new right does not reach into the past.
+
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use meshwork_store::file_value::{FileBody, FileValue};
+use meshwork_sync::Key;
+use serde_json::json;
+
+use crate::client::{self, Reply, Stream};
+use crate::projects::{MEMBERS, REMOVE_BOB, ROOF, User, WATCH, open};
+use crate::{Home, apps, until};
+
+const DELETE: &str = "DELETE /v1/projects?project=*";
+const LOCK: &str = "<lockinfo xmlns=\"DAV:\"><lockscope><exclusive/></lockscope></lockinfo>";
+
+impl User<'_> {
+    /// Sends a request in which `*` stands for the project.
+    async fn call(&self, request: &str, body: impl AsRef<[u8]>) -> Reply {
+        let (request, body) = (request.replace('*', ROOF), body.as_ref());
+        let (method, path) = request.split_once(' ').unwrap();
+        let length = format!("Content-Length: {}\r\n", body.len());
+        let head = client::head(self.apps.0.address(), &self.token, method, path, &length);
+        client::raw(self.apps.0.address(), &head, body).await
+    }
+
+    async fn admit(&self, writer: &Self) {
+        // The history is dated in milliseconds.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        writer
+            .join(&self.invite(ROOF, "writer").await.good())
+            .await
+            .good();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+
+    async fn open_stream(&self, method: &str, path: &str, more: &str) -> Stream {
+        let head = client::head(self.apps.0.address(), &self.token, method, path, more);
+        Stream::open(self.apps.0.address(), &head).await.1
+    }
+
+    /// Returns the length of a list in an answer.
+    async fn count(&self, request: &str, list: &str) -> usize {
+        self.call(request, "").await.good()[list]
+            .as_array()
+            .unwrap()
+            .len()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_value_of_a_file_gives_no_content_to_another_key() {
+    let home = Home::voting().await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    let content = vec![7; 100_000];
+    ann.call("PUT /v1/files/*plan", &content).await.good();
+    let listed = ann.call("GET /v1/keys/*plan?raw=1", "").await.body;
+    let file = FileValue::decode(&Key::parse("p/@ann/roof/plan").unwrap(), &listed).unwrap();
+    let own = Key::parse("p/@bob/a/plan").unwrap();
+    let inline = FileValue {
+        bytes: 0,
+        body: FileBody::Inline(Vec::new()),
+        ..file.clone()
+    };
+    bob.call("PUT /v1/keys/p/@bob/a/plan", inline.encode(&own))
+        .await
+        .good();
+    let value = json!({"base64": BASE64.encode(&file.encode(&own))});
+    let put = json!({"op": "put", "value": value});
+    let batch = json!({"changes": [{"key": "p/@bob/a/plan", "put": value}]});
+    for (request, body) in [
+        ("PUT /v1/keys/p/@bob/a/plan", file.encode(&own)),
+        ("PUT /v1/keys/p/@bob/a/plan?seen=1", file.encode(&own)),
+        ("POST /v1/keys/p/@bob/a/plan", put.to_string().into()),
+        (
+            "POST /v1/keys/p/@bob/a/plan",
+            json!([{"op": "beside", "then": put}]).to_string().into(),
+        ),
+        ("POST /v1/changes", batch.to_string().into()),
+    ] {
+        let answer = bob.call(request, body).await.json().to_string();
+        assert!(answer.contains("not_granted"), "{request}: {answer}");
+    }
+    home.change("/v1/strong/namespaces", r#"{"name":"bank"}"#)
+        .await;
+    home.put(
+        "/v1/strong/keys/bank/a",
+        file.encode(&Key::parse("bank/a").unwrap()),
+    )
+    .await;
+    assert_eq!(home.get("/v1/files/bank/a").await.status, 409);
+
+    // An undo writes the earlier value again, but only from the visible history.
+    ann.call("DELETE /v1/files/*plan", "").await.good();
+    ann.admit(&bob).await;
+    assert_eq!(bob.call("PUT /v1/keys/*plan", &listed).await.status, 403);
+    ann.call("PUT /v1/keys/*plan", &listed).await.good();
+    assert!(bob.call("GET /v1/files/*plan", "").await.body == content);
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_sees_only_the_history_since_it_joined() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    let mut cursors = Vec::new();
+    for (path, restart) in [
+        (WATCH.into(), "missed"),
+        (format!("{WATCH}&from=now"), "snapshot"),
+    ] {
+        let mut stream = ann.open_stream("GET", &path, "").await;
+        stream.until("id: ").await.unwrap();
+        let id = stream.until("\n").await.unwrap();
+        cursors.push((path, format!("Last-Event-ID: {}\r\n", id.trim()), restart));
+    }
+    for (request, value) in [
+        ("PUT /v1/keys/*secret", "secret"),
+        ("DELETE /v1/keys/*secret", ""),
+        ("PUT /v1/keys/*offer", "secret"),
+        ("PUT /v1/keys/*offer", "public"),
+    ] {
+        ann.call(request, value).await.good();
+    }
+    ann.admit(&bob).await;
+    ann.call("DELETE /v1/keys/*offer", "").await.good();
+    for (request, list, counts) in [
+        ("GET /v1/versions/*secret", "versions", [1, 0]),
+        ("GET /v1/versions/*offer", "versions", [2, 1]),
+        ("GET /v1/deleted?prefix=*", "deleted", [2, 1]),
+    ] {
+        assert_eq!(
+            [
+                ann.count(request, list).await,
+                bob.count(request, list).await
+            ],
+            counts,
+            "{request}"
+        );
+    }
+    let past = ann.call("GET /v1/versions/*secret", "").await.good();
+    let id = past["versions"][0]["version"].as_str().unwrap();
+    for request in [
+        &format!("GET /v1/versions/*secret?version={id}"),
+        &format!("POST /v1/undelete/*secret?version={id}"),
+        "POST /v1/undelete/*secret?at_ms=1",
+        "POST /v1/undelete/*secret",
+    ] {
+        assert_eq!(bob.call(request, "").await.refusal(), "404 no_version");
+    }
+    bob.call("POST /v1/undelete/*offer?at_ms=1", "")
+        .await
+        .good();
+    assert_eq!(
+        bob.call("GET /v1/keys/*offer?raw=1", "").await.body,
+        b"public"
+    );
+    for (path, cursor, restart) in cursors {
+        let mut stream = ann.open_stream("GET", &path, &cursor).await;
+        stream.until("secret").await.unwrap();
+        let mut stream = bob.open_stream("GET", &path, &cursor).await;
+        assert!(!stream.until(restart).await.unwrap().contains("secret"));
+    }
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webdav_lock_ends_with_its_membership_or_token() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    let (token, id) = apps::token(&home, "tool", &json!({"write": ["p/"]})).await;
+    let tool = User { apps: &apps, token };
+    ann.call("PUT /v1/files/*plan", "1").await.good();
+    ann.admit(&bob).await;
+    assert_eq!(bob.call("LOCK /files/*plan", LOCK).await.status, 200);
+    assert_eq!(tool.call("LOCK /files/*plan", LOCK).await.status, 423);
+    ann.call(REMOVE_BOB, "").await.good();
+    ann.admit(&bob).await;
+    assert_eq!(tool.call("LOCK /files/*plan", LOCK).await.status, 200);
+    assert_eq!(ann.call("DELETE /files/*", "").await.status, 423);
+    home.delete(&format!("/v1/tokens/{id}")).await;
+    assert_eq!(ann.call("DELETE /files/*", "").await.status, 204);
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_with_the_name_of_a_deleted_one_inherits_nothing() {
+    let home = Home::voting().await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    for request in [
+        "PUT /v1/keys/*old",
+        "DELETE /v1/keys/*old",
+        "PUT /v1/files/*plan",
+        "PUT /v1/keys/p/@ann/roof2/a",
+    ] {
+        ann.call(request, "").await.good();
+    }
+    ann.admit(&bob).await;
+    let mut locks = Vec::new();
+    for (user, name) in [(&ann, "a"), (&bob, "b")] {
+        let path = format!("/v1/strong/locks/{ROOF}{name}");
+        let mut stream = user.open_stream("POST", &path, "").await;
+        stream.until("granted").await.unwrap();
+        locks.push((path, stream));
+    }
+    let unused = ann.invite(ROOF, "reader").await.good();
+    assert_eq!(ann.call("LOCK /files/*plan", LOCK).await.status, 200);
+    assert_eq!(bob.call(DELETE, "").await.refusal(), "403 not_granted");
+    assert_eq!(
+        ann.call("DELETE /v1/projects?project=p/@ann/", "")
+            .await
+            .refusal(),
+        "400 bad_project"
+    );
+    for _ in 0..2 {
+        assert_eq!(ann.call(DELETE, "").await.good()["confirmed"], true);
+    }
+
+    for (path, mut stream) in locks {
+        stream.until("rights_changed").await.unwrap();
+        until("a lock stays", async || {
+            home.read(&path).await["holders"] == json!([])
+        })
+        .await;
+    }
+    for (request, list) in [
+        ("GET /v1/files?prefix=*", "files"),
+        ("GET /v1/deleted?prefix=*", "deleted"),
+        ("GET /v1/versions/*old", "versions"),
+        ("GET /v1/versions/*plan", "versions"),
+        (MEMBERS, "members"),
+    ] {
+        assert_eq!(ann.count(request, list).await, 0, "{request}");
+    }
+    ann.call("PUT /v1/files/*plan", "new").await.good();
+    for status in [200, 423] {
+        assert_eq!(ann.call("LOCK /files/*plan", LOCK).await.status, status);
+    }
+    assert_eq!(bob.join(&unused).await.refusal(), "404 no_invitation");
+    assert_eq!(bob.call("GET /v1/files/*plan", "").await.status, 403);
+    home.read("/v1/keys/p/@ann/roof2/a").await;
+    home.delete("/v1/projects?project=p/@ann/roof2/").await;
+    assert_eq!(home.get("/v1/keys/p/@ann/roof2/a").await.status, 404);
+    apps.0.stop().await;
+    home.close().await;
+}
