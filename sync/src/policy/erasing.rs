@@ -84,7 +84,7 @@ impl Administration<'_> {
             }
         }
         if policies.erasures().state(path) != state {
-            self.io.check_room(0)?;
+            self.io.check_reserve(0)?;
             let value = [&[state as u8], path.as_bytes()].concat();
             let record = policies
                 .policy(&name)

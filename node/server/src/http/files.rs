@@ -39,8 +39,8 @@ pub(super) struct FileQuery {
     #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
     executable: Option<u8>,
     /// A name of the client for this upload, of 1 to 64 characters. If the connection is lost,
-    /// `GET /v1/uploads` returns the number of bytes from which another request can continue, for a
-    /// week.
+    /// `GET /v1/uploads/KEY` returns the number of bytes from which another request can continue,
+    /// for a week.
     upload: Option<String>,
     /// The number of bytes that earlier requests of this upload have sent. The body has those
     /// behind them.
@@ -201,7 +201,7 @@ pub(super) async fn put(
     let upload = match name {
         Some(name) => {
             let begun = asked.from.unwrap_or_default();
-            FileUpload::named(entry.contents()?, name, begun).await?
+            entry.upload()?.named(name, begun).await?
         }
         None => entry.upload()?,
     };
