@@ -42,7 +42,7 @@ fn a_restore_that_doubles_a_counter_is_found() {
     assert!(found.contains("a stock of"), "{found}");
 }
 
-async fn scan(mesh: &Mesh, mut after_page: impl FnMut(usize)) -> Vec<Item> {
+pub(crate) async fn scan(mesh: &Mesh, mut after_page: impl FnMut(usize)) -> Vec<Item> {
     let (mut items, mut next) = (Vec::new(), Some(ScanPosition::default()));
     while let Some(at) = next {
         let page = export_states(mesh, at).await.unwrap();

@@ -14,6 +14,7 @@ mod coincidences;
 mod distant_voters;
 mod files;
 mod fire;
+mod forged;
 mod keeping;
 mod leaves;
 mod lines;

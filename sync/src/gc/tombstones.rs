@@ -580,6 +580,10 @@ fn may_forget(
     let mut unseen = dots.clone();
     unseen.subtract(seen);
     let mut left = unseen.replicas();
-    let has_ended = |store| node.is_gone(&store) && !node.policies.is_lost(&store);
+    // The unseen dots will count as deleted in all namespaces of the partition. A limited member
+    // can put the id of a leaf or a linked store into a tombstone, but not into the seen writes.
+    let was_member = |store| seen.max_of(store) > 0 || !node.policies.has_any_outside_writers();
+    let has_ended =
+        |store| node.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store);
     node.all_know(partition, dots, sums) && left.all(has_ended)
 }

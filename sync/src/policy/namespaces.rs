@@ -121,6 +121,13 @@ impl Policies {
         self.has_leaves(namespace) || self.keeps_all_tombstones(namespace)
     }
 
+    /// Whether any namespace has writers that are no members.
+    pub(crate) fn has_any_outside_writers(&self) -> bool {
+        let records = self.namespaces.records.iter();
+        let mut marked = records.filter(|(_, it)| it.recalls_deleted());
+        marked.any(|(name, _)| self.has_outside_writers(name))
+    }
+
     /// Whether the tombstone of a key stays for good.
     pub(crate) fn keeps_tombstone(&self, key: &Key) -> bool {
         // The name of a document of `automerge-repo` ends in its id: 20 bytes in Base58.
