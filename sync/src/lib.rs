@@ -109,10 +109,10 @@ pub use policy::erasures::{ErasureState, Erasures};
 pub use policy::members::LimitMember;
 pub use policy::namespaces::{KEPT_BY_NODES, MESH_LINKS, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;
-#[doc(hidden)]
-pub use policy::rights::SETTLED;
 pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;
+#[doc(hidden)]
+pub use policy::tokens::SETTLED;
 pub use policy::tokens::{Grant, Right, TokenRecord};
 pub use policy::{Administration, Policies};
 pub use quota::error::{OverQuota, QuotaKind};

@@ -9,6 +9,7 @@ use meshwork::setup;
 use meshwork::strong::{StrongError, StrongKeyError};
 use meshwork::{InviteError, Mesh, Options, RequestError, ValueError};
 use meshwork_membership::NodeId;
+use meshwork_node::internals::backup::BackupRequest;
 use meshwork_sync::{Grant, Level, Prefix, Right, WriteError};
 use tempfile::TempDir;
 
@@ -85,6 +86,44 @@ async fn a_guest_does_what_its_ticket_said_and_nothing_else_until_it_may() {
         shown(host, "bank").await.as_deref() == Some(b"50")
     })
     .await;
+    stop(members).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limited_member_refuses_the_calls_of_an_administrator_at_once() {
+    let mut members = mesh_of(1).await;
+    let token = members[0].mesh.create_token("app", notes(), None).await;
+    let guest = guest_of(&members[0].mesh).await;
+    members.push(guest);
+    settle(&members).await;
+    let guest = &members[1].mesh;
+    until("it knows its limits", || async {
+        guest.own_grants().await.is_some()
+    })
+    .await;
+    assert_eq!(guest.revoke_token(token.unwrap().id()).await, None);
+    assert!(guest.tokens().await.is_none() && guest.tickets().await.is_none());
+    for refused in [
+        guest
+            .create_token("own", notes(), None)
+            .await
+            .unwrap_err()
+            .to_string(),
+        guest
+            .set_lifetime("notes", None)
+            .await
+            .unwrap_err()
+            .to_string(),
+        guest.keep("bank").await.unwrap_err().to_string(),
+        BackupRequest::ExportRecords
+            .answer(guest)
+            .await
+            .unwrap_err()
+            .to_string(),
+    ] {
+        assert!(refused.contains("may only write notes/"), "{refused}");
+    }
+    guest.keep("notes").await.unwrap();
     stop(members).await;
 }
 

@@ -212,11 +212,7 @@ fn the_token_of_a_link_is_hidden_confined_and_replaceable() {
     let keys = us.site.says("ls meshwork.links/token/");
     assert_eq!(keys.lines().count(), 2);
     for key in keys.lines() {
-        assert!(
-            !us.send("GET", &format!("/v1/keys/{key}"), &reader)
-                .1
-                .contains("mwt_")
-        );
+        assert_eq!(us.send("GET", &format!("/v1/keys/{key}"), &reader).0, 403);
         assert!(!guest.run(&["get", key]).status.success());
     }
 

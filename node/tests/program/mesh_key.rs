@@ -119,7 +119,8 @@ fn members_refuse_new_nodes_of_a_revoked_key_and_keep_the_earlier_nodes() {
     server.up();
     server.soon_has("members", "founder");
     assert!(notes(&server, "members limit founder --read app/").contains(ADVICE));
-    founder.soon_has("mesh-key", ADVICE);
+    server.soon_has("mesh-key", ADVICE);
+    founder.soon_has("status", "may only read app/");
     founder.refuses(
         &["mesh-key", "new", &safe.path("none")],
         6,

@@ -71,18 +71,19 @@ pub fn prefixes_of(grants: &[Grant], id: LeafId) -> Vec<Prefix> {
 }
 
 pub fn may_write(grants: &[Grant], id: LeafId, key: &Key) -> bool {
-    let writable = grants.iter().filter(|grant| grant.right == Right::Write);
-    writable
-        .flat_map(|grant| &grant.within)
-        .any(|it| expand(it, id).covers(key))
+    leaf_may(grants, id, Right::Write, &key.into())
 }
 
 pub fn may_append(grants: &[Grant], id: LeafId, stream: &Key) -> bool {
-    let entries = EntryId::prefix_of(stream);
+    leaf_may(grants, id, Right::Append, &EntryId::prefix_of(stream))
+}
+
+/// A leaf has the rights of a token with its expanded grants, and no grant for all keys.
+fn leaf_may(grants: &[Grant], id: LeafId, wanted: Right, keys: &Prefix) -> bool {
     grants.iter().any(|grant| {
         let within = grant.within.as_ref().map(|it| expand(it, id));
         let right = grant.right;
-        within.is_some() && Grant { right, within }.allows(Right::Append, Some(&entries))
+        within.is_some() && Grant { right, within }.allows(wanted, Some(keys))
     })
 }
 

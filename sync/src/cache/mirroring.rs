@@ -12,6 +12,7 @@ use crate::cache::mirrors::{
     KeepNamespace, Kept, KeptNamespace, MirrorState, Mirrors, NAMESPACES_MAX, chosen_key,
     record_key,
 };
+use crate::cache::prefixes::check_readable;
 use crate::io::tasks::Task;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
@@ -34,6 +35,7 @@ impl Cache {
     ) -> Result<(), KeepNamespace> {
         node.io.now = now;
         Key::new(namespace, b"*")?;
+        check_readable(&Prefix::whole(namespace), node)?;
         let kept = &self.mirrors.namespaces;
         if kept.get(namespace).is_some_and(|kept| kept.is_asked) {
             return Ok(());

@@ -6,7 +6,15 @@ use crate::cache::Cache;
 use crate::cache::mirrors::{KeepNamespace, NAMESPACES_MAX};
 use crate::key::Prefix;
 use crate::local_node::LocalNode;
+use crate::policy::tokens::Right;
 use crate::records::{self, meta};
+
+/// Refuses a mirror that the other members would never fill.
+pub(super) fn check_readable(keys: &Prefix, node: &LocalNode) -> Result<(), KeepNamespace> {
+    let rights = &node.policies.rights;
+    let allowed = rights.check_all(&node.io.me, Right::Read, Some(keys));
+    allowed.map_err(|may| KeepNamespace::NotAllowed { may })
+}
 
 impl Cache {
     /// The mirrored prefixes, and whether all keys of each have been here.
@@ -20,6 +28,7 @@ impl Cache {
         node: &mut LocalNode,
     ) -> Result<(), KeepNamespace> {
         prefix.check()?;
+        check_readable(&prefix, node)?;
         if node.policies.is_strong(&prefix.namespace) {
             return Err(KeepNamespace::Strong {
                 namespace: prefix.namespace,

@@ -20,7 +20,7 @@ use crate::gc::tombstones::Tombstones;
 use crate::io::tasks::{Fetch, FetchPurpose, Task};
 use crate::key::Key;
 use crate::local_node::LocalNode;
-use crate::policy::rights::SETTLED;
+use crate::policy::tokens::SETTLED;
 use crate::storage::seen::with_removals;
 use crate::terms::Terms;
 

@@ -67,10 +67,8 @@ impl Administration<'_> {
         id: &str,
         record: &TokenRecord,
     ) -> Result<(), AddToken> {
-        if self.policies.rights.are_limited(&self.io.me) {
-            let may = self.policies.rights.in_words(&self.io.me);
-            return Err(AddToken::NotAllowed { may });
-        }
+        let allowed = self.policies.rights.check_unlimited(&self.io.me);
+        allowed.map_err(|may| AddToken::NotAllowed { may })?;
         let name = format!("{TOKEN_RECORD}{id}");
         if !record.is_sound() || Key::new(&name, b"*").is_err() {
             return Err(AddToken::TooLong);
@@ -100,11 +98,11 @@ impl Administration<'_> {
 
     /// Revokes a token on all nodes.
     ///
-    /// Returns whether there was such a token.
+    /// Returns `false` if there is no such token, or if this node is a limited member.
     pub fn revoke_token(&mut self, wall_ms: u64, id: &str) -> bool {
         let name = format!("{TOKEN_RECORD}{id}");
         let policy = self.policies.policy(&name);
-        if policy.token().is_none() {
+        if policy.token().is_none() || self.policies.rights.are_limited(&self.io.me) {
             return false;
         }
         let now = self.io.stamp(wall_ms);

@@ -32,10 +32,6 @@ impl Policies {
 impl Administration<'_> {
     /// Sets the definition of a link on all nodes. An empty one removes the link.
     pub fn set_mesh_link(&mut self, id: &str, definition: Vec<u8>) -> Result<(), SetNamespace> {
-        if self.policies.rights.are_limited(&self.io.me) {
-            let may = self.policies.rights.in_words(&self.io.me);
-            return Err(SetNamespace::NotAllowed { may });
-        }
         let name = format!("{LINK_RECORD}{id}");
         self.admit_settings(&name)?;
         let record =

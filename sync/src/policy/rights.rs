@@ -16,7 +16,7 @@ use meshwork_membership::planted::{Bug, planted};
 use crate::key::{Key, Prefix};
 use crate::message::history::HistoryOf;
 use crate::message::policy::Policy;
-use crate::policy::namespaces::{MESH_LINKS, Namespaces};
+use crate::policy::namespaces::Namespaces;
 use crate::policy::removed_members::RemovedMembers;
 use crate::policy::revoked_issuers::RevokedIssuers;
 use crate::policy::tenure::{Enrolment, Tenure};
@@ -43,9 +43,6 @@ pub(crate) struct Rights {
     /// See [`Policies::access_revision`](crate::policy::Policies::access_revision).
     pub(super) revision: u64,
 }
-
-/// The beginning of the names of the registers with the settled writes of leaves.
-pub const SETTLED: &str = "settled/";
 
 /// The prefix of the records' names.
 const MEMBER_RECORD: &str = "meshwork.m.";
@@ -159,26 +156,13 @@ impl Rights {
     /// Whether a member has a right to a key.
     pub(crate) fn allow(&self, node: &NodeId, right: Right, key: &Key) -> bool {
         let grants = self.limited.get(node);
-        // The right to write all keys does not extend to revocations and tickets. A gateway has a
-        // grant for the records of its own leaves, and one for their settled writes.
-        let is_guarded = right != Right::Read && key.namespace() == "meshwork.fleet";
-        let is_open = |grant: &&Grant| {
-            let is_of_site = |within: &Prefix| {
-                within.name.starts_with(b"site/") || within.name == SETTLED.as_bytes()
-            };
-            !is_guarded || grant.within.as_ref().is_some_and(is_of_site)
-        };
-        grants.is_none_or(|grants| {
-            let mut open = grants.iter().filter(is_open);
-            key.namespace() != MESH_LINKS && open.any(|grant| grant.allows_key(right, key))
-        })
+        grants.is_none_or(|grants| grants.iter().any(|grant| grant.allows_key(right, key)))
     }
 
     /// Whether a member has a right to all keys under a prefix. `None` stands for all keys.
     pub(crate) fn allow_all(&self, node: &NodeId, right: Right, keys: Option<&Prefix>) -> bool {
         let grants = self.limited.get(node);
-        let is_open = keys.is_none_or(|it| it.namespace != MESH_LINKS);
-        grants.is_none_or(|grants| is_open && grants.iter().any(|grant| grant.allows(right, keys)))
+        grants.is_none_or(|grants| grants.iter().any(|grant| grant.allows(right, keys)))
     }
 
     /// Like [`allow`](Self::allow). The error describes the rights of the member in words.
@@ -196,6 +180,13 @@ impl Rights {
     ) -> Result<(), String> {
         let allowed = self.allow_all(node, right, keys).then_some(());
         allowed.ok_or_else(|| self.in_words(node))
+    }
+
+    /// Checks that a member is an administrator. The error describes its rights in words.
+    pub(crate) fn check_unlimited(&self, node: &NodeId) -> Result<(), String> {
+        self.limited
+            .get(node)
+            .map_or(Ok(()), |it| Err(in_words(it)))
     }
 
     /// Describes the rights of a limited member in words.

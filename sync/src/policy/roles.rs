@@ -30,10 +30,8 @@ impl Administration<'_> {
         node: NodeId,
         role: MemberRole,
     ) -> Result<(), LimitMember> {
-        if self.policies.rights.are_limited(&self.io.me) {
-            let may = self.policies.rights.in_words(&self.io.me);
-            return Err(LimitMember::NotAllowed { may });
-        }
+        let allowed = self.policies.rights.check_unlimited(&self.io.me);
+        allowed.map_err(|may| LimitMember::NotAllowed { may })?;
         let name = record_of(&node);
         if !self.policies.make_room(&name, None, self.io) {
             return Err(LimitMember::Full);

@@ -10,10 +10,9 @@ use core::time::Duration;
 use meshwork_crdt::Hlc;
 
 use crate::io::Io;
-use crate::key::{InvalidKey, Key, Prefix};
+use crate::key::{InvalidKey, Key};
 use crate::message::policy::{Policy, is_own};
 use crate::policy::token_ends::RECORDS_MAX;
-use crate::policy::tokens::Right;
 use crate::policy::{Administration, Policies};
 use crate::request::StoreFailure;
 use crate::request::lifetime::Lifetime;
@@ -114,8 +113,8 @@ pub enum SetNamespace {
     /// The maximum number of namespaces with further copies is reached.
     #[error("the limit of {max} namespaces with `together` or `copies` is reached: reset one first", max = GATHERED_MAX)]
     TooManyGathered,
-    /// This node may not write the whole namespace.
-    #[error("this node may only {may}")]
+    /// This node is a limited member.
+    #[error("this node is limited: it may only {may}. Run this on a member without limits")]
     NotAllowed {
         /// The rights of this node.
         may: String,
@@ -257,16 +256,12 @@ impl Administration<'_> {
 
     /// Checks whether this node may change the settings of a namespace, and makes room for them.
     pub(super) fn admit_settings(&mut self, namespace: &str) -> Result<(), SetNamespace> {
-        let keys = Prefix::whole(namespace);
-        let allowed = self
-            .policies
-            .rights
-            .check_all(&self.io.me, Right::Write, Some(&keys));
+        let allowed = self.policies.rights.check_unlimited(&self.io.me);
         allowed.map_err(|may| SetNamespace::NotAllowed { may })?;
         if !self.policies.make_room(namespace, None, self.io) {
             return Err(SetNamespace::Full);
         }
-        Ok(self.io.check_room(0)?)
+        Ok(self.io.check_reserve(0)?)
     }
 
     /// Sets the definition of a namespace's SQL view on all nodes. `None` removes the view.

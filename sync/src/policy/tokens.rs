@@ -92,21 +92,38 @@ impl From<Right> for u8 {
 impl Grant {
     /// Whether the grant includes a right to these keys.
     ///
-    /// `None` stands for all keys, or for a right that does not concern keys.
+    /// `None` stands for all keys, or for a right that does not concern keys. Only
+    /// [`Right::Admin`] extends to the tokens of links, and to changes of revocations, tickets and
+    /// the acceptors of claims.
     #[must_use]
     pub fn allows(&self, right: Right, keys: Option<&Prefix>) -> bool {
-        let covers = |within: &Prefix| {
-            keys.is_some_and(|keys| {
-                within.namespace == keys.namespace && keys.name.starts_with(&within.name)
-            })
-        };
-        self.means(right) && self.within.as_ref().is_none_or(covers)
+        self.decide(right, keys.map(|it| (&*it.namespace, &*it.name)))
     }
 
     /// Whether the grant includes a right to one key.
     pub(super) fn allows_key(&self, right: Right, key: &Key) -> bool {
+        self.decide(right, Some((key.namespace(), key.name())))
+    }
+
+    /// Decides for tokens, users, leaves and members alike. `keys` are a namespace and the
+    /// beginning of names.
+    fn decide(&self, right: Right, keys: Option<(&str, &[u8])>) -> bool {
         let within = self.within.as_ref();
-        self.means(right) && within.is_none_or(|prefix| prefix.covers(key))
+        let is_open = match keys {
+            Some(("meshwork.links", _)) => false,
+            Some(("meshwork.claims", _)) => right == Right::Read,
+            // The right to write all keys does not extend to revocations and tickets. A gateway has
+            // a grant for the records of its own leaves, and one for their settled writes.
+            Some(("meshwork.fleet", _)) if right != Right::Read => within
+                .is_some_and(|it| it.name.starts_with(b"site/") || it.name == SETTLED.as_bytes()),
+            Some(_) | None => true,
+        };
+        let covers = |it: &Prefix| {
+            keys.is_some_and(|(namespace, name)| {
+                it.namespace == namespace && name.starts_with(&it.name)
+            })
+        };
+        (is_open || self.right == Right::Admin) && self.means(right) && within.is_none_or(covers)
     }
 
     /// Whether the grant includes a right, for any keys.
@@ -162,6 +179,9 @@ pub(super) fn are_sound(grants: &[Grant]) -> bool {
     let bytes: usize = bytes.map(|prefix| prefix.name.len()).sum();
     grants.len() <= TokenRecord::GRANTS_MAX && bytes <= PREFIX_BYTES_MAX
 }
+
+/// The beginning of the names of the registers with the settled writes of leaves.
+pub const SETTLED: &str = "settled/";
 
 /// The prefix of the names of tokens' records.
 pub(super) const TOKEN_RECORD: &str = "meshwork.token.";
@@ -249,6 +269,10 @@ mod tests {
         assert!(!grant(Right::Read, None).allows(Right::Write, notes("a/b").as_ref()));
         assert!(!grant(Right::Other(9), None).allows(Right::Other(9), None));
         assert_eq!(write.to_string(), "write notes/a");
+        for own in ["meshwork.links/", "meshwork.fleet/", "meshwork.claims/"].map(notes) {
+            assert!(!grant(Right::Write, None).allows(Right::Write, own.as_ref()));
+            assert!(grant(Right::Admin, None).allows(Right::Write, own.as_ref()));
+        }
     }
 
     #[test]

@@ -142,8 +142,12 @@ fn may_do(request: &Request, grants: &[Grant]) -> bool {
         | Request::Release { lock: key }
         | Request::Draw { sequence: key, .. } => allow(grants, Right::Write, key),
         Request::Close => true,
-        Request::Create { .. }
-        | Request::Stage { .. }
+        // The first use of ids, queues or sagas creates their namespace, as it does for a token.
+        Request::Create { namespace } => {
+            ["meshwork.ids", "meshwork.queues", "meshwork.sagas"].contains(&namespace.as_str())
+                && allow_all(grants, Right::Write, None)
+        }
+        Request::Stage { .. }
         | Request::Restore
         | Request::Advance { .. }
         | Request::Jump { .. }

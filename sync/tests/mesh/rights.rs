@@ -192,3 +192,36 @@ fn a_program_that_asks_all_the_same_gets_no_answer() {
     assert_eq!(says, Ok(()));
     assert!(!sim.core(0).policies().policy("bank").is_strong());
 }
+
+#[test]
+fn members_take_no_setting_from_a_member_that_ignores_its_limits() {
+    let mut sim = mesh(config());
+    sim.side[GUEST] = 1;
+    sim.cut();
+    limit(&mut sim, 0, Some(&notes())).unwrap();
+    (0..6).for_each(|n| sim.set_view(n, view(0..5)));
+    sim.run_for(secs(10));
+    let (wall_ms, lifetime) = (sim.wall_ms(GUEST), 2_000_u64.try_into().ok());
+    sim.on(GUEST, |core| {
+        let mut records = core.administer();
+        records.set_lifetime(wall_ms, "notes", lifetime).unwrap();
+        records.set_view(wall_ms, "notes", Some(b"{}")).unwrap();
+        records.admit_leaves("notes");
+        records.recall_deleted("notes");
+        records.recall_documents("bank");
+    });
+    sim.side[GUEST] = 0;
+    sim.connect_all();
+    sim.run_for(secs(70));
+    for n in 0..5 {
+        let policies = sim.core(n).policies();
+        let notes = policies.policy("notes");
+        assert_eq!((notes.lifetime(), notes.view()), (None, None));
+        assert!(!policies.has_leaves("notes") && !policies.keeps_all_tombstones("notes"));
+        assert!(
+            notes.recalls_deleted(),
+            "its documents keep their tombstones"
+        );
+        assert!(!policies.policy("bank").recalls_deleted());
+    }
+}

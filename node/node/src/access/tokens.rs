@@ -109,6 +109,8 @@ impl Mesh {
             expires_ms: valid_for.map(|time| created_ms.saturating_add(lasts_ms(time))),
             grants,
         };
+        let allowed = self.check_unlimited().await;
+        allowed.map_err(|may| CreateToken::from(AddToken::NotAllowed { may }))?;
         // Only one token at a time gets an id, so that no two get the same one.
         let turn = self.running.extensions.get::<Mutex<()>>("tokens");
         let _turn = turn.lock().await;
@@ -160,19 +162,24 @@ impl Mesh {
         Ok(free.expect("there are more ids than tokens"))
     }
 
-    /// Returns all tokens that were not revoked, by id, or `None` if the node has stopped.
+    /// Returns all tokens that were not revoked, by id.
+    ///
+    /// Returns `None` if the node has stopped or is a limited member.
     pub async fn tokens(&self) -> Option<Vec<(String, TokenRecord)>> {
+        self.check_unlimited().await.ok()?;
         self.call(|node, _| node.replication().policies().tokens())
             .await
     }
 
     /// Revokes a token.
     ///
-    /// Returns whether a token with this id existed, or `None` if the node has stopped.
+    /// Returns whether a token with this id existed. `None` means that nothing was revoked,
+    /// because the node has stopped or is a limited member.
     ///
     /// This node refuses the token at once, and other nodes do as soon as they learn of the
     /// revocation.
     pub async fn revoke_token(&self, id: &str) -> Option<bool> {
+        self.check_unlimited().await.ok()?;
         let id = id.to_owned();
         self.call(move |node, clock| {
             node.replication_mut()
@@ -193,6 +200,16 @@ impl Mesh {
     #[doc(hidden)]
     pub async fn own_grants(&self) -> Option<Vec<Grant>> {
         self.call(|node, _| node.own_grants()).await?
+    }
+
+    /// Refuses a call that needs an administrator. The error has the rights of this node in words.
+    pub(crate) async fn check_unlimited(&self) -> Result<(), String> {
+        let me = self.id();
+        let may = self.call(move |node, _| {
+            let policies = node.replication().policies();
+            node.is_limited().then(|| policies.may_in_words(&me))
+        });
+        may.await.flatten().map_or(Ok(()), Err)
     }
 
     /// Returns the record of a valid token, or `None` if it was revoked or has expired.

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use futures::future::{join, join_all};
 use meshwork_dht::Position;
-use meshwork_sync::{Item, KEPT_BY_NODES, Key, List, Listed, MESH_LINKS, Prefix, ReadError};
+use meshwork_sync::{Item, KEPT_BY_NODES, Key, List, Listed, Prefix, ReadError};
 use serde::{Deserialize, Serialize};
 
 use super::pages::{ExportResult, PAGE_BYTES_MAX, PATIENT, is_saved};
@@ -40,9 +40,7 @@ impl KeyListing {
 
     /// Starts a listing of all namespaces.
     pub(super) async fn of_all(mesh: &Mesh, page: &mut StatePage) -> ExportResult<Self> {
-        let is_limited = mesh.own_grants().await.is_some();
-        let own = KEPT_BY_NODES.into_iter();
-        let own = own.filter(|it| is_saved(it) && !(is_limited && *it == MESH_LINKS));
+        let own = KEPT_BY_NODES.into_iter().filter(|it| is_saved(it));
         let (mut all, mut after) = (own.map(Prefix::whole).collect::<Vec<_>>(), None);
         loop {
             let listed = list(mesh, (None, after), usize::MAX, page).await?;

@@ -1,7 +1,7 @@
 //! The requests by which the crate `meshwork-backup` saves and restores the state of a node.
 
 use meshwork_store::content::ContentId;
-use meshwork_sync::{Item, Key, SeenRecord};
+use meshwork_sync::{Item, Key, ReadError, SeenRecord};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 impl BackupRequest {
     /// Carries out the request, and returns the encoded result.
     pub async fn answer(self, mesh: &Mesh) -> ExportResult<Vec<u8>> {
+        let allowed = mesh.check_unlimited().await;
+        allowed.map_err(|may| ReadError::NotAllowed { may })?;
         let answer = match self {
             Self::ExportRecords => export_records(mesh).await.as_ref().map(encode),
             Self::ExportStates(at) => Some(encode(&export_states(mesh, *at).await?)),

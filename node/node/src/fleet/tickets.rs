@@ -518,8 +518,11 @@ impl Mesh {
         self.flush_tickets().await
     }
 
-    /// Returns the tickets with many uses and the open ones, or `None` if the node has stopped.
+    /// Returns the tickets with many uses and the open ones.
+    ///
+    /// Returns `None` if the node has stopped or is a limited member.
     pub async fn tickets(&self) -> Option<Vec<TicketInfo>> {
+        self.check_unlimited().await.ok()?;
         let may = |grants: &[Grant]| grants.iter().map(Grant::to_string).collect();
         let records = self.call(|node, _| TicketRecord::all(node, "")).await?;
         let mut tickets = Vec::new();

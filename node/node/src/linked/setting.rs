@@ -1,8 +1,8 @@
 //! The links of a mesh, and their tokens.
 //!
-//! All members know the record of a link, and a token for all keys can read any key. The token of
-//! a link is therefore stored in a key that limited members cannot read, and masked by a random
-//! number in the record, which only administrators can export.
+//! All members know the record of a link, so its token is stored in a key that only administrators
+//! may read. A random number in the record masks it, because members of 0.2.0 show this key to a
+//! token for all keys.
 
 use data_encoding::HEXLOWER;
 use meshwork_crdt::Op;

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_sync::{Prefix, Right};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -176,10 +177,15 @@ impl Mesh {
     }
 
     /// Returns the SQL views of the mesh, or `None` if the node has stopped.
+    ///
+    /// A limited member lists only the namespaces in which it may read keys.
     pub async fn views(&self) -> Option<Vec<ViewInfo>> {
-        let defined = self.call(|node, _| {
+        let me = self.id();
+        let defined = self.call(move |node, _| {
             let policies = node.replication().policies();
-            let defined = policies.views().map(|(namespace, definition)| {
+            let read = |name: &str| policies.granted_within(&me, Right::Read, &Prefix::whole(name));
+            let views = policies.views().filter(|(name, _)| !read(name).is_empty());
+            let defined = views.map(|(namespace, definition)| {
                 let members = node.members_with_view(namespace);
                 let members = members.map(|member| member.meta.name.clone());
                 let definition = ViewDefinition::decode(definition);

@@ -12,6 +12,7 @@ use super::answer::RowSet;
 use super::error::QueryError;
 use super::message::{AskedQuery, MessageReader, SentAnswer, send_bytes};
 use super::scan::ScannedShare;
+use super::serve::check_right;
 use super::splice::apply;
 use crate::mesh::Mesh;
 
@@ -56,6 +57,7 @@ impl RemoteView {
     /// Sends a query to the members that have a view, until one answers.
     pub(super) async fn ask(mesh: &Mesh, asked: &AskedQuery) -> Result<Self, QueryError> {
         let namespace = &asked.query.namespace;
+        check_right(mesh, mesh.id(), namespace).await?;
         let mut refusal = QueryError::NoView {
             namespace: namespace.clone(),
         };

@@ -48,6 +48,10 @@ impl JobQueue {
         if !keys.is_empty() || revision == Revision(0) {
             return Ok(!keys.is_empty());
         }
+        // The read of a sequence counts as a write, which a limited member may be denied.
+        if self.strong.mesh.own_grants().await.is_some() {
+            return Ok(true);
+        }
         let key = Key::new(NAMESPACE, self.name.as_bytes())?;
         let drawn = self.strong.mesh.sequence(&key).next(0).await?;
         Ok(drawn.start > 1)

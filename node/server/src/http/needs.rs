@@ -27,6 +27,8 @@ pub(super) enum RouteRight {
     Prefix(Right),
     /// For all keys.
     Everywhere(Right),
+    /// The right `admin` for a change of this machine alone, which a limited member may also make.
+    Machine,
     /// The handler answers requests of all methods, and checks the right that each requires.
     Checked,
 }
@@ -52,6 +54,27 @@ impl ApiRoute {
         let place = self.place(uri.path()).unwrap_or_default();
         self.right.need(place, uri)
     }
+
+    /// Returns the right that the node itself needs, if it is a limited member.
+    pub(super) fn need_of_node(&self, uri: &Uri) -> Result<Need, DoorFailure> {
+        match self.right {
+            // These routes concern the node itself, or the engine checks each of their keys.
+            RouteRight::Machine | RouteRight::Everywhere(Right::Read | Right::Write) => Ok(None),
+            _ if self.path == "/v1/sync" => Ok(None),
+            // The most frequent requests save a second check.
+            RouteRight::Key(_) if self.path.ends_with("/keys/{namespace}/{name}") => Ok(None),
+            // Voters check the keys of jobs, which no grant for a single queue covers.
+            RouteRight::Queue(right) | RouteRight::Saga(right) => {
+                RouteRight::Everywhere(right).need("", uri)
+            }
+            RouteRight::AnyToken
+            | RouteRight::Checked
+            | RouteRight::Everywhere(_)
+            | RouteRight::Key(_)
+            | RouteRight::Namespace(_)
+            | RouteRight::Prefix(_) => self.need(uri),
+        }
+    }
 }
 
 impl RouteRight {
@@ -66,6 +89,7 @@ impl RouteRight {
             Self::Namespace(right) => (right, Some(parse(&format!("{name}/"))?)),
             Self::Prefix(right) => (right, prefix(uri)?),
             Self::Everywhere(right) => (right, None),
+            Self::Machine => (Right::Admin, None),
         };
         Ok(Some(Grant { right, within }))
     }

@@ -136,6 +136,12 @@ pub enum KeepNamespace {
     /// The disk accepts no writes.
     #[error(transparent)]
     Store(#[from] StoreFailure),
+    /// This node is a limited member, and may not read all of these keys.
+    #[error("this node may only {may}: mirror a prefix within these rights")]
+    NotAllowed {
+        /// The rights of this node.
+        may: String,
+    },
 }
 
 /// Maximum number of namespaces that one node mirrors on request.

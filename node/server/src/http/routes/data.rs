@@ -2,7 +2,7 @@
 
 use meshwork_sync::Right::{Admin, Read, Write};
 
-use super::super::needs::RouteRight::{AnyToken, Everywhere, Key, Namespace, Prefix};
+use super::super::needs::RouteRight::{AnyToken, Everywhere, Key, Machine, Namespace, Prefix};
 use super::super::{
     batch, documents, file_list, files, keeping, keys, logs, many, names, namespaces, receipts,
     topics, versions, watch,
@@ -341,21 +341,21 @@ routes! {
         .fails(&[400, 504]);
 
     /// Mirror a prefix on this node
-    PUT "/v1/kept" => keeping::keep_prefix, Keys, Everywhere(Admin), About::default()
+    PUT "/v1/kept" => keeping::keep_prefix, Keys, Machine, About::default()
         .query::<keeping::MirroredPrefix>()
         .answer::<Done>("The node is fetching the keys, and receives later changes.").fails(&[504]);
 
     /// Stop mirroring a prefix on this node
-    DELETE "/v1/kept" => keeping::let_prefix_go, Keys, Everywhere(Admin), About::default()
+    DELETE "/v1/kept" => keeping::let_prefix_go, Keys, Machine, About::default()
         .query::<keeping::MirroredPrefix>()
         .answer::<MirrorEnded>("The node does not mirror the prefix any more.").fails(&[504]);
 
     /// Mirror a namespace on this node
-    PUT "/v1/kept/{namespace}" => keeping::keep, Keys, Everywhere(Admin), About::default()
+    PUT "/v1/kept/{namespace}" => keeping::keep, Keys, Machine, About::default()
         .query::<keeping::MirrorQuery>()
         .answer::<Done>("The node is fetching the keys, and receives later changes.").fails(&[504]);
 
     /// Stop mirroring a namespace on this node
-    DELETE "/v1/kept/{namespace}" => keeping::let_go, Keys, Everywhere(Admin), About::default()
+    DELETE "/v1/kept/{namespace}" => keeping::let_go, Keys, Machine, About::default()
         .answer::<MirrorEnded>("The node does not mirror the namespace any more.").fails(&[504]);
 }
