@@ -242,11 +242,16 @@ fn child_deletes_on_a_full_disk() {
         site.kill();
         fill();
         site.up();
-        assert!(!is_writable(&site));
+        // A start deletes replaced tables, which may make room.
+        eventually("writes are refused", || {
+            fill();
+            (!is_writable(&site)).then_some(())
+        });
         site.ok(deletion);
         if deletion[0] != "erase" {
             within(2 * PATIENCE, deletion[0], || {
-                is_writable(&site).then_some(())
+                let bytes = meshwork_base::platform::folder_bytes(&site.folder().join("store"));
+                (bytes < 30 << 20 && is_writable(&site)).then_some(())
             });
         }
     }
