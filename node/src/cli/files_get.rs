@@ -17,7 +17,7 @@ use super::file_copies::{CopiedFile, FileFacts, copy_all, report};
 use super::files::{FileSearch, is_folder, last_part, place_of};
 use super::key::{self, Reach, prefix_bytes};
 use super::missing::with_nearest;
-use super::output_file::{OutputFile, Overwrite, unwritable};
+use super::output_file::{ONE_FILE, OutputFile, Overwrite, unwritable};
 use super::{output, progress, show};
 use meshwork::internals::platform;
 use meshwork_folder::FolderPath;
@@ -60,8 +60,7 @@ struct RemoteFile {
 const STEP_BYTES: usize = 256 << 10;
 
 pub(crate) fn run(folder: &Path, args: &FilesGetArgs) -> Result<(), Failure> {
-    let is_several = args.from.len() > 1 || args.from.iter().any(is_folder);
-    if is_several && args.output == Path::new("-") {
+    if !args.is_one_file() && args.output == Path::new("-") {
         let message = "standard output has room for one file: name a folder with --output";
         return Err(Failure::new(Exit::Usage, message));
     }
@@ -145,6 +144,10 @@ impl FilesGetArgs {
         Ok(())
     }
 
+    fn is_one_file(&self) -> bool {
+        self.from.len() == 1 && !self.from.iter().any(is_folder)
+    }
+
     /// Whether the output is the new name of a single file.
     fn names_one_file(&self) -> bool {
         let has_slash = self
@@ -185,10 +188,16 @@ impl RemoteFile {
             true => make_folder(&self.path()),
             false => self.receive(door, args, bar),
         });
+        let is_alone =
+            |failure: &Failure| failure.code.as_deref() == Some(ONE_FILE) && !args.is_one_file();
         match copied {
             Ok(()) => Ok(Ok(())),
             // A full disk or a stopped node concerns all files.
-            Err(failure) if matches!(failure.exit, Exit::Failed | Exit::NoNode) => Err(failure),
+            Err(failure)
+                if matches!(failure.exit, Exit::Failed | Exit::NoNode) && !is_alone(&failure) =>
+            {
+                Err(failure)
+            }
             Err(failure) => Ok(Err(format!("{}: {}", name(&self.file), failure.message))),
         }
     }

@@ -249,8 +249,21 @@ pub(crate) fn unwritable(name: &str, error: &io::Error) -> Failure {
         true => format!("{name} was closed before all data was written"),
         false => format!("{name} cannot be written: {error}"),
     };
-    Failure::new(Exit::Failed, message)
+    let concerns_disk = matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull
+            | io::ErrorKind::QuotaExceeded
+            | io::ErrorKind::ReadOnlyFilesystem
+            | io::ErrorKind::BrokenPipe
+    );
+    Failure {
+        code: (!concerns_disk).then(|| ONE_FILE.into()),
+        ..Failure::new(Exit::Failed, message)
+    }
 }
+
+/// The code of a failure after which other files may still be writable.
+pub(crate) const ONE_FILE: &str = "unwritable";
 
 /// The mode of files that only their owner may read and write.
 const OWNER_ONLY: u32 = 0o600;

@@ -1,6 +1,6 @@
 // The core of a leaf, as WebAssembly. `node/wasm` has its source.
 
-import { bytesOf, entryOf, fromJson, registerEntry, storedJson, textOf, toJson } from './data.js';
+import { bytesOf, cutDepth, entryOf, fromJson, registerEntry, storedJson, textOf, toJson } from './data.js';
 import { MeshworkError } from './errors.js';
 /** @import { Entry } from './types.js' */
 
@@ -102,7 +102,7 @@ export const entryOfListed = ([name, found]) => typeof found === 'string' ? regi
 export function recordOf([, found]) {
   const text = typeof found === 'string' ? found : found.values?.find(({ kind }) => kind === 'register')?.value;
   const record = typeof text === 'string' ? storedJson(text) : undefined;
-  return isRecord(record) ? record : undefined;
+  return isRecord(record) ? cutDepth(record) : undefined;
 }
 
 /** @param {unknown} value */

@@ -24,8 +24,16 @@ export function fromJson(text) {
     const isLong = !isQuoted && /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
     return isLong ? `"${mark}${token}"` : token;
   });
-  return JSON.parse(marked, (_name, value) =>
-    typeof value === 'string' && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value);
+  // A reviver would overflow the stack for a deep value.
+  const root = [JSON.parse(marked)];
+  for (const open = /** @type {any[]} */ ([root]); open.length;) {
+    const parent = open.pop();
+    for (const [name, value] of Object.entries(parent)) {
+      if (typeof value === 'string' && value.startsWith(mark)) parent[name] = BigInt(value.slice(mark.length));
+      else if (value && typeof value === 'object') open.push(value);
+    }
+  }
+  return root[0];
 }
 
 /**
@@ -45,6 +53,19 @@ export function toJson(value) {
 
 /** Protects the stack. The limit of the core for updates is lower. */
 const NESTING_MAX = 500;
+
+/**
+ * Replaces the levels of a value that recursive code could not follow by `null`.
+ * @param {any} value
+ */
+export function cutDepth(value, depth = 1) {
+  for (const name of Array.isArray(value) ? value.keys() : Object.keys(value)) {
+    if (typeof value[name] !== 'object' || !value[name]) continue;
+    if (depth < NESTING_MAX) cutDepth(value[name], depth + 1);
+    else value[name] = null;
+  }
+  return value;
+}
 
 /**
  * Refuses values that JSON would turn into `null` or `{}`, and that would erase a stored field.

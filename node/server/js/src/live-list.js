@@ -25,10 +25,22 @@ const ROWS_MOVED_MAX = 32;
  */
 
 /**
+ * Returns the primitive by which a value sorts, so that comparisons are consistent and never throw.
+ * @param {any} value
+ */
+function rankOf(value) {
+  if (value === null || value === undefined || Object.getPrototypeOf(value) === Object.prototype) return undefined;
+  const rank = typeof value === 'bigint' ? Number(value) : value.valueOf();
+  return typeof rank === 'object' ? String(rank) : Number.isNaN(rank) ? undefined : rank;
+}
+
+/**
  * The filter and the order of a list.
  * @template T
  */
 export class ListQuery {
+  #hasReported = false;
+
   /**
    * @param {(listed: Listed) => T | undefined} itemOf
    * @param {ListOptions<T>} options
@@ -46,19 +58,23 @@ export class ListQuery {
   };
 
   /**
+   * Returns the sorted rows. An item for which `where` throws is left out, and one for which
+   * `orderBy` throws comes last, because any writer can store a field of another type.
    * @param {Listed[]} keys
-   * @param {(error: unknown) => void} failed Receives the exceptions of `where` and `orderBy`.
    */
-  rows(keys, failed) {
+  rows(keys) {
     const [{ where, orderBy }, rows] = [this.options, /** @type {ListRow<T>[]} */ ([])];
     for (const listed of keys) {
       try {
         const item = this.itemOf(listed);
         if (!item || (where && !where(item))) continue;
-        const rank = typeof orderBy === 'function' ? orderBy(item) : orderBy && item[orderBy];
-        rows.push({ name: listed[0], found: listed[1], item, rank: typeof rank === 'bigint' ? Number(rank) : rank ?? undefined });
+        /** @type {ListRow<T>} */
+        const row = { name: listed[0], found: listed[1], item, rank: undefined };
+        rows.push(row);
+        row.rank = rankOf(typeof orderBy === 'function' ? orderBy(item) : orderBy && item[orderBy]);
       } catch (error) {
-        failed(error);
+        if (!this.#hasReported) console.error('`where` or `orderBy` failed for %s:', JSON.stringify(listed[0]), error);
+        this.#hasReported = true;
       }
     }
     return rows.sort(this.compare);
@@ -90,7 +106,7 @@ export class ListQuery {
    * @param {string} prefix
    */
   run(engine, prefix) {
-    return engine.step(() => this.items(this.rows(engine.list(prefix), error => { throw error; })));
+    return engine.step(() => this.items(this.rows(engine.list(prefix))));
   }
 }
 
@@ -205,8 +221,7 @@ export class LiveList {
     this.#changed.clear();
     if (!isWhole && !keys.length) return;
 
-    // An exception for one record is reported, and leaves the others in the list.
-    const added = query.rows(keys, error => queueMicrotask(() => { throw error; }));
+    const added = query.rows(keys);
     for (const row of added) {
       const before = this.#byName.get(row.name);
       if (before && isSameJson(before.found, row.found)) row.item = before.item;

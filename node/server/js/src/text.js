@@ -15,6 +15,8 @@ import { TextField } from './text-field.js';
 const COMMIT_BYTES = 100_000;
 /** The code units that one piece of a splice inserts or removes, and the most bytes for each. */
 const [PIECE_UNITS, UNIT_BYTES] = [8_000, 12];
+/** The bytes of a text, which leave room for its metadata within the limit of a key. */
+const TEXT_BYTES_MAX = 30 << 20;
 
 /** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
 export class SharedText {
@@ -156,6 +158,7 @@ export class SharedText {
   #edit(text, spliceOf) {
     if (typeof text !== 'string') throw new TypeError('A text is a string.');
     if (this.error) throw this.error;
+    if (3 * (this.#text.length + text.length) > TEXT_BYTES_MAX) checkLength(this.#text, spliceOf(text));
     const edit = () => this.#splice(...spliceOf(wellFormed(text)));
     const change = this.#waiting ??= this.#queue();
     if (this.#editor) edit();
@@ -287,5 +290,13 @@ export class SharedText {
     for (const field of this.#fields) field.show(selections.splice(0, 2), { isEditable: !this.error });
     // The edit of a listener must not overtake the early ones.
     if (!this.#editor || !this.#early.length) this.#store.update({});
+  }
+}
+
+/** @type {(before: string, splice: [number, number, string]) => void} */
+function checkLength(before, [at, remove, insert]) {
+  const after = before.slice(0, at) + insert + before.slice(at + remove);
+  if (insert.length > remove && (after.length > TEXT_BYTES_MAX || bytesOf(after).length > TEXT_BYTES_MAX)) {
+    throw new MeshworkError('too_large', 'A text has at most 30 MiB: divide it among several keys, or store it as a file.');
   }
 }

@@ -265,3 +265,24 @@ test('a partial write keeps a record that has not arrived, and an update ends th
   await ann.items.update('b', { tags: ['bob'] });
   assert.deepEqual([await ann.items.get('b'), ann.items.conflicts('b')], [{ id: 'b', tags: ['bob'] }, {}]);
 });
+
+test('odd records of one writer make no call of another throw', LIMIT, async t => {
+  const reported = t.mock.method(console, 'error', () => {});
+  const [writer, ann] = [node.client(t), await device(t, 'odd/')];
+  const deep = `${'['.repeat(40_000)}12345678901234567890${']'.repeat(40_000)}`;
+  const titles = { a: '{"toString":1}', b: '"tea"', c: '[{"toString":1}]', d: '"milk"', e: '{"valueOf":1}', f: `{"x":${deep}}` };
+  const live = ann.items.live({ orderBy: 'title' });
+  t.after(live.subscribe(() => {}));
+  for (const [id, title] of Object.entries(titles)) await writer.put(`odd/${id}`, `{"title":${title}}`);
+  await meet(ann);
+  const ids = items => items.map(({ id }) => id).join('');
+  assert.equal(ids(live.current), 'dbacef');
+  assert.equal(ids(await ann.items.list({ orderBy: ({ title }) => title.toLowerCase() })), 'dbacef');
+  assert.equal(ids(await ann.items.list({ where: ({ title }) => title.startsWith('t') })), 'b');
+  assert.ok(reported.mock.calls.some(call => call.arguments.includes('"odd/a"')));
+  assert.deepEqual(ann.items.conflicts('f'), {});
+  await ann.items.update('f', { done: true });
+  await ann.items.update('f', { title: 'bread' });
+  await meet(ann);
+  assert.deepEqual(live.current[0], { id: 'f', title: 'bread', done: true });
+});

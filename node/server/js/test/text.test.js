@@ -255,3 +255,11 @@ test('a textarea keeps its caret, its composition, and its edits in a killed bro
   await last.evaluate('mesh.text("p/area").close()');
   assert.equal(await last.evaluate('mesh.signOut({ discard: true }).then(() => area.value)'), '');
 });
+
+test('an edit beyond the limit of a text is refused at the call', LIMIT, async t => {
+  const { note } = await open(t, 'p/endless');
+  note.set('tea');
+  for (const long of ['x'.repeat(40e6), '茶'.repeat(11e6)]) assert.throws(() => note.splice(3, 0, long), { code: 'too_large' });
+  await note.splice(3, 0, 'pot').saved;
+  assert.equal(await onNode(t, 'p/endless'), 'teapot');
+});
