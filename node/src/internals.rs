@@ -2,6 +2,7 @@
 //!
 //! Applications do not need them, and they may change in any release.
 
+pub use meshwork_base::internals::shell_word;
 pub use meshwork_base::platform::{self, resident_bytes, uncache};
 pub use meshwork_base::wall_clock::ms_of;
 pub use meshwork_node::internals::files::{content_type_of, is_of_desktop, time_of};

@@ -51,6 +51,15 @@ impl From<Prefix> for Selection {
     }
 }
 
+impl meshwork_base::internals::ShellArgument for Selection {
+    fn argument(&self) -> std::borrow::Cow<'_, [u8]> {
+        match self {
+            Self::Key(key) => key.argument(),
+            Self::Prefix(prefix) => prefix.argument(),
+        }
+    }
+}
+
 impl fmt::Display for Selection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

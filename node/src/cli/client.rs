@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use meshwork::internals::doors::answers::failures::{FailureAnswer, FailureReason};
+use meshwork::internals::shell_word;
 use meshwork::internals::store::explained;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -386,8 +387,9 @@ fn holder_is_alive(folder: &Path) -> bool {
 fn not_running(folder: &Path) -> Failure {
     let (shown, member) = (folder.display(), folder.join("member").exists());
     if member {
-        return Failure::new(Exit::NoNode, format!("the node in {shown} is not running"))
-            .hint(format!("start it: `meshwork up --dir {shown}`"));
+        return Failure::new(Exit::NoNode, format!("the node in {shown} is not running")).hint(
+            format!("start it: `meshwork up --dir {}`", shell_word(folder)),
+        );
     }
     let hint = match Path::new(SERVICE).is_dir() {
         true => {
@@ -407,7 +409,8 @@ fn stale(folder: &Path) -> Failure {
     let shown = folder.display();
     let message = format!("the node in {shown} is not running: it ended without cleaning up");
     Failure::new(Exit::NoNode, message).hint(format!(
-        "no data is lost. Start it again: `meshwork up --dir {shown}`"
+        "no data is lost. Start it again: `meshwork up --dir {}`",
+        shell_word(folder)
     ))
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand, ValueEnum};
 use meshwork::internals::doors::answers::keys::KeyValue;
+use meshwork::internals::shell_word;
 use meshwork_crdt::Draft;
 use meshwork_sync::Key;
 use serde::Deserialize;
@@ -213,8 +214,10 @@ pub(crate) fn map(folder: &Path, command: &MapCommand) -> Result<(), Failure> {
             let field = fields.and_then(|fields| fields.get(&args.field));
             let field = field.ok_or_else(|| {
                 let (key, field) = (&args.key, &args.field);
-                Failure::new(Exit::NotFound, format!("{key} has no field {field:?}"))
-                    .hint(format!("list its fields: `meshwork map show {key}`"))
+                Failure::new(Exit::NotFound, format!("{key} has no field {field:?}")).hint(format!(
+                    "list its fields: `meshwork map show {}`",
+                    shell_word(key)
+                ))
             })?;
             if args.json {
                 output::json(field)

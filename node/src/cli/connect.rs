@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use meshwork::internals::doors::answers::members::{AddressForgotten, NamedMember};
 use meshwork::internals::net::Address;
+use meshwork::internals::shell_word;
 use meshwork::setup;
 use meshwork_membership::NodeId;
 use serde_json::json;
@@ -108,8 +109,7 @@ fn forgotten(args: &ConnectArgs, answer: AddressForgotten) -> Result<(), Failure
 fn explain(failure: Failure, args: &ConnectArgs) -> Failure {
     match failure.code.as_deref() {
         Some("no_such_name" | "unreachable") => failure.hint(format!(
-            "the node keeps trying this address. To stop that: `meshwork connect --forget {}`",
-            args.address
+            "the node keeps trying this address. To stop that: `meshwork connect --forget {}`", shell_word(&args.address.to_string())
         )),
         Some("not_a_member") => failure.hint(
             "run `meshwork status` on the other node: it shows its address. If this node has missed 32 generations of machines, add `--trust ID`, with the id from `meshwork members --json` there",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use meshwork::encryption::{FolderKey, UnlockedFolder};
+use meshwork::internals::shell_word;
 use meshwork::setup::{self, LoadMember, Member, SetupOptions};
 use tokio::time::sleep;
 
@@ -59,9 +60,9 @@ impl FirstStart {
             // The node then does not start, and reports the reason.
             return Ok(true);
         }
-        let shown = folder.display();
         output::note(format_args!(
-            "waiting for a ticket: run `meshwork invite` on a member, and here `meshwork --dir {shown} join TICKET`"
+            "waiting for a ticket: run `meshwork invite` on a member, and here `meshwork --dir {} join TICKET`",
+            shell_word(folder)
         ));
         while is_nobodys(folder) {
             tokio::select! {
@@ -88,7 +89,7 @@ pub(crate) fn failure(folder: &Path, error: &LoadMember) -> Failure {
     }
     Failure::from_error(Exit::Out, error).hint(format!(
         "if no other member is left to invite this node, let it continue without a ticket: `rm {}`, then `meshwork up`",
-        folder.join("out").display()
+        shell_word(&folder.join("out"))
     ))
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use meshwork::internals::doors::answers::keys::Acknowledged;
+use meshwork::internals::shell_word;
 use meshwork::internals::traces::Trace;
 use meshwork_sync::Key;
 use serde_json::json;
@@ -42,7 +43,10 @@ pub(crate) fn run(door: &NodeClient, args: &ImportArgs) -> Result<(), Failure> {
     if read_present(door, key, &args.reach)?.is_some() {
         return Err(
             Failure::new(Exit::Refused, format!("the document {key} already exists")).hint(
-                format!("choose another name, or delete the document: `meshwork del {key}`"),
+                format!(
+                    "choose another name, or delete the document: `meshwork del {}`",
+                    shell_word(key)
+                ),
             ),
         );
     }
@@ -109,7 +113,8 @@ fn verify(door: &NodeClient, args: &ImportArgs, trace: &Trace) -> Result<(), Fai
 
 fn half_way(key: &Key) -> String {
     format!(
-        "part of the history is already written. Delete it before you try again: `meshwork del {key}`"
+        "part of the history is already written. Delete it before you try again: `meshwork del {}`",
+        shell_word(key)
     )
 }
 

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::links::{MeshLinkList, MeshLinkStatus};
 use meshwork::internals::doors::answers::tokens::TokenList;
+use meshwork::internals::shell_word;
 use serde_json::json;
 use ureq::http::Method;
 
@@ -219,7 +220,8 @@ fn note_readers(door: &NodeClient, prefix: &str) {
         for keys in linked.filter(|it| it.starts_with(prefix) || prefix.starts_with(it)) {
             output::note(output::one_line(&format!(
                 "# writes and deletions under {keys} reach the mesh with the token {}, until `meshwork token revoke {}`",
-                token.name, token.id
+                token.name,
+                shell_word(&token.id)
             )));
         }
     }

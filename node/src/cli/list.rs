@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::keys::ChangeAnswer;
+use meshwork::internals::shell_word;
 use meshwork_sync::Key;
 use serde_json::json;
 
@@ -242,7 +243,8 @@ impl<'a> List<'a> {
             let (key, len) = (self.key, self.elements.len());
             let message = format!("{key} has {len} elements, and none of them is {called}");
             Failure::new(Exit::NotFound, message).hint(format!(
-                "list the elements with their ids: `meshwork list show --names {key}`"
+                "list the elements with their ids: `meshwork list show --names {}`",
+                shell_word(key)
             ))
         })
     }

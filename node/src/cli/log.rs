@@ -173,12 +173,12 @@ impl EntryPrinter<'_> {
     }
 
     fn print(&mut self, entry: &ListedEntry) -> Result<(), Failure> {
-        // In JSON, a line end can stand only between two tokens.
-        let in_line = |json: &str| json.replace(['\r', '\n'], " ");
         if self.args.json {
-            return output::line(in_line(&serde_json::to_string(entry)?));
+            return output::json(entry);
         }
-        let (at, value) = (output::date(entry.at_ms), in_line(entry.value.get()));
+        // In JSON, a line end can stand only between two tokens.
+        let value = entry.value.get().replace(['\r', '\n'], " ");
+        let at = output::date(entry.at_ms);
         let (id, value) = (output::one_line(&entry.id), output::plain(&value));
         let late = if entry.late { "  (late)" } else { "" };
         // The note goes to standard error, because scripts read the value up to the end of its line.

@@ -10,6 +10,7 @@ use meshwork::internals::doors::answers::members::{
 };
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::protocol::{Availability, MemberStatus};
+use meshwork::internals::shell_word;
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
@@ -348,7 +349,6 @@ pub(super) fn is_named(member: &MemberStatus, typed: &str) -> bool {
 }
 
 fn explain(failure: Failure, node: &str) -> Failure {
-    let node = output::one_line(node);
     match failure.code.as_deref() {
         Some("no_such_member") => failure.hint("list the members: `meshwork members`"),
         Some("going") => Failure {
@@ -356,7 +356,7 @@ fn explain(failure: Failure, node: &str) -> Failure {
             ..failure
         }
         .hint(format!(
-            "to remove it now, and lose data that only this machine has: `meshwork members remove {node}`"
+            "to remove it now, and lose data that only this machine has: `meshwork members remove {}`", shell_word(node)
         )),
         _ => failure,
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::keys::NamesPage;
 use meshwork::internals::doors::answers::namespaces::NamespaceAnswer;
+use meshwork::internals::shell_word;
 use meshwork_sync::Key;
 
 use super::api_path::ApiPath;
@@ -82,7 +83,8 @@ impl Sought {
         let hint = failure.hint.clone().unwrap_or_default();
         Err(match self.begins {
             true => failure.hint(format!(
-                "{hint} For all keys that begin with this text: `--prefix {typed}`"
+                "{hint} For all keys that begin with this text: `--prefix {}`",
+                shell_word(&self.selection)
             )),
             false => failure,
         })

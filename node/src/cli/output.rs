@@ -19,8 +19,21 @@ pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
 
 /// Prints a value as one line of JSON.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
-    let text = serde_json::to_string(value)?;
-    line(text)
+    json_text(&serde_json::to_string(value)?)
+}
+
+/// Prints valid JSON as one line without control characters.
+pub(crate) fn json_text(json: &str) -> Result<(), Failure> {
+    let mut shown = String::with_capacity(json.len());
+    for char in json.chars() {
+        match char {
+            // These characters can stand only between two tokens, and the others only in a string.
+            '\t' | '\n' | '\r' => shown.push(' '),
+            _ if char.is_control() => shown.extend([format!("\\u{:04x}", u32::from(char))]),
+            _ => shown.push(char),
+        }
+    }
+    line(shown)
 }
 
 /// Prints a value: unchanged to a file or a pipe, and as complete lines of text to a terminal.

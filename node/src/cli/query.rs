@@ -97,7 +97,7 @@ pub(crate) fn run(folder: &Path, args: &QueryArgs) -> Result<(), Failure> {
     let path = ApiPath::from("query").patient(2 * args.timeout);
     let answer = door.post_bytes(path, body.to_string().as_bytes())?;
     if args.json {
-        return output::line(String::from_utf8_lossy(&answer));
+        return output::json_text(&String::from_utf8_lossy(&answer));
     }
     match args.csv {
         true => export(&parse(&answer)?),
@@ -142,7 +142,7 @@ fn follow(
     let mut answer = None;
     for frame in Events::new(stream) {
         match frame.event.as_str() {
-            "rows" | "changed" if args.json => output::line(&frame.data)?,
+            "rows" | "changed" if args.json => output::json_text(&frame.data)?,
             "rows" | "changed" => {
                 if let Some(rows) = next(answer.take(), &frame)? {
                     output::line("")?;

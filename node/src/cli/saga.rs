@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::sagas::{SagaBegun, SagaList};
+use meshwork::internals::shell_word;
 use meshwork::sagas::{SagaDefinition, SagaId, SagaState, SagaStatus};
 use serde_json::{Value as Json, json};
 
@@ -224,9 +225,9 @@ fn begin(folder: &Path, args: &SagaRunArgs) -> Result<ExitCode, Failure> {
     if args.detach {
         output::line(&saga)?;
         if !file.definition.is_calls_alone() {
-            let file = args.file.display();
             output::person(format_args!(
-                "# its commands run where `meshwork saga work {file}` runs"
+                "# its commands run where `meshwork saga work {}` runs",
+                shell_word(&args.file)
             ));
         }
         return Ok(ExitCode::SUCCESS);
@@ -239,8 +240,10 @@ fn begin(folder: &Path, args: &SagaRunArgs) -> Result<ExitCode, Failure> {
     if let Some(end) = end.filter(|end| end.state != SagaState::Done) {
         let why = output::one_line(end.undone_because.as_deref().unwrap_or_default());
         let message = format!("{saga} was undone: {why}");
-        return Err(Failure::new(Exit::Refused, message)
-            .hint(format!("see each step: `meshwork saga show {saga}`")));
+        return Err(Failure::new(Exit::Refused, message).hint(format!(
+            "see each step: `meshwork saga show {}`",
+            shell_word(&saga.to_string())
+        )));
     }
     if !args.json {
         output::line(format_args!("{saga} is done"))?;

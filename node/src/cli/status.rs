@@ -13,6 +13,7 @@ use meshwork::MemberRole;
 use meshwork::internals::doors::answers::members::MemberList;
 use meshwork::internals::doors::answers::node::{LinkRates, NodeReport};
 use meshwork::internals::protocol::{Availability, FilesStatus, MemberStatus, Status};
+use meshwork::internals::shell_word;
 
 use super::client::{NodeClient, WithJson};
 use super::exit::Failure;
@@ -65,6 +66,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     let version = format!("version {}{}", answer.version, commit.unwrap_or_default());
     output::line(output::one_line(&version))?;
     summary(&answer.status)?;
+    super::files_uploads::print_summary(folder)?;
     neighbours(&answer)?;
     if let Some(rollback) = &answer.rollback {
         output::line(output::one_line(rollback))?;
@@ -311,7 +313,8 @@ fn backfill(status: &Status) -> Result<(), Failure> {
     for member in members.filter(|member| member.state == "down" && member.holds_up > 0) {
         let (waiting, name) = (member.holds_up, output::one_line(&member.name));
         output::line(format_args!(
-            "{waiting} of them wait for {name}, which is down. If it is gone for good: `meshwork members remove {name}`"
+            "{waiting} of them wait for {name}, which is down. If it is gone for good: `meshwork members remove {}`",
+            shell_word(&member.name)
         ))?;
     }
     Ok(())

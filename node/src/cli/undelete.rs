@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use meshwork::internals::doors::answers::history::RestoredVersion;
+use meshwork::internals::shell_word;
 use meshwork_sync::{Key, Prefix};
 use serde_json::json;
 use ureq::http::Method;
@@ -94,7 +95,7 @@ fn numbered(
         Some(version) => Ok(version.version.clone()),
         None => {
             let message = format!("{key} has {} earlier values", versions.len());
-            let hint = format!("list them: `meshwork history {key}`");
+            let hint = format!("list them: `meshwork history {}`", shell_word(key));
             Err(Failure::new(Exit::NotFound, message).hint(hint))
         }
     }
@@ -113,11 +114,13 @@ fn undelete(
     let answer = door.send(Method::POST, path, b"");
     answer.map_err(|failure| match failure.code.as_deref() {
         Some("has_value") => failure.hint(format!(
-            "to see the present value: `meshwork get {key}`. To overwrite it, add --replace"
+            "to see the present value: `meshwork get {}`. To overwrite it, add --replace",
+            shell_word(key)
         )),
-        Some("no_version") => {
-            failure.hint(format!("list the earlier values: `meshwork history {key}`"))
-        }
+        Some("no_version") => failure.hint(format!(
+            "list the earlier values: `meshwork history {}`",
+            shell_word(key)
+        )),
         Some(_) | None => failure,
     })
 }

@@ -13,6 +13,7 @@ use meshwork::internals::doors::http::{
 use meshwork::internals::limit_query_memory;
 use meshwork::internals::net::{Address, NetLimits, WebCertificate};
 use meshwork::internals::protocol::NodeConfig;
+use meshwork::internals::shell_word;
 use meshwork::internals::store::OpenDataDir;
 use meshwork::setup::{LoadMember, Member};
 use meshwork::{Builder, ByteSize, Ended, Mesh, StartMesh};
@@ -497,7 +498,7 @@ pub(super) fn failure(folder: &Path, error: &StartMesh) -> Failure {
     match error {
         StartMesh::Folder(OpenDataDir::InUse { .. }) => failure.hint(format!(
             "the node is already running: `meshwork status --dir {}`",
-            folder.display()
+            shell_word(folder)
         )),
         StartMesh::Member(LoadMember::Settings(_)) => {
             failure.hint("correct settings.toml, or delete it to use the defaults")

@@ -8,6 +8,7 @@ use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::keys::{ChangeAnswer, KeyAnswer, KeyValue};
 use meshwork::internals::doors::answers::strong::StaleStrongValue;
 use meshwork::internals::is_file;
+use meshwork::internals::shell_word;
 use meshwork_sync::Key;
 use serde_json::{Value as Json, json};
 use ureq::http::Method;
@@ -210,7 +211,10 @@ pub(crate) fn get(folder: &Path, args: &GetArgs) -> Result<(), Failure> {
             .any(|Bytes(value)| is_file(&args.key, value))
         {
             let message = format!("{} is a file", args.key);
-            let hint = format!("copy it with `meshwork files get {}`", args.key);
+            let hint = format!(
+                "copy it with `meshwork files get {}`",
+                shell_word(&args.key)
+            );
             return Err(Failure::new(Exit::Refused, message).hint(hint));
         }
         if args.siblings && siblings.len() > 1 {
@@ -264,7 +268,8 @@ pub(crate) fn delete(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
         let failure = Failure::from_error(Exit::Usage, &error);
         match selection::parse(text) {
             Ok(all) => failure.hint(format!(
-                "to delete all its keys: `meshwork del {all} --all`"
+                "to delete all its keys: `meshwork del {} --all`",
+                shell_word(&all)
             )),
             Err(_) => failure,
         }
@@ -285,7 +290,8 @@ fn delete_all(folder: &Path, args: &DelArgs) -> Result<(), Failure> {
         Selection::Key(key) => {
             let failure = Failure::new(Exit::Usage, "--all needs a path that ends in a slash");
             return Err(failure.hint(format!(
-                "for the keys below it: `meshwork del {key}/ --all`"
+                "for the keys below it: `meshwork del {}/ --all`",
+                shell_word(&key)
             )));
         }
     };
@@ -368,7 +374,10 @@ pub(crate) fn read_kind(
     values.find(|value| value.kind == kind).ok_or_else(|| {
         let found = found.as_deref().unwrap_or("nothing");
         let message = format!("{key} holds a {found}, not a {kind}");
-        Failure::new(Exit::Refused, message).hint(format!("to see its value: `meshwork get {key}`"))
+        Failure::new(Exit::Refused, message).hint(format!(
+            "to see its value: `meshwork get {}`",
+            shell_word(key)
+        ))
     })
 }
 

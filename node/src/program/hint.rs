@@ -1,11 +1,11 @@
 //! Adds the data folder to the commands in hints, so that they work when they are pasted.
 
-use meshwork::internals::platform::shell_quoted;
+use meshwork::internals::shell_word;
 use std::path::Path;
 
 /// Adds `--dir` to the commands of a hint, except to those for another machine.
 pub(crate) fn with_folder(hint: &str, folder: &Path) -> String {
-    let folder = shell_quoted(&folder.display().to_string());
+    let folder = shell_word(folder);
     let mut parts: Vec<String> = hint.split('`').map(str::to_owned).collect();
     for at in (1..parts.len()).step_by(2) {
         let after = parts.get(at + 1).cloned().unwrap_or_default();

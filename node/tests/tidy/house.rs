@@ -45,6 +45,37 @@ fn modules_of_the_node_lead_in_one_direction() {
 }
 
 #[test]
+fn commands_in_messages_quote_their_arguments() {
+    // These values have only letters, digits and `-_./`.
+    let plain = [
+        "{namespace}",
+        "{saga}",
+        "{command}",
+        "create {",
+        "put {}/NAME",
+    ];
+    for (folder, _) in LAYERS {
+        for (path, code) in sources(&root().join(folder).join("src")) {
+            let code = code.replace("${shellWord(", "").replace("${ticket", "");
+            let lines: Vec<&str> = code.lines().filter(|it| !it.contains("// ")).collect();
+            for near in lines.windows(5) {
+                let rests = near[0].split("`meshwork ").skip(1);
+                for command in rests.filter_map(|it| it.split('`').next()) {
+                    let rest = plain
+                        .iter()
+                        .fold(command.to_owned(), |rest, it| rest.replace(it, ""));
+                    assert!(
+                        !rest.replace("'{", "").replace("/{sub}", "").contains('{')
+                            || near.concat().contains("shell_word("),
+                        "{path:?}: pass the arguments of `meshwork {command}` through `shell_word`"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn platform_calls_have_one_home() {
     let calls = [
         "rustix",

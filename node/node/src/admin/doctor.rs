@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meshwork_base::address::Address;
+use meshwork_base::internals::shell_word;
 use meshwork_base::wall_clock;
 use meshwork_membership::NodeId;
 use meshwork_net::{NamedPlace, Net, Resolver, Transport, WEB_PORT};
@@ -115,12 +116,13 @@ impl Mesh {
         };
         found.advice = found.advise(&status);
         found.advice.extend(describe_rollback(self).await);
+        found.advice.extend(advise_on_uploads(self));
         let audit = audit_progress(self).await?;
         if audit.partitions_unchecked > 0 {
             found.advice.push(format!("the last `meshwork doctor --deep` could not compare {} partitions with all replicas. Repeat it when these are online, complete, and run 0.3.0 or later", audit.partitions_unchecked));
         }
         for key in audit.differing {
-            found.advice.push(format!("the replicas of {key} had different contents under the same version. The repair keeps the values of both, but the sums of only one: compare it with `meshwork history {key}`, and write it again if this advice returns"));
+            found.advice.push(format!("the replicas of {key} had different contents under the same version. The repair keeps the values of both, but the sums of only one: compare it with `meshwork history {}`, and write it again if this advice returns", shell_word(&key)));
         }
         let problems = self.availability().await?.problems;
         found
@@ -221,7 +223,7 @@ impl Diagnosis {
         let is_missing = |member: &TriedMember| !member.linked && !member.answers();
         if let Some(off) = self.names(|member| is_missing(member) && member.state == "down") {
             let name = if off.contains(", ") { "NAME" } else { &off };
-            advice.push(format!("{off}: down, no member has heard from it for a while. Start it, or check its network. If it is lost for good: `meshwork members remove {name}`"));
+            advice.push(format!("{off}: down, no member has heard from it for a while. Start it, or check its network. If it is lost for good: `meshwork members remove {}`", shell_word(name)));
         }
         if let Some(missing) = self.names(|member| is_missing(member) && member.state != "down") {
             advice.push(format!("there is no way to {missing}, directly or through another member. Add a member that both can reach, such as one in the cloud (a release after 0.1.0, without `relay = false`)"));
@@ -235,6 +237,19 @@ impl Diagnosis {
         let names: Vec<&str> = found.map(|member| member.name.as_str()).collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
+}
+
+/// Returns advice if interrupted uploads take more space than is left for files.
+fn advise_on_uploads(mesh: &Mesh) -> Option<String> {
+    let contents = mesh.running.contents.as_ref()?;
+    let uploads = contents.uploads().list();
+    let bytes: u64 = uploads
+        .iter()
+        .filter(|it| !it.is_running)
+        .map(|it| it.bytes)
+        .sum();
+    let mib = bytes.div_ceil(1 << 20);
+    (bytes > contents.store().free_bytes()).then(|| format!("interrupted uploads take {mib} MiB, and the disk has less room left for files: list them with `meshwork files uploads`, and add --discard to delete them"))
 }
 
 /// Returns advice about disks that accept no writes, on this node and on other members.

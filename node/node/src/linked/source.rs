@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meshwork_base::internals::shell_word;
 use meshwork_crdt::{Limits, Object, ReplicaId};
 use meshwork_dht::{Partitions, Position};
 use meshwork_store::content::ContentId;
@@ -292,7 +293,8 @@ pub async fn answer_link(
         .any(|it| it.right == Right::Link && it.allows(Right::Link, Some(&prefix)))
     {
         return Err(LinkError::Refused(format!(
-            "the token may not link {prefix}: in the source, run `meshwork token create NAME --link {prefix}`"
+            "the token may not link {prefix}: in the source, run `meshwork token create NAME --link {}`",
+            shell_word(&prefix)
         )));
     }
     prepare_link(mesh, &prefix).await?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meshwork_base::admission::{Credential, Invites, Keypair, NoEntropy, ParseTicket, Ticket};
 use meshwork_base::byte_size::ByteSize;
+use meshwork_base::internals::shell_word;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{MemberRole, Meta, NodeId, Time};
@@ -145,7 +146,7 @@ fn net_text(error: &StartNet) -> String {
         {
             format!(
                 "{error}: programs need a capability to use ports below 1024: `sudo setcap cap_net_bind_service=+ep {}` gives it to this program, and `AmbientCapabilities=CAP_NET_BIND_SERVICE` to a systemd service",
-                env::current_exe().unwrap_or_default().display()
+                shell_word(&env::current_exe().unwrap_or_default())
             )
         }
         StartNet::Listen { source, .. } => {

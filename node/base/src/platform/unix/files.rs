@@ -1,5 +1,6 @@
 //! The identity, the permissions and the durability of files.
 
+use crate::platform::shell::shell_word;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 pub use std::fs::{canonicalize as real_path, rename};
 use std::io;
@@ -42,7 +43,7 @@ pub fn exposed_mode(file: &File) -> io::Result<Option<u32>> {
 
 /// Returns the command that makes a file private.
 pub fn how_to_protect(path: &Path) -> String {
-    format!("chmod 600 {}", path.display())
+    format!("chmod 600 {}", shell_word(path))
 }
 
 /// Whether any user may run a file.

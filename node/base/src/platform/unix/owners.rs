@@ -1,5 +1,6 @@
 //! Names the owner of a refused file, and the command that gives access to it.
 
+use crate::platform::shell::shell_word;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub(crate) fn explain_denial(path: &Path) -> String {
     if owner == me {
         return format!(
             "permission denied: {shown} is your own, with mode {mode:04o}: `chmod -R u+rwX {}` lets you use it",
-            home_of(barrier).display()
+            shell_word(&home_of(barrier))
         );
     }
     format!(
@@ -33,7 +34,7 @@ pub(crate) fn explain_denial(path: &Path) -> String {
          `sudo chown -R {me} {}` gives it to you, or run this as its owner",
         name(owner),
         name(me),
-        home_of(barrier).display()
+        shell_word(&home_of(barrier))
     )
 }
 
@@ -48,7 +49,7 @@ pub fn owner_warning(sample: &Path) -> Option<String> {
              run this as its owner, or run `sudo chown -R {owner} {}` afterwards",
             name(owner),
             name(me),
-            home_of(sample).display()
+            shell_word(&home_of(sample))
         )
     })
 }

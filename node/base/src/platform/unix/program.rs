@@ -80,11 +80,7 @@ pub fn shell_command(line: &str) -> Command {
 
 /// Quotes an argument for the user's shell, if necessary.
 pub fn shell_quoted(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+".contains(letter);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    crate::platform::shell::shell_word(text)
 }
 
 /// Returns the path itself, because the shell has expanded its wildcards.

@@ -40,6 +40,15 @@ function sureButton(label, question, act, properties = {}) {
   }, { ...properties, blur: ({ target }) => calm(target) });
 }
 
+/** Quotes a name for the shell of the browser's machine, by the rules of `shell_word` in the program. */
+function shellWord(name, isWindows = navigator.userAgent.includes('Windows')) {
+  if (typeof name !== 'string') return 'NAME';
+  if (/^[\w/.+:-]+$/.test(name)) return name;
+  if (isWindows) return /[\p{Cc}$`%!"“”„]|\\$/u.test(name) ? 'NAME' : `"${name}"`;
+  const escaped = char => /['\\]/.test(char) ? `\\${char}` : `$'${encodeURIComponent(char).replaceAll('%', '\\x')}'`;
+  return `'${name.replace(/[\p{Cc}'\\]/gu, char => `'${escaped(char)}'`)}'`;
+}
+
 /** A command or token to copy. */
 function copyable(text) {
   const copy = async ({ target }) => {

@@ -45,7 +45,7 @@ function showFile(value) {
   const isShown = type.startsWith('image/') && bytes <= SHOWN_BYTES_MAX;
   if (isShown) load(href => { image.src = href; });
   return el('div', { className: 'kind' }, isShown ? image : null, said,
-    bytes <= SAVED_BYTES_MAX ? button('Save as a file', save, { className: 'plain' }) : copyable(`meshwork files get '${oneLine(key)}'`));
+    bytes <= SAVED_BYTES_MAX ? button('Save as a file', save, { className: 'plain' }) : copyable(`meshwork files get ${shellWord(key)}`));
 }
 
 /** Writes a file of the user as the value of the open key. */
