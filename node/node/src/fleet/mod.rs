@@ -21,6 +21,7 @@ pub(crate) mod records;
 pub(crate) mod roster;
 pub(crate) mod session;
 pub(crate) mod sockets;
+pub(crate) mod strong_share;
 pub(crate) mod tickets;
 pub(crate) mod uplink;
 mod uploads;

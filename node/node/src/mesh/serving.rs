@@ -186,6 +186,16 @@ pub fn client_limits(mesh: &Mesh) -> &Limits {
     &mesh.running.limits
 }
 
+/// Lets the requests of a handle count towards the shares of a user.
+pub fn set_user(mesh: &mut Mesh, user: Option<std::sync::Arc<str>>) {
+    mesh.user = user;
+}
+
+/// Returns the user that [`set_user`] has set.
+pub fn user_of(mesh: &Mesh) -> Option<&str> {
+    mesh.user.as_deref()
+}
+
 /// Whether this node is current while no other member is reachable: it is alone, or a server.
 fn may_others_sleep(node: &Node, me: NodeId) -> bool {
     node.members().all(|it| it.state == State::Left) || node.placement().servers().contains(&me)

@@ -226,7 +226,7 @@ export class Replica extends Store {
   #warn({ error, upToDate, grants, changes }) {
     const missing = upToDate ? this.#engine.facts.keep.filter(kept => !grants.some(({ prefix }) => textOf(prefix).startsWith(kept))) : [];
     const problems = missing.map(kept => `the token has no grant for ${kept}, or its namespace is a strong one: create a token with --write ${kept}`);
-    if (error && ['token', 'origin'].includes(error.code)) problems.push(error.message);
+    if (error && ['token', 'origin', 'over_quota'].includes(error.code)) problems.push(error.message);
     const last = changes.at(-1);
     if (last?.error?.code === 'not_granted') problems.push(`a change in ${textOf(last.key).replace(/\/.*/s, '/')} was refused: ${last.error.message}`);
     for (const problem of problems.filter(text => !this.#warned.has(text))) {

@@ -88,7 +88,11 @@ pub(super) async fn put(
         true => {
             let file = desktop_file(short_body(body, DESKTOP_FILE_BYTES_MAX).await?);
             let info = FileInfo::of(&file);
-            client.door.webdav.desktop.write(place, file);
+            client
+                .door
+                .webdav
+                .desktop
+                .write(place, file, client.door.user());
             info
         }
         false => {
@@ -140,7 +144,11 @@ pub(super) async fn write_bytes(
 ) -> Result<(), DoorFailure> {
     if place.is_of_desktop() {
         let file = desktop_file(content);
-        client.door.webdav.desktop.write(place, file);
+        client
+            .door
+            .webdav
+            .desktop
+            .write(place, file, client.door.user());
         return Ok(());
     }
     let entry = client.entry(DavClient::file_key(place)?);
