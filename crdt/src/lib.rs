@@ -87,6 +87,7 @@ pub mod internals {
     pub use crate::divergence::repair;
     pub use crate::fork::{Fork, replaced_sums};
     pub use crate::kinds::expiry::RENEWAL_WAIT_MS;
+    pub use crate::record::inspect::{canonical_json, merged_sets, writes_field};
     pub use crate::renewal::{
         MissedParts, PartsLost, begin_after_expiry, brings_expiry, deadlines, expired_object,
         is_renewable, missed_parts, overtaken_parts, write_parts,

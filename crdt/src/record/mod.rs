@@ -27,6 +27,7 @@ mod read;
 mod write;
 
 mod adopt;
+pub(crate) mod inspect;
 
 pub use json::{Container, JsonFields, json_fields};
 pub use update::{FieldEdit, RecordUpdate};

@@ -31,12 +31,13 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, u8); 22] = [
+const LAYERS: [(&str, u8); 23] = [
     ("crdt", 0),
     ("membership", 0),
     ("sync/folder", 0),
     ("sync/protobuf-build", 0),
     ("crdt/laws", 1),
+    ("crdt/schema", 1),
     ("dht", 1),
     ("sync", 2),
     ("sync/strong", 3),

@@ -1,0 +1,129 @@
+//! Tests of the keywords. The JavaScript client runs `cases.json` and the public suite, too.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+mod merges;
+
+use meshwork_schema::{RecordWriter, Schema};
+use serde_json::{Value, json};
+
+fn parse(schema: &Value) -> Schema {
+    Schema::parse(&schema.to_string()).unwrap()
+}
+
+#[test]
+fn supported_keywords_agree_with_the_json_schema_test_suite() {
+    let folder = std::env::var("MESHWORK_DATA").unwrap_or_default() + "/json-schema";
+    let Ok(files) = std::fs::read_dir(folder) else {
+        return println!("SKIPPED: no JSON-Schema-Test-Suite in MESHWORK_DATA (json-schema/)");
+    };
+    let mut checked = 0;
+    for file in files
+        .map(|it| it.unwrap().path())
+        .filter(|it| it.extension().is_some_and(|it| it == "json"))
+    {
+        let groups: Vec<Value> = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        for group in groups {
+            let inner = group["schema"]
+                .to_string()
+                .replace("\"#/", "\"#/properties/v/items/");
+            let schema = Schema::parse(&format!(r#"{{"properties":{{"v":{{"items":{inner}}}}}}}"#));
+            if schema.is_err()
+                && ["patternProperties", "dependentSchemas"]
+                    .iter()
+                    .any(|it| inner.contains(it))
+            {
+                continue;
+            }
+            for case in group["tests"].as_array().unwrap() {
+                let verdict = schema
+                    .as_ref()
+                    .unwrap()
+                    .check(json!({"v": [case["data"]]}).to_string().as_bytes());
+                assert_eq!(verdict.is_ok(), case["valid"], "{inner} {case}");
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 400, "{checked}");
+}
+
+#[test]
+fn a_refusal_names_the_field_and_the_rule() {
+    let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
+    let (schema, roles) = (parse(&cases["schema"]), ["writer".to_owned()]);
+    let ann = RecordWriter::Client {
+        user: Some("ann"),
+        roles: &roles,
+    };
+    for case in cases["writes"].as_array().unwrap() {
+        let before = case[0]
+            .as_object()
+            .map(|_| case[0].to_string().into_bytes());
+        let verdict = schema.judge_value(before.as_deref(), case[1].to_string().as_bytes(), ann);
+        assert_eq!(
+            json!(verdict.err().map(|it| format!("{} {}", it.field, it.rule))),
+            case[2],
+            "{case}"
+        );
+    }
+    for odd in [
+        "",
+        "[]",
+        "{",
+        r#"{"by":"ann"} x"#,
+        r#"{"by":"bob","by":"ann"}"#,
+        r#"{"by":"ann","price":-1,"price":1}"#,
+        r#"{"by":"ann","price":1e999}"#,
+    ] {
+        assert!(
+            schema.judge_value(None, odd.as_bytes(), ann).is_err(),
+            "{odd}"
+        );
+    }
+    let deep = format!(r#"{{"tags":{}{}}}"#, "[".repeat(40_000), "]".repeat(40_000));
+    assert_eq!(schema.check(deep.as_bytes()).unwrap_err().field, "tags.0");
+    let long = json!({"word": "a".repeat(10_000) + "!"}).to_string();
+    assert_eq!(schema.check(long.as_bytes()).unwrap_err().rule, "pattern");
+}
+
+#[test]
+fn an_unusable_schema_is_refused_with_its_place_and_reason() {
+    let doubling = |at: u32| json!({"allOf": vec![json!({"$ref": format!("#/properties/a/$defs/{}", at + 1)}); 9]});
+    let parts = Vec::from_iter((0..12).map(doubling).chain([json!({})]));
+    for (field, reason) in [
+        (json!({"maxProperties": 2}), "field by field"),
+        (
+            json!({"oneOf": [{"required": ["x"]}, {"required": ["y"]}]}),
+            "field by field",
+        ),
+        (json!({"enum": [{"x": 1}, {"y": 1}]}), "field by field"),
+        (json!({"pattern": r"(a)\1"}), "linear time"),
+        (json!({"pattern": "^(?!a)b|c"}), "linear time"),
+        (json!({"pattern": "(a{999}){999}"}), "too large"),
+        (json!({"$ref": "#"}), "refers to itself"),
+        (json!({"$ref": "https://example.org/a"}), "this file"),
+        (
+            json!({"$ref": "#/properties/a/$defs/0", "$defs": parts}),
+            "too large",
+        ),
+        (json!({"minimum": "0"}), "number"),
+        (json!({"type": "date"}), "the types are"),
+        (json!({"x-imutable": true}), "unknown"),
+        (json!({"items": {"x-creator": true}}), "named field"),
+    ] {
+        let error = Schema::parse(&json!({"properties": {"a": field}}).to_string()).unwrap_err();
+        assert!(
+            error.place.starts_with("#/properties/a/") && error.reason.contains(reason),
+            "{error}"
+        );
+    }
+    for text in [
+        "",
+        "[]",
+        r#"{"type":"array"}"#,
+        &"[".repeat(9_999),
+        &json!({"title": "x".repeat(70_000)}).to_string(),
+    ] {
+        assert_eq!(Schema::parse(text).unwrap_err().place, "#");
+    }
+}
