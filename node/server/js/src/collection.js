@@ -6,30 +6,35 @@ import { MeshworkError } from './errors.js';
 import { ListQuery, LiveList } from './live-list.js';
 import { LocalChange } from './local-changes.js';
 import { ownField, pathsBetween } from './paths.js';
+import { Shape } from './shape.js';
 /** @import { Listed } from './core.js' */
 /** @import { Engine } from './engine.js' */
 /** @import { ListOptions } from './live-list.js' */
 /** @import { WritePlan } from './pending.js' */
+/** @import { CollectionOptions, SomeFields } from './shape.js' */
 /** @import { Input } from './types.js' */
 
 /**
  * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
  * rest of its key, and is not stored among its fields.
  * @template {object} [T=Record<string, any>]
+ * @template {object} [New=T] A record that may lack the fields with defaults.
  */
 export class Collection {
   #engine;
   #sets;
+  #shape;
 
   /**
    * @internal
    * @param {Engine} engine
    * @param {string} prefix
-   * @param {readonly string[]} sets
+   * @param {CollectionOptions} options
    */
-  constructor(engine, prefix, sets) {
+  constructor(engine, prefix, { sets = [], ...options }) {
     if (!Array.isArray(sets) || sets.some(name => typeof name !== 'string')) throw new TypeError('`sets` lists names of fields, such as ["tags"].');
-    this.#sets = [...sets];
+    this.#shape = Shape.of(options);
+    this.#sets = sets.map(path => this.#shape.storedPath(path));
     this.#engine = engine;
     this.prefix = prefix;
   }
@@ -40,9 +45,20 @@ export class Collection {
     return keptKey(this.#engine, this.prefix + id);
   }
 
+  /** @type {(listed: Listed) => Record<string, any> | undefined} */
+  #shown(listed) {
+    const record = recordOf(listed);
+    return record && this.#shape.shown(this.#shape.withDefaults(record));
+  }
+
+  /** @type {(record: any, id: string) => Record<string, any>} */
+  #stored(record, id) {
+    return this.#shape.stored(fromJson(recordJson(record, id)));
+  }
+
   /** @type {(listed: Listed) => T & { id: string } | undefined} */
   #recordOf = listed => {
-    const record = recordOf(listed);
+    const record = this.#shown(listed);
     if (record) record.id = listed[0].slice(this.prefix.length);
     return /** @type {any} */ (record);
   };
@@ -73,12 +89,12 @@ export class Collection {
 
   /**
    * Creates a record with a new id, which is the `id` of the change. These ids sort by their time.
-   * @param {T} record
+   * @param {New} record
    */
   add(record) {
     latestId = Math.max(latestId + 1, Date.now());
     const id = latestId.toString(36).padStart(9, '0') + randomId().slice(16);
-    const value = recordJson(record, id);
+    const value = toJson(this.#shape.withDefaults(this.#stored(record, id)));
     return this.#write(id, () => ({ ops: [{ op: 'put', value }] }));
   }
 
@@ -91,13 +107,13 @@ export class Collection {
    */
   update(id, fields, { create = true, ...others } = {}) {
     refuseMerge(others);
-    const json = recordJson(fields, id);
-    const [after, names] = [fromJson(json), Object.keys(fields).filter(name => name !== 'id')];
+    const [after, names] = [this.#stored(fields, id), Object.keys(fields).filter(name => name !== 'id')];
+    const [json, places] = [toJson(after), names.map(name => ({ name, stored: this.#shape.storedName(name) }))];
     // Only a write of the whole field replaces the elements that its other versions have.
     const conflicts = this.#sets.length && !this.#engine.ended ? this.conflicts(id) : {};
     const rules = (/** @type {string} */ name) => ({ sets: Object.hasOwn(conflicts, name) ? [] : this.#sets, overwrite: true });
     return this.#write(id, before => ({
-      paths: names.flatMap(name => pathsBetween(ownField(before, name), ownField(after, name), rules(name), [`.${name}`])),
+      paths: places.flatMap(({ name, stored }) => pathsBetween(ownField(before, stored), ownField(after, stored), rules(name), [`.${stored}`])),
       mustExist: !create,
       fields: json,
     }));
@@ -106,20 +122,40 @@ export class Collection {
   /**
    * Writes the fields, at any depth, that differ from the present record, or from `base`: the
    * version that a form has loaded. A missing record is written whole.
+   * @overload
    * @param {string} id
-   * @param {T} record
+   * @param {SomeFields<T>} record
+   * @param {{ base: SomeFields<T> }} options
+   * @returns {LocalChange}
+   */
+  /**
+   * @overload
+   * @param {string} id
+   * @param {New} record
    * @param {{ base?: T | undefined }} [options]
+   * @returns {LocalChange}
+   */
+  /**
+   * @param {string} id
+   * @param {unknown} record
+   * @param {{ base?: unknown }} [options]
    */
   set(id, record, { base, ...others } = {}) {
     refuseMerge(others);
-    const value = recordJson(record, id);
-    const [after, loaded] = [fromJson(value), base === undefined ? undefined : fromJson(recordJson(base, id))];
-    return this.#write(id, present => ({
-      // The paths from an empty base have the whole record, and merge with one that has not arrived yet.
-      ...loaded && !Object.keys(loaded).length ? { fields: value } : { ops: [{ op: 'put', value }] },
+    const [shape, saved, loaded] = [this.#shape, this.#stored(record, id), base === undefined ? undefined : this.#stored(base, id)];
+    const isPartial = loaded && !Object.keys(loaded).length;
+    const whole = isPartial ? saved : shape.withDefaults(saved);
+    const value = toJson(whole);
+    return this.#write(id, present => {
+      const after = isPartial ? saved : shape.withoutDefaults(whole, present);
       // The key hides a stored field `id` from the application, which thus has not removed it.
-      paths: pathsBetween(loaded ?? { ...present, id: undefined }, after, { sets: this.#sets, present: loaded && present }),
-    }));
+      const before = isPartial ? {} : shape.known(loaded ? shape.withoutDefaults(shape.withDefaults(loaded), present) : { ...present, id: undefined }, after);
+      return {
+        // The paths from an empty base have the whole record, and merge with one that has not arrived yet.
+        ...isPartial ? { fields: value } : { ops: [{ op: 'put', value }] },
+        paths: pathsBetween(before, after, { sets: this.#sets, present: loaded && present }),
+      };
+    });
   }
 
   /**
@@ -138,7 +174,7 @@ export class Collection {
   conflicts(id) {
     if (this.#engine.isHidden) return {};
     const { value, siblings = [] } = entryOfListed(this.#engine.get(this.#key(id))).values?.find(({ kind }) => kind === 'register') ?? {};
-    const versions = [value, ...siblings].flatMap(text => typeof text === 'string' && recordOf([id, text]) || []);
+    const versions = [value, ...siblings].flatMap(text => typeof text === 'string' && this.#shown([id, text]) || []);
     const fields = [...new Set(versions.flatMap(Object.keys))].flatMap(name => {
       const values = versions.map(version => ownField(version, name));
       const distinct = [...new Map(values.map(one => [toJson(one), one])).values()];

@@ -10,7 +10,15 @@
 /** @typedef {{ acknowledged?: number, answers?: any[], element?: string, revision?: Integer }} Written */
 /** @typedef {{ version: string, until_ms: number, deleted: boolean, bytes: number, values?: Value[] }} Version */
 /** @typedef {{ id: string, name: string }} Member */
-/** @typedef {Pick<Storage, 'getItem' | 'setItem' | 'removeItem' | 'key' | 'length'>} TextStorage */
+/**
+ * @typedef {object} TextStorage
+ * @property {(name: string) => string | null} getItem
+ * @property {(name: string, text: string) => void} setItem
+ * @property {(name: string) => void} removeItem
+ * @property {(at: number) => string | null} key
+ * @property {number} length
+ */
+/** @typedef {typeof globalThis extends { HTMLTextAreaElement: { prototype: infer Element } } ? Element : never} TextArea */
 
 /**
  * A key with its value. The fields other than `value` are those of the HTTP API.
@@ -21,6 +29,7 @@
  * @property {Value[]} [values] One value of each kind, with the concurrent values of a register.
  * @property {boolean} [deleted] Whether the key has no value.
  * @property {number} [bytes] The size of a value that is too long for a list or an event. `get` reads it.
+ * @property {{ size: number, type: string, modified: number }} [unsent] In a replica, a file that waits for its upload. It has no `value` yet.
  * @property {Reason} [error] The reason for which the node could not read the key.
  * @property {boolean} [stale] Whether the value may be outdated, because the node or some replicas are unreachable.
  * @property {number} [expires_at_ms]
@@ -66,7 +75,7 @@
 
 /**
  * @typedef {object} RequestOptions
- * @property {BodyInit} [body]
+ * @property {NonNullable<RequestInit['body']>} [body]
  * @property {Record<string, string>} [headers]
  * @property {AbortSignal} [signal]
  * @property {number} [silenceMs] How long the node may send nothing before it counts as unreachable.

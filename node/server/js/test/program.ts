@@ -20,6 +20,8 @@ const cursor: string = mesh.watch('notes/', event => event.type === 'changed' &&
 
 const replica = await Meshwork.open({ url: ['http://localhost:7119'], token: signIn.token, keep: ['notes/'] });
 const notes = replica.collection<Note>('notes/', { sets: ['tags'] });
+export const inferred: import('meshwork').Collection<Note> = replica.collection('notes/');
+export const generic = <T extends object>(record: T) => replica.collection<T>('notes/').add(record);
 notes.set('a', { title: 'tea' }, { base: await notes.get('a') });
 notes.update('a', { title: 'tea' }, { create: false });
 mesh.updateJson('notes/a', { title: null }, { merge: true, create: false });

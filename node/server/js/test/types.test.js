@@ -8,6 +8,11 @@ test('the types fit the module and a program', { skip: !process.env.MESHWORK_TYP
   const { compile, declarations } = await import('../write-types.js');
   assert.ok(declarations() === read('meshwork.d.ts'), 'meshwork.d.ts is outdated: run `npm run types`');
   compile('test/program.ts');
+  compile('react.js', { allowJs: true, checkJs: true, noEmit: true });
+  const modules = `${process.env.MESHWORK_TYPES_MODULES}/node_modules`;
+  const inNode = { lib: ['lib.es2022.d.ts'], types: ['node'], typeRoots: [`${modules}/@types`] };
+  compile('meshwork.d.ts', inNode);
+  compile('test/schemas.ts', { ...inNode, skipLibCheck: true, paths: { zod: [`${modules}/zod/index.d.ts`], typebox: [`${modules}/typebox/build/index.d.mts`] } });
 });
 
 test('the package has the version of the workspace', () => {

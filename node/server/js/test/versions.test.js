@@ -1,0 +1,87 @@
+// Two versions of an application that edit the same records.
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Meshwork } from '../meshwork.js';
+import { LIMIT, TestNode, cable, until } from './node.js';
+
+let node;
+before(async () => { node = await TestNode.start(); });
+after(() => node.stop());
+
+const FIRST = { sets: ['tags'], schema: { properties: { title: {}, tags: {}, place: { properties: { code: {} } } } } };
+const SECOND = {
+  sets: ['labels'],
+  renamed: { 'address.zip': 'code', name: 'title', labels: 'tags', address: 'place' },
+  defaults: { priority: 1, labels: ['new'], address: { floor: 0, door: 'a' } },
+};
+
+/** Returns a collection for each version, and a function that syncs them. They are offline otherwise. */
+async function devices(t, prefix, ...versions) {
+  const link = await cable(t, node);
+  link.cut();
+  const all = await Promise.all(versions.map(() => Meshwork.open({ url: link.url, token: node.token, keep: [prefix], backoff: { minMs: 10, maxMs: 50 } })));
+  t.after(() => Promise.all(all.map(mesh => mesh.close())));
+  const meet = async () => {
+    link.isCut = false;
+    for (const mesh of [...all, ...all]) await mesh.synced();
+    link.cut();
+    await until(() => all.every(mesh => mesh.current.connection === 'offline'));
+  };
+  return [meet, ...all.map((mesh, at) => mesh.collection(prefix, versions[at]))];
+}
+
+test('both versions edit one field, and a late upgrade writes nothing', LIMIT, async t => {
+  const [meet, old, laptop, phone] = await devices(t, 'renamed/', FIRST, SECOND, SECOND);
+  for (const id of ['a', 'b']) old.set(id, { title: 'Roof', tags: [], place: { code: 1 } });
+  await meet();
+  assert.deepEqual(await phone.get('a'), { id: 'a', name: 'Roof', priority: 1, labels: [], address: { zip: 1, floor: 0, door: 'a' } });
+  laptop.update('a', { name: 'North', priority: 5, labels: ['wet'] });
+  laptop.delete('b');
+  old.update('a', { tags: ['high'], place: { code: 2 } });
+  phone.set('a', await phone.get('a'));
+  await meet();
+  assert.deepEqual((await phone.list({ orderBy: 'name' })).map(it => [it.name, it.priority, it.labels.sort(), it.address.zip]), [['North', 5, ['high', 'wet'], 2]]);
+  assert.deepEqual([(await old.get('a')).title, phone.conflicts('a')], ['North', {}]);
+  old.update('a', { title: 'East' });
+  phone.update('a', { name: 'West' });
+  await meet();
+  assert.deepEqual([phone.conflicts('a').name.sort(), old.conflicts('a').title.sort()], [['East', 'West'], ['East', 'West']]);
+});
+
+test('a form saves only the defaults that its user has edited, and a new record has all', LIMIT, async t => {
+  const [meet, old, laptop, phone] = await devices(t, 'defaults/', FIRST, SECOND, SECOND);
+  old.set('a', { title: 'Roof' });
+  await meet();
+  const base = await phone.get('a');
+  laptop.set('a', { ...base, address: { floor: 3, door: 'a' } });
+  phone.set('a', { ...base, labels: ['new', 'wet'], address: { floor: 0, door: 'b' } }, { base });
+  const { id } = phone.add({ name: 'Wall' });
+  await meet();
+  assert.deepEqual(await old.get('a'), { id: 'a', title: 'Roof', tags: ['new', 'wet'], place: { floor: 3, door: 'b' } });
+  assert.deepEqual(await old.get(id), { id, title: 'Wall', priority: 1, tags: ['new'], place: { floor: 0, door: 'a' } });
+});
+
+test('a save keeps the fields that its version does not know', LIMIT, async t => {
+  const [meet, old, phone] = await devices(t, 'unknown/', FIRST, SECOND);
+  phone.set('a', { name: 'Roof', priority: 5, address: { zip: 1, floor: 2 } });
+  await meet();
+  old.set('a', { title: 'Wall', name: 'of another program', place: { code: 7 } });
+  await meet();
+  phone.set('a', await phone.get('a'));
+  await meet();
+  assert.deepEqual(await old.get('a'), { id: 'a', title: 'Wall', name: 'of another program', priority: 5, place: { code: 7, floor: 2, door: 'a' } });
+  assert.throws(() => phone.update('a', { title: 'x' }), /write "name"/);
+  for (const renamed of [{ a: 'x', b: 'x' }, { a: 'b.c' }, { id: 'a' }]) await assert.rejects(devices(t, 'unknown/', { renamed }), TypeError);
+});
+
+test('the entries of maps and new inner objects follow their schema', LIMIT, async t => {
+  const lines = { default: { a: {} }, additionalProperties: { allOf: [{ properties: { text: {} } }] } };
+  const schema = { properties: { lines, count: { default: 1 }, place: { required: ['land'], properties: { land: { default: 'DE' } } } } };
+  const [meet, typed, raw] = await devices(t, 'maps/', { schema }, {});
+  raw.set('a', { count: 5, lines: { a: {}, b: { text: 1, later: 1 } } });
+  await meet();
+  typed.set('a', { lines: { b: { text: 2 } }, place: { land: 'DE' } });
+  await meet();
+  for (const one of [typed, raw]) assert.deepEqual(await one.get('a'), { id: 'a', count: 1, lines: { b: { text: 2, later: 1 } }, place: { land: 'DE' } });
+});
