@@ -26,7 +26,7 @@ const withSortedFields = value => Array.isArray(value) ? value.map(withSortedFie
   : isRecord(value) ? Object.fromEntries(Object.keys(value).sort().map(name => [name, withSortedFields(value[name])])) : value;
 
 /** @type {(value: unknown) => string} */
-const canonicalJson = value => toJson(withSortedFields(value));
+export const canonicalJson = value => toJson(withSortedFields(value));
 
 /** @type {(one: unknown, other: unknown) => boolean} */
 export const isSameJson = (one, other) =>

@@ -115,7 +115,7 @@ const requestOf = (before, { ops, paths, mustExist }) =>
   !paths || (ops && !mustExist && entryOfListed(before).deleted) ? { ops } : { paths, ...mustExist && { mustExist } };
 
 /** @type {(before: Listed, key: Data, content: ChangeContent) => Listed} */
-function listedAfter(before, key, content) {
+export function listedAfter(before, key, content) {
   const [name, { ops = [], paths, mustExist }] = [textOf(key), requestOf(before, content)];
   if (paths) {
     const record = entryOfListed(before).deleted && !mustExist ? {} : recordOf(before);

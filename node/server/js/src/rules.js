@@ -1,0 +1,73 @@
+// The schemas that a replica has from its node, and the refusals that follow from them.
+
+import { entryOfListed, recordOf } from './core.js';
+import { fromJson, textOf, toJson } from './data.js';
+import { MeshworkError } from './errors.js';
+import { listedAfter, writesRegister } from './pending.js';
+import { misfitsOfWrite } from './schema.js';
+/** @import { Engine } from './engine.js' */
+/** @import { ChangeContent } from './local-changes.js' */
+/** @import { Data } from './types.js' */
+
+/** The node's reasons that wait for their refusals. An upload has fewer changes. */
+const REASONS_MAX = 1024;
+
+/** @type {(error: { message: string, field?: string, rule?: string }) => MeshworkError} */
+const schemaError = error => new MeshworkError('schema', error.message, { answer: { error } });
+
+/** @type {(pattern: string) => RegExp} */
+const matcherOf = pattern => new RegExp(`^${pattern.replace(/[\\^$.+?()[\]{}|]/g, '\\$&').replaceAll('*', '[^/]*')}`);
+
+export class CachedRules {
+  /** The message of the node. The log has it in each snapshot, and in the entry of each change of it. */
+  text = '';
+  /** @type {{ schemas: { pattern: string, schema: unknown }[], user: string | null, admin: boolean, roles: { prefix: string, role: string }[] } | undefined} */
+  #parsed;
+  /** @type {Map<string, MeshworkError>} */
+  #reasons = new Map();
+
+  /** @param {Engine} engine */
+  constructor(engine) {
+    this.engine = engine;
+  }
+
+  /** @param {string} [text] */
+  adopt(text = this.text) {
+    if (text !== this.text) [this.text, this.#parsed] = [text, text ? fromJson(text) : undefined];
+  }
+
+  /** @param {{ key: Data, message: string }} misfit */
+  noteReason(misfit) {
+    if (this.#reasons.size >= REASONS_MAX) this.#reasons.clear();
+    this.#reasons.set(textOf(misfit.key), schemaError(misfit));
+  }
+
+  /**
+   * Returns the error of a change that the node has refused. After a reload, the cached schema gives the reason.
+   * @type {(key: Data, content: ChangeContent) => MeshworkError | undefined}
+   */
+  reasonFor(key, content) {
+    return this.#reasons.get(textOf(key)) ?? this.refusal(key, content);
+  }
+
+  /**
+   * Returns the error for a change that the node would refuse.
+   * @type {(key: Data, content: ChangeContent) => MeshworkError | undefined}
+   */
+  refusal(key, content) {
+    if (!this.#parsed || typeof key !== 'string') return undefined;
+    const roles = this.#parsed.roles.filter(({ prefix }) => key.startsWith(prefix)).map(({ role }) => role);
+    for (const { schema } of this.#parsed.schemas.filter(({ pattern }) => matcherOf(pattern).test(key))) {
+      const stored = this.engine.get(key);
+      const [before, after] = [recordOf(stored), writesRegister(content) ? listedAfter(stored, key, content) : undefined];
+      if (after && entryOfListed(after).deleted) return undefined;
+      for (const { field, rule, need } of misfitsOfWrite(schema, before, after && recordOf(after), { ...this.#parsed, roles })) {
+        // The rest of the record may not have arrived yet.
+        if (!before && !this.engine.facts.hasSynced && /^(required|x-)/.test(rule)) continue;
+        const message = `${field ? `the field ${toJson(field)}` : 'the value'} breaks the rule \`${rule}\` of its schema: it must ${need}`;
+        return schemaError({ field, rule, message });
+      }
+    }
+    return undefined;
+  }
+}
