@@ -2,6 +2,8 @@
 
 import { Meshwork } from './meshwork.js';
 
+/** The first version of this app has stored `bought` as `done`, and still edits the same field. */
+const ITEMS = { sets: ['tags'], renamed: { bought: 'done' }, defaults: { bought: false, tags: [] } };
 const ROLES = { writer: 'Can edit', reader: 'Can view' };
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const element = (tag, properties) => Object.assign(document.createElement(tag), properties);
@@ -96,13 +98,15 @@ function showLists(lists) {
 }
 
 function openList({ prefix, role, owner }) {
-  const [items, note] = [mesh.collection(`${prefix}items/`, { sets: ['tags'] }), mesh.text(`${prefix}note`)];
+  const [items, note] = [mesh.collection(`${prefix}items/`, ITEMS), mesh.text(`${prefix}note`)];
   shown = { prefix, role, owner, items, live: items.live({ orderBy: 'rank' }), photos: new Map() };
   document.body.className = role;
   $('#share').textContent = role === 'owner' ? 'Share' : 'Members';
   $('#role').textContent = ROLES[role] ?? '';
   $('textarea').readOnly = role === 'reader';
+  [$('#undo').onclick, $('#redo').onclick] = [() => note.undo(), () => note.redo()];
   shown.ends = [
+    note.subscribe(() => { [$('#undo').disabled, $('#redo').disabled] = [!note.canUndo, !note.canRedo]; }),
     shown.live.subscribe(showItems),
     mesh.live(`${prefix}photos/`).subscribe(showPhotos),
     role === 'reader' ? note.subscribe(text => { $('textarea').value = text; }) : note.bind($('textarea')),
@@ -123,11 +127,11 @@ onSubmit('#create', ({ title }, form) => {
 const edit = (id, fields) => void shown.items.update(id, fields, { create: false });
 
 function showItems(all) {
-  const [{ items, role }, bought] = [shown, all.filter(({ done }) => done).length];
+  const [{ items, role }, bought] = [shown, all.filter(item => item.bought).length];
   arrange($('#items'), all.map(({ id }) => id), createRow).forEach((row, at) => {
-    const { id, title, done, tags = [] } = all[at];
+    const { id, title, tags } = all[at];
     const withTags = text => ({ ...all[at], tags: text.split(',').map(tag => tag.trim()).filter(Boolean) });
-    Object.assign($('[type=checkbox]', row), { checked: done, disabled: role === 'reader' });
+    Object.assign($('[type=checkbox]', row), { checked: all[at].bought, disabled: role === 'reader' });
     showField($('[name=title]', row), title, text => edit(id, { title: text }));
     // The base is the text before this edit, so tags that have arrived during the typing stay.
     showField($('[name=tags]', row), [tags].flat().join(', '), (text, before) => items.set(id, withTags(text), { base: withTags(before) }));
@@ -140,7 +144,7 @@ function showItems(all) {
 
 function createRow(id) {
   const row = $('template').content.firstElementChild.cloneNode(true);
-  $('[type=checkbox]', row).onchange = ({ target }) => edit(id, { done: target.checked });
+  $('[type=checkbox]', row).onchange = ({ target }) => edit(id, { bought: target.checked });
   $('.photo', row).onclick = () => shown.photos.has(id) ? enlargePhoto(id, $('[name=title]', row).value) : choosePhoto(id);
   $('.delete', row).onclick = () => {
     $('input', row.nextElementSibling ?? $('#add')).focus();
@@ -190,11 +194,11 @@ function makeMovable(row, id) {
 }
 
 onSubmit('#add', ({ title }, form) => {
-  shown.items.add({ title, done: false, rank: rankAt(shown.live.current, shown.live.current.length) });
+  shown.items.add({ title, rank: rankAt(shown.live.current, shown.live.current.length) });
   form.reset();
 });
 $('#clear').onclick = () => {
-  for (const { id, done } of shown.live.current) if (done) deleteItem(id);
+  for (const { id, bought } of shown.live.current) if (bought) deleteItem(id);
 };
 
 // ---- Photos ----
@@ -250,6 +254,7 @@ async function showMembers() {
 }
 
 $('#share').onclick = () => attempt(() => showMembers().then(() => $('#sharing').showModal()));
+$('#copy').onclick = () => attempt(() => navigator.clipboard.writeText($('#link input').value));
 $('#leave').onclick = () => attempt(() => projects.leave(shown.prefix));
 onSubmit('#invite', async ({ role }) => {
   const { code } = await projects.invite(shown.prefix, role);

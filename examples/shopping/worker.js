@@ -1,5 +1,5 @@
 // Keeps the files of the app, so that it starts without a network. Change the name with each release.
-const CACHE = 'shopping-3';
+const CACHE = 'shopping-4';
 const FILES = ['./', 'app.js', 'style.css', 'meshwork.js', 'meshwork-wasm.js', 'meshwork-text-wasm.js', 'manifest.json', 'icon.svg'];
 
 addEventListener('install', event => event.waitUntil(

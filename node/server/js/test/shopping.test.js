@@ -1,7 +1,8 @@
 // The shopping list of the examples, with two users in Chromium.
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { IN_BROWSER, Profile, scratch, serve } from './chromium.js';
@@ -18,14 +19,20 @@ const shows = (page, text) => page.waitForFunction(expected => expected === [...
 }).concat(document.querySelector('textarea').value).join('|'), text, { polling: 50 });
 
 async function startApp(t) {
-  const child = spawn(process.env.MESHWORK_PROGRAM ?? 'meshwork', ['dev', '--port', '0', '--dir', `${scratch()}/dev`, '--user', 'ann', '--user', 'bob', '--grant', 'share lists/']);
+  const [program, folder] = [process.env.MESHWORK_PROGRAM ?? 'meshwork', `${scratch()}/dev`];
+  const child = spawn(program, ['dev', '--port', '0', '--dir', folder, '--user', 'ann', '--user', 'bob', '--grant', 'share lists/']);
   t.after(() => child.kill('SIGKILL'));
   let printed = '';
   for (const stream of [child.stdout, child.stderr]) stream.on('data', text => { printed += text; });
   await until(() => printed.includes('</script>') && /# bob: \S+\n/.test(printed));
   const url = `http://127.0.0.1:${printed.match(/:(\d+)\/meshwork.js/)[1]}`;
   const client = await Promise.all(['/meshwork.js', '/meshwork-wasm.js', '/meshwork-text-wasm.js'].map(async name => [name, await (await fetch(url + name)).text()]));
-  const site = await serve(t, fileURLToPath(new URL('../../../../examples/shopping', import.meta.url)), Object.fromEntries(client));
+  const app = fileURLToPath(new URL('../../../../examples/shopping', import.meta.url));
+  execFileSync(program, ['--dir', folder, 'schema', 'set', 'lists/*/*/items/', `${app}/item.schema.json`]);
+  const site = await serve(t, app, Object.fromEntries(client));
+  const firstVersion = readFileSync(`${app}/app.js`, 'utf8').replace("renamed: { bought: 'done' }, ", '').replace(/\bbought\b/g, 'done');
+  assert.doesNotMatch(firstVersion, /renamed:/);
+  const oldSite = await serve(t, app, { ...Object.fromEntries(client), '/app.js': firstVersion });
   const signIn = async (page, name, nodes = url) => {
     await page.getByLabel('Token').fill(printed.match(`# ${name}: (\\S+)`)[1]);
     await enter(page.getByLabel('Nodes'), nodes);
@@ -33,11 +40,11 @@ async function startApp(t) {
     await page.getByText('Up to date').waitFor();
     return page;
   };
-  return { site, signIn, link: await cable(t, { url }) };
+  return { site, oldSite, signIn, link: await cable(t, { url }) };
 }
 
-test('two users share a list, merge their offline edits across a killed browser, and part', IN_BROWSER, async t => {
-  const [{ site, signIn, link }, laptop] = [await startApp(t), new Profile(t)];
+test('users of two versions share a list, merge their offline edits across a killed browser, and part', IN_BROWSER, async t => {
+  const [{ site, oldSite, signIn, link }, laptop] = [await startApp(t), new Profile(t)];
   let ann = await signIn(await laptop.tab(site.url), 'ann', link.url);
   assert.deepEqual((await ann.devtools.send('Page.getInstallabilityErrors')).installabilityErrors, []);
   await enter(ann.getByLabel('New list'), 'Market');
@@ -47,7 +54,7 @@ test('two users share a list, merge their offline edits across a killed browser,
   await ann.getByLabel('Note').fill('at ten');
   for (const name of ['Share', 'Invite']) await press(ann, name);
   await ann.getByLabel('Send this link').waitFor();
-  const bob = await signIn(await new Profile(t).tab(await ann.getByLabel('Send this link').inputValue()), 'bob');
+  const bob = await signIn(await new Profile(t).tab((await ann.getByLabel('Send this link').inputValue()).replace(site.url, oldSite.url)), 'bob');
   await shows(bob, 'milk(cheap)|tea|at ten');
   await ann.getByText('Up to date').waitFor();
   // Chromium writes the app's `localStorage` only after some seconds, or at its end.
@@ -85,6 +92,12 @@ test('two users share a list, merge their offline edits across a killed browser,
   for (const page of [ann, bob]) await shows(page, '<b>jam*|oat milk!(market,organic)|green tea|Meet at ten sharp');
   await press(bob, 'Clear bought');
   await shows(ann, '<b>jam*|green tea|Meet at ten sharp');
+  await press(bob, 'Undo');
+  await control(bob, 'Bought').press('Space');
+  await enter(control(bob, 'Item'), 'jam'.repeat(70));
+  await bob.getByText(/Not saved.*title/).waitFor();
+  await press(bob, 'Discard');
+  await shows(ann, '<b>jam!*|green tea|Meet at ten');
 
   for (const name of ['Share', 'Remove']) await press(ann, name);
   await bob.getByText('Name a new list').waitFor();
