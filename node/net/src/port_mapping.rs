@@ -378,7 +378,7 @@ const TIMEOUTS: TimeoutConfig = TimeoutConfig {
 /// Pause between requests to a router that has never opened a port. Its settings may change.
 const ASK_AGAIN: Duration = Duration::from_secs(900);
 /// Maximum time to wait for each answer of the router when the node stops.
-const LAST_WORD: Duration = Duration::from_millis(300);
+const LAST_WORD: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
