@@ -5,6 +5,7 @@
 //! hands over an unused copy of a key that is not placed on it. All nodes run in this process, on
 //! loopback and one disk. With `--features jemalloc`, the program uses the same memory allocator as
 //! the packaged one. With `--quotas`, it only compares the rates of puts with and without a quota.
+//! `--schemas` does the same for a schema of 20 fields.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -17,8 +18,8 @@ mod nodes;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use meshwork::internals::protocol::NodeConfig;
@@ -27,6 +28,7 @@ use meshwork::{Level, Mesh, Namespace, Options, Prefix, Settings, WatchEvent};
 use meshwork_node::internals::mesh::set_user;
 use meshwork_node::internals::quotas::{await_usage, set_quota};
 use meshwork_sync::internals::QuotaRule;
+use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -42,6 +44,8 @@ const CLIENTS: u64 = 64;
 const MISSED: u64 = 100;
 const CHANGES: u64 = 1_000;
 const PATIENCE: Duration = Duration::from_secs(3_600);
+/// The number of the next new key in a comparison.
+static NEXT: AtomicU64 = AtomicU64::new(0);
 const LULL: Duration = Duration::from_secs(240);
 
 fn main() {
@@ -57,6 +61,9 @@ fn main() {
         println!("{NODES} nodes on loopback, three copies");
         if std::env::args().any(|it| it == "--quotas") {
             return quotas(&nodes, numbers.first().copied().unwrap_or(10_000)).await;
+        }
+        if std::env::args().any(|it| it == "--schemas") {
+            return schemas(&nodes, numbers.first().copied().unwrap_or(10_000)).await;
         }
         keep(&nodes, kept).await;
         let (before, held) = (Taken::by(&folders), objects(&nodes).await);
@@ -153,10 +160,8 @@ async fn fill(nodes: &[Mesh], namespace: &str, keys: u64) {
 }
 
 /// Writes new keys of 256 owners in pairs of rounds: as the operator without a quota, and as a
-/// signed-in user with the default quota. The order alternates, because the stores grow.
+/// signed-in user with the default quota.
 async fn quotas(nodes: &[Mesh], keys: u64) {
-    const PAIRS: usize = 41;
-    static NEXT: AtomicU64 = AtomicU64::new(0);
     let mut rule = QuotaRule::parse("quota/@{sub}/").unwrap();
     rule.is_granted = true;
     let mut users = nodes.to_vec();
@@ -170,18 +175,52 @@ async fn quotas(nodes: &[Mesh], keys: u64) {
         let name = format!("@{}/project/{}", number % 256, name(number));
         keys.register(&name).put("a short value").await.unwrap();
     };
+    compare([nodes, &users], "quota", keys, put).await;
+}
+
+/// Writes new records of ten numbers and ten texts, without and with a schema for all fields.
+async fn schemas(nodes: &[Mesh], keys: u64) {
+    fn fields(values: [Value; 2]) -> Map<String, Value> {
+        (0..20)
+            .map(|it| (format!("field{it}"), values[it % 2].clone()))
+            .collect()
+    }
+    static RECORD: LazyLock<String> =
+        LazyLock::new(|| json!(fields([json!(12.5), json!("a short value")])).to_string());
+    let rules = fields([
+        json!({"type": "number", "minimum": 0}),
+        json!({"type": "string", "maxLength": 200}),
+    ]);
+    let names = Vec::from_iter(rules.keys());
+    let schema = json!({"properties": rules, "required": names, "additionalProperties": false});
+    for node in nodes {
+        node.set_schema("schema/*/", &schema.to_string())
+            .await
+            .unwrap();
+    }
+    let put = |keys: Namespace, _: String| async move {
+        let name = format!("ann/{}", name(NEXT.fetch_add(1, Ordering::Relaxed)));
+        keys.register(&name).put(RECORD.as_str()).await.unwrap();
+    };
+    compare([nodes, nodes], "schema", keys, put).await;
+}
+
+/// Measures pairs of rounds without and with a setting. The order alternates, because the stores grow.
+async fn compare<F>(
+    [nodes, users]: [&[Mesh]; 2],
+    setting: &str,
+    keys: u64,
+    put: fn(Namespace, String) -> F,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    const PAIRS: usize = 41;
     let (mut costs, mut total) = (Vec::new(), [0.0; 2]);
     for pair in 0..PAIRS {
         let mut took = [0.0; 2];
         for side in [pair % 2, 1 - pair % 2] {
             let began = Instant::now();
-            each(
-                [nodes, &users[..]][side],
-                ["plain", "quota"][side],
-                keys,
-                put,
-            )
-            .await;
+            each([nodes, users][side], ["plain", setting][side], keys, put).await;
             took[side] = began.elapsed().as_secs_f64();
             total[side] += took[side];
         }
@@ -190,7 +229,7 @@ async fn quotas(nodes: &[Mesh], keys: u64) {
     costs.sort_by(f64::total_cmp);
     let [plain, limited] = total.map(|it| keys as f64 * PAIRS as f64 / it);
     let [low, median, high] = [1, 2, 3].map(|it| costs[PAIRS * it / 4]);
-    println!("puts a second: {plain:.0} without a quota, {limited:.0} with a quota");
+    println!("puts a second: {plain:.0} without a {setting}, {limited:.0} with a {setting}");
     println!(
         "cost in {PAIRS} pairs of rounds: median {median:.1} %, quartiles {low:.1} and {high:.1} %"
     );

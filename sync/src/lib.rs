@@ -57,6 +57,7 @@ mod storage;
 mod store;
 mod terms;
 mod version_limits;
+mod violation;
 mod watch;
 
 pub use anti_entropy::audit::AuditProgress;
@@ -133,6 +134,7 @@ pub use storage::seen::stored_seen;
 pub use store::{Batch, Change, ReadStore, Record, Space, Store, readable_records, scan_slots};
 pub use terms::Terms;
 pub use version_limits::{CONTINUED_SUMS_FROM, VersionLimits};
+pub use violation::SchemaViolation;
 pub use watch::recent::{ChangedSince, Cursor, LostPlace, ParseCursor};
 pub use watch::topics::PublishError;
 
@@ -146,15 +148,17 @@ pub mod internals {
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
     };
     pub use crate::policy::quotas::set_quota;
+    pub use crate::policy::schemas::{store_schema, stored_schemas};
     pub use crate::quota::rules::{QuotaLimits, QuotaRule};
     pub use crate::quota::verdict::{AccountUsage, Author};
     pub use crate::replication::figures::has_second_copy;
     pub use crate::replication::quotas::{
-        PendingData, judge_pending, judge_transaction, largest_accounts, note_author,
+        PendingData, judge_move, judge_pending, judge_transaction, largest_accounts, note_author,
         poll_usage_counted, quota_rules, weigh_change,
     };
     pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
+    pub use crate::violation::{WriteCheck, violation};
 
     /// Merges two states of a record.
     pub fn merge_policy(known: &mut crate::Policy, other: crate::Policy) {

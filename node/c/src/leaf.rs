@@ -197,10 +197,11 @@ methods! {
             return Ok(NOTHING);
         };
         let operation = refused.operations().pop().unwrap_or(Op::Delete);
+        let reason = refused.violation.map_or_else(|| refused.reason.to_string(), |it| it.message);
         change.write(Refused {
             number: refused.number,
             key: give(&[refused.key.namespace().as_bytes(), b"/", refused.key.name()].concat()),
-            reason: give(refused.reason.to_string().as_bytes()),
+            reason: give(reason.as_bytes()),
             value: if let Op::Put(value) = &operation { give(value) } else { ptr::null_mut() },
             size: operation.payload().len(),
             amount: if let Op::Add(amount) = operation { amount } else { 0 },

@@ -58,6 +58,7 @@ pub use leaf::{Leaf, LeafStatus};
 pub use log::Log;
 pub use meshwork_crdt::{self as crdt, Kind, Op, Value};
 pub use meshwork_leaf_core::{Denial, LeafId, LeafLimit, Refusal, RefusedChange, WhenFull};
+pub use meshwork_sync::SchemaViolation;
 pub use options::LeafOptions;
 #[doc(hidden)]
 pub use ticket::LeafTicket;

@@ -160,6 +160,11 @@ impl ClaimNamespace {
             Key::new(&self.name, name.as_ref()).map_err(ClaimError::from)?,
             value.into(),
         );
+        if let Some(rules) = self.mesh.rules_for(&key) {
+            rules
+                .judge_value(&key, None, &own)
+                .map_err(ClaimError::Schema)?;
+        }
         let (value, write) = self.decide(&key, &own).await?;
         let won = value == own;
         if let Some(write) = write {

@@ -23,9 +23,11 @@ pub use meshwork_net::{FailContact, JoinMesh, ParseAddress, ReadCertificate, Sta
 #[doc(inline)]
 pub use meshwork_protocol::OpenNode;
 #[doc(inline)]
+pub use meshwork_schema::InvalidSchema;
+#[doc(inline)]
 pub use meshwork_store::{OpenDataDir, OpenStoreError};
 #[doc(inline)]
 pub use meshwork_sync::{
     AddToken, KeepNamespace, LimitMember, LostPlace, ParseEntryId, PublishError, ReadStore,
-    SetNamespace, StoreFailure,
+    SchemaViolation, SetNamespace, StoreFailure,
 };

@@ -150,9 +150,15 @@ pub mod queues {
 }
 
 pub mod quotas {
+    pub use crate::fleet::strong_share::{admit_jobs, prune_shares};
     pub use crate::mesh::quotas::{
-        ITEM_BYTES, admit_item, await_usage, largest_accounts, quota_rules, set_quota,
+        admit_item, admit_move, await_usage, largest_accounts, quota_rules, set_quota,
     };
+}
+
+pub mod schemas {
+    pub use crate::driver::schemas::{KnownSchemas, SchemaFeed};
+    pub use crate::mesh::schemas::{SchemaWriter, WriterIdentity, follow_schemas, set_writer};
 }
 
 #[cfg(feature = "sagas")]

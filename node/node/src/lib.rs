@@ -50,8 +50,10 @@ pub use access::{AccessToken, CreateToken};
 pub use admin::doctor::{Diagnosis, TriedMember};
 pub use admin::keeping::KeepFiles;
 pub use admin::neighbours::Neighbours;
+pub use admin::schemas::{MisfitPage, SetSchema};
 pub use driver::changes::WatchEvent;
 pub use driver::listeners::Listening;
+pub use driver::schemas::MeshSchema;
 pub use driver::{Ended, InviteError, RemoveError};
 pub use event_log::{
     Appended, EventLog, LogCursor, LogEntry, LogError, LogFollower, LogPage, ParseLogCursor,

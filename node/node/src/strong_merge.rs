@@ -401,7 +401,10 @@ impl<'a> StrongMerge<'a> {
     }
 
     async fn act(&self, request: Request) -> Result<Outcome, StrongFailure> {
-        self.mesh.act_strong(None, request, STEP_TIMEOUT).await
+        self.mesh
+            .admitted()
+            .act_strong(None, request, STEP_TIMEOUT)
+            .await
     }
 
     fn count(&mut self, key: &Key) {

@@ -15,7 +15,8 @@ use meshwork_node::strong::{
 use meshwork_node::{FileError, InviteError, LogError, ManageLeaf, RemoveError, RequestError};
 use meshwork_protocol::{FindMember, SetRole};
 use meshwork_sync::{
-    InvalidKey, InvalidLifetime, KeepNamespace, LimitMember, ReadError, StoreFailure, WriteError,
+    InvalidKey, InvalidLifetime, KeepNamespace, LimitMember, ReadError, SchemaViolation,
+    StoreFailure, WriteError,
 };
 
 /// A failed or refused request: a class, which each API server maps to a status of its own, a code
@@ -25,6 +26,7 @@ pub(super) struct DoorFailure {
     pub(super) class: FailureClass,
     pub(super) code: &'static str,
     pub(super) message: String,
+    pub(super) violation: Option<Box<SchemaViolation>>,
 }
 
 /// The kind of a failure. It tells a client which side caused the failure, and whether to try
@@ -69,6 +71,7 @@ impl DoorFailure {
             class,
             code,
             message: message.to_string(),
+            violation: None,
         }
     }
 
@@ -166,6 +169,16 @@ impl From<AccessDenied> for DoorFailure {
             AccessDenied::NotGranted(message) => Self::forbidden("not_granted", message),
             AccessDenied::MemberLimited(message) => Self::not_allowed(message),
             AccessDenied::RightsChanged(message) => Self::unavailable("rights_changed", message),
+        }
+    }
+}
+
+impl From<Box<SchemaViolation>> for DoorFailure {
+    fn from(violation: Box<SchemaViolation>) -> Self {
+        let failure = Self::bad("schema", &violation);
+        Self {
+            violation: Some(violation),
+            ..failure
         }
     }
 }
@@ -271,6 +284,7 @@ impl From<WriteError> for DoorFailure {
             }
             WriteError::NotAllowed { .. } => Self::not_allowed(error),
             WriteError::OverQuota(error) => (*error).into(),
+            WriteError::Schema(error) => error.into(),
             WriteError::Busy => Self::busy(error),
             WriteError::OutboxFull { .. } => Self::full("outbox_full", error),
             WriteError::Unavailable { .. } => Self::unavailable("unavailable", error),
@@ -394,6 +408,8 @@ impl From<StrongError> for DoorFailure {
             StrongError::Unavailable => Self::unavailable("strong_unavailable", error),
             StrongError::NoMajority { .. } => Self::unavailable("no_majority", error),
             StrongError::Unknown => Self::late("unknown_outcome", error),
+            StrongError::Schema(error) => error.into(),
+            StrongError::DiskFull => Self::full("store_full", error),
             StrongError::Busy => Self::busy(error),
             StrongError::NotAllowed { .. } => Self::not_allowed(error),
             StrongError::Refused(refusal) => refusal.into(),

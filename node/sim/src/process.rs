@@ -58,6 +58,7 @@ impl Inner {
         target.run += 1;
         let running = Running {
             ended_lifetimes: Default::default(),
+            schemas: meshwork_node::internals::schemas::SchemaFeed::of(&node),
             id: target.id,
             mesh_name: "simulated".into(),
             is_ephemeral: target.role == MemberRole::Ephemeral,
@@ -77,11 +78,11 @@ impl Inner {
             stop: CancellationToken::new(),
             ended: report,
         };
-        let stop = running.stop.clone();
+        let (stop, dispatcher) = (running.stop.clone(), Dispatcher::new(&running));
         let mesh = Mesh::new(commands, Arc::new(running));
         target.process = Some(Process {
             node,
-            dispatcher: Dispatcher::default(),
+            dispatcher,
             commands: received,
             mesh,
             stop,

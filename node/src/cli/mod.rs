@@ -78,6 +78,7 @@ pub(crate) mod receipts;
 pub(crate) mod saga;
 pub(crate) mod saga_run;
 pub(crate) mod schedule;
+pub(crate) mod schema;
 pub(crate) mod selection;
 pub(crate) mod service;
 pub(crate) mod setup;

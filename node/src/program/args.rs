@@ -7,9 +7,9 @@ use clap::{Args, Parser, Subcommand};
 use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh, mesh_key,
-    namespace, op, open, project, query, queue, quota, receipts, saga, schedule, service, setup,
-    sim, status, store, strong, synced_folder, token, txn, undelete, up, update, values, view,
-    watch,
+    namespace, op, open, project, query, queue, quota, receipts, saga, schedule, schema, service,
+    setup, sim, status, store, strong, synced_folder, token, txn, undelete, up, update, values,
+    view, watch,
 };
 use crate::{bench, demo};
 
@@ -84,6 +84,8 @@ pub(crate) enum Command {
     Log(Sub<log::LogCommand>),
     /// Create and revoke access tokens for applications
     Token(Sub<token::TokenCommand>),
+    /// Set rules for the fields of records
+    Schema(Sub<schema::SchemaCommand>),
     /// Limit the data of each user or project
     Quota(Sub<quota::QuotaCommand>),
     /// Show the users and projects with the most data

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Members",
-        "status open members leaves doctor connect link service token quota usage mesh-key leave",
+        "status open members leaves doctor connect link service token schema quota usage mesh-key leave",
     ),
     (
         "Strong keys and locks (agreed on by a majority of the voters)",

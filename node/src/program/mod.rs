@@ -19,8 +19,8 @@ use crate::cli::{
     backup, claim, collections, completions, connect, dev, doctor, document, elect, erase, files,
     folder, history, keep, keeper, laws, leave, leaves, link, list, lock, log, ls, members, mesh,
     mesh_key, namespace, op, open, output, project, query, queue, quota, receipts, saga, schedule,
-    service, setup, sim, status, store, strong, synced_folder, token, txn, undelete, up, update,
-    values, view, watch,
+    schema, service, setup, sim, status, store, strong, synced_folder, token, txn, undelete, up,
+    update, values, view, watch,
 };
 use crate::{bench, demo};
 
@@ -94,6 +94,7 @@ fn carry_out(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Del(args) => values::delete(&folder, args),
         Command::Undelete(args) => undelete::run(&folder, args),
         Command::Project(args) => project::run(&folder, &args.command),
+        Command::Schema(sub) => schema::run(&folder, &sub.command),
         Command::Quota(sub) => quota::run(&folder, &sub.command),
         Command::Usage(args) => quota::usage(&folder, args),
         Command::Erase(args) => erase::run(&folder, args),

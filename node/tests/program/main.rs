@@ -59,6 +59,7 @@ mod rights;
 mod roles;
 mod rollbacks;
 mod routers;
+mod schemas;
 mod service;
 mod sessions;
 mod sign_in;

@@ -169,6 +169,18 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "schemas",
+        set_up: |w| {
+            w.server.does("put visits/old tea");
+            w.server.given(&words("schema set visits/ -"), b"{}");
+        },
+        alone: |w| {
+            w.server.soon_has("get visits/old", "tea");
+            w.server.refuses(&words("put visits/new tea"), 6, "schema");
+        },
+        ..NOTHING
+    },
+    Feature {
         name: "quotas",
         set_up: |w| {
             w.server.does("quota set users/{sub}/ --keys 7");

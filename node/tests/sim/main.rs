@@ -31,6 +31,7 @@ mod recovery;
 mod rest;
 mod roles;
 mod rollbacks;
+mod schemas;
 mod seeds;
 mod standby;
 mod traces;

@@ -108,4 +108,7 @@ pub enum ClaimError {
     /// The record of the namespace was not stored.
     #[error(transparent)]
     Namespace(#[from] SetNamespace),
+    /// The value breaks a rule of its schema. Nothing has changed.
+    #[error(transparent)]
+    Schema(Box<meshwork_sync::SchemaViolation>),
 }

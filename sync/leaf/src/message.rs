@@ -176,6 +176,8 @@ pub enum Refusal {
     KeyQuota,
     #[error("the quota of projects is used up: delete some, and retry the change")]
     ProjectQuota,
+    #[error("the change breaks a rule of the schema for its key")]
+    Schema,
 }
 
 /// The reason why a member does not serve a leaf.

@@ -1,7 +1,7 @@
 //! The log of a leaf. The order of fields and variants is the stored format.
 
 use meshwork_crdt::{CausalContext, Dot, Hlc, Kind, Object, Op, RecordUpdate, ReplicaId};
-use meshwork_sync::{Grant, Key};
+use meshwork_sync::{Grant, Key, SchemaViolation};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{LeafIdentity, derive};
@@ -70,6 +70,9 @@ pub struct RefusedChange {
     pub reason: Refusal,
     /// Whether an earlier attempt may have reached another member, and taken effect there.
     pub is_uncertain: bool,
+    /// The field and the rule for [`Refusal::Schema`], until the leaf is closed.
+    #[serde(skip)]
+    pub violation: Option<Box<SchemaViolation>>,
     pub(crate) operations: Vec<StoredOp>,
 }
 
@@ -129,6 +132,7 @@ impl QueuedChange {
             key: self.key.clone(),
             reason,
             is_uncertain: self.is_held || reason == Refusal::CopiedStore,
+            violation: None,
             operations: self.operations.clone(),
         }
     }

@@ -69,6 +69,7 @@ impl Replica {
                 key: lost.key.clone(),
                 reason,
                 is_uncertain: true,
+                violation: None,
                 operations: operations.into_iter().map(StoredOp).collect(),
             }));
         }

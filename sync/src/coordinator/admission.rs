@@ -19,6 +19,16 @@ pub(super) fn judge(
     [object, delta]: [&Object; 2],
     io: &mut Io,
 ) -> Result<(), WriteError> {
+    if let Author::Checked(_, check) = author {
+        let before = if io.is_expired(object) {
+            &Object::new()
+        } else {
+            object
+        };
+        check
+            .judge(key, [before, delta])
+            .map_err(WriteError::Schema)?;
+    }
     if !has_quota(author, key, io) {
         return Ok(());
     }
@@ -71,6 +81,7 @@ fn has_quota(author: &Author, key: &Key, io: &Io) -> bool {
         Author::Admitted => false,
         Author::Program => io.ledger.covers(key),
         Author::User(_) => true,
+        Author::Checked(author, _) => has_quota(author, key, io),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::message::Message;
 use crate::message::policy::Policy;
 use crate::policy::erasures::{self, ERASURE_RECORD, ErasureState};
-use crate::policy::namespaces::{KEPT_FOR, LINK_RECORD, QUOTA_RECORD};
+use crate::policy::namespaces::{KEPT_FOR, LINK_RECORD, QUOTA_RECORD, SCHEMA_RECORD};
 use crate::policy::removed_members::LIST_RECORD;
 use crate::policy::retention::COLLECTS_GRANTS;
 use crate::policy::rights::{is_of_member, record_of};
@@ -68,7 +68,8 @@ impl Policies {
         if let Some(member) = self.rights.learn(&name, &known) {
             io.add_task(Task::EndSync(member));
         }
-        self.rights.revision += u64::from(name.starts_with(LINK_RECORD));
+        self.rights.revision +=
+            u64::from(name.starts_with(LINK_RECORD) || name.starts_with(SCHEMA_RECORD));
         if is_token(&name) {
             self.namespaces.ends.note(&name, &known);
             self.rights.note_token();

@@ -198,6 +198,9 @@ pub(super) const LINK_RECORD: &str = "meshwork.link.";
 /// The prefix of the names of quotas' records.
 pub(super) const QUOTA_RECORD: &str = "meshwork.quota.";
 
+/// The prefix of the names of schemas' records.
+pub(super) const SCHEMA_RECORD: &str = "meshwork.schema.";
+
 /// Whether this is one of the mesh's own namespaces that hold ordinary keys.
 #[must_use]
 pub fn is_kept_by_nodes(namespace: &str) -> bool {

@@ -13,9 +13,10 @@ use crate::quota::error::{OverQuota, QuotaKind};
 use crate::quota::ledger::{Column, Ledger, accounts_of, path_of};
 use crate::quota::rules::{QuotaLimits, project_of};
 use crate::quota::weight::{Weight, signed, unsigned};
+use crate::violation::WriteCheck;
 
 /// The origin of a write, which decides the settings that judge it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub enum Author {
     /// The write was judged before, or is a copy from a backup or a link.
     Admitted,
@@ -24,6 +25,8 @@ pub enum Author {
     Program,
     /// A signed-in user, for which the default quotas apply as well.
     User(Arc<str>),
+    /// An author that writes a key with a schema.
+    Checked(Box<Self>, Arc<dyn WriteCheck>),
 }
 
 /// The usage of an account, with the limits for signed-in users.
@@ -110,9 +113,16 @@ impl Ledger {
                 }
                 Some(_) | None => Ok(()),
             };
+            let twice = limits.bytes.map(|it| it.saturating_mul(2));
+            // If the history has no room left, a deletion would not help.
+            check(
+                QuotaKind::History,
+                twice.filter(|_| used.remains > used.bytes),
+                used.with_remains(),
+                change.with_remains().min(1),
+            )?;
             check(QuotaKind::Bytes, limits.bytes, used.bytes, change.bytes)?;
             check(QuotaKind::Keys, limits.keys, used.keys, change.keys)?;
-            let twice = limits.bytes.map(|it| it.saturating_mul(2));
             check(
                 QuotaKind::History,
                 twice,
@@ -129,6 +139,30 @@ impl Ledger {
             is_limited |= limits.bytes.is_some();
         }
         Ok(is_limited)
+    }
+
+    /// Whether each quota of the second key also covers the first key, and is not exceeded yet.
+    pub(crate) fn admits_move(&mut self, keys: &[Key; 2], free: Option<u64>) -> bool {
+        self.consult();
+        let ([from, to], mut is_limited) = (keys.each_ref().map(path_of), false);
+        for account in accounts_of(&self.rules, &to) {
+            let used = self.total(account);
+            let limits = self.limits(account, used, free);
+            let is_new = project_of(account, &to).is_some_and(|it| self.total(it).keys <= 0);
+            let projects = signed(self.projects(account).unwrap_or(0)) + i64::from(is_new);
+            let bounds = [
+                (limits.bytes, used.bytes.max(used.with_remains() / 2)),
+                (limits.keys, used.keys),
+                (limits.projects, projects),
+            ];
+            for (max, used) in bounds {
+                if max.is_some_and(|max| unsigned(used) > max || !from.starts_with(account)) {
+                    return false;
+                }
+                is_limited |= max.is_some();
+            }
+        }
+        is_limited && !self.rules.iter().any(|it| it.reaches_below(&to))
     }
 
     /// Counts bytes that a user adds or removes outside of all accounts.
@@ -232,6 +266,7 @@ impl Author {
     pub(crate) fn user(&self) -> Option<&str> {
         match self {
             Self::User(name) => Some(name),
+            Self::Checked(author, _) => author.user(),
             Self::Admitted | Self::Program => None,
         }
     }

@@ -177,7 +177,7 @@ impl Replication {
 
 /// Names the author of the write with this id, before the write begins.
 pub fn note_author(engine: &mut Replication, id: RequestId, author: Author) {
-    if author != Author::default() {
+    if !matches!(author, Author::Program) {
         engine.coordinator.authors.insert(id, author);
     }
 }
@@ -248,6 +248,12 @@ pub fn judge_pending(
         true => Ok(()),
         false => ledger.charge(author, key, data.charged, free),
     }
+}
+
+/// Whether a move between two files, or the markers of two folders, needs no room for its copy.
+pub fn judge_move(engine: &mut Replication, author: &Author, keys: &[Key; 2]) -> bool {
+    let free = author.user().map(|_| engine.node.io.store().bytes_free());
+    engine.node.io.ledger.admits_move(keys, free)
 }
 
 /// Returns the rules of all quotas.

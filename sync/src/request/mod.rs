@@ -15,6 +15,7 @@ use crate::key::Key;
 use crate::quota::error::OverQuota;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
+use crate::violation::SchemaViolation;
 
 /// The id of a request.
 ///
@@ -334,6 +335,9 @@ pub enum WriteError {
     /// The write would exceed a quota. Nothing has changed.
     #[error(transparent)]
     OverQuota(Box<OverQuota>),
+    /// The value breaks a rule of its schema. Nothing has changed.
+    #[error(transparent)]
+    Schema(Box<SchemaViolation>),
 }
 
 /// The result of a read.

@@ -98,7 +98,7 @@ pub enum StrongError {
     NoGroup,
     /// No leader was reached in time, or the leader was too busy. Nothing has changed.
     #[error(
-        "too few voters answered in time; nothing has changed. `meshwork strong status` shows whether to try again or to recover the group"
+        "too few voters answered in time; nothing has changed. `meshwork strong status` shows whether to try again or to recover the group, and `meshwork status` shows full disks"
     )]
     Unavailable,
     /// No majority of the voters answers, so there is no leader. Nothing has changed. Only requests
@@ -123,6 +123,11 @@ pub enum StrongError {
         /// The rights of this node.
         may: String,
     },
+    /// No majority of the voters has room for new values. Nothing has changed.
+    #[error(
+        "the disks of too many voters are full or have failed: delete data or free some space. `meshwork status` names them"
+    )]
+    DiskFull,
     /// Too many requests are in progress on this node. Nothing has changed.
     #[error("this node has too many open requests for strong keys; nothing has changed. Try again")]
     Busy,
@@ -130,4 +135,7 @@ pub enum StrongError {
     /// [`Refusal::SessionExpired`].
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The value breaks a rule of its schema. Nothing has changed.
+    #[error(transparent)]
+    Schema(Box<meshwork_sync::SchemaViolation>),
 }

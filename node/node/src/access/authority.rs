@@ -175,7 +175,7 @@ impl Authority {
     /// Completes when the wall clock reaches the deadline of the token.
     async fn expired(&self, clock: &impl DeadlineClock) {
         let expires_ms = match &self.access {
-            Access::Granted(_, token) | Access::SignedIn(_, token, _) => token.expires_ms,
+            Access::Granted(_, token) | Access::SignedIn(_, token, ..) => token.expires_ms,
             Access::Everything | Access::Nobody(_) => None,
         };
         let Some(expires_ms) = expires_ms else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meshwork_sync::{Grant, Key, Prefix, ReadError, Right, TokenRecord};
 
 use crate::fleet::projects::follow::JoinedProjects;
+use crate::mesh::schemas::{SchemaWriter, WriterIdentity};
 use crate::mesh::{Mesh, RequestError};
 use crate::values::past::VisiblePast;
 
@@ -30,9 +31,14 @@ pub enum Access {
     Everything,
     /// A token for applications, with its id.
     Granted(String, Arc<TokenRecord>),
-    /// A token of an identity provider, with a name for its user that no other token has, and the
-    /// projects of a user that may share.
-    SignedIn(String, Arc<TokenRecord>, Option<Arc<JoinedProjects>>),
+    /// A token of an identity provider, with a name for its user that no other token has, the
+    /// projects of a user that may share, and the roles from its claims.
+    SignedIn(
+        String,
+        Arc<TokenRecord>,
+        Option<Arc<JoinedProjects>>,
+        Vec<String>,
+    ),
     /// No access, with the reason.
     Nobody(String),
 }
@@ -73,9 +79,32 @@ impl Access {
 
     pub fn projects(&self) -> Option<&JoinedProjects> {
         match self {
-            Self::SignedIn(_, _, projects) => projects.as_deref(),
+            Self::SignedIn(_, _, projects, _) => projects.as_deref(),
             Self::Everything | Self::Granted(..) | Self::Nobody(_) => None,
         }
+    }
+
+    /// Returns the client as schemas see it. A token has its name as a role.
+    pub fn writer(&self) -> SchemaWriter {
+        if self.allows(&Grant {
+            right: Right::Admin,
+            within: None,
+        }) {
+            return SchemaWriter::Administrator;
+        }
+        let (user, roles) = match self {
+            Self::SignedIn(_, token, _, roles) => (Some(token.name.clone()), roles.clone()),
+            Self::Granted(_, token) => (None, vec![token.name.clone()]),
+            Self::Everything | Self::Nobody(_) => (None, Vec::new()),
+        };
+        let homes = self.projects().into_iter().flat_map(|it| &it.user.homes);
+        let owned = homes.map(|it| (it.clone(), "owner".into()));
+        let roles = roles
+            .into_iter()
+            .map(|it| (String::new(), it))
+            .chain(owned)
+            .collect();
+        SchemaWriter::Client(WriterIdentity { user, roles }.into())
     }
 
     /// Returns the part of the history that the client may see.
@@ -91,7 +120,7 @@ impl Access {
         mesh: &Mesh,
         need: &Need,
     ) -> Result<(), RequestError<ReadError>> {
-        if let Self::SignedIn(_, token, Some(projects)) = self
+        if let Self::SignedIn(_, token, Some(projects), _) = self
             && !need
                 .as_ref()
                 .is_some_and(|it| token.allows(it.right, it.within.as_ref()))
@@ -111,7 +140,7 @@ impl Access {
     pub fn allows(&self, need: &Grant) -> bool {
         match self {
             Self::Everything => true,
-            Self::Granted(_, token) | Self::SignedIn(_, token, _) => {
+            Self::Granted(_, token) | Self::SignedIn(_, token, ..) => {
                 token.allows(need.right, need.within.as_ref())
             }
             Self::Nobody(_) => false,
@@ -121,7 +150,7 @@ impl Access {
     pub fn check(&self, need: &Need) -> Result<(), AccessDenied> {
         let token = match self {
             Self::Everything => return Ok(()),
-            Self::Granted(_, token) | Self::SignedIn(_, token, _) => token,
+            Self::Granted(_, token) | Self::SignedIn(_, token, ..) => token,
             Self::Nobody(why) => return Err(AccessDenied::NoToken(why.clone())),
         };
         let Some(need) = need else {

@@ -117,6 +117,7 @@ impl Mesh {
         found.advice = found.advise(&status);
         found.advice.extend(describe_rollback(self).await);
         found.advice.extend(advise_on_uploads(self));
+        found.advice.extend(self.advise_on_schemas().await);
         let audit = audit_progress(self).await?;
         if audit.partitions_unchecked > 0 {
             found.advice.push(format!("the last `meshwork doctor --deep` could not compare {} partitions with all replicas. Repeat it when these are online, complete, and run 0.3.0 or later", audit.partitions_unchecked));

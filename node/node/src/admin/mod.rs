@@ -10,4 +10,5 @@ pub(crate) mod neighbours;
 mod prefix_mirrors;
 pub(crate) mod roles;
 pub(crate) mod rollback;
+pub(crate) mod schemas;
 pub(crate) mod zones;

@@ -22,7 +22,8 @@ use super::followers::Followers;
 use super::leaving::Leaving;
 use super::removing::Removing;
 use super::request_spans::{RequestSpans, TracedRequest};
-use super::{Command, DriverCommand, NodeRequest, OpenedSession, reply};
+use super::schemas::SchemaFeed;
+use super::{Command, DriverCommand, NodeRequest, OpenedSession, Running, reply};
 use crate::driver::changes::{self, Watcher};
 use crate::driver::listeners::Listener;
 
@@ -49,6 +50,7 @@ pub struct Dispatcher {
     /// The latest revision of tokens, grants, mirrors and SQL views. Streams end with their token,
     /// and a mirror may need a view.
     settings: watch::Sender<u64>,
+    schemas: SchemaFeed,
     pub leaving: Option<Leaving>,
     removing: Removing,
     pub(super) spans: RequestSpans,
@@ -62,9 +64,10 @@ type Waiting<T, E> = BTreeMap<RequestId, oneshot::Sender<Result<T, E>>>;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
-    pub(super) fn new(spans: RequestSpans) -> Self {
+    pub fn new(running: &Running) -> Self {
         Self {
-            spans,
+            spans: RequestSpans::new(running.spans.clone()),
+            schemas: running.schemas.clone(),
             ..Self::default()
         }
     }
@@ -320,8 +323,12 @@ impl Dispatcher {
         self.followers.tell(node);
         let replication = node.replication();
         let revision = replication.policies().access_revision() + replication.views_revision();
-        self.settings
-            .send_if_modified(|known| core::mem::replace(known, revision) != revision);
+        if self
+            .settings
+            .send_if_modified(|known| core::mem::replace(known, revision) != revision)
+        {
+            self.schemas.refresh(node);
+        }
     }
 
     /// Handles the timeouts that are due. `farewell` is called once, before the node leaves the

@@ -20,6 +20,7 @@ mod read_ahead;
 pub(crate) mod removing;
 mod request_spans;
 mod run;
+pub(crate) mod schemas;
 pub(crate) mod unsettled;
 
 use std::path::Path;
@@ -76,6 +77,7 @@ pub struct Running {
     pub contents: Option<Contents>,
     pub unsettled: UnsettledReferences,
     pub ended_lifetimes: lifetimes::EndedLifetimes,
+    pub schemas: schemas::SchemaFeed,
     pub limits: Limits,
     pub extensions: Extensions,
     /// The exporter of traces, if one is configured.

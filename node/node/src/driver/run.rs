@@ -29,7 +29,6 @@ use super::folder_marker::FolderMarker;
 use super::leaving::Leaving;
 use super::links::{LinkMeasurements, add_links};
 use super::read_ahead::{DriverInput, ReadAhead, TimedStore};
-use super::request_spans::RequestSpans;
 use super::{Command, DriverCommand, Ended, SharedRunning, reply};
 use crate::setup::listen::{KeptPort, worth_telling};
 use crate::setup::standing::{self, Out};
@@ -106,7 +105,7 @@ impl Driver {
             kept_port,
             clock,
         } = parts;
-        let spans = RequestSpans::new(running.spans.clone());
+        let dispatcher = Dispatcher::new(&running);
         Self {
             node,
             doubt: Doubt::new(sponsors(&member.credential)),
@@ -125,7 +124,7 @@ impl Driver {
             marker: FolderMarker::new(dir, Instant::now()),
             kept_port,
             clock,
-            dispatcher: Dispatcher::new(spans),
+            dispatcher,
             dismissed: false,
             doubted_since: None,
             ended: None,
@@ -394,7 +393,7 @@ impl Driver {
                 *space == Space::Strong
             };
             let submitted = match batch.changes.iter().any(is_strong) {
-                true => self.committer.submit(id, batch),
+                true => self.committer.submit_strong(id, batch),
                 false => self.committer.submit_admitted(id, batch),
             };
             match submitted {

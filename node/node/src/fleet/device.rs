@@ -67,6 +67,7 @@ pub(super) type DigestedRevocations = (Revocations, [u8; 8]);
 /// The facts of a session for one batch of readings.
 pub(super) struct Appender<'a> {
     pub(super) hub: &'a LeafHub,
+    pub(super) writer: Mesh,
     pub(super) id: LeafId,
     pub(super) record: Key,
     pub(super) copies: &'a Locked<CopyLink>,
@@ -279,14 +280,17 @@ impl Appender<'_> {
             }
         });
         let written =
-            self.hub
-                .mesh
+            self.writer
                 .write_waiting(&key, work.into(), Expires::AsItsNamespace, self.wait);
         Ok(Some(match written.await {
             Ok(Level::Quorum) | Err(RequestError::Refused(WriteError::Apply(_))) => Outcome::Saved,
             Ok(_) => Outcome::Held,
             Err(RequestError::Refused(WriteError::WrittenOnce)) => return Ok(None),
             Err(RequestError::Refused(WriteError::Busy)) => Outcome::Later { wait_ms: 1_000 },
+            Err(RequestError::Refused(WriteError::Schema(violation))) => {
+                tracing::warn!(leaf = %self.id, %violation, "a log of a leaf waits until its schema accepts a reading");
+                Outcome::Refused(Refusal::Invalid)
+            }
             Err(RequestError::Refused(WriteError::OverQuota(_))) => {
                 Outcome::Later { wait_ms: 60_000 }
             }

@@ -2,6 +2,7 @@
 
 mod patience;
 pub(crate) mod quotas;
+pub(crate) mod schemas;
 pub(crate) mod serving;
 pub(crate) mod session;
 
@@ -73,6 +74,7 @@ pub struct Mesh {
     pub(crate) user: Option<Arc<str>>,
     /// Whether the writes of this handle pass all quotas.
     is_admitted: bool,
+    writer: schemas::SchemaWriter,
     /// All handles of the application share this guard. Those of background work have none.
     _in_use: Option<Arc<DropGuard>>,
 }
@@ -93,6 +95,7 @@ impl WeakMesh {
             running: self.running.upgrade()?,
             session: None,
             user: None,
+            writer: Default::default(),
             is_admitted: false,
             _in_use: None,
         })
@@ -182,6 +185,7 @@ impl Mesh {
         Self {
             commands,
             user: None,
+            writer: Default::default(),
             is_admitted: false,
             _in_use: Some(running.background.in_use()),
             running,
@@ -202,6 +206,7 @@ impl Mesh {
         Self {
             session: None,
             user: None,
+            writer: Default::default(),
             _in_use: None,
             ..self.clone()
         }

@@ -72,7 +72,7 @@ impl Mesh {
                 ..change.clone()
             },
             seen: seen.clone(),
-            author: self.author(),
+            author: self.author_of(&change.key),
             answer,
         };
         self.ask_patiently(change.timeout, write).await

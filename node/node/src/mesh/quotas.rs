@@ -7,6 +7,7 @@ use meshwork_sync::internals::{self as engine, AccountUsage, Author, PendingData
 use meshwork_sync::{Key, SetNamespace, WriteError};
 
 use super::{Mesh, RequestError};
+use crate::driver::limits::shares::PoolPermit;
 
 /// A request waits for a count of the usage in this many pauses.
 const LOOKS_MAX: usize = 100;
@@ -17,6 +18,7 @@ impl Mesh {
     pub(crate) fn admitted(&self) -> Self {
         Self {
             is_admitted: true,
+            writer: super::schemas::SchemaWriter::Judged,
             ..self.clone()
         }
     }
@@ -54,7 +56,7 @@ impl Mesh {
     }
 }
 
-/// Checks a new item of a user that no ordinary write stores: a claim, a job or a saga.
+/// Checks a new claim of a user, which no ordinary write stores.
 pub async fn admit_item(
     mesh: &Mesh,
     key: &Key,
@@ -73,7 +75,22 @@ pub async fn admit_item(
 }
 
 /// The space that such an item takes in addition to its name and its value.
-pub const ITEM_BYTES: usize = 200;
+const ITEM_BYTES: usize = 200;
+
+/// Returns a handle without quotas for a move that stays within its accounts, because the copy
+/// precedes the deletion. Keep the permit until the move has ended.
+pub async fn admit_move(mesh: &Mesh, keys: [Key; 2]) -> Option<(Mesh, PoolPermit)> {
+    let turn = mesh
+        .running
+        .limits
+        .moves
+        .try_take(mesh.user.as_deref())
+        .ok()?;
+    let (author, mut admitted) = (mesh.author(), mesh.clone());
+    admitted.is_admitted = true;
+    let fits = mesh.call(move |node, _| engine::judge_move(node.replication_mut(), &author, &keys));
+    fits.await?.then_some((admitted, turn))
+}
 
 /// Replaces the limits for a pattern on all nodes. A rule that `is_granted` only enables the defaults.
 pub async fn set_quota(mesh: &Mesh, rule: QuotaRule) -> Result<(), RequestError<SetNamespace>> {

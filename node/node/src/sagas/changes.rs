@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshwork_crdt::{CausalContext, Dot, Draft, Hlc, Limits, Merges, Object, Op, Stamp};
+use meshwork_sync::internals::WriteCheck;
 use meshwork_sync::{Expires, Item, Key, KeyChange, Level, Terms, VersionLimits, Work, is_own};
 use serde::{Deserialize, Serialize};
 
 use super::plan::StepEnd;
 use super::writers::{BorrowedWriter, DotsFate, WriterScope};
+use crate::mesh::schemas::SchemaWriter;
 use crate::mesh::{Mesh, Options, RequestError};
 
 /// A write of a transaction to an ordinary key. The order of the variants is part of the stored
@@ -117,6 +119,11 @@ pub(super) async fn work_out(
         delta.has_seen(&CausalContext::from_dots(skipped));
         let fits = VersionLimits::of(common).check(&object, &delta);
         fits.map_err(|error| wrong(&error))?;
+        if let Some(rules) = mesh.rules_for(key) {
+            rules
+                .judge(key, [&object, &delta])
+                .map_err(|it| wrong(&it.message))?;
+        }
         changes.writers.push(writer);
         changes.items.push(Item {
             key: key.clone(),
@@ -172,6 +179,7 @@ async fn find(mesh: &Mesh, key: &Key) -> Result<(Object, Option<u64>), StepEnd> 
 
 /// Applies the changes of a transaction that was decided.
 pub(crate) async fn write_all(mesh: &Mesh, changes: &[Item]) -> StepEnd {
+    let mesh = mesh.writing_as(SchemaWriter::Judged);
     for Item { key, object } in changes {
         let Ok(delta) = Object::decode(object, &Limits::LOCAL) else {
             return StepEnd::NotDone(format!("{key}: a later release has written the change"));

@@ -585,6 +585,7 @@ impl Builder {
         let (report, ended) = watch::channel(None);
         let running = Arc::new(Running {
             ended_lifetimes: Default::default(),
+            schemas: crate::driver::schemas::SchemaFeed::of(&node),
             id,
             mesh_name: member.mesh_name.clone(),
             is_ephemeral: self.role == MemberRole::Ephemeral,

@@ -109,19 +109,25 @@ impl Mesh {
         request: StrongRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<StrongDone, StrongFailure>> {
-        Box::pin(async move {
-            self.check_ordinary(&request, timeout).await?;
-            let ask = |timeout, answer| NodeRequest::Strong {
-                request: request.clone(),
-                timeout,
-                answer,
-            };
-            let answer = self.ask_patiently(timeout, ask).await;
-            match answer.ok_or(RequestError::Stopped)? {
-                Ok(done) => Ok(done),
-                Err(error) => Err(self.explain_ordinary(error).await.into()),
-            }
-        })
+        Box::pin(self.ask_judged(request, timeout))
+    }
+
+    pub(super) async fn send_strong(
+        &self,
+        request: StrongRequest,
+        timeout: Duration,
+    ) -> Result<StrongDone, StrongFailure> {
+        self.check_ordinary(&request, timeout).await?;
+        let ask = |timeout, answer| NodeRequest::Strong {
+            request: request.clone(),
+            timeout,
+            answer,
+        };
+        let answer = self.ask_patiently(timeout, ask).await;
+        match answer.ok_or(RequestError::Stopped)? {
+            Ok(done) => Ok(done),
+            Err(error) => Err(self.explain_ordinary(error).await.into()),
+        }
     }
 
     /// Reads the state of the strong group at a moment after the call.

@@ -20,6 +20,7 @@ pub(crate) mod plain;
 pub mod records;
 mod recovery;
 pub(crate) mod restores;
+mod schemas;
 mod sequence;
 pub(crate) mod stale;
 mod watch;

@@ -19,10 +19,28 @@ pub struct FailureAnswer<A = Json> {
 
 /// The reason of a failure.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = describe_violation))]
 pub struct FailureReason {
     /// The reason for programs, such as `not_found`.
     pub code: Cow<'static, str>,
     /// The reason for people.
     pub message: String,
+}
+
+#[cfg(test)]
+fn describe_violation(schema: &mut schemars::Schema) {
+    let fields = schema
+        .get_mut("properties")
+        .and_then(Json::as_object_mut)
+        .unwrap();
+    for (name, about) in [
+        ("field", "the path of the field"),
+        ("rule", "the broken keyword"),
+    ] {
+        let about = format!("For a request that fails with the code `schema`: {about}.");
+        fields.insert(
+            name.into(),
+            serde_json::json!({"type": "string", "description": about}),
+        );
+    }
 }

@@ -28,8 +28,10 @@ pub mod queries;
 pub mod queues;
 pub mod quotas;
 pub mod sagas;
+pub mod schemas;
 pub mod strong;
 pub mod tokens;
+pub mod users;
 pub mod vectors;
 pub mod watch;
 

@@ -15,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::documents::OpenDocuments;
 use super::frame::Frame;
+use crate::answers::users::RefusedWrite;
+use crate::failure::DoorFailure;
+use crate::users::UserActivity;
 
 /// A message from a socket to a document, about one client.
 #[derive(Debug)]
@@ -245,10 +248,15 @@ impl OpenDocument {
                 }
                 Err(error) => {
                     // The clients send the changes again when they reconnect.
-                    for (client, _) in received.iter().filter(|(_, it)| it.chunk().is_some()) {
+                    let writers = received.iter().filter(|(_, it)| it.chunk().is_some());
+                    for (client, _) in writers.clone() {
                         if let Some(known) = self.clients.get_mut(client) {
                             known.refuse(&self.me, &error);
                         }
+                    }
+                    let failure = DoorFailure::from(error);
+                    for (client, _) in writers.filter(|_| failure.is_refusal()) {
+                        self.note_refusal(*client, &failure.message);
                     }
                     return;
                 }
@@ -267,7 +275,15 @@ impl OpenDocument {
                 known.was_told = true;
                 let why = "the token allows reading this document but not changing it: your changes stay on this machine only";
                 known.tell(&self.me, &why);
+                self.note_refusal(client, why);
             }
+        }
+    }
+
+    fn note_refusal(&self, client: u64, reason: &str) {
+        if let Some(user) = self.clients.get(&client).and_then(|it| it.user.as_ref()) {
+            let users = self.documents.mesh.shared::<UserActivity>();
+            users.note_refusal(user, RefusedWrite::of_key(&self.key, &reason, "automerge"));
         }
     }
 
@@ -420,9 +436,12 @@ impl OpenClient {
         self.send(frame);
     }
 
-    /// Reports a failed write. Beyond a quota, the client goes on reading before it has to try again.
+    /// Reports a failed write. If a setting refuses it, the client reads on before it tries again.
     fn refuse(&mut self, me: &str, error: &RequestError<WriteError>) {
-        if !matches!(error, RequestError::Refused(WriteError::OverQuota(_))) {
+        if !matches!(
+            error,
+            RequestError::Refused(WriteError::OverQuota(_) | WriteError::Schema(_))
+        ) {
             return self.fail(me, error);
         }
         if !core::mem::replace(&mut self.was_told, true) {

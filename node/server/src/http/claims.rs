@@ -83,6 +83,7 @@ impl From<ClaimError> for DoorFailure {
             ClaimError::NoVoter => Self::unavailable("no_strong_group", error),
             ClaimError::Unavailable => Self::unavailable("strong_unavailable", error),
             ClaimError::Unknown | ClaimError::NotStored(_) => Self::late("unknown_outcome", error),
+            ClaimError::Schema(error) => error.into(),
             ClaimError::Busy => Self::busy(error),
             ClaimError::Damaged => Self::new(FailureClass::Internal, "damaged", error),
             ClaimError::InUse(_) => Self::conflict("ordinary_keys", error),

@@ -15,6 +15,7 @@ use hyper::rt::Executor;
 use meshwork_node::internals::access::{Access, check_node};
 use meshwork_node::internals::driver::{FREE_BYTES, PoolPermit, Taken};
 use meshwork_node::internals::mesh::set_user;
+use meshwork_node::internals::schemas::set_writer;
 use meshwork_sync::Right;
 
 use super::answer::{AnswerBody, until_sent};
@@ -25,6 +26,7 @@ use super::request::patience;
 use super::rest::{Rest, Sent, throw_away};
 use super::routes::{self, ApiRoute};
 use super::tally::RouteClass;
+use super::users::UserWrite;
 use super::{Door, DoorFailure, links, projects, webdav};
 use crate::failure::FailureClass;
 use crate::link_line::STREAM_PATH;
@@ -55,11 +57,13 @@ pub(super) async fn guard(
     let from_page = request.headers().get(header::ORIGIN).cloned();
     let from_page = from_page.filter(|_| door.gate.check(request.uri(), request.headers()).is_ok());
     let mut request = request.map(|body| rest.of(body));
-    let mut response = match admit(&door, route, &caller, &request).await {
+    let mut write = None;
+    let mut response = match admit(&door, route, &caller, &request, &mut write).await {
         Ok(Admitted::Answered(response)) => response,
         Ok(Admitted::In(access, permits)) => {
             let user = user_with_shares(&access).map(Arc::<str>::from);
             set_user(&mut door.mesh, user.clone());
+            set_writer(&mut door.mesh, access.writer());
             taken = taken.by(user);
             request.extensions_mut().insert(taken.clone());
             let open = permits.as_ref().and_then(|it| it.open.clone());
@@ -81,6 +85,9 @@ pub(super) async fn guard(
             (closes.then_some([(header::CONNECTION, "close")]), failure).into_response()
         }
     };
+    if let Some(write) = write {
+        write.note_answer(&door, &response);
+    }
     match rest.take() {
         // It is unknown whether a client that waits for "100 Continue" sends its body after a
         // refusal, and so where its next request would begin.
@@ -142,11 +149,13 @@ enum Admitted {
     Answered(Response),
 }
 
+/// Checks a request. It sets `write` as soon as the user is known, and so before most refusals.
 async fn admit<B>(
     door: &Door,
     route: Option<&ApiRoute>,
     caller: &Caller,
     request: &Request<B>,
+    write: &mut Option<UserWrite>,
 ) -> Result<Admitted, DoorFailure> {
     let class = route.map_or(RouteClass::Other, |route| route.class);
     let (uri, headers) = (request.uri(), request.headers());
@@ -177,6 +186,8 @@ async fn admit<B>(
         Err(refused) if class == RouteClass::Socket => Access::Nobody(refused.message),
         access => access?,
     };
+    door.users.note(&access);
+    *write = route.and_then(|route| UserWrite::of(&access, route, request));
     let refusal = |refused| DoorFailure::no_permit(refused, "open requests");
     // Sockets have a share of their own.
     let has_share = |_: &&str| class != RouteClass::Socket;

@@ -185,7 +185,7 @@ fn query(access: &Access, asked: AskedRows) -> Result<ViewQuery, DoorFailure> {
         access,
     ) {
         (Ok(()), _) => None,
-        (Err(refused), Access::Granted(_, token) | Access::SignedIn(_, token, _)) => {
+        (Err(refused), Access::Granted(_, token) | Access::SignedIn(_, token, ..)) => {
             let keys = token
                 .grants
                 .iter()

@@ -1,8 +1,10 @@
 //! `/replica`: the WebSocket over which a replica of the JavaScript client syncs, as a leaf.
 //!
-//! The first message of the client and a refusal of the node are JSON. All others are those of leaves.
+//! The first message of the client, the schemas and the refusals of the node are JSON.
+//! All others are those of leaves.
 
 use std::convert::Infallible;
+use std::mem::{replace, take};
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -13,12 +15,14 @@ use meshwork_leaf_core::{
 };
 use meshwork_node::internals::access::{Access, AccessDenied, Authority};
 use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota, pack};
+use meshwork_node::internals::schemas::follow_schemas;
 use meshwork_sync::{Grant, Prefix, Right};
 use serde::Deserialize;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
+use super::schemas::{misfit_message, rules_message};
 use super::sockets::{ClientSocket, socket_place, upgrade};
 use super::{Door, DoorFailure};
 
@@ -32,6 +36,9 @@ struct ReplicaHello {
     /// Whether the client reads the refusals for quotas.
     #[serde(default)]
     quotas: bool,
+    /// Whether the client reads schemas, and the rules that its changes break.
+    #[serde(default)]
+    schemas: bool,
 }
 
 const PREFIXES_MAX: usize = 64;
@@ -102,25 +109,35 @@ async fn sync(
         let message = "a member with limits serves no replicas: use the address of another node";
         return Err(AccessDenied::MemberLimited(message.into()).into());
     }
-    let hello = timeout(HEARTBEAT, receive(socket))
-        .await
-        .map_err(|_late| broken())??;
-    let hello = serde_json::from_slice::<ReplicaHello>(&hello)
-        .ok()
-        .filter(|it| it.keep.len() <= PREFIXES_MAX);
-    let hello = hello.ok_or_else(|| denied(Denial::Malformed))?;
+    let hello = receive_hello(socket).await?;
     let keep = hello
         .keep
         .iter()
         .map(|it| Prefix::parse(it))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut session = open_session(door, access, LeafId::of_secret(&hello.secret), &keep).await?;
+    let id = LeafId::of_secret(&hello.secret);
+    let mut session = open_session(door, access, id, &keep).await?;
+    let mut replica = door.users.connect(access, id);
     (session.user, session.knows_quotas) = (door.user().map(Into::into), hello.quotas);
+    session.writer = access.writer();
+    let (mut schemas, mut has_rules) = (follow_schemas(&door.mesh), false);
     let mut heartbeat = interval(HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     heartbeat.reset();
     loop {
+        let violations = take(&mut session.violations);
+        let is_due = !replace(&mut has_rules, true);
+        let rules = is_due.then(|| rules_message(door, access, &grants_within(access, &keep)));
+        if hello.schemas {
+            let misfits = violations.iter().cloned().map(misfit_message);
+            for text in rules.into_iter().chain(misfits) {
+                send(socket, Message::text(text)).await?;
+            }
+        }
         while let Some(message) = session.poll_message() {
+            if let ToLeaf::Outcomes(outcomes) = &message {
+                replica.note_outcomes(outcomes, &violations);
+            }
             if matches!(&message, ToLeaf::Outcomes(it) if matches!(it[..], [Outcome::Later { .. }]))
             {
                 let reason = "too many new replicas use this token or user: the changes stay stored, and are sent later";
@@ -132,12 +149,14 @@ async fn sync(
             }
         }
         let handled = tokio::select! {
+            Ok(()) = schemas.changed() => { has_rules = false; Ok(()) }
             () = session.news() => session.handle_news().await,
             _ = heartbeat.tick() => session.handle_heartbeat().await,
             message = receive(socket) => match decode(&message?) {
                 // The end of a token must not stop a transaction between two of its writes.
-                Some(upload @ ToMember::Upload(_)) => {
-                    let merging = tokio::spawn(async move { (session.handle_message(upload).await, session) });
+                Some(ToMember::Upload(upload)) => {
+                    replica.note_upload(&upload);
+                    let merging = tokio::spawn(async move { (session.handle_message(ToMember::Upload(upload)).await, session) });
                     let (handled, returned) = merging.await.map_err(|_stopped| broken())?;
                     session = returned;
                     handled
@@ -148,6 +167,16 @@ async fn sync(
         };
         handled.map_err(denied)?;
     }
+}
+
+async fn receive_hello(socket: &mut ClientSocket) -> Result<ReplicaHello, DoorFailure> {
+    let hello = timeout(HEARTBEAT, receive(socket))
+        .await
+        .map_err(|_late| broken())??;
+    let hello = serde_json::from_slice::<ReplicaHello>(&hello)
+        .ok()
+        .filter(|it| it.keep.len() <= PREFIXES_MAX);
+    hello.ok_or_else(|| denied(Denial::Malformed))
 }
 
 async fn open_session(
@@ -188,7 +217,7 @@ async fn open_session(
 /// Returns the parts of the kept prefixes that a token may read or write.
 fn grants_within(access: &Access, keep: &[Prefix]) -> Vec<Grant> {
     let granted = match access {
-        Access::Granted(_, token) | Access::SignedIn(_, token, _) => token.grants.as_slice(),
+        Access::Granted(_, token) | Access::SignedIn(_, token, ..) => token.grants.as_slice(),
         Access::Everything | Access::Nobody(_) => &[],
     };
     let is_kept = |inner: &&Prefix| {

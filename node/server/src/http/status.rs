@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use serde_json::json;
 
 use super::{DoorFailure, Json};
 use crate::answers::failures::{FailureAnswer, FailureReason};
@@ -10,7 +11,17 @@ use crate::failure::FailureClass;
 /// The content type of answers in JSON.
 pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
+/// The extension of an answer that refuses its request.
+#[derive(Clone)]
+pub(super) struct RefusalMessage(pub(super) String);
+
 impl DoorFailure {
+    /// Whether the node has declined the request. After a timeout, a write may still take effect.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.class == FailureClass::Full
+            || (self.class != FailureClass::NotFound && status(self.class).is_client_error())
+    }
+
     /// Returns the body of the answer.
     pub(super) fn body(&self) -> FailureAnswer {
         FailureAnswer {
@@ -29,6 +40,11 @@ impl DoorFailure {
 
 impl IntoResponse for DoorFailure {
     fn into_response(self) -> Response {
+        // `FailureReason` is published, and cannot gain fields.
+        if let Some(it) = &self.violation {
+            let error = json!({"code": self.code, "message": self.message, "field": it.field, "rule": it.rule});
+            return (status(self.class), Json(json!({"error": error}))).into_response();
+        }
         let mut response = (status(self.class), Json(self.body())).into_response();
         if self.class == FailureClass::NoToken {
             let bearer = HeaderValue::from_static("Bearer");
@@ -39,6 +55,11 @@ impl IntoResponse for DoorFailure {
         if self.class == FailureClass::Busy {
             let second = HeaderValue::from_static("1");
             response.headers_mut().insert(header::RETRY_AFTER, second);
+        }
+        if self.is_refusal() {
+            response
+                .extensions_mut()
+                .insert(RefusalMessage(self.message));
         }
         response
     }

@@ -111,7 +111,7 @@ pub(super) async fn own(Extension(access): Extension<Access>) -> Json<OwnToken> 
         within: None,
     };
     Json(match access {
-        Access::Granted(_, token) | Access::SignedIn(_, token, _) => OwnToken {
+        Access::Granted(_, token) | Access::SignedIn(_, token, ..) => OwnToken {
             name: Some(token.name.clone()),
             may: token.grants.iter().map(Grant::to_string).collect(),
             expires_ms: token.expires_ms,

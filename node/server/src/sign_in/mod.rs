@@ -151,6 +151,11 @@ impl SignIn {
             format!("user {subject}"),
             Arc::new(record),
             projects,
+            self.config
+                .rules
+                .iter()
+                .filter_map(|it| it.role(claims))
+                .collect(),
         ))
     }
 }

@@ -17,6 +17,8 @@ pub(super) struct SignInRule {
     condition: Option<(String, String)>,
     /// Whether the keys are the user's projects, which other users can join.
     shares: bool,
+    /// A role for schemas, which the rule gives in place of a right.
+    role: Option<String>,
 }
 
 /// A grant cannot be parsed.
@@ -24,7 +26,7 @@ pub(super) struct SignInRule {
 pub(super) enum InvalidRule {
     /// It begins with an unknown right.
     #[error(
-        "write `read notes/`, `write notes/`, `share projects/`, `invite` or `admin`; `*` means all keys"
+        "write `read notes/`, `write notes/`, `share projects/`, `role NAME`, `invite` or `admin`; `*` means all keys"
     )]
     Right,
     /// The keys are not valid.
@@ -75,11 +77,13 @@ impl SignInRule {
         let (right, keys) = grant.trim().split_once(' ').unwrap_or((grant.trim(), ""));
         // Claims are encoded without `@`, so no other rule has led a user to these keys.
         let (shares, home) = (right == "share", format!("{}@{{sub}}/", keys.trim()));
+        let role = (right == "role").then(|| keys.trim().to_owned());
         let (right, keys) = match (right, keys.trim()) {
             ("share", root) if root.ends_with('/') && !root.contains('@') => (Right::Write, &*home),
             ("share", _) => return Err(InvalidRule::Root),
             ("read", keys) if !keys.is_empty() => (Right::Read, keys),
             ("write", keys) if !keys.is_empty() => (Right::Write, keys),
+            ("role", name) if !name.is_empty() && !name.contains([' ', '{']) => (Right::Read, "*"),
             ("invite", "") => (Right::Invite, "*"),
             ("admin", "") => (Right::Admin, "*"),
             _ => return Err(InvalidRule::Right),
@@ -95,6 +99,7 @@ impl SignInRule {
             within,
             condition: condition.transpose()?,
             shares,
+            role,
         })
     }
 
@@ -116,19 +121,25 @@ impl SignInRule {
         homes.map(|it| format!("{}/{}", it.namespace, String::from_utf8_lossy(&it.name)))
     }
 
-    /// Returns the grants that this rule gives to a user with these claims.
-    pub(super) fn grants(&self, claims: &JwtClaims) -> Vec<Grant> {
-        if let Some((name, wanted)) = &self.condition {
+    pub(super) fn role(&self, claims: &JwtClaims) -> Option<String> {
+        self.role.clone().filter(|_| self.applies(claims))
+    }
+
+    fn applies(&self, claims: &JwtClaims) -> bool {
+        self.condition.as_ref().is_none_or(|(name, wanted)| {
             let claim = find(claims, name).unwrap_or(&Value::Null);
             // Scopes are one string with spaces (RFC 8693, section 4.2).
             let scopes = claim
                 .as_str()
                 .filter(|_| ["scope", "scp"].contains(&&**name));
-            if !says(claim, wanted)
-                && !scopes.is_some_and(|all| all.split(' ').any(|it| it == wanted))
-            {
-                return Vec::new();
-            }
+            says(claim, wanted) || scopes.is_some_and(|all| all.split(' ').any(|it| it == wanted))
+        })
+    }
+
+    /// Returns the grants that this rule gives to a user with these claims.
+    pub(super) fn grants(&self, claims: &JwtClaims) -> Vec<Grant> {
+        if self.role.is_some() || !self.applies(claims) {
+            return Vec::new();
         }
         let grant = |within| Grant {
             right: self.right,

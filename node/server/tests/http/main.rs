@@ -40,6 +40,7 @@ mod receipts;
 mod refusals;
 mod resume;
 mod sagas;
+mod schemas;
 mod sessions;
 mod sign_in;
 mod strong;

@@ -34,7 +34,7 @@ async fn send_with(apps: &Apps, user: &str, request: &str, header: &str, body: &
     client::raw(address, &head, body).await
 }
 
-async fn send(apps: &Apps, user: &str, request: &str, body: &str) -> Reply {
+pub(crate) async fn send(apps: &Apps, user: &str, request: &str, body: &str) -> Reply {
     let length = format!("Content-Length: {}\r\n", body.len());
     send_with(apps, user, request, &length, body.as_bytes()).await
 }
@@ -178,4 +178,50 @@ async fn files_count_with_their_earlier_versions_and_unfinished_uploads() {
             == 507
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_within_a_quota_needs_no_room_for_a_copy() {
+    let (home, apps) = open(json!({"prefix": "p/@{sub}/", "bytes": 300_000})).await;
+    home.put(
+        "/v1/quotas",
+        r#"{"prefix": "p/@ann/a/small/x", "bytes": 9000}"#,
+    )
+    .await;
+    let transfer = async |method: &str, from: &str, to: &str| {
+        let to = format!("Destination: /files/p/@ann/a/{to}\r\n");
+        send_with(
+            &apps,
+            "ann",
+            &format!("{method} /files/p/@ann/a/{from}"),
+            &to,
+            b"",
+        )
+        .await
+    };
+    let photo = "a".repeat(180_000);
+    send(&apps, "ann", "PUT /v1/files/p/@ann/a/d/1", &photo)
+        .await
+        .good();
+    for (method, from, to, status) in [
+        ("COPY", "d/1", "d/x", 507),
+        ("MOVE", "d/1", "d/x", 201),
+        ("MOVE", "d", "small", 507),
+        ("MOVE", "d", "e", 201),
+        ("MOVE", "e/x", "2", 201),
+        ("MOVE", "2", "3", 507),
+    ] {
+        assert_eq!(
+            transfer(method, from, to).await.status,
+            status,
+            "{method} {to}"
+        );
+    }
+    exceeds(&transfer("MOVE", "2", "3").await, "DELETE /v1/versions/KEY");
+    let deleted = send(&apps, "ann", "GET /v1/deleted?prefix=p/@ann/", "").await;
+    assert!(deleted.good().to_string().contains("p/@ann/a/d/1"));
+    send(&apps, "ann", "DELETE /v1/versions/p/@ann/a/d/1", "")
+        .await
+        .good();
+    assert_eq!(transfer("MOVE", "2", "3").await.status, 201);
 }

@@ -114,6 +114,7 @@ fn failed(error: WriteError) -> Failure {
         | WriteError::WrittenOnce
         | WriteError::Claims { .. }
         | WriteError::Erased { .. }
+        | WriteError::Schema(_)
         | WriteError::Lasting { .. }
         | WriteError::NoClock
         | WriteError::NotAllowed { .. }

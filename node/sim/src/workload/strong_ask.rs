@@ -177,7 +177,9 @@ fn failed(error: StrongFailure) -> Failure {
         StrongError::NoGroup
         | StrongError::Unavailable
         | StrongError::Busy
+        | StrongError::DiskFull
         | StrongError::NotAllowed { .. }
+        | StrongError::Schema(_)
         | StrongError::NoMajority { .. }
         | StrongError::Refused(_) => Failure::Refused(text),
         _ => Failure::Unknown(text),

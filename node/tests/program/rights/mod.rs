@@ -188,6 +188,7 @@ fn start(command: &str) -> Site {
             r#"{"startContent":"","endContent":"a","txns":[{"patches":[[0,0,"a"]]}]}"#,
         ),
         ("token", "mwt_none"),
+        ("schema.json", "{}"),
     ] {
         fs::write(site.path(name), text).unwrap();
     }

@@ -3,7 +3,7 @@
 use core::mem::{replace, take};
 
 use meshwork_crdt::Hlc;
-use meshwork_sync::{Key, Right};
+use meshwork_sync::{Key, Right, SchemaViolation};
 use serde::{Deserialize, Serialize};
 
 use super::trail::Trail;
@@ -29,6 +29,7 @@ pub struct CopyGuard {
     check_in: CheckIn,
     is_named: bool,
     delivered: RunPositions,
+    violations: Vec<(u64, Box<SchemaViolation>)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub enum CopyNotice {
     SharedReadings,
     /// The readings that the mesh has from the original. It precedes [`Outcome::Cloned`].
     Delivered(RunPositions),
+    /// The rules that changes of the present upload break, by their numbers.
+    Violations(Vec<(u64, Box<SchemaViolation>)>),
 }
 
 /// The pause while a verdict is open. A wait for the rate or the quota is longer.
@@ -118,6 +121,7 @@ impl CopyGuard {
                 self.batches = trail;
             }
             CopyNotice::Delivered(positions) => self.delivered = positions,
+            CopyNotice::Violations(violations) => self.violations = violations,
         }
     }
 
@@ -130,7 +134,9 @@ impl CopyGuard {
         mut message: ToLeaf,
     ) -> Result<(), LinkEnd> {
         let id = core.replica.identity.id;
+        let mut violations = Vec::new();
         if let ToLeaf::Outcomes(outcomes) = &mut message {
+            violations = take(&mut self.violations);
             self.uploads.keep_last(1);
             // Only under the old id do members recognize the readings that both copies have, and
             // accept the writes that a comparison shows to be lost.
@@ -144,6 +150,11 @@ impl CopyGuard {
             }
         }
         let handled = core.handle_message(now_ms, message);
+        for (number, violation) in violations {
+            if let Some(refused) = core.replica.refused.get_mut(&number) {
+                refused.violation = Some(violation);
+            }
+        }
         if handled == Err(LinkEnd::NewIdentity) {
             self.original = Some(id);
             readings.leave_original(&take(&mut self.delivered), id, core.replica.identity.id);

@@ -193,6 +193,8 @@ fn is_open(error: &StrongError) -> bool {
         StrongError::Unavailable
         | StrongError::NoMajority { .. }
         | StrongError::Busy
+        | StrongError::DiskFull
+        | StrongError::Schema(_)
         | StrongError::NoGroup => false,
         // These errors state that an earlier copy of the request may have been applied.
         StrongError::Refused(Refusal::SessionExpired { .. } | Refusal::Forgotten { .. }) => true,

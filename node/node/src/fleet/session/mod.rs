@@ -1,6 +1,7 @@
 //! The connection of one leaf to this member, as messages.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
+mod gathering;
 mod terms;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,14 +14,15 @@ use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::internals::{CopyNotice, Trail};
 use meshwork_leaf_core::{
-    Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId, NoFile,
-    OBJECT_BYTES_MAX, Outcome, ReadingBatch, Refusal, Summary, ToDevice, ToLeaf, ToMember, Update,
-    Upload, WANTS_MAX, decode, encode,
+    Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId,
+    MESSAGE_BYTES_MAX, NoFile, OBJECT_BYTES_MAX, Outcome, ReadingBatch, Refusal, Summary, ToDevice,
+    ToLeaf, ToMember, Update, Upload, WANTS_MAX, decode, encode,
 };
 use meshwork_membership::Time;
-use meshwork_sync::{Grant, Key, Level, Prefix};
+use meshwork_sync::{Grant, Key, Level, Prefix, SchemaViolation};
 use tokio::sync::{Mutex, watch};
 
+use self::gathering::{GatheredParts, next_look};
 use self::terms::Reviewed;
 use super::device::{Appender, DeviceLink};
 use super::feeds::{Inbox, LeafHub};
@@ -30,6 +32,7 @@ use super::records::{REVOKED, key_of};
 use super::roster::roster_key;
 use super::uplink::QuorumWait;
 use super::uploads::{CopyLink, Uploader};
+use crate::mesh::schemas::SchemaWriter;
 use crate::planted::{NodeBug, planted};
 use crate::values::past::VisiblePast;
 
@@ -56,7 +59,10 @@ pub struct LeafSession {
     quota: Option<ReplicaQuota>,
     /// The signed-in user of a browser.
     pub user: Option<Arc<str>>,
-    /// Whether a browser can decode the refusals for quotas. A device can if it sends trails.
+    pub writer: SchemaWriter,
+    /// The rules that the last upload of a browser has broken. Send them before its outcomes.
+    pub violations: Vec<SchemaViolation>,
+    /// Whether a browser can decode the refusals for quotas and schemas. A device can if it sends trails.
     pub knows_quotas: bool,
     past: VisiblePast,
     /// The comparison on which the positions for a browser build.
@@ -71,6 +77,7 @@ pub struct LeafSession {
     /// The sessions of a leaf upload in turn, so that each sees the usage of the others.
     uploading: Arc<Mutex<()>>,
     updates: VecDeque<Arc<Update>>,
+    gathered: GatheredParts,
     /// The updates that have to precede the answer to the present request.
     corrections: Locked<Vec<Update>>,
     /// The large objects that a comparison has yet to read and send. They wait here as announcements.
@@ -114,6 +121,7 @@ impl LeafSession {
             _ = self.settings.changed() => self.must_review = true,
             () = self.inbox.arrived.notified() => {}
             () = async {}, if !self.unread.is_empty() => {}
+            () = next_look(&self.hub.mesh), if !self.gathered.is_empty() => {}
         }
     }
 
@@ -124,7 +132,8 @@ impl LeafSession {
         if std::mem::take(&mut self.must_review) {
             return Box::pin(self.review()).await.map(drop);
         }
-        if !self.unread.is_empty() {
+        let is_comparing = !self.unread.is_empty();
+        if is_comparing {
             Box::pin(self.stream_page()).await;
         }
         let compared = self.compared.filter(|_| self.unread.is_empty());
@@ -142,10 +151,14 @@ impl LeafSession {
             updates.retain(|key, _| self.may_read(key));
         }
         self.updates.extend(updates.into_values());
+        self.gather().await;
+        if is_comparing {
+            self.gathered.delay_answers();
+        }
         self.answers.extend(has_lapsed.then_some(ToLeaf::Lapsed));
         self.answers.extend(
             self.compared
-                .zip(cursors)
+                .zip(cursors.filter(|_| self.gathered.is_empty()))
                 .map(|it| ToLeaf::Position(encode(&it))),
         );
         Ok(())
@@ -179,7 +192,7 @@ impl LeafSession {
 
     pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
         // A leaf has one request open at most. The answers to further ones would pile up.
-        if !self.unread.is_empty() {
+        if self.delays_answers() {
             return Err(Denial::Malformed);
         }
         let hub = Arc::clone(&self.hub);
@@ -196,11 +209,13 @@ impl LeafSession {
                 let resumed = self.resume(&position).await;
                 resumed.unwrap_or(ToLeaf::MoreSymbols(FIRST_SYMBOLS))
             }
-            ToMember::Want(keys) if keys.len() <= WANTS_MAX => {
-                ToLeaf::Fetched(self.fetch_page(keys, WANTED_PAGE_BYTES).await)
-            }
+            ToMember::Want(keys) if keys.len() <= WANTS_MAX => self.answer_want(keys).await,
             ToMember::Want(_) => return Err(Denial::Malformed),
         };
+        if matches!(answer, ToLeaf::Compared { .. }) {
+            self.gather().await;
+            self.gathered.delay_answers();
+        }
         let mut updates = std::mem::take(&mut *self.corrections.lock());
         updates.retain(|it| self.may_read(&it.key));
         self.updates.extend(updates.into_iter().map(Arc::new));
@@ -223,7 +238,8 @@ impl LeafSession {
             true => self.hub.mesh.wait_of_retry(&self.record_key()).await,
             false => QuorumWait::UntilStalled,
         };
-        let mut writer = self.hub.mesh.clone();
+        let violations = Locked::default();
+        let mut writer = self.hub.mesh.writing_as(self.writer.clone());
         writer.user.clone_from(&self.user);
         let uploader = Uploader {
             writer,
@@ -241,17 +257,16 @@ impl LeafSession {
             upload,
             wait,
             corrections: &self.corrections,
+            violations: &violations,
         };
         let mut outcomes = uploader.run(self.ticket).await?;
+        let violations = std::mem::take(&mut *violations.lock());
+        self.violations = violations.iter().map(|it| (*it.1).clone()).collect();
+        if !violations.is_empty() {
+            self.copies.lock().send(CopyNotice::Violations(violations));
+        }
         if !self.knows_quotas && self.copies.lock().trail.is_none() {
-            for outcome in &mut outcomes {
-                if let Outcome::Refused(
-                    Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota,
-                ) = outcome
-                {
-                    *outcome = Outcome::Refused(Refusal::TooLarge);
-                }
-            }
+            outcomes.iter_mut().for_each(make_readable);
         }
         if outcomes.last() == Some(&Outcome::Cloned) {
             tracing::debug!(leaf = %self.id, "two copies of a leaf are running, and one becomes a new leaf");
@@ -301,6 +316,7 @@ impl LeafSession {
             false => QuorumWait::UntilStalled,
         };
         let appender = Appender {
+            writer: hub.mesh.writing_as(self.writer.clone()),
             hub: &hub,
             id: self.id,
             record: self.device_key(),
@@ -352,19 +368,30 @@ impl LeafSession {
 
     pub fn poll_message(&mut self) -> Option<ToLeaf> {
         let (mut page, mut bytes) = (Vec::new(), 0);
-        while bytes < PAGE_BYTES
-            && let Some(update) = self.updates.pop_front()
+        let unsplit = std::mem::take(&mut self.gathered.unsplit);
+        let size = |it: &Update| {
+            let key = it.key.namespace().len() + it.key.name().len();
+            32 + key + it.object.as_ref().map_or(0, |it| it.len())
+        };
+        while (bytes < PAGE_BYTES || page.len() < unsplit)
+            && let Some(update) = self
+                .updates
+                .pop_front_if(|it| bytes + size(it) < MESSAGE_BYTES_MAX)
         {
-            bytes += 32 + update.key.name().len() + update.object.as_ref().map_or(0, |it| it.len());
+            bytes += size(&update);
             page.push(Arc::unwrap_or_clone(update));
         }
         if page.is_empty() {
-            self.unread.is_empty().then_some(())?;
+            (!self.delays_answers()).then_some(())?;
             self.unread.shrink_to_fit();
             self.updates.shrink_to(4);
             return self.answers.pop_front();
         }
         Some(ToLeaf::Updates(page))
+    }
+
+    fn delays_answers(&self) -> bool {
+        !self.unread.is_empty() || self.gathered.delays_answers()
     }
 
     fn may_read(&self, key: &Key) -> bool {
@@ -584,6 +611,20 @@ impl LeafSession {
             .await
             .ok()
             .map(drop)
+    }
+}
+
+/// Replaces a refusal that a leaf of release 0.2.0 cannot decode.
+const fn make_readable(outcome: &mut Outcome) {
+    if let Outcome::Refused(reason) = outcome {
+        if matches!(
+            reason,
+            Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota
+        ) {
+            *reason = Refusal::TooLarge;
+        } else if matches!(reason, Refusal::Schema) {
+            *reason = Refusal::Invalid;
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use meshwork_leaf_core::{
 use meshwork_sync::{Grant, Key, Level};
 
 use super::LeafSession;
+use super::gathering::GatheredParts;
 use crate::fleet::device::{DeviceLink, DigestedRevocations};
 use crate::fleet::feeds::{LeafHub, SESSIONS_OF_LEAF_MAX};
 use crate::fleet::gateways;
@@ -20,6 +21,7 @@ use crate::fleet::records::{BROWSER, DEVICE, LEAF, REVOKED, WITH_LEAVES, key_of,
 use crate::fleet::roster::roster_key;
 use crate::fleet::tickets::{TicketRecord, fits_leaf, mark_namespaces, serving_addresses};
 use crate::fleet::uplink::{QuorumWait, reaches};
+use crate::mesh::schemas::{SchemaWriter, WriterIdentity};
 
 /// The present terms of a leaf.
 pub(super) struct Reviewed {
@@ -55,6 +57,11 @@ impl LeafSession {
             token_grants,
             quota: None,
             user: None,
+            writer: SchemaWriter::Client(Arc::new(WriterIdentity {
+                user: Some(id.to_string()),
+                roles: Vec::new(),
+            })),
+            violations: Vec::new(),
             knows_quotas: false,
             past: Default::default(),
             compared: None,
@@ -69,6 +76,7 @@ impl LeafSession {
             inbox: Arc::default(),
             uploading: Arc::default(),
             updates: VecDeque::new(),
+            gathered: GatheredParts::new(hub.manifests.lock().next_number()),
             corrections: Default::default(),
             unread: VecDeque::new(),
             streams_until: None,

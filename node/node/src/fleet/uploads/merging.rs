@@ -11,7 +11,9 @@ use meshwork_sync::internals::{WeighedChange, judge_transaction, weigh_change};
 use meshwork_sync::{Expires, Key, KeyChange, Level, QuotaKind, Work, WriteError};
 
 use super::Uploader;
+use crate::fleet::manifests::TransactionManifest;
 use crate::fleet::records::unwritten;
+use crate::mesh::schemas::SchemaWriter;
 use crate::mesh::{Mesh, Options, RequestError};
 
 /// The counters of each transaction in an upload.
@@ -73,7 +75,8 @@ impl Uploader<'_> {
 
     async fn merge_key(&self, key: &Key, changes: &[&SentChange]) -> Result<Outcomes, Denial> {
         let (checked, _) = self.check_key(key, changes).await?;
-        self.write(checked, &self.writer).await
+        self.write(checked, &self.writer.writing_as(SchemaWriter::Judged))
+            .await
     }
 
     /// Checks all changes before it writes any. Removals come last, so that a move that is
@@ -96,6 +99,9 @@ impl Uploader<'_> {
         if !has_refusal(&outcomes) && !merges.is_empty() {
             outcomes = self.judge_together(changes, merges).await?;
         }
+        if !has_refusal(&outcomes) {
+            self.announce(changes).await;
+        }
         let admitted = self.writer.admitted();
         for mut keys in [values, removals] {
             while !keys.is_empty() && !has_refusal(&outcomes) {
@@ -117,6 +123,19 @@ impl Uploader<'_> {
             outcomes.extend(numbers.map(|it| (it, Outcome::Held)));
         }
         Ok(outcomes)
+    }
+
+    async fn announce(&self, changes: &[SentChange]) {
+        let keys = Vec::from_iter(by_key(changes).into_iter().map(|it| it.0.clone()));
+        if let ([first, .., last], 2..) = (changes, keys.len()) {
+            let manifest = TransactionManifest {
+                author: self.id,
+                replica: self.id.replica(self.upload.writer),
+                counters: first.first..=last.last,
+                keys,
+            };
+            self.hub.announce(manifest).await;
+        }
     }
 
     /// Returns the refusals for a transaction that exceeds a quota as a whole.
@@ -246,6 +265,7 @@ fn refusal_of(error: RequestError<WriteError>) -> Result<Refusal, Denial> {
         RequestError::Refused(WriteError::Strong { .. } | WriteError::Claims { .. }) => {
             Ok(Refusal::Invalid)
         }
+        RequestError::Refused(WriteError::Schema(_)) => Ok(Refusal::Schema),
         RequestError::Refused(WriteError::Erased { .. }) => Ok(Refusal::NotAllowed),
         RequestError::Refused(WriteError::OverQuota(over)) => Ok(match over.kind {
             QuotaKind::Keys => Refusal::KeyQuota,

@@ -18,8 +18,10 @@ use meshwork_leaf_core::{
     SentChange, Update, Upload, may_write, transactions_in, unseen_dots, version_id,
 };
 use meshwork_membership::NodeId;
+use meshwork_sync::internals::WriteCheck;
 use meshwork_sync::{
-    EntryId, Grant, Key, Level, ReadError, Right, WorkFunction, settled_register, settled_writes,
+    EntryId, Grant, Key, Level, ReadError, Right, SchemaViolation, WorkFunction, settled_register,
+    settled_writes,
 };
 
 pub(super) use self::copies::CopyLink;
@@ -53,6 +55,8 @@ pub(super) struct Uploader<'a> {
     /// The keys in which a retry differs from its first attempt, as after a corrected clock. The
     /// leaf needs them before the outcomes, because their versions will look equal.
     pub(super) corrections: &'a Locked<Vec<Update>>,
+    /// The rules that changes break, by their numbers.
+    pub(super) violations: &'a Locked<Vec<(u64, Box<SchemaViolation>)>>,
 }
 
 /// The number of unknown dots that a change may remove while they cannot be looked up.
@@ -228,20 +232,32 @@ impl Uploader<'_> {
     ) -> Result<(CheckedKey<'a>, Object), Denial> {
         let (mut merged, mut refusal) = (Object::new(), None);
         let found = self.hub.mesh.read_any(key, CausalContext::new()).await;
-        let mut object = found.unwrap_or_default();
+        let (is_read, mut object) = (found.is_ok(), found.unwrap_or_default());
         if let Some(first) = changes
             .first()
             .filter(|_| object.is_empty() && may_write(&self.grants, self.id, key))
         {
             object = self.delete_if_expired(first).await.unwrap_or_default();
         }
+        let replica = self.id.replica(self.upload.writer);
         let (mut outcomes, mut repeated) = (Vec::new(), Object::new());
         for change in changes {
             match self.check(change, &mut object).await? {
                 Ok(delta) if object.version().has_writes_of(delta.version()) => {
                     repeated.join(&delta)
                 }
-                Ok(delta) if refusal.is_none() => merged.join(&delta),
+                Ok(delta) if refusal.is_none() => match self.judge(key, [&object, &merged, &delta])
+                {
+                    Ok(()) => merged.join(&delta),
+                    // Without the record, an update would be judged as its creation.
+                    Err(_) if !is_read && unseen_dots(&delta, &object, replica) > 0 => {
+                        return Err(Denial::Unavailable);
+                    }
+                    Err(violation) => {
+                        self.violations.lock().push((change.first, violation));
+                        refusal = Some(Refusal::Schema);
+                    }
+                },
                 checked => refusal = refusal.or(checked.err()),
             }
             outcomes.push((change.first, refusal));
@@ -274,6 +290,19 @@ impl Uploader<'_> {
             },
             object,
         ))
+    }
+
+    /// Judges each change on its own, so that the earlier changes of its key are still merged.
+    fn judge(
+        &self,
+        key: &Key,
+        [object, earlier, delta]: [&Object; 3],
+    ) -> Result<(), Box<SchemaViolation>> {
+        self.writer.rules_for(key).map_or(Ok(()), |rules| {
+            let mut before = object.clone();
+            before.join(earlier);
+            rules.judge(key, [&before, delta])
+        })
     }
 
     fn warn_of_lost_parts(&self, key: &Key) {

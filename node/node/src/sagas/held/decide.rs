@@ -94,6 +94,9 @@ impl HeldSaga {
             Err(RequestError::Refused(StrongError::Refused(refusal))) => {
                 return Ok(Some(StepEnd::Refused(refusal.to_string())));
             }
+            Err(RequestError::Refused(StrongError::Schema(violation))) => {
+                return Ok(Some(StepEnd::Refused(violation.to_string())));
+            }
             outcome => outcome?,
         };
         let (branch, revision, found) = committed(outcome)?;

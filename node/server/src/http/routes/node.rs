@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::super::needs::RouteRight::{AnyToken, Everywhere, Machine, Prefix};
 use super::super::{
     archives, backup, dashboard, erasures, fleet, folders, links, members, mesh_keys, node, quotas,
-    tokens, uploads, usage,
+    schemas, tokens, uploads, usage, users,
 };
 #[cfg(test)]
 use super::About;
@@ -39,7 +39,11 @@ use crate::answers::node::{
 #[cfg(test)]
 use crate::answers::quotas::{PrefixUsageList, QuotaList};
 #[cfg(test)]
+use crate::answers::schemas::{MisfitList, SchemaList, SchemaSet};
+#[cfg(test)]
 use crate::answers::tokens::{DashboardLink, OwnToken, TokenAnswer, TokenList, TokenRevoked};
+#[cfg(test)]
+use crate::answers::users::UserList;
 
 routes! {
     /// Check that the API is open
@@ -185,6 +189,27 @@ routes! {
         .body::<erasures::ErasedPaths>()
         .answer::<ErasureReport>("The prefixes are open.").fails(&[507]);
 
+    /// Set the JSON Schema for the records below a pattern, on all nodes
+    ///
+    /// Writes that break it fail with 400 `schema`.
+    PUT "/v1/schemas" => schemas::set, Node, Everywhere(Admin), About::default()
+        .query::<schemas::SchemaQuery>().body::<serde_json::Value>()
+        .answer::<SchemaSet>("The schema is set.").fails(&[507]);
+
+    /// List the schemas
+    GET "/v1/schemas" => schemas::list, Node, Everywhere(Admin), About::default()
+        .answer::<SchemaList>("All schemas.");
+
+    /// Remove a schema on all nodes
+    DELETE "/v1/schemas" => schemas::remove, Node, Everywhere(Admin), About::default()
+        .query::<schemas::SchemaQuery>()
+        .answer::<Done>("The schema is removed.").fails(&[404, 507]);
+
+    /// Find the stored records that do not fit a schema
+    GET "/v1/schemas/misfits" => schemas::misfits, Node, Everywhere(Admin), About::default()
+        .query::<schemas::MisfitQuery>()
+        .answer::<MisfitList>("The result for up to 1,000 keys.").fails(&[404]);
+
     /// Set or remove a quota on all nodes
     ///
     /// Writes beyond it fail with 507 `over_quota`.
@@ -200,6 +225,13 @@ routes! {
     GET "/v1/usage" => quotas::usage, Node, Prefix(Read), About::default()
         .query::<quotas::UsageQuery>()
         .answer::<PrefixUsageList>("The prefixes that have a quota, the largest first.");
+
+    /// List the signed-in users of this node, with their replicas and refused writes
+    ///
+    /// The node keeps this list in memory. It has the connected users, and about 1,000 others.
+    GET "/v1/users" => users::list, Node, Everywhere(Admin), About::default()
+        .query::<users::UsersQuery>()
+        .answer::<UserList>("The users.");
 
     /// Issue a ticket for members or leaves
     POST "/v1/invites" => node::invite, Node, Everywhere(Invite), About::default()

@@ -80,7 +80,7 @@ impl DavClient {
 
     fn grants(&self) -> Option<&[Grant]> {
         match &self.access {
-            Access::Granted(_, token) | Access::SignedIn(_, token, _) => Some(&token.grants),
+            Access::Granted(_, token) | Access::SignedIn(_, token, ..) => Some(&token.grants),
             Access::Everything | Access::Nobody(_) => None,
         }
     }

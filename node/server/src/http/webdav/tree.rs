@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use futures::stream::{FuturesUnordered, StreamExt};
 use meshwork_node::internals::files::{FileRule, FoundFile};
+use meshwork_node::internals::quotas::admit_move;
 use meshwork_node::{FileError, Names, Options};
 use meshwork_store::file_value::{FileBody, FileValue};
 use meshwork_sync::{Key, Prefix};
@@ -241,7 +242,7 @@ async fn transfer(
         seen,
         kind,
     };
-    complete(client, transfer.carry_out()).await?;
+    Box::pin(complete(client, transfer.carry_out())).await?;
     Ok(status.into_response())
 }
 
@@ -287,7 +288,18 @@ fn check_destination(
 }
 
 impl DavTransfer {
-    async fn carry_out(self) -> Result<(), DoorFailure> {
+    async fn carry_out(mut self) -> Result<(), DoorFailure> {
+        let keys = [&self.from, &self.to].map(|it| match self.source == DavTarget::Folder {
+            true => it.marker(),
+            false => it.key(),
+        });
+        let mut _turn = None;
+        if let (TransferKind::Move, [Ok(from), Ok(to)]) = (self.kind, keys)
+            && !self.from.is_of_desktop()
+            && let Some((mesh, turn)) = admit_move(self.client.mesh(), [from, to]).await
+        {
+            (self.client.door.mesh, _turn) = (mesh, Some(turn));
+        }
         self.copy().await?;
         let Self {
             client, from, to, ..
