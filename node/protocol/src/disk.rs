@@ -5,13 +5,19 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use meshwork_membership::{Meta, NodeId, Time};
-use meshwork_sync::StoreFailure;
+use meshwork_strong::{KeyOp, Request, StrongRequest};
+use meshwork_sync::{StoreFailure, is_own};
 
 use super::node::Node;
 
 /// Time without a refused write after which a disk no longer counts as full. A disk that is nearly
 /// full accepts some writes and refuses others.
 const SETTLED: Duration = Duration::from_secs(5);
+
+/// Returns the size of all strong keys and values, or 0 if this node has no copy.
+pub fn strong_bytes(node: &Node) -> usize {
+    meshwork_strong::internals::stored_bytes(&node.strong)
+}
 
 impl Node {
     /// Returns the reason why writes are currently refused, if they are.
@@ -46,6 +52,25 @@ impl Node {
             Some(failure) => tracing::error!(%failure, "this node refuses writes"),
             None => tracing::info!("this node accepts writes again"),
         }
+    }
+
+    /// Whether a request puts a client's value while no majority of the voters has room for it.
+    pub(super) fn overfills_voters(&self, request: &StrongRequest) -> bool {
+        let (StrongRequest::Do(Request::Transact(change))
+        | StrongRequest::In(_, Request::Transact(change))) = request
+        else {
+            return false;
+        };
+        let is_put = |op: &KeyOp| matches!(op, KeyOp::Put { key, .. } if !is_own(key.namespace()));
+        let mut short = self.short_of_room();
+        short.extend(self.store_failure().map(|_| self.me));
+        if short.is_empty() || !change.then.iter().chain(&change.otherwise).any(is_put) {
+            return false;
+        }
+        let mut voters = self.strong.status().members;
+        voters.retain(|it| it.role == "voter");
+        let is_voter = |id: &&NodeId| voters.iter().any(|it| it.node == id.to_string());
+        2 * short.iter().filter(is_voter).count() >= voters.len().max(1)
     }
 
     /// Returns the other members that report a full or failed disk.

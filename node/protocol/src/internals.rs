@@ -1,5 +1,6 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
+pub use crate::disk::strong_bytes;
 pub use crate::erasures::ErasureDelay;
 pub use crate::mesh_keys::{
     ReplaceMeshKey, ValidMeshKey, adopt_mesh_key, confirm_mesh_key, enrol_mesh_key, mesh_keys,

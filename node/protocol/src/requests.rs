@@ -54,6 +54,10 @@ impl Node {
                 let result = Err(meshwork_strong::Refusal::Reserved { namespace }.into());
                 self.outputs.push_back(Output::Strong { id, result });
             }
+            _ if self.overfills_voters(&request) => {
+                let result = Err(StrongError::DiskFull);
+                self.outputs.push_back(Output::Strong { id, result });
+            }
             Some(_) | None => self.strong.request(now, id, request, timeout),
         }
         self.after(now);

@@ -206,6 +206,11 @@ impl Committer {
         self.queue(id, batch, Reserve::LeavesPart)
     }
 
+    /// Queues a batch of the strong group. It may use a quarter of the reserve, for deletions.
+    pub fn submit_strong(&self, id: u64, batch: Arc<Batch>) -> Result<(), SubmitBatch> {
+        self.queue(id, batch, Reserve::LeavesMost)
+    }
+
     /// Queues a small batch that a node needs in order to start. It may use the whole reserve.
     pub fn submit_first(&self, id: u64, batch: Batch) -> Result<(), SubmitBatch> {
         self.queue(id, Arc::new(batch), Reserve::MayBeUsed)

@@ -414,13 +414,15 @@ impl Worker {
         let bytes = one.bytes.saturating_mul(2);
         let reserve_bytes = match one.reserve {
             Reserve::Stays => self.limits.reserve_bytes,
+            Reserve::LeavesMost => self.limits.reserve_bytes / 4 * 3,
             Reserve::LeavesPart => floor(self.limits.reserve_bytes, self.spare_bytes),
             Reserve::MayBeUsed => 0,
         };
         let mut bytes_needed = bytes.saturating_add(reserve_bytes);
         let is_accepted = one.reserve != Reserve::Stays && self.spare_bytes.is_some();
         let missing = bytes_needed.saturating_sub(*room);
-        if is_accepted && missing > 0 && self.engine.spare_bytes() >= Some(missing) {
+        let may_release = is_accepted && one.reserve != Reserve::LeavesMost;
+        if may_release && missing > 0 && self.engine.spare_bytes() >= Some(missing) {
             self.engine.release_spare(missing);
             *room = bytes_needed;
         }
@@ -617,6 +619,7 @@ const fn more_than(bytes: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reserve {
     Stays,
+    LeavesMost,
     LeavesPart,
     MayBeUsed,
 }

@@ -49,13 +49,29 @@ fn a_leaf_on_a_nearly_full_disk_takes_small_writes() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn deletions_free_a_disk_without_inodes() {
+    if !run_on_small_disk("child_uses_all_inodes", 600) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn deletions_free_a_disk_that_strong_keys_have_filled() {
+    if !run_on_small_disk("child_fills_the_disk_with_strong_keys", 48) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
 /// Runs a test of this module with all temporary folders on a disk of this size. Returns `false`
 /// if the disk cannot be created.
 fn run_on_small_disk(child: &str, mib: u32) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let script = format!(
-        "mount -t tmpfs -o size={mib}m none \"${FOLDER}\" || exit {NO_MOUNT}\n\
+        "mount -t tmpfs -o size={mib}m,nr_inodes=2000 none \"${FOLDER}\" || exit {NO_MOUNT}\n\
          exec \"$0\" --exact --nocapture full_disk::{child}"
     );
     let ran = Command::new("unshare")
@@ -257,4 +273,61 @@ fn child_deletes_on_a_full_disk() {
     }
     site.ok(&["history", "notes/first", "--purge", "--yes"]);
     assert_eq!(site.ok(&["get", "notes/first"]), "kept");
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_uses_all_inodes() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+        return;
+    };
+    let (site, film) = (Site::founded("one"), folder.join("film"));
+    for number in 150..meshwork_base::platform::free_inodes(&folder).unwrap() {
+        std::fs::write(folder.join(number.to_string()), "").unwrap();
+    }
+    let put = |number: u8| {
+        std::fs::write(&film, vec![number; 100_000]).unwrap();
+        site.run(&[
+            "files",
+            "put",
+            &format!("films/{number}/"),
+            film.to_str().unwrap(),
+        ])
+    };
+    let refused = (0..200).map(put).find(|it| !it.status.success()).unwrap();
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("inodes"),
+        "{refused:?}"
+    );
+    for number in 0..6 {
+        site.ok(&["files", "rm", &format!("films/{number}/film")]);
+    }
+    within(3 * PATIENCE, "uploads work", || {
+        put(200).status.success().then_some(())
+    });
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_fills_the_disk_with_strong_keys() {
+    if std::env::var_os(FOLDER).is_none() {
+        return;
+    }
+    let site = Site::voter();
+    site.ok(&["namespace", "create", "k", "--strong"]);
+    let put = |number: u8| {
+        let mut value = vec![0; 200_000];
+        blake3::Hasher::new()
+            .update(&[number])
+            .finalize_xof()
+            .fill(&mut value);
+        site.given(&["put", &format!("k/{number}"), "-"], &value)
+    };
+    let refused = (0..250).map(put).find(|it| !it.status.success()).unwrap();
+    assert_eq!(refused.status.code(), Some(6), "{refused:?}");
+    site.ok(&["del", "k/0"]);
+    site.ok(&["del", "k/", "--all", "--yes"]);
+    within(2 * PATIENCE, "puts work", || {
+        (0..20).all(|it| put(it).status.success()).then_some(())
+    });
 }

@@ -34,6 +34,8 @@ pub enum QuotaKind {
     Memory,
     /// The bytes of messages on topics in a second.
     Messages,
+    /// The bytes of new jobs and sagas in a day.
+    Jobs,
 }
 
 /// A request would exceed a quota. Nothing has changed, and reads and deletions still work.
@@ -62,7 +64,7 @@ impl QuotaKind {
         match self {
             Self::Bytes => "bytes: delete some data, or ask the operator for a larger quota",
             Self::History => {
-                "bytes with history and unfinished uploads: purge earlier versions of files, or ask the operator for a larger quota"
+                "bytes with history and unfinished uploads: purge changed, moved or deleted files with DELETE /v1/versions/KEY (GET /v1/deleted?prefix=PREFIX lists the former names), or ask the operator for a larger quota"
             }
             Self::SharedBytes => "bytes of new shared data: delete some, or try again tomorrow",
             Self::Keys => "keys: delete some, or ask the operator for a larger quota",
@@ -76,6 +78,7 @@ impl QuotaKind {
             Self::Documents => "open documents: close some sockets first",
             Self::Memory => "bytes of large requests and answers: send fewer at a time",
             Self::Messages => "bytes of messages a second: try again in a second",
+            Self::Jobs => "bytes of jobs and sagas a day: send less at a time, and try again later",
             Self::Queries => "queries: wait for their answers",
         }
     }

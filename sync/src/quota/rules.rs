@@ -60,6 +60,20 @@ impl QuotaRule {
         is_home(self.pattern.as_bytes())
     }
 
+    /// Whether an account may lie inside a folder.
+    pub(super) fn reaches_below(&self, folder: &[u8]) -> bool {
+        let mut parts = self.pattern.split_inclusive('/');
+        let mut names = folder
+            .split(|it| *it == b'/')
+            .take_while(|it| !it.is_empty());
+        let matches = |name: &[u8]| {
+            parts
+                .next()
+                .is_some_and(|it| it.contains('{') || it.as_bytes().starts_with(name))
+        };
+        folder.ends_with(b"/") && names.all(matches) && parts.next().is_some()
+    }
+
     /// Returns the beginning of a path that matches the pattern.
     pub(super) fn account_of<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
         let (first, others) = self.pieces.split_first()?;

@@ -45,6 +45,10 @@ pub(crate) const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 pub(crate) const KEYS_BYTES_MAX: usize = 256 << 20;
 
 impl Keys {
+    pub(crate) const fn stored_bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn get(&self, key: &Key) -> Option<&Found> {
         self.values.get(key).map(|value| &value.found)
     }

@@ -89,6 +89,11 @@ pub mod internals {
         strong.standstill()
     }
 
+    /// Returns the size of all keys and values, or 0 if this node has no copy.
+    pub fn stored_bytes(strong: &crate::Strong) -> usize {
+        strong.group().map_or(0, |it| it.state().stored_bytes())
+    }
+
     /// Returns whether two voters have committed different entries.
     pub fn is_forked(strong: &crate::Strong) -> bool {
         strong.fork().is_some()

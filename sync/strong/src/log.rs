@@ -256,7 +256,7 @@ impl Log {
     /// Activates a newer snapshot. The log still contains the entries since the previous snapshot,
     /// for followers that lag slightly.
     pub(crate) fn compact(&mut self, snapshot: SnapshotHead, batch: &mut Batch) {
-        let old = core::mem::replace(&mut self.snapshot, snapshot);
+        let (old, before) = (core::mem::replace(&mut self.snapshot, snapshot), self.bytes);
         batch.put(Space::Strong, SNAPSHOT, encode(&self.snapshot));
         for part in 0..old.parts {
             batch.delete(Space::Strong, part_key(old.index, part));
@@ -268,6 +268,10 @@ impl Log {
                 self.sums.pop_front();
                 self.note_compacted(&entry);
             }
+        }
+        let freed = old.bytes + (before - self.bytes) as u64;
+        if freed >= 1 << 20 {
+            batch.frees(Space::Strong, freed);
         }
         self.base = Base {
             index: old.index,

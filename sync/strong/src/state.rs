@@ -132,6 +132,10 @@ impl State {
         }
     }
 
+    pub(crate) const fn stored_bytes(&self) -> usize {
+        self.kept.keys.stored_bytes()
+    }
+
     #[cfg(test)]
     pub(super) fn with_namespaces<const N: usize>(namespaces: [&str; N]) -> Self {
         let mut state = Self::new();

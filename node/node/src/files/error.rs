@@ -38,7 +38,7 @@ pub enum FileError {
     Unreachable,
     /// The disk of this node has too little room.
     #[error(
-        "the file needs {needed} bytes, and the disk of this node has room for {free} beside its reserve"
+        "the file needs {needed} bytes, and the disk of this node has room for {free} beside its reserve: delete files, or free space or inodes"
     )]
     Full {
         /// The number of bytes that this node would have to store.
@@ -88,6 +88,9 @@ impl From<StoreContent> for FileError {
             StoreContent::Full { needed, free } => Self::Full { needed, free },
             StoreContent::TooLarge => Self::TooLarge,
             StoreContent::Busy => Self::Busy,
+            StoreContent::Io(error) if error.kind() == io::ErrorKind::StorageFull => {
+                Self::Full { needed: 1, free: 0 }
+            }
             StoreContent::Io(error) => error.into(),
         }
     }

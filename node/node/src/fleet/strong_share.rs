@@ -2,27 +2,36 @@
 //!
 //! The group knows no users. An ordinary set for each user therefore lists the sequences that the
 //! user has drawn from, and another one the strong keys that the user has written. An entry is added
-//! before its request. Entries of deleted or shrunk keys are corrected when the share is used up.
+//! before its request. Entries of deleted or shrunk keys are corrected when the share is used up,
+//! and by each erasure.
 #![allow(clippy::missing_errors_doc, reason = "internal")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_crdt::Op;
 use meshwork_leaf_core::{decode, encode};
+use meshwork_protocol::internals::strong_bytes;
 use meshwork_sync::{Key, OverQuota, QuotaKind, WorkFunction};
 
-use super::records::key_of;
-use crate::mesh::{Mesh, RequestError};
+use super::records::{NAMESPACE, key_of};
+use crate::admin::erasures::erasures;
+use crate::keys::names::Names;
+use crate::mesh::{Mesh, Options, RequestError};
 use crate::strong::{
-    Finding, KeyOp, Outcome, Query, Refusal, Request, STRONG_TIMEOUT, SessionId, StrongError,
+    Finding, Full, KeyOp, Outcome, Query, Refusal, Request, STRONG_TIMEOUT, SessionId, StrongError,
     StrongFailure, unexpected,
 };
 
 /// The cost of each sequence or key.
 type StrongCosts = BTreeMap<Key, u64>;
+type ShareEntries = BTreeSet<(Key, u64)>;
 type WithinShare<T> = Result<Result<T, OverQuota>, StrongFailure>;
 
+/// The size of the group from which it takes no jobs or sagas of users: half of its limit.
+const CROWDED_BYTES: usize = 128 << 20;
+const STRONG_SETS: &str = "share/strong/";
 const SEQUENCES_MAX: u64 = 256;
 const BYTES_MAX: u64 = 4 << 20;
 /// Costs are rounded up to this, which bounds the entries, and spares most overwrites a new one.
@@ -36,6 +45,52 @@ pub async fn act_within_share(
     timeout: Duration,
 ) -> WithinShare<Outcome> {
     mesh.act_within_share(session, request, timeout).await
+}
+
+/// Counts new jobs or a saga for the handle's user. Their queue or name also takes a sequence.
+pub async fn admit_jobs(mesh: &Mesh, sequence: Key, bytes: usize) -> WithinShare<()> {
+    let Some(user) = mesh.user.as_deref() else {
+        return Ok(Ok(()));
+    };
+    if mesh.call(|node, _| strong_bytes(node)).await > Some(CROWDED_BYTES) {
+        return Err(StrongError::Refused(Refusal::Full(Full::Bytes)).into());
+    }
+    let spent = mesh.running.limits.jobs.spend(Some(user), bytes);
+    if spent.is_err() || mesh.own_grants().await.is_some() {
+        return Ok(spent);
+    }
+    let (mesh, wanted) = (mesh.without_session(), [(sequence, 1)].into());
+    Box::pin(mesh.charge_strong(user, QuotaKind::Sequences, wanted)).await
+}
+
+/// Removes erased names, and those of deleted strong keys, from the sets of all users.
+pub async fn prune_shares(mesh: &Mesh) -> Result<(), StrongFailure> {
+    let mesh = &mesh.without_session().admitted();
+    let erased = &erasures(mesh).await.ok_or(StrongFailure::Stopped)?;
+    let mut sets = Names::new(
+        mesh.clone(),
+        NAMESPACE,
+        b"share/".to_vec(),
+        Options::default(),
+    );
+    while let Some(first) = sets.next().await.or(Err(StrongError::Unavailable))? {
+        let page = Vec::from_iter(std::iter::successors(Some(first), |_| sets.next_fetched()));
+        let pruned = stream::iter(page).map(|key| async move {
+            let before = mesh.read_share(&key).await?;
+            let mut costs = StrongCosts::from_iter(before.iter().cloned());
+            costs.retain(|key, _| !erased.covers(key));
+            if key.name().starts_with(STRONG_SETS.as_bytes()) {
+                costs = mesh.present_costs(&costs).await?;
+            }
+            mesh.write_share(&key, &before, &ShareEntries::from_iter(costs))
+                .await
+        });
+        pruned.buffered(16).try_collect::<()>().await?;
+    }
+    match sets.missing() {
+        0 => Ok(()),
+        _ => Err(StrongError::Unavailable.into()),
+    }
 }
 
 impl Mesh {
@@ -76,15 +131,10 @@ impl Mesh {
     ) -> WithinShare<()> {
         let (folder, max) = match kind == QuotaKind::Sequences {
             true => ("share/sequences/", SEQUENCES_MAX),
-            false => ("share/strong/", BYTES_MAX),
+            false => (STRONG_SETS, BYTES_MAX),
         };
         let key = key_of(folder, blake3::hash(user.as_bytes()));
-        let set = self
-            .read_best(&key)
-            .await
-            .or(Err(StrongError::Unavailable))?;
-        let entries = set.as_set().into_iter().flat_map(|it| it.iter());
-        let before: BTreeSet<(Key, u64)> = entries.filter_map(|it| decode(it)).collect();
+        let before = self.read_share(&key).await?;
         let mut costs = StrongCosts::from_iter(before.iter().cloned());
         if wanted
             .iter()
@@ -102,10 +152,28 @@ impl Mesh {
         let Some(after) = with_wanted(costs).map(BTreeSet::from_iter) else {
             return Ok(Err(OverQuota::new(kind, user, max)));
         };
-        let removed = before.difference(&after).map(|it| Op::Remove(encode(it)));
+        self.write_share(&key, &before, &after).await.map(Ok)
+    }
+
+    async fn read_share(&self, key: &Key) -> Result<ShareEntries, StrongFailure> {
+        let set = self
+            .read_best(key)
+            .await
+            .or(Err(StrongError::Unavailable))?;
+        let entries = set.as_set().into_iter().flat_map(|it| it.iter());
+        Ok(entries.filter_map(|it| decode(it)).collect())
+    }
+
+    async fn write_share(
+        &self,
+        key: &Key,
+        before: &ShareEntries,
+        after: &ShareEntries,
+    ) -> Result<(), StrongFailure> {
+        let removed = before.difference(after).map(|it| Op::Remove(encode(it)));
         let ops = Vec::from_iter(
             after
-                .difference(&before)
+                .difference(before)
                 .map(|it| Op::Insert(encode(it)))
                 .chain(removed),
         );
@@ -113,11 +181,11 @@ impl Mesh {
             let work = WorkFunction::new(move |draft| {
                 ops.iter().try_for_each(|op| draft.apply(op).map(drop))
             });
-            self.write_best(&key, work.into())
+            self.write_best(key, work.into())
                 .await
                 .or(Err(StrongError::Unavailable))?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Returns the costs of the keys that still exist. A longer value is that of another writer.

@@ -3,6 +3,7 @@
 use meshwork_folder::{Content, FolderPath};
 use meshwork_node::internals::mesh::{is_mirror_synced, other_members, store_failure};
 use meshwork_store::content::ContentId;
+use meshwork_sync::Right;
 
 use super::content::id_of;
 use super::open::OpenFolder;
@@ -13,6 +14,16 @@ pub(super) const ASKED_AT_ONCE: usize = 256;
 const ASKED_FIRST: usize = 4;
 
 impl OpenFolder {
+    /// Returns a message if the node may not read the files, so that it misses their changes.
+    pub(super) async fn grant_problem(&self) -> Option<String> {
+        let grants = self.mesh.own_grants().await?;
+        let may_read = grants
+            .iter()
+            .any(|it| it.allows(Right::Read, Some(&self.target)));
+        let message = "this node may not read these files: run `meshwork members limit` on another member, or `meshwork folder stop` here";
+        (!may_read).then(|| message.to_owned())
+    }
+
     /// Returns the reason why the node stores no changes, so that it misses those of other machines.
     pub(super) async fn store_problem(&self) -> Option<String> {
         let failure = store_failure(&self.mesh).await?;

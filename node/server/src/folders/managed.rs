@@ -101,6 +101,11 @@ impl ManagedFolder {
         if has_requests && status.state == SyncState::Synced {
             status.state = SyncState::Working;
         }
+        if let Some(open) = &open
+            && let Some(problem) = open.runtime.block_on(open.grant_problem())
+        {
+            (status.state, status.problem) = (SyncState::Failed, Some(problem));
+        }
         if let Some(open) = open.filter(|_| status.state == SyncState::Synced) {
             if let Some(problem) = open.runtime.block_on(open.store_problem()) {
                 (status.state, status.problem) = (SyncState::Failed, Some(problem));

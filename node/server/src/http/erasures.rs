@@ -71,6 +71,13 @@ pub(super) async fn erase(
             Err(error) => return Err(error.into()),
         }
     }
+    if Box::pin(meshwork_node::internals::quotas::prune_shares(&door.mesh))
+        .await
+        .is_err()
+    {
+        let reason = "the names of deleted strong keys may remain, because too few replicas or voters answered: repeat the command";
+        refused.push(("meshwork.fleet/share/".into(), reason.into()));
+    }
     Ok(Json(ErasureReport {
         erased,
         refused: refused.into_iter().collect(),

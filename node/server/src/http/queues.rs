@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::response::Response;
 use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
-use meshwork_node::internals::quotas::{ITEM_BYTES, admit_item};
+use meshwork_node::internals::quotas::admit_jobs;
 use meshwork_node::queues::{Job, JobOutcome, JobWorker, NewJob, QueueError, QueueStatus};
 use meshwork_sync::Key;
 use serde::Deserialize;
@@ -122,13 +122,18 @@ pub(super) async fn list(door: Door) -> JsonResult<QueueNames> {
     Ok(Json(QueueNames { queues }))
 }
 
+async fn admit(door: &Door, queue: &str, bytes: usize) -> Result<(), DoorFailure> {
+    door.mesh.queue(queue)?;
+    Ok(admit_jobs(&door.mesh, Key::new("queues", queue.as_bytes())?, bytes).await??)
+}
+
 pub(super) async fn push(
     door: Door,
     Path(queue): Path<String>,
     Parameters(asked): Parameters<PushQuery>,
     Whole(payload): Whole,
 ) -> JsonResult<JobAdded> {
-    admit_item(&door.mesh, &Key::new("queues", b"*")?, payload.len()).await?;
+    admit(&door, &queue, asked.bytes_of(&payload)).await?;
     let job = asked.job(payload);
     let job = door.mesh.queue(&queue)?.push(job).await?;
     Ok(Json(JobAdded { job }))
@@ -144,9 +149,9 @@ pub(super) async fn push_lines(
     let lines = lines.split(|byte| *byte == b'\n');
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let jobs = lines.filter(|line| !line.is_empty());
-    let bytes = jobs.clone().map(|line| line.len() + ITEM_BYTES).sum();
+    let bytes = jobs.clone().map(|line| asked.bytes_of(line)).sum();
+    admit(&door, &queue, bytes).await?;
     let jobs: Vec<NewJob> = jobs.map(|line| asked.job(line.to_vec())).collect();
-    admit_item(&door.mesh, &Key::new("queues", b"*")?, bytes).await?;
     let numbers = door.mesh.queue(&queue)?.push_all(jobs).await?;
     Ok(Json(JobsAdded {
         jobs: numbers.end - numbers.start,
@@ -164,6 +169,11 @@ pub(super) async fn set(
 }
 
 impl PushQuery {
+    /// The size of a job in the strong group, with its record.
+    fn bytes_of(&self, payload: &[u8]) -> usize {
+        300 + payload.len() + self.group.as_ref().map_or(0, String::len)
+    }
+
     fn job(&self, payload: Vec<u8>) -> NewJob {
         let mut job = NewJob::new(payload).after(Duration::from_millis(self.after_ms));
         if let Some(group) = &self.group {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshwork_node::internals::quotas::admit_item;
+use meshwork_node::internals::quotas::admit_jobs;
 use meshwork_node::sagas::{SagaDefinition, SagaError, SagaId, SagaStatus};
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,6 +11,9 @@ use tokio::time::timeout;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path};
 use crate::answers::Done;
 use crate::answers::sagas::{SagaBegun, SagaList};
+
+/// The usual size of the records of a saga, besides its definition and its input.
+const PROGRESS_BYTES: usize = 1 << 10;
 
 /// A saga to begin.
 #[derive(Debug, Deserialize)]
@@ -67,8 +70,9 @@ pub(super) async fn begin(
     Parsed(asked): Parsed<SagaBegin>,
 ) -> JsonResult<SagaBegun> {
     let bytes = asked.definition.to_string().len() + asked.input.to_string().len();
-    admit_item(&door.mesh, &meshwork_sync::Key::new("sagas", b"*")?, bytes).await?;
     let definition = read(&saga, asked.definition)?;
+    let name = meshwork_sync::Key::new("sagas", saga.as_bytes())?;
+    admit_jobs(&door.mesh, name, bytes + PROGRESS_BYTES).await??;
     let run = asked.run.as_deref();
     let saga = door.calls.begin(definition, &asked.input, run).await?;
     Ok(Json(SagaBegun { saga }))

@@ -74,3 +74,28 @@ async fn folders_that_cannot_be_synced_are_refused() {
     apps.0.stop().await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_folder_is_not_in_sync_while_its_node_lacks_the_grant() {
+    let (home, album) = (Home::open().await, tempfile::tempdir().unwrap());
+    let other = home.joined().await;
+    let folder = json!({"folder": album.path().canonicalize().unwrap(), "target": "photos"});
+    other.change("/v1/folders", folder.to_string()).await;
+    for (grant, state) in [
+        ("photos/", "synced"),
+        ("bank/", "failed"),
+        ("photos/", "synced"),
+    ] {
+        let limits = json!({"member": other.mesh.id().to_string(), "write": [grant]}).to_string();
+        until(grant, async || {
+            home.post("/v1/members/limit", &limits).await.status == 200
+        })
+        .await;
+        until(state, async || {
+            other.read("/v1/folders").await["folders"][0]["state"] == state
+        })
+        .await;
+    }
+    tokio::join!(other.close(), home.close());
+}

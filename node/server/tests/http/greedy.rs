@@ -30,6 +30,7 @@ fn serve(home: &Home) -> (Http, [User; 2]) {
     let issuer = TrialIssuer::new(b"");
     let grants = [
         "share p/",
+        "write queues/",
         "write u/{sub}/",
         "write k/{sub}/",
         "write f/{sub}/",
@@ -236,4 +237,49 @@ async fn the_share_of_strong_keys_holds_on_every_node_until_a_key_is_deleted() {
     drop(locks);
     tokio::join!(here.stop(), there.stop());
     tokio::join!(other.close(), home.close());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn the_jobs_of_a_user_take_a_small_part_of_the_strong_group() {
+    let home = Home::voting().await;
+    let (_apps, [ann, ben]) = serve(&home);
+    let push = ("POST /v1/queues/mail", &*"j".repeat(60_000));
+    assert_eq!(ann.exhaust(push, "jobs and sagas").await.len(), 140);
+    ben.take(push, 0).await.unwrap();
+    ben.exhaust(("POST /v1/queues/q#", "j"), "sequences").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_removes_the_names_in_the_shares_of_users() {
+    let home = Home::voting().await;
+    let (_apps, users) = serve(&home);
+    for user in &users {
+        user.send("PUT /v1/strong/keys/n/~/a", "1").await.good();
+        user.send("POST /v1/strong/sequences/u/~/a", "{}")
+            .await
+            .good();
+    }
+    home.delete("/v1/strong/keys/n/ann/a").await;
+    home.change("/v1/erasures", r#"{"prefixes": ["u/ann/"]}"#)
+        .await;
+    let options = meshwork_node::Options::default();
+    let mut sets = meshwork_node::Names::new(
+        home.mesh.clone(),
+        "meshwork.fleet",
+        b"share/".to_vec(),
+        options,
+    );
+    let mut stored = String::new();
+    while let Some(key) = sets.next().await.unwrap() {
+        let found = home
+            .mesh
+            .read(&key, meshwork_crdt::CausalContext::new(), options)
+            .await;
+        stored += &String::from_utf8_lossy(&found.unwrap().object.encode());
+    }
+    assert_eq!(
+        ["ann/a", "ben/a"].map(|it| stored.matches(it).count()),
+        [0, 2]
+    );
 }

@@ -91,7 +91,12 @@ pub enum StoreContent {
 impl ContentStore {
     /// Uses the contents in a data folder. This reads nothing.
     pub fn new(data_folder: &Path) -> Self {
-        let measure = |folder: &Path| meshwork_base::platform::available_space(folder);
+        let measure = |folder: &Path| {
+            // Each of the last inodes counts as 1 MiB, so that the reserve keeps some for the records.
+            let inodes = meshwork_base::platform::free_inodes(folder).filter(|it| *it < 192);
+            let bytes = meshwork_base::platform::available_space(folder)?;
+            Ok(inodes.map_or(bytes, |it| bytes.min(it << 20)))
+        };
         Self::on(Arc::new(MachineDisk), data_folder, measure)
     }
 

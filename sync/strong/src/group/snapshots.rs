@@ -136,7 +136,7 @@ impl Group {
         // Members that fetch the current snapshot would have to start again with the new one.
         let wait = !self.fetching.is_empty() && self.since_snapshot / FETCH_PATIENCE < enough;
         let is_urgent = self.log().base().index < self.compact_through;
-        let due = (is_urgent || self.since_snapshot >= enough) && !wait;
+        let due = (is_urgent || self.is_worth_its_room(enough)) && !wait;
         // A second snapshot at the same entry would have the same keys for its parts, and these are
         // deleted when it replaces the first one.
         let new = self.applied > self.log().snapshot().index;
@@ -154,6 +154,18 @@ impl Group {
         let (head, parts) = encode_snapshot(&self.state, base, config);
         self.since_snapshot = 0;
         self.making = Some(Making { head, parts });
+    }
+
+    /// Returns whether the log is long enough for a snapshot. A snapshot that fills the disk would
+    /// stop the group, but a small snapshot frees the space of deleted keys.
+    fn is_worth_its_room(&self, enough: usize) -> bool {
+        const SMALL_BYTES: usize = 1 << 20;
+        let (bytes, is_due) = (self.state.stored_bytes(), self.since_snapshot >= enough);
+        let has_room = |bytes: usize| self.store.bytes_free() / 3 >= bytes as u64;
+        match bytes <= SMALL_BYTES {
+            true => is_due || (self.log().bytes() > 4 * SMALL_BYTES && !has_room(SMALL_BYTES)),
+            false => is_due && has_room(bytes),
+        }
     }
 
     /// Returns whether a member has joined after the last snapshot, and lacks entries from before

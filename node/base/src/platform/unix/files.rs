@@ -18,6 +18,19 @@ pub fn file_number(path: &Path) -> io::Result<(u64, u64)> {
     fs::metadata(path).map(|found| (found.dev(), found.ino()))
 }
 
+/// Returns the number of files that a disk can still take, if it has such a limit.
+pub fn free_inodes(folder: &Path) -> Option<u64> {
+    let found = rustix::fs::statvfs(folder)
+        .ok()
+        .filter(|it| it.f_files > 0)?;
+    // Some network file systems always report 0.
+    let probe = folder.join("inode-probe");
+    if found.f_ffree == 0 && File::create(&probe).is_ok() {
+        return fs::remove_file(probe).ok().and(None);
+    }
+    Some(found.f_ffree)
+}
+
 /// Returns the creation time of a file, if its file system stores it.
 pub fn birth_time(metadata: &Metadata) -> Option<SystemTime> {
     metadata.created().ok()

@@ -12,6 +12,11 @@ use winsafe::co::{ERROR, FILE_FLAG};
 /// cannot read the locked file itself.
 pub const PID_FILE: &str = "lock.pid";
 
+/// Returns `None`, because only its space limits the number of files on a disk.
+pub const fn free_inodes(_folder: &Path) -> Option<u64> {
+    None
+}
+
 /// The errors of a file system that lacks a function.
 pub(super) const UNSUPPORTED: &[ERROR] = &[
     ERROR::INVALID_FUNCTION,

@@ -42,6 +42,10 @@ pub struct Limits {
     pub queries: SharedPool,
     /// The bytes of messages on topics.
     pub messages: SharedRate,
+    /// The bytes of new jobs and sagas.
+    pub(crate) jobs: SharedRate,
+    /// One turn for each user to exceed a quota during a move.
+    pub(crate) moves: SharedPool,
     /// One turn for each user to add to the state of the strong group.
     pub(crate) strong_turns: SharedPool,
     /// Memory for large request bodies and responses.
@@ -78,6 +82,8 @@ impl Default for Limits {
             documents: SharedPool::of_shares(QuotaKind::Documents, 4_096),
             queries: SharedPool::of_shares(QuotaKind::Queries, 4),
             messages: SharedRate::new(QuotaKind::Messages, 512 << 10, Duration::from_secs(1)),
+            jobs: SharedRate::new(QuotaKind::Jobs, 8 << 20, Duration::from_hours(24)),
+            moves: SharedPool::of_shares(QuotaKind::Requests, 1),
             strong_turns: SharedPool::of_shares(QuotaKind::Requests, 1),
             room: Room::default(),
             editors: SharedPool::new(QuotaKind::Documents, EDITORS_MAX, EDITORS_MAX / 2),

@@ -152,7 +152,7 @@ impl SharedRate {
         let Some(user) = user else { return Ok(()) };
         let (now, mut users) = (Instant::now(), self.users.lock());
         let empty = users.entry(user, || now, |it| *it > now);
-        if *empty > now + self.period {
+        if *empty > now + self.period || amount > self.share as usize {
             return Err(OverQuota::new(self.kind, user, self.share.into()));
         }
         *empty =
@@ -219,12 +219,14 @@ mod tests {
         let rate = SharedRate::new(QuotaKind::Messages, 10, Duration::from_hours(24));
         for (user, is_left) in [
             (ANN, true),
+            (ANN, true),
             (ANN, false),
             (Some("ben"), true),
             (None, true),
             (None, true),
         ] {
-            assert_eq!(rate.spend(user, 11).is_ok(), is_left);
+            assert_eq!(rate.spend(user, 6).is_ok(), is_left);
         }
+        assert!(rate.spend(Some("eve"), 11).is_err());
     }
 }
