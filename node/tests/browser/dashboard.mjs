@@ -3,6 +3,7 @@
 //
 // MESHWORK_URL              where the page is, such as http://localhost:7119/; the node runs with `--origin '*'`
 // MESHWORK_TOKEN            a token of the node that may do everything
+// MESHWORK_USERS            the tokens of the users ann and bob, with a comma; they have the grant `share p/`
 // MESHWORK_LINK             an address from `meshwork open --print`
 // MESHWORK_BROWSER_MODULES  the folder in which `npm install playwright-core` was run
 
@@ -220,6 +221,65 @@ const checks = {
     await shows(page, '#names button', `${space}-many/`);
   },
 
+  async 'keys are listed as folders, each once'(page) {
+    const root = `${space}-tree/`;
+    const names = ['a', 'a/', 'a0', 'ä/b/deep', ...Array.from({ length: 700 }, (_, at) => `a/${at}`)];
+    const changes = names.map(name => ({ key: root + name, put: '1' }));
+    while (changes.length) await api('POST', 'changes', JSON.stringify({ changes: changes.splice(0, 200) }));
+    const top = ['a', 'a/', 'a0', 'ä/'];
+    // A request that read all keys of `a/` would end before `a0`.
+    let after = '';
+    for (const name of top) {
+      const { names, next } = await api('GET', `names?folders=1&limit=1&prefix=${root}${after}`);
+      assert.deepEqual([names, Boolean(next)], [[root + name], name !== 'ä/']);
+      after = `&after=${next?.base64 ? Buffer.from(next.base64, 'base64').toString('hex').replace(/../g, '%$&') : next}`;
+    }
+    const lists = all => page.waitForFunction(all => [...document.querySelectorAll('#names span')].map(name => name.textContent).join() === all, all.join());
+    await signIn(page);
+    for (const name of [root, 'ä/', 'b/', 'deep']) await page.locator('#names').getByTitle(name, { exact: true }).click();
+    await shows(page, '#value h3', `${root}ä/b/deep`);
+    await page.locator('#trail button', { hasText: '-tree' }).click();
+    await lists(top);
+    await shows(page, '#page', '2 folders and 2 keys');
+    await api('PUT', `keys/${root}new/%FF/key`, '1');
+    await api('DELETE', `keys/${root}ä/b/deep`);
+    await lists(['a', 'a/', 'a0', 'new/']);
+    await page.getByTitle('new/').click();
+    await lists(['\\xff/key']);
+  },
+
+  async 'users are shown with their replicas, refused writes, projects and usage'(page) {
+    const [ann, bob] = setting('MESHWORK_USERS').split(',');
+    const project = 'p/@ann/roof/';
+    await api('PUT', 'quotas', '{"prefix":"p/@{sub}/","keys":1}');
+    const { code } = await api('POST', 'projects/invitations', JSON.stringify({ project, role: 'reader' }), ann);
+    await api('POST', 'projects/members', JSON.stringify({ code }), bob);
+    const app = await page.context().newPage();
+    await app.goto(new URL('/health', url).href);
+    await app.evaluate(async ([token, project]) => {
+      const { Meshwork } = await import('/meshwork.js');
+      const mesh = await Meshwork.open({ url: location.origin, token, keep: ['p/'] });
+      await mesh.put(`${project}first`, '1').saved;
+      await mesh.put(`${project}socket`, '1').saved.catch(() => {});
+    }, [ann, project]);
+    await fetch(new URL(`/v1/keys/${project}once`, url), { method: 'PUT', body: '1', headers: { Authorization: `Bearer ${ann}`, 'Idempotency-Key': space } });
+    await assert.rejects(api('PUT', `keys/${project}tür`, '1', bob), /403/);
+    await assert.rejects(api('GET', 'keys/p/@ann/private/read', undefined, bob), /403/);
+    await api('POST', 'changes', JSON.stringify({ changes: [{ key: `${project}batch`, put: '1' }] }), bob);
+
+    await signIn(page);
+    await page.locator('#people summary', { hasText: /ann 2 refused writes1 replica connected/ }).click();
+    await page.locator('#people summary', { hasText: 'bob 2 refused writes' }).click();
+    for (const row of [/roof\/socket.*quota.*replica/, /roof\/once.*quota.*HTTP/, /roof\/tür.*may write/, /roof\/batch.*may write/]) await shows(page, '#people ol li', row);
+    await shows(page, '#largest li', /p\/@ann\/.*1 of 1 keys/);
+    await openKey(page, `${project}first`);
+    await shows(page, '#project', 'Shared with bob as reader.');
+    await app.close();
+    await page.fill('#user-find', 'AN');
+    await shows(page, '#users-said', '1 matching user');
+    await shows(page, '#people ul li', 'disconnected');
+  },
+
   async 'a namespace is queried with SQL, once and after each change'(page) {
     const table = `sql_${process.pid}`;
     await api('PUT', `keys/${table}/a`, '{"title":"<b>tea</b>","due":9007199254740993}');
@@ -286,12 +346,16 @@ const checks = {
   async 'meshes of all sizes fit on all screens, light and dark'(page) {
     for (const size of [1, 3, 7, 30]) {
       await openMesh(page, size);
-      for (const [width, colorScheme] of [[400, 'dark'], [1280, 'light'], [1920, 'dark']]) {
+      for (const [width, colorScheme] of [[390, 'dark'], [1280, 'light'], [1920, 'dark']]) {
         await page.setViewportSize({ width, height: 900 });
         await page.emulateMedia({ colorScheme });
         await page.waitForTimeout(200);
         const at = `${size} members at ${width} pixels`;
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${at} scroll sideways`);
+        if (size === 1 && width === 390) {
+          const [totals, cure] = await Promise.all(['#totals', '#cure'].map(part => page.locator(part).boundingBox()));
+          assert.ok(totals.y < cure.y, 'a button splits the headline from its subline');
+        }
         assert.deepEqual(await paleTexts(page), [], at);
         const overlaps = await page.evaluate(() => {
           const boxes = [...document.querySelectorAll('#map text')].map(text => [text.textContent, text.getBoundingClientRect()]);

@@ -67,6 +67,8 @@ export function meshOf(size, changes = {}) {
     'sagas': many ? { open: [{ saga: 'order/1007', state: 'running', begun_ms: now - 60000 }, { saga: 'order/1006', state: 'waiting', waits_for: 'the service stripe', begun_ms: now - 600000 }], ended: [{ saga: 'order/1005', state: 'done', begun_ms: now - 6e6, ended_ms: now - 5e6 }] } : { open: [], ended: [] },
     'sagas/order/runs/1007': { state: 'running', steps: [{ step: 'reserve', state: 'done', attempts: 1 }, { step: 'pay', state: 'stuck', attempts: 3, problem: MARKUP }, { step: 'ship', state: 'ahead', attempts: 0 }] },
     'tokens': { tokens: many ? [{ id: 'a', name: 'todo-app', may: ['write notes/'], created_ms: 0, expires_ms: now + 8e9, used_ms: now - 4000, open: 3 }, { id: 'b', name: MARKUP, may: ['read everything'], created_ms: 0, expires_ms: null }] : [] },
+    'users': { total: 40, users: [{ user: id(7), name: MARKUP, seen_ms: now, replicas: [{ id: id(1), open: 1, since_ms: now }], refused: 3, refusals: [{ key: `notes/${MARKUP}`, reason: MARKUP, via: 'HTTP', at_ms: now }] }] },
+    'usage': { usage: [{ prefix: `users/${id(7)}${MARKUP}/`, bytes: 4e6, bytes_max: 1e9, history_bytes: 0, keys: 12, keys_max: null, projects: null }] },
     'deleted': { deleted: [{ key: 'notes/old', at_ms: now - 1e6 }], silent: [] },
     'doctor': { advice: [`UDP does not get through. ${MARKUP}`] },
     ...changes.answers,

@@ -4,7 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::site::{Site, run_script};
+use meshwork_server::internals::TrialIssuer;
+
+use crate::recovery::{store_sign_in_keys, words};
+use crate::site::{Site, free_address, run_script};
 
 /// The folder with `playwright-core`, if Node.js and a browser are installed too.
 fn modules() -> Option<PathBuf> {
@@ -42,12 +45,22 @@ fn the_page_shows_the_node() {
         return;
     };
     let mut site = Site::founded("one");
-    let url = open_apps(&mut site);
+    site.stop();
+    let address = free_address().to_string();
+    let (url, options) = (
+        format!("http://{address}"),
+        store_sign_in_keys(&site, &address),
+    );
+    site.up_with(&[words(&options), vec!["--origin=*", "--grant=share p/"]].concat());
+    let users = ["ann", "bob"]
+        .map(|it| TrialIssuer::new(b"").token_from(&url, it))
+        .join(",");
     let token = site.ok(&["token", "create", "page", "--admin"]);
     let script = root().join("node/tests/browser/dashboard.mjs");
     let link = site.ok(&["open", "--print"]);
     let settings = [
         ("MESHWORK_LINK", link.trim()),
+        ("MESHWORK_USERS", users.as_str()),
         ("MESHWORK_URL", url.as_str()),
         ("MESHWORK_TOKEN", token.trim()),
     ];

@@ -15,9 +15,10 @@ use super::changes::{Asked, ShownAnswer, apply_list};
 use super::ops::Data;
 use super::request::{KeyRequest, KeylessRequest};
 use super::strong_txn::parse;
-use super::{DoorFailure, Json, JsonResult, Parsed};
+use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::answers::bytes::Bytes;
 use crate::answers::keys::{CHANGES_MAX, ChangeOutcome, ChangeOutcomes};
+use crate::answers::users::RefusedWrite;
 
 /// The changes of several keys.
 #[derive(Deserialize)]
@@ -51,6 +52,7 @@ const AT_ONCE: usize = 256;
 const BEGUN_WITHIN: Duration = Duration::from_secs(60);
 
 pub(super) async fn change(
+    door: Door,
     asked: KeylessRequest,
     Extension(access): Extension<Access>,
     Parsed(WantedChanges { changes }): Parsed<WantedChanges>,
@@ -59,7 +61,7 @@ pub(super) async fn change(
         let message = format!("a request can have at most {CHANGES_MAX} changes: send several");
         return Err(DoorFailure::too_large(message));
     }
-    let (asked, access, begun) = (&asked, &access, Instant::now());
+    let (users, asked, access, begun) = (&door.users, &asked, &access, Instant::now());
     let mut answers = Vec::with_capacity(changes.len());
     for round in rounds(changes) {
         let round = stream::iter(round).map(|change| async move {
@@ -68,6 +70,12 @@ pub(super) async fn change(
                 Ok(key) => carry_out(&asked.clone().into_request(key), change).await,
                 Err(failure) => Err(failure),
             };
+            if let Err(failure) = &done
+                && failure.is_refusal()
+            {
+                let write = RefusedWrite::new(&key.0, &failure.message, "HTTP");
+                users.note_refusal(access.client(), write);
+            }
             let answer = done.unwrap_or_else(|failure| ChangeOutcome {
                 error: Some(failure.reason()),
                 ..ChangeOutcome::default()

@@ -32,6 +32,10 @@ pub(super) struct NamesQuery {
     /// at most 200 names.
     #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
     values: Option<u8>,
+    /// `1` lists the keys with a further slash after the prefix as folders, such as `notes/2026/`.
+    /// The node skips the keys within a folder. Continue only with `next`.
+    #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
+    folders: Option<u8>,
 }
 
 pub(super) async fn list(
@@ -46,6 +50,11 @@ pub(super) async fn list(
     let with_values = is_one("values", asked.values)?;
     if with_values && prefix.is_none() {
         let message = "values=1 needs a prefix, such as prefix=notes/";
+        return Err(DoorFailure::bad("bad_query", message));
+    }
+    let as_folders = is_one("folders", asked.folders)?;
+    if as_folders && with_values {
+        let message = "folders have no values: leave out folders=1 or values=1";
         return Err(DoorFailure::bad("bad_query", message));
     }
     let names_max = match with_values {
@@ -67,7 +76,10 @@ pub(super) async fn list(
         next,
         missing,
         stale,
-    } = door.mesh.list(list).await?;
+    } = match as_folders {
+        true => list_folders(&door, list).await?,
+        false => door.mesh.list(list).await?,
+    };
     let whole = |name: Vec<u8>| match &namespace {
         Some(namespace) => Bytes([namespace.as_bytes(), b"/", &*name].concat().into()),
         None => Bytes(name.into()),
@@ -87,6 +99,52 @@ pub(super) async fn list(
         missing,
         stale,
     }))
+}
+
+/// Lists keys and folders. The listing seeks past each folder, so its cost follows the page.
+async fn list_folders(door: &Door, mut list: List) -> Result<Listed, DoorFailure> {
+    const SEEKS_MAX: usize = 32;
+    const NAMES_PER_SEEK: usize = 16;
+    let depth = list.prefix.as_ref().map_or(0, |it| it.name.len());
+    let names_max = std::mem::replace(&mut list.names_max, NAMES_PER_SEEK).min(1_000);
+    let (mut names, mut missing, mut stale) = (Vec::new(), 0, false);
+    'page: for _ in 0..SEEKS_MAX {
+        let (part, before) = (door.mesh.list(list.clone()).await?, names.len());
+        (missing, stale) = (part.missing.max(missing), stale || part.stale);
+        for mut name in part.names {
+            if list.after.as_ref().is_some_and(|after| name <= *after) {
+                continue;
+            }
+            if names.len() == names_max {
+                break 'page;
+            }
+            let folder = folder_of(&name, depth).map(Vec::from);
+            names.push(folder.as_ref().unwrap_or(&name).clone());
+            if let Some(folder) = folder {
+                name = folder;
+                name.resize(Key::NAME_BYTES_MAX, u8::MAX);
+            }
+            list.after = Some(name);
+        }
+        list.after = part.next.and_then(|next| list.after.take().max(Some(next)));
+        if list.after.is_none() {
+            break;
+        }
+        list.names_max = NAMES_PER_SEEK + 2 * (names.len() - before);
+    }
+    Ok(Listed {
+        names,
+        next: list.after,
+        missing,
+        stale,
+    })
+}
+
+/// Returns a name up to its first slash after `depth` bytes. A folder has to be UTF-8, because no
+/// `prefix` could open it otherwise.
+fn folder_of(name: &[u8], depth: usize) -> Option<&str> {
+    let slash = name.iter().skip(depth).position(|it| *it == b'/')?;
+    str::from_utf8(name.get(..=depth + slash)?).ok()
 }
 
 /// Returns the bytes of `after`, which need not be valid UTF-8.

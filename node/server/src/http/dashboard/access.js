@@ -53,3 +53,37 @@ async function createToken(event) {
   }
   await poll('tokens');
 }
+
+// ---- Signed-in users ----
+function readUsers() {
+  return call('GET', `users?limit=8&find=${encodeURIComponent($('user-find').value.trim())}`);
+}
+
+/** @param {{ users: object[], total: number }} answer */
+function showUsers({ users, total }) {
+  const find = $('user-find').value;
+  $('signed-in').hidden = $('to-users').hidden = !total && !find;
+  setText($('users-said'), `${users.length < total ? `${users.length} of ` : ''}${many(total, find ? 'matching user' : 'recent user')} of this node`);
+  keep($('people'), users, ({ user }) => user, userItem, fillUser);
+}
+
+const userItem = () => el('li', {}, el('details', {}, el('summary', {}, el('b'), ' ', el('span', { className: 'why' }), el('small')),
+  el('ul', { 'aria-label': 'Replicas', className: 'muted' }), el('ol', { 'aria-label': 'Refused writes' })));
+/** Users choose their names, so the subject is always shown. @param {{ user: string, name: ?string }} user */
+const userTitle = ({ user, name }) => oneLine(name && name !== user ? `${name} (${user})` : user);
+
+/** @param {HTMLElement} item @param {object} user an element of `GET /v1/users` */
+function fillUser(item, user) {
+  const [summary, replicas, refusals] = item.firstChild.children;
+  const [title, refused, facts] = summary.children;
+  const connected = user.replicas.filter(({ open }) => open).length;
+  setText(title, userTitle(user));
+  title.className = `state${connected ? ' alive' : ''}`;
+  setText(refused, user.refused ? many(user.refused, 'refused write') : '');
+  setText(facts, `${connected ? `${many(connected, 'replica')} connected · ` : ''}last active ${ago(user.seen_ms)}`);
+  const lines = user.replicas.map(({ id, open, since_ms: since }) => `Replica ${id.slice(0, 8)} ${open ? 'connected' : 'disconnected'} ${ago(since)}`);
+  keep(replicas, lines.length ? lines : ['No replica has connected.'], (_, at) => at, () => el('li'), setText);
+  keep(refusals, user.refusals, ({ key, reason }) => toJson([key, reason]),
+    ({ key, reason }) => el('li', {}, el('p', { className: 'name' }, breakable(oneLine(key))), el('p', { className: 'why' }, reason), el('small')),
+    (row, { via, at_ms: at }) => setText(row.lastChild, `${ago(at)} · ${via.slice(0, 16)}`));
+}

@@ -53,7 +53,8 @@ const parts = {
   'work': { every: 5000, within: 'work', read: readWork, show: showWork },
   'tokens': { every: 10000, within: 'access', show: showTokens, needs: 'admin' },
   'leaves': { every: 10000, within: 'fleet', read: readLeaves, show: showLeaves, needs: 'admin' },
-  'usage?limit=8': { every: 30000, within: 'users', show: showUsers, needs: 'admin' },
+  'usage?limit=8': { every: 30000, within: 'users', show: showLargest, needs: 'admin' },
+  'users': { every: 5000, within: 'signed-in', read: readUsers, show: showUsers, needs: 'admin' },
   'names': { within: 'data' },
 };
 

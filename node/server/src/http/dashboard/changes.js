@@ -38,8 +38,9 @@ function hear({ type, ...one }) {
   if (name === identity(pane.key)) stream.touched = one;
   if (one.values || one.deleted) shelf.previews.set(name, shorten(brief(one), 120));
   else shelf.previews.delete(name);
-  const isListed = shelf.names.some(shown => identity(shown) === name);
-  if (Boolean(one.deleted) === isListed && oneLine(one.key).startsWith(shelf.find)) stream.listing ??= setTimeout(() => { stream.listing = null; list(); }, 2000);
+  const entry = entryOf(one.key);
+  const isListed = shelf.names.some(shown => identity(shown) === identity(entry));
+  if (entry && Boolean(one.deleted) === isListed) stream.listing ??= setTimeout(() => { stream.listing = null; list(); }, 2000);
   stream.timer ??= setTimeout(showChanges, 200);
 }
 
@@ -51,7 +52,7 @@ function showChanges() {
   showNames();
   if (pane.key === null) preview(shelf.turn).catch(() => {});
   for (const change of fresh.values()) {
-    const open = button(nameOf(change.key), () => openKey(change.key), { className: 'plain' });
+    const open = button(breakable(nameOf(change.key)), () => openKey(change.key), { className: 'plain' });
     log.prepend(el('li', {}, el('time', {}, clock(change.at)), el('span', { className: 'name' }, open, shorten(brief(change), 120))));
   }
   while (log.children.length > 40) log.lastChild.remove();

@@ -16,6 +16,8 @@ function el(tag, properties = {}, ...children) {
 
 const button = (label, click, properties = {}) => el('button', { type: 'button', click, ...properties }, label);
 const setText = (node, text) => { if (node.textContent !== text) node.textContent = text; };
+/** Lets a key wrap after its slashes. @param {string} key */
+const breakable = key => key.split(/(?<=\/)/).flatMap(part => [part, el('wbr')]);
 /** Gives each item its child of `parent`. Children that exist already stay, and with them focus and selection. */
 function keep(parent, items, nameOf, make, fill) {
   const old = new Map([...parent.children].map(child => [child.dataset.of, child]));

@@ -25,7 +25,7 @@ async function openKey(key) {
   try { address(key); } catch (error) { return say(error.message, 'bad'); }
   if (!canLeave(key)) return;
   changeKey(key);
-  if (!shelf.find.includes('/') || !oneLine(key).startsWith(shelf.find)) browse(`${namespaceOf(key)}/`);
+  if (!shelf.find.includes('/') || identity(entryOf(key)) !== identity(key)) browse(folderOf(key));
   remember();
   showNames();
   follow(namespaceOf(key));
@@ -73,7 +73,7 @@ function showKey(now) {
   const values = now?.values ?? [{ kind: pane.kind, value: KINDS[pane.kind]?.empty }];
   const kind = now && el('span', { className: 'chip', title: (KINDS[values[0].kind] ?? OTHER).about }, values[0].kind);
   $('value').replaceChildren(
-    el('div', { className: 'title' }, el('h3', { className: 'name', tabIndex: -1 }, oneLine(pane.key)), kind ?? '', now ? sureButton('Delete', 'Delete it on all members?', remove, { name: 'delete' }) : beginning(),
+    el('div', { className: 'title' }, el('h3', { className: 'name', tabIndex: -1 }, breakable(oneLine(pane.key))), kind ?? '', now ? sureButton('Delete', 'Delete it on all members?', remove, { name: 'delete' }) : beginning(),
       button('×', () => close() && browse(shelf.find), { name: 'close', 'aria-label': 'Close this key', className: 'plain' })),
     ...facts.map(fact => el('p', { className: 'muted' }, fact)), ...values.map(value => showValue(value, change, value.kind)));
   const controls = [...$('value').querySelectorAll('[name]')];

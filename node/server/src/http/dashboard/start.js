@@ -71,6 +71,7 @@ function start() {
   on('lock-form', 'submit', lookUpLock);
   on('token-form', 'submit', createToken);
   on('leaf-id', 'input', () => poll('leaves'));
+  on('user-find', 'input', () => poll('users'));
   on('queries', 'toggle', proposeQuery);
   on('query-form', 'submit', runQuery);
   on('past', 'toggle', showPast);
@@ -81,7 +82,7 @@ function start() {
     event.preventDefault();
     clearTimeout(typing);
     const find = $('find').value;
-    /\/./.test(find) ? openKey(find) : browse(find.replace(/[^/]$/, '$&/'));
+    /\/.*[^/]$/.test(find) ? openKey(find) : browse(find.replace(/[^/]$/, '$&/'));
   });
   on('back', 'click', () => browse(shelf.find, shelf.afters.slice(0, -1)));
   on('on', 'click', () => browse(shelf.find, [...shelf.afters, shelf.next]));

@@ -51,10 +51,10 @@ function chart(title, points, every, show) {
 }
 
 // ---- The prefixes with a quota that hold the most data ----
-function showUsers({ usage }) {
+function showLargest({ usage }) {
   $('users').hidden = !usage.length;
   const share = (used, max, show) => max === null ? show(used) : `${show(used)} of ${show(max)}`;
-  $('largest').replaceChildren(...usage.map(user => el('li', {}, el('span', {}, el('b', {}, user.prefix), el('small', {}, [
+  $('largest').replaceChildren(...usage.map(user => el('li', {}, el('span', {}, el('b', {}, breakable(user.prefix)), el('small', {}, [
     share(user.bytes, user.bytes_max, size),
     `${share(user.keys, user.keys_max, count)} keys`,
     user.projects !== null && `${share(user.projects, user.projects_max, count)} projects`,
