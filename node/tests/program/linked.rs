@@ -107,6 +107,16 @@ fn has_file(site: &Site, name: &str, repeats: usize) {
 }
 
 #[test]
+fn a_link_copies_records_that_break_the_schema_of_its_target() {
+    let (eu, us) = (Region::new("eu", "http"), Region::new("us", "http"));
+    us.site.given(&words("schema set shop/ -"), b"{}");
+    us.site.refuses(&words("put shop/tea black"), 6, "schema");
+    eu.site.does("put shop/tea green");
+    us.site.does(&eu.offer("us", "shop/").1);
+    us.site.soon_has("get shop/tea", "green");
+}
+
+#[test]
 fn opposite_links_carry_values_deletions_deadlines_and_files() {
     let (eu, us) = (Region::new("eu", "https"), Region::new("us", "https"));
     for command in [

@@ -49,13 +49,12 @@ async fn a_schema_holds_on_every_route() {
         ("PUT", "claims/c/a", WRONG, price),
         ("PUT", "claims/c/a", "{}", "ok"),
         ("POST", "keys/v/a", r#"[{"op":"add","amount":1}]"#, kind),
-        ("PATCH", "docs/v/a", r#"{"a":1}"#, kind),
+        ("POST", "docs/v/a", r#"{"fields":{"a":1}}"#, kind),
         ("PUT", "files/v/a", &"x".repeat(99_000), kind),
     ] {
         let reply = home.send(method, &format!("/v1/{path}"), body).await;
         assert_eq!(verdict(&reply), expected, "{method} {path}");
     }
-    assert_eq!(home.send("PUT", "/files/v/a", WRONG).await.status, 400);
     let write = |value| json!([{"key": "v/a", "do": {"op": "put", "value": value}}]);
     for (path, body) in [
         (
@@ -103,6 +102,8 @@ async fn creators_and_roles_come_from_the_token() {
         let reply = send(&apps, user, "PATCH /v1/keys/p/@ann/a/1", body).await;
         assert_eq!(verdict(&reply), expected, "{user} {body}");
     }
+    let webdav = send(&apps, "bob", "PUT /files/p/@ann/a/2", "text").await;
+    assert_eq!(webdav.status, 400);
     assert_eq!(send(&apps, "cy", "GET /v1/keys/q/a", "").await.status, 403);
 }
 
