@@ -10,6 +10,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::text::ids::ActorId;
 use crate::text::plain_change::CharacterId;
@@ -108,6 +109,40 @@ impl Characters {
             text.push_str(self.text_of(span));
         }
         text
+    }
+
+    /// Returns the places of the visible spans in `text`. A character never leaves its place.
+    pub(crate) fn visible_spans(&self) -> Vec<Range<usize>> {
+        let spans = self.blocks.iter().flat_map(|block| &block.spans);
+        let visible = spans.filter(|span| span.visible_len() > 0);
+        visible.map(|span| span.at..span.at + span.bytes).collect()
+    }
+
+    /// Compares the text with its earlier `visible_spans`, which can only have split or grown.
+    pub(crate) fn splices_since(&self, earlier: Vec<Range<usize>>) -> Option<Vec<[usize; 3]>> {
+        let (mut earlier, mut splices, mut at) = (earlier.into_iter().peekable(), Vec::new(), 0);
+        for span in self.blocks.iter().flat_map(|block| &block.spans) {
+            let mut old_bytes = 0;
+            if let Some(old) = earlier.peek_mut().filter(|old| old.start == span.at) {
+                old_bytes = span.bytes.min(old.len());
+                old.start += old_bytes;
+                earlier.next_if(Range::is_empty);
+            }
+            let (old, new) = self.text_of(span).split_at_checked(old_bytes)?;
+            let units = |text: &str| match span.bytes == span.len {
+                true => text.len(),
+                false => text.encode_utf16().count(),
+            };
+            let (kept, removed, inserted) = match span.deletions {
+                0 => (units(old), 0, units(new)),
+                _ => (0, units(old), 0),
+            };
+            if removed + inserted > 0 {
+                splices.push([at + kept, removed, inserted]);
+            }
+            at += kept + removed;
+        }
+        Some(splices)
     }
 
     /// Returns the approximate memory of the characters, in bytes.

@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::text::pack;
 use crate::text::plain::PlainText;
@@ -67,10 +68,29 @@ impl PlainEditor {
         Some(self.text.heads() != heads)
     }
 
+    /// Identifies the visible characters, for a later call of [`Self::splices_since`].
+    #[must_use]
+    pub fn visible_spans(&self) -> Vec<Range<usize>> {
+        self.text.elements.visible_spans()
+    }
+
+    /// Returns the edits since `earlier` from left to right: a position in the earlier text, the
+    /// removed length and the inserted length. These count UTF-16 code units.
+    #[must_use]
+    pub fn splices_since(&self, earlier: Vec<Range<usize>>) -> Option<Vec<[usize; 3]>> {
+        self.text.elements.splices_since(earlier)
+    }
+
     /// Returns the dots of the chunks that were read.
     #[must_use]
     pub const fn chunks_read(&self) -> &CausalContext {
         &self.read
+    }
+
+    /// Returns the hashes of the latest commits, which cover the whole history.
+    #[must_use]
+    pub fn heads(&self) -> Vec<[u8; 32]> {
+        self.text.heads()
     }
 
     /// Returns the text.

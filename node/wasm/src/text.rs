@@ -63,16 +63,27 @@ fn answer(
             let session: Vec<u8> = arguments.get("run").ok()?;
             *editor = PlainEditor::new(arguments.get("replica").ok()?, &session, payload.into());
         }
+        "open_template" => {
+            *editor = PlainEditor::new(ReplicaId::from_bytes([0; 8]), payload, Vec::new());
+        }
+        "heads" => *out = editor.as_ref()?.heads().concat(),
         "read" => *out = editor.as_ref()?.chunks_read().encode(),
         "follow" => {
             let (live, new): (_, Vec<(Dot, &[u8])>) = postcard::from_bytes(payload).ok()?;
             let mut carets =
                 Vec::from_iter(arguments.each("carets").filter_map(|it| it.parse().ok()));
-            let has_changed = editor.as_mut()?.follow(live, &new, &mut carets)?;
-            let carets = list(carets.iter().map(usize::to_string));
+            let editor = editor.as_mut()?;
+            let earlier = editor.visible_spans();
+            let has_changed = editor.follow(live, &new, &mut carets)?;
+            let splices = match has_changed {
+                true => editor.splices_since(earlier)?,
+                false => Vec::new(),
+            };
+            let numbers = |all: &[usize]| list(all.iter().map(usize::to_string));
             return Some(object(&[
                 ("hasChanged", has_changed.json()),
-                ("carets", carets),
+                ("carets", numbers(&carets)),
+                ("splices", list(splices.iter().map(|it| numbers(it)))),
             ]));
         }
         "recover" => *out = recover(arguments, payload)?.into(),

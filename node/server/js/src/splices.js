@@ -1,5 +1,11 @@
 // Positions in strings. JavaScript counts UTF-16 code units, and documents count code points.
 
+/**
+ * The splices of one edit are listed from left to right, with positions in the text before the edit.
+ * @internal
+ * @typedef {[at: number, remove: number, insert: string]} TextSplice
+ */
+
 const SURROGATE_PAIRS = /[\ud800-\udbff][\udc00-\udfff]/g;
 
 /** @type {(text: string, at: number) => boolean} */
@@ -35,7 +41,7 @@ export function widePosition(text, length, pairs = SURROGATE_PAIRS) {
  * @param {string} before
  * @param {string} after
  * @param {number} [caret] A position in `after`.
- * @returns {[at: number, remove: number, insert: string]}
+ * @returns {TextSplice}
  */
 export function spliceBetween(before, after, caret = 0) {
   const shared = Math.min(before.length, after.length);
@@ -50,3 +56,18 @@ export function spliceBetween(before, after, caret = 0) {
   if (splitsPair(before, before.length - end) || splitsPair(after, after.length - end)) end -= 1;
   return [start, before.length - start - end, after.slice(start, after.length - end)];
 }
+
+/**
+ * Limits a splice to the text. An edit inside a surrogate pair applies to the whole character.
+ * @type {(text: string, splice: TextSplice) => TextSplice}
+ */
+export function fittedSplice(text, [at, remove, insert]) {
+  const start = Math.min(at - Number(splitsPair(text, at)), text.length);
+  return [start, remove && Math.min(at + remove + Number(splitsPair(text, at + remove)), text.length) - start, wellFormed(insert)];
+}
+
+/** @type {(text: string, splices: TextSplice[]) => string} */
+export const withSplices = (text, splices) => splices.reduceRight((all, [at, remove, insert]) => all.slice(0, at) + insert + all.slice(at + remove), text);
+
+/** @type {(caret: number, splices: TextSplice[]) => number} */
+export const movedCaret = (caret, splices) => splices.reduceRight((moved, [at, remove, insert]) => moved <= at ? moved : Math.max(moved - remove, at) + insert.length, caret);

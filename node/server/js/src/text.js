@@ -1,21 +1,24 @@
 // A text in a replica. An editor in its own WebAssembly instance reads and writes its chunks.
 
-import { Core, UTF8, compileEditor, randomBytes } from './core.js';
+import { Core, UTF8, compileEditor, entryOfListed, randomBytes } from './core.js';
 import { bytesOf, dataOf, textOf } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { LocalChange } from './local-changes.js';
-import { narrowLength, spliceBetween, splitsPair, wellFormed, widePosition } from './splices.js';
+import { fittedSplice, movedCaret, narrowLength, splitsPair, wellFormed, widePosition, withSplices } from './splices.js';
 import { Store, deferred } from './store.js';
 import { TextField } from './text-field.js';
+import { TextHistory } from './text-history.js';
+import { mergedSplices } from './text-merge.js';
 /** @import { Listed } from './core.js' */
 /** @import { Engine } from './engine.js' */
+/** @import { TextSplice } from './splices.js' */
 /** @import { Data } from './types.js' */
 
 /** The estimated bytes after which a commit ends. With one more piece, it fits into a change. */
 const COMMIT_BYTES = 100_000;
 /** The code units that one piece of a splice inserts or removes, and the most bytes for each. */
 const [PIECE_UNITS, UNIT_BYTES] = [8_000, 12];
-/** The bytes of a text, which leave room for its metadata within the limit of a key. */
+/** The bytes up to which a long edit may fill a key. The rest is left for metadata and for typing. */
 const TEXT_BYTES_MAX = 30 << 20;
 
 /** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
@@ -27,8 +30,11 @@ export class SharedText {
   #text = '';
   /** @type {Set<TextField>} */
   #fields = new Set();
-  /** @type {(() => void)[]} The edits that wait for the editor to load. */
+  /** @type {((editor: Core) => void)[]} The edits that wait for the editor to load. */
   #early = [];
+  /** @type {{ base: string, edited: string } | undefined} The latest early edit, if it is a `set`. */
+  #draft;
+  #history = new TextHistory();
   /** The estimated size of the edits since the last commit. */
   #openBytes = 0;
   /** @type {Uint8Array[]} The commits that no change has taken. */
@@ -73,10 +79,15 @@ export class SharedText {
     const { exports } = await WebAssembly.instantiate(await compileEditor());
     await this.#turn.promise;
     this.#editor = new Core(exports);
+    const preview = this.#text;
+    [this.#text, this.#draft] = ['', undefined];
     try {
       this.announce();
       if (this.error) throw this.error;
-      for (const edit of this.#early) edit();
+      for (const edit of this.#early) edit(this.#editor);
+    } catch (error) {
+      if (preview) this.takenBack = preview;
+      throw error;
     } finally {
       if (this.#early.splice(0).length) this.#store.update({});
     }
@@ -91,7 +102,7 @@ export class SharedText {
     this.#takenBack = text;
   }
 
-  /** The text, which is empty until it is `ready`. */
+  /** The text. Until it is `ready`, it has only the edits of this page. */
   get current() {
     return this.#engine.isHidden ? '' : this.#text;
   }
@@ -111,21 +122,81 @@ export class SharedText {
    */
   splice(at, remove, insert = '') {
     if (![at, remove].every(number => Number.isInteger(number) && number >= 0)) throw new RangeError('`splice` takes a position and a length that are not negative.');
-    return this.#edit(insert, inserted => [at, remove, inserted]);
+    checkText(insert);
+    return this.edit([[at, remove, insert]]);
   }
 
   /**
-   * Replaces the part of the text from its first to its last difference.
+   * Writes the differences from `base`, the text that the author saw, which is `current` by default.
+   * Passages that `base` lacks stay, so a call before `ready` removes no stored text.
    * @param {string} text
+   * @param {{ base?: string | undefined }} [options]
    * @returns {LocalChange}
    */
-  set(text) {
-    return this.#edit(text, whole => spliceBetween(this.#text, whole));
+  set(text, { base = this.#text } = {}) {
+    const texts = { base: wellFormed(checkText(base)), edited: wellFormed(checkText(text)) };
+    const splices = () => mergedSplices({ ...texts, present: this.#text });
+    if (this.#editor) return this.edit(splices());
+    this.#checkRoom(splices());
+    const change = this.#write(() => this.#applyOwn(splices()));
+    if (this.#draft?.edited === texts.base) {
+      texts.base = this.#draft.base;
+      this.#early.splice(-2, 1);
+    }
+    this.#preview(texts.edited, texts);
+    return change;
+  }
+
+  /**
+   * Gives a template to a key without a value. If several devices do so, the text has it once.
+   * @param {string} template
+   * @returns {LocalChange}
+   */
+  initialize(template) {
+    checkText(template);
+    this.#draft = undefined;
+    return this.#write(editor => {
+      const isEdited = this.#text || this.#openBytes || this.#commits.length || this.#storing.size;
+      if (isEdited || !entryOfListed(this.#engine.get(this.key)).deleted) return;
+      this.#checkRoom([[0, 0, template]]);
+      const commitAs = (/** @type {Uint8Array[]} */ actor) => {
+        this.#commits = [];
+        editor.call('open_template', {}, actor);
+        this.#splice([0, 0, wellFormed(template)]);
+        this.#commit();
+        return editor.call('heads').bytes;
+      };
+      // The actor is a hash of the commits, so all devices write the same bytes, and no actor has two histories.
+      commitAs([commitAs([])]);
+      this.#isSpoiled = true;
+      this.#follow(editor);
+    });
+  }
+
+  /** Whether this page has made an edit that `undo` can take back. */
+  get canUndo() { return !this.error && this.#history.done.length > 0; }
+  /** Whether `redo` can repeat an edit. */
+  get canRedo() { return !this.error && this.#history.undone.length > 0; }
+
+  /**
+   * Takes back the latest edit of this page, if there is any. The edits of others stay.
+   * @returns {LocalChange}
+   */
+  undo() {
+    return this.move('undo');
+  }
+
+  /**
+   * Repeats the edit that `undo` has taken back last, if no other edit of this page has followed.
+   * @returns {LocalChange}
+   */
+  redo() {
+    return this.move('redo');
   }
 
   /**
    * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
-   * @type {(element: HTMLTextAreaElement) => () => void}
+   * @type {(element: import('./types.js').TextArea) => () => void}
    */
   bind = element => {
     const field = new TextField(this, element);
@@ -152,27 +223,88 @@ export class SharedText {
   }
 
   /**
-   * @param {string} text
-   * @param {(text: string) => [number, number, string]} spliceOf
+   * @internal
+   * @param {TextSplice[]} splices
+   * @param {TextField} [field] The field in which the user has made the edit.
    */
-  #edit(text, spliceOf) {
-    if (typeof text !== 'string') throw new TypeError('A text is a string.');
+  edit(splices, field) {
+    this.#checkRoom(splices);
+    const change = this.#write(() => this.#applyOwn(splices, field));
+    if (!this.#editor) this.#preview(withSplices(this.#text, splices.map(splice => fittedSplice(this.#text, splice))));
+    return change;
+  }
+
+  /**
+   * @internal
+   * @param {'undo' | 'redo'} direction
+   * @param {TextField} [field]
+   */
+  move(direction, field) {
+    this.#draft = undefined;
+    return this.#write(() => this.#apply(this.#history.move(direction, this.#text), field));
+  }
+
+  /**
+   * Refuses a long edit as a whole. A node would accept its parts until the key is full.
+   * @param {TextSplice[]} splices
+   */
+  #checkRoom(splices) {
+    const inserted = splices.map(([, , insert]) => insert).join('');
+    if (inserted.length <= PIECE_UNITS || this.error) return;
+    const history = [this.#engine.core.call('chunks', { key: this.key }).bytes, ...this.#commits, bytesOf(this.#editor ? '' : this.#text)];
+    const room = history.reduce((left, { length }) => left - length, TEXT_BYTES_MAX);
+    if (inserted.length > room || bytesOf(inserted).length > room) {
+      throw new MeshworkError('too_large', 'A text has at most 30 MiB, including its deleted passages: continue under another key, or store it as a file.');
+    }
+  }
+
+  /**
+   * Runs an edit as soon as the editor has loaded, and returns its change.
+   * @param {(editor: Core) => void} edit
+   */
+  #write(edit) {
     if (this.error) throw this.error;
-    if (3 * (this.#text.length + text.length) > TEXT_BYTES_MAX) checkLength(this.#text, spliceOf(text));
-    const edit = () => this.#splice(...spliceOf(wellFormed(text)));
     const change = this.#waiting ??= this.#queue();
-    if (this.#editor) edit();
+    if (this.#editor) edit(this.#editor);
     else this.#early.push(edit);
     return change;
   }
 
-  /** @type {(at: number, remove: number, insert: string) => void} */
-  #splice(at, remove, insert) {
-    const [before, selections] = [this.#text, this.#selections()];
-    // An edit inside a surrogate pair applies to the whole character.
-    const [start, end] = [Math.min(at - Number(splitsPair(before, at)), before.length), at + remove + Number(remove > 0 && splitsPair(before, at + remove))];
-    const removed = remove ? before.slice(start, end) : '';
-    let position = narrowLength(before.slice(0, start));
+  /**
+   * Shows an early edit, because a controlled input drops a letter that `current` lacks.
+   * @type {(text: string, draft?: { base: string, edited: string }) => void}
+   */
+  #preview(text, draft) {
+    const isNew = text !== this.#text;
+    [this.#text, this.#draft] = [text, draft];
+    if (isNew) this.#show(this.#selections());
+  }
+
+  /** @type {(splices: TextSplice[], field?: TextField) => void} */
+  #applyOwn(splices, field) {
+    const fitted = splices.map(splice => fittedSplice(this.#text, splice)).filter(([, remove, insert]) => remove || insert);
+    if (!fitted.length) return;
+    this.#history.record(this.#text, fitted, { isComposing: this.#isComposing });
+    this.#apply(fitted, field);
+  }
+
+  /**
+   * Makes an edit, and puts the caret of its field behind it.
+   * @type {(splices: TextSplice[], field?: TextField) => void}
+   */
+  #apply(splices, field) {
+    const [after, last] = [withSplices(this.#text, splices), splices.at(-1)];
+    const end = last && last[0] + last[1] + after.length - this.#text.length;
+    const selections = [...this.#fields].flatMap(each => each.selection.map(caret => each === field ? end ?? caret : movedCaret(caret, splices)));
+    for (const splice of [...splices].reverse()) this.#splice(splice);
+    this.#text = after;
+    this.#show(selections);
+  }
+
+  /** @param {TextSplice} splice */
+  #splice([at, remove, insert]) {
+    const removed = this.#text.slice(at, at + remove);
+    let position = narrowLength(this.#text.slice(0, at));
     // Insertions come first, so that an interruption loses no text.
     for (let rest = insert; rest;) {
       const piece = rest.slice(0, PIECE_UNITS - Number(splitsPair(rest, PIECE_UNITS)));
@@ -180,9 +312,6 @@ export class SharedText {
       [position, rest] = [position + narrowLength(piece), rest.slice(piece.length)];
     }
     for (let left = narrowLength(removed); left > 0; left -= PIECE_UNITS) this.#splicePiece(position, Math.min(left, PIECE_UNITS), '');
-    if (!removed && !insert) return;
-    this.#text = before.slice(0, start) + insert + before.slice(start + removed.length);
-    this.#show(selections.map(caret => caret <= start ? caret : Math.max(caret - removed.length, start) + insert.length));
   }
 
   /** @type {(at: number, remove: number, insert: string) => void} */
@@ -200,24 +329,36 @@ export class SharedText {
   /** Queues a change for the edits until its turn. It takes their last commit, after other changes have stored the rest. */
   #queue() {
     const last = new LocalChange(this.#engine, this.key, {});
-    /** @type {LocalChange[]} */
-    const parts = [];
-    let count = 0;
+    /** @type {LocalChange | undefined} */
+    let part;
+    let left = 0;
     const fill = async () => {
-      if (!parts.length) count = await this.#endEdits();
-      const commit = count && this.#commits.shift();
+      if (!part) left = await this.#endEdits();
+      else if (part.state === 'refused') this.#refuse(this.#commits.splice(0, left), last, part.error);
+      const commit = left && this.#commits.shift();
       if (!commit) return undefined;
-      const change = parts.length + 1 < count ? new LocalChange(this.#engine, this.key, {}) : last;
-      change.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
-      this.#storing.set(change, commit);
-      parts.push(change);
-      const refused = change === last && parts.find(({ state }) => state === 'refused');
-      if (!refused) return { change };
-      this.#engine.changes.unstored.add(last);
-      this.#engine.changes.touched.add(textOf(this.key));
-      throw refused.error;
+      part = (left -= 1) ? new LocalChange(this.#engine, this.key, {}) : last;
+      part.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
+      this.#storing.set(part, commit);
+      return { change: part };
     };
     return this.#engine.write(last, { fill });
+  }
+
+  /**
+   * Refuses the commits behind a refused one together, because each refusal makes the editor read the whole document.
+   * @type {(commits: Uint8Array[], last: LocalChange, error: MeshworkError | undefined) => never}
+   */
+  #refuse(commits, last, error) {
+    for (const commit of commits) {
+      const change = commit === commits.at(-1) ? last : new LocalChange(this.#engine, this.key, {});
+      change.content = { chunk: dataOf(commit) };
+      this.#engine.changes.unstored.add(change);
+      if (change !== last) change.advance('refused', error);
+    }
+    this.#engine.changes.touched.add(textOf(this.key));
+    this.#isSpoiled = true;
+    throw error;
   }
 
   /** Commits the edits of the waiting change, and returns the number of their commits. */
@@ -249,7 +390,7 @@ export class SharedText {
       [this.error, this.#text] = [engine.ended, engine.isHidden ? '' : this.#text];
       return this.#show(this.#selections());
     }
-    if (!this.#editor || this.error?.code === 'closed' || [...this.#fields].some(field => field.isComposing)) return;
+    if (!this.#editor || this.error?.code === 'closed' || this.#isComposing) return;
     for (const change of this.#storing.keys()) {
       this.#isSpoiled ||= change.state === 'refused';
       if (change.state !== 'pending') this.#storing.delete(change);
@@ -272,6 +413,8 @@ export class SharedText {
       if (!answer.hasChanged && !isAnew) return;
       [this.#text, this.error] = [UTF8.decode(editor.call('text').bytes), undefined];
       if (isAnew && before && before !== this.#text) this.takenBack = before;
+      if (!isAnew) this.#history.follow(answer.splices);
+      else if (before !== this.#text) this.#history = new TextHistory();
       this.#show(answer.carets.map((/** @type {number} */ at) => widePosition(this.#text, at)));
     } catch (error) {
       this.#isSpoiled = true;
@@ -281,22 +424,24 @@ export class SharedText {
     }
   }
 
+  get #isComposing() {
+    return [...this.#fields].some(field => field.isComposing);
+  }
+
   #selections() {
     return [...this.#fields].flatMap(field => field.selection);
   }
 
   /** @param {number[]} selections Two positions for each field. */
   #show(selections) {
-    for (const field of this.#fields) field.show(selections.splice(0, 2), { isEditable: !this.error });
+    for (const field of this.#fields) field.show(selections.splice(0, 2), { isEditable: Boolean(this.#editor) && !this.error });
     // The edit of a listener must not overtake the early ones.
     if (!this.#editor || !this.#early.length) this.#store.update({});
   }
 }
 
-/** @type {(before: string, splice: [number, number, string]) => void} */
-function checkLength(before, [at, remove, insert]) {
-  const after = before.slice(0, at) + insert + before.slice(at + remove);
-  if (insert.length > remove && (after.length > TEXT_BYTES_MAX || bytesOf(after).length > TEXT_BYTES_MAX)) {
-    throw new MeshworkError('too_large', 'A text has at most 30 MiB: divide it among several keys, or store it as a file.');
-  }
+/** @param {string} text */
+function checkText(text) {
+  if (typeof text !== 'string') throw new TypeError('A text is a string.');
+  return text;
 }
