@@ -1,9 +1,14 @@
 // The contents of the files of a replica, by name: in memory, in IndexedDB, or in a folder.
 
+/** @import { MODULE_TOOLS } from './engine.js' */
+
 /**
  * @internal
  * @typedef {{ name: string, size: number, usedAt: number }} BlobUse
  */
+
+/** Longer contents stay on the disk while they are in use. */
+const COPIED_BYTES_MAX = 32 << 20;
 
 export class MemoryBlobs {
   /** @type {Map<string, BlobUse & { blob: Blob }>} */
@@ -36,18 +41,18 @@ export class DatabaseBlobs {
   /**
    * @param {IDBFactory} factory
    * @param {string} name
-   * @param {(cause: unknown) => Error} failure
+   * @param {Pick<typeof MODULE_TOOLS, 'commitRequests' | 'storageFailure'>} tools
    */
-  constructor(factory, name, failure) {
+  constructor(factory, name, tools) {
     this.factory = factory;
     this.name = name;
-    this.failure = failure;
+    this.tools = tools;
   }
 
   /**
    * Runs a transaction on a connection of its own, so that an eviction leaves no broken one.
    * @param {IDBTransactionDurability | undefined} durability `undefined` for reading.
-   * @param {(blobs: IDBObjectStore, uses: IDBObjectStore) => IDBRequest | void} work
+   * @param {(blobs: IDBObjectStore, uses: IDBObjectStore) => IDBRequest[]} work
    * @returns {Promise<any>}
    */
   async #run(durability, work) {
@@ -58,46 +63,72 @@ export class DatabaseBlobs {
       opening.onupgradeneeded = () => stores.map(store => opening.result.createObjectStore(store, { keyPath: 'name' }));
       database = await new Promise((resolve, reject) => Object.assign(opening, { onsuccess: () => resolve(opening.result), onerror: () => reject(opening.error) }));
       const transaction = opening.result.transaction(stores, durability ? 'readwrite' : 'readonly', durability && { durability });
-      const request = work(transaction.objectStore('blobs'), transaction.objectStore('uses'));
-      transaction.commit?.();
       return await new Promise((resolve, reject) => {
-        transaction.onabort = transaction.db.onclose = () => reject(transaction.error);
-        if (request) Object.assign(request, { onsuccess: () => resolve(request.result), onerror: () => reject(request.error) });
-        else transaction.oncomplete = resolve;
+        transaction.db.onclose = () => reject(transaction.error);
+        this.tools.commitRequests(transaction, work(transaction.objectStore('blobs'), transaction.objectStore('uses'))).then(resolve, reject);
       });
     } catch (error) {
-      throw this.failure(error);
+      throw this.tools.storageFailure(error);
     } finally {
       database?.close();
     }
   }
 
   /** @type {MemoryBlobs['put']} */
-  put(name, blob) {
-    return this.#run('strict', (blobs, uses) => {
-      blobs.put({ name, blob });
-      uses.put({ name, size: blob.size, usedAt: Date.now() });
-    });
+  async put(name, blob) {
+    // Both forms use one field, because older tabs pass it to `new File`, which takes either.
+    const store = (/** @type {Blob | ArrayBuffer} */ content) =>
+      this.#run('strict', (blobs, uses) => [blobs.put({ name, blob: content }), uses.put({ name, size: blob.size, usedAt: Date.now() })]);
+    try {
+      await store(blob).catch(async error => {
+        if (error.code !== 'storage') throw error;
+        // WebKit stores no Blob in a private window.
+        await store(await blob.arrayBuffer());
+      });
+    } catch (error) {
+      // One of the two requests may have taken effect.
+      await this.delete([name]).catch(() => {});
+      throw this.tools.storageFailure(error);
+    }
   }
 
   /** @type {MemoryBlobs['get']} */
   async get(name) {
-    const { blob } = await this.#run(undefined, blobs => blobs.get(name)) ?? {};
-    if (blob) await this.#run('relaxed', (_, uses) => void uses.put({ name, size: blob.size, usedAt: Date.now() })).catch(() => {});
-    return blob;
+    for (let pauseMs = 10; ; pauseMs *= 4) {
+      try {
+        const found = await this.#run(undefined, blobs => [blobs.get(name)]);
+        const blob = found && await readableBlob(found.blob);
+        if (blob) await this.#run('relaxed', (_, uses) => [uses.put({ name, size: blob.size, usedAt: Date.now() })]).catch(() => {});
+        return blob;
+      } catch (error) {
+        if (!['NotFoundError', 'NotReadableError'].includes(Object(error).name)) throw this.tools.storageFailure(error);
+        if (pauseMs > 500) return undefined;
+        await new Promise(resolve => setTimeout(resolve, pauseMs));
+      }
+    }
   }
 
   /** @type {MemoryBlobs['list']} */
   list() {
-    return this.#run(undefined, (_, uses) => uses.getAll());
+    return this.#run(undefined, (_, uses) => [uses.getAll()]);
   }
 
   /** @type {MemoryBlobs['delete']} */
   delete(names) {
-    return this.#run('strict', (...stores) => {
-      for (const store of stores) for (const name of names) store.delete(name);
-    });
+    return this.#run('strict', (...stores) => stores.flatMap(store => names.map(name => store.delete(name))));
   }
+}
+
+/**
+ * Copies a stored content, because the Blobs that WebKit returns are at times unreadable.
+ * A long content is only checked.
+ * @param {Blob | ArrayBuffer} stored
+ */
+async function readableBlob(stored) {
+  if (!(stored instanceof Blob)) return new Blob([stored]);
+  if (stored.size <= COPIED_BYTES_MAX) return new Blob([await stored.arrayBuffer()]);
+  await stored.slice(-1).arrayBuffer();
+  return stored;
 }
 
 /** Files beside the entries of a `FolderLog`. The time of a file is that of its last use. */

@@ -7,6 +7,7 @@
 // bundle would deadlock with an application that awaits the replica at its top level.
 
 import { DatabaseBlobs, FolderBlobs, MemoryBlobs } from './blobs.js';
+/** @import { Listed } from './core.js' */
 /** @import { Engine, MODULE_TOOLS } from './engine.js' */
 /** @import { LocalChange } from './local-changes.js' */
 /** @import { Transport } from './transport.js' */
@@ -57,6 +58,8 @@ export class ReplicaFiles {
   #isSending = false;
   /** The queue that `changes` shows, and the identity of its log. */
   #shown = { queue: /** @type {QueuedFile[] | undefined} */ (undefined), log: '' };
+  /** @type {Map<string, QueuedFile>} The uploads that listings show, by their keys. */
+  #listed = new Map();
 
   /**
    * @param {Engine} engine
@@ -70,7 +73,7 @@ export class ReplicaFiles {
     this.#tools = tools;
     this.#cacheBytes = cacheBytes;
     this.#blobs = !log.isDurable ? new MemoryBlobs()
-      : log.factory ? new DatabaseBlobs(log.factory, log.name.replace(' ', '-files '), tools.storageFailure) : new FolderBlobs(/** @type {any} */ (log));
+      : log.factory ? new DatabaseBlobs(log.factory, log.name.replace(' ', '-files '), tools) : new FolderBlobs(/** @type {any} */ (log));
     /** @type {unknown} */
     let swept;
     state.subscribe(({ grants }) => {
@@ -204,8 +207,37 @@ export class ReplicaFiles {
     return { id: this.#tools.randomId(), key: entry.key, seen: [], folded: foldedHashes(entry) };
   }
 
-  /** Shows the queue as changes. */
-  publish() {
+  /**
+   * Shows the queue as changes and in listings.
+   * @param {(keys: Data[]) => void} relist
+   */
+  publish(relist) {
+    this.#publishChanges();
+    const [before, waiting] = [this.#listed, this.#queue.filter(entry => entry.version && !entry.error && !this.#isWithdrawn(entry))];
+    this.#listed = new Map(waiting.map(entry => [this.#tools.textOf(entry.key), entry]));
+    const changed = [...before, ...this.#listed].filter(([name]) => before.get(name)?.id !== this.#listed.get(name)?.id);
+    if (changed.length) relist(changed.map(([, { key }]) => key));
+  }
+
+  /**
+   * Returns a key with its unsent file. Another kind of value stays visible, because no upload replaces it.
+   * @param {Listed} stored
+   * @returns {Listed}
+   */
+  overlay(stored) {
+    const entry = this.#listed.get(stored[0]);
+    if (!entry?.version || this.#versionsIn(stored[1]).includes(undefined)) return stored;
+    const { key, size = 0, version: { type, modified } } = entry;
+    return [stored[0], { key, unsent: { size, type, modified } }];
+  }
+
+  /** @type {(prefix: string, stored: Listed[]) => Listed[]} */
+  overlayAll(prefix, stored) {
+    const unsent = [...this.#listed].filter(([name]) => name.startsWith(prefix)).map(([, { key }]) => this.overlay(this.#engine.get(key)));
+    return unsent.length ? stored.filter(([name]) => !this.#listed.has(name)).concat(unsent) : stored;
+  }
+
+  #publishChanges() {
     const [{ changes, facts }, { LocalChange, MeshworkError, textOf }, before] = [this.#engine, this.#tools, this.#shown];
     this.#shown = { queue: facts.files, log: `${facts.store} ${facts.restored?.id}` };
     if (before.queue === facts.files) return;
@@ -313,7 +345,7 @@ export class ReplicaFiles {
     const [engine, saved] = [this.#engine, [...sent.keys()].filter(entry => !sent.get(entry))];
     if (saved.length) await this.#refreshed();
     for (const { id, key, version, size = 0 } of saved) {
-      const blob = size > INLINE_BYTES && await this.#blobs.get(id);
+      const blob = size > INLINE_BYTES && await this.#blobs.get(id).catch(() => {});
       if (blob && version) await this.#cache(key, version, blob);
     }
     const outcomes = new Map([...sent].map(([entry, error]) => [entry.id, !entry.version ? [{ ...entry, isDone: true }] : error ? [{ ...entry, error }] : []]));

@@ -23,9 +23,11 @@ import { MeshworkError } from './errors.js';
  * @property {string[]} keep
  * @property {boolean} hasSynced
  * @property {number} written The number of the latest change.
+ * @property {number} [transaction] The first change of the latest transaction.
  * @property {number} [sent] Another tab than their author may have sent the changes up to this one, so they are not folded.
  * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.
  * @property {string | undefined} [subject] The user at the identity provider.
+ * @property {string} [rules] The schemas. Without this fact, those of the earlier entry apply.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.
  * @property {import('./files.js').QueuedFile[] | undefined} [files] The queue of files, once the replica has stored a content.
  * @property {boolean} [isFenced] Whether the replica has stored a transaction or the edit of a text.
@@ -41,10 +43,34 @@ const LOG_FENCE = 127;
 /** @param {any} cause */
 export function storageFailure(cause) {
   if (cause instanceof MeshworkError) return cause;
-  const [code, message] = cause?.name === 'QuotaExceededError' ? ['storage_full', 'The storage of the browser is full: free some space, and write again.']
+  // WebKit reports a full disk as an `UnknownError`.
+  const isFull = cause?.name === 'QuotaExceededError' || /^Unable to store record/.test(cause?.message);
+  const [code, message] = isFull ? ['storage_full', 'The storage of the browser is full: free some space, and write again.']
     : cause?.name === 'VersionError' ? ['outdated', 'A later release has opened the replica: reload the page.']
       : ['storage', `The storage of the browser has failed (${cause}): try again, or reload the page.`];
   return new MeshworkError(code, message, { cause });
+}
+
+/**
+ * Commits a transaction, and returns the result of its first request once all have succeeded.
+ * @param {IDBTransaction} transaction
+ * @param {IDBRequest[]} requests
+ */
+export async function commitRequests(transaction, requests) {
+  transaction.commit?.();
+  const { type } = await new Promise(resolve => { transaction.oncomplete = transaction.onabort = resolve; });
+  if (type === 'abort') {
+    const failed = requests.find(request => request.readyState === 'done' && request.error);
+    // WebKit gives a committed transaction no error. If no request has one, the disk has refused the commit.
+    throw transaction.error ?? failed?.error ?? new DOMException('The commit has failed.', 'QuotaExceededError');
+  }
+  for (const request of requests) {
+    // Chromium reads values above 64 KiB from files, possibly after their transaction has ended.
+    if (request.readyState !== 'done') await new Promise(resolve => { request.onsuccess = request.onerror = resolve; });
+    // After `commit()`, WebKit completes a transaction although a request has failed.
+    if (request.error) throw request.error;
+  }
+  return requests[0]?.result;
 }
 
 export class Log {
@@ -113,27 +139,19 @@ export class Log {
   }
 
   /**
-   * Runs a transaction, and returns the result of one of its requests.
+   * Runs a transaction, and returns the result of its first request.
    * @template T
    * @param {IDBTransactionDurability | undefined} durability `undefined` for reading.
-   * @param {(store: IDBObjectStore) => IDBRequest<T>} work
+   * @param {(store: IDBObjectStore) => [IDBRequest<T>, ...IDBRequest[]]} work
    * @returns {Promise<T | undefined>}
    */
   async #run(durability, work) {
     if (!this.factory) return undefined;
     try {
       const transaction = (await this.#connect(this.factory)).transaction('log', durability ? 'readwrite' : 'readonly', durability && { durability });
-      const request = work(transaction.objectStore('log'));
-      transaction.commit?.();
       return await new Promise((resolve, reject) => {
         this.#interrupt = reject;
-        transaction.oncomplete = () => {
-          // Chromium reads values above 64 KiB from files, possibly after their transaction has ended.
-          const settle = () => request.error ? reject(request.error) : resolve(request.result);
-          if (request.readyState === 'done') settle();
-          else request.onsuccess = request.onerror = settle;
-        };
-        transaction.onabort = () => reject(transaction.error);
+        commitRequests(transaction, work(transaction.objectStore('log'))).then(resolve, reject);
       });
     } catch (error) {
       throw storageFailure(error);
@@ -148,7 +166,7 @@ export class Log {
   async #ask(work) {
     for (let pauseMs = 1; ; pauseMs *= 4) {
       try {
-        return await this.#run(undefined, work);
+        return await this.#run(undefined, store => [work(store)]);
       } catch (error) {
         this.close();
         if (pauseMs > 500) throw error;
@@ -201,11 +219,7 @@ export class Log {
     if (entry.facts.files || entry.facts.isFenced) entry.records = [Uint8Array.of(LOG_FENCE), ...entry.records];
     const next = IDBKeyRange.lowerBound(entry.number);
     try {
-      const newer = await this.#run(durability, store => {
-        const found = store.getKey(next);
-        store.add(entry);
-        return found;
-      });
+      const newer = await this.#run(durability, store => [store.getKey(next), store.add(entry)]);
       if (newer !== undefined) {
         // A snapshot had freed the number. Readers ignore the entries before it.
         if (newer !== entry.number) await this.#trim(entry.number).catch(() => {});
@@ -232,7 +246,7 @@ export class Log {
    * @param {number} last
    */
   async #trim(last) {
-    await this.#run('strict', store => store.delete(IDBKeyRange.upperBound(last)));
+    await this.#run('strict', store => [store.delete(IDBKeyRange.upperBound(last))]);
   }
 
   /** Deletes the database, which needs no room. It waits for frozen tabs in the background. */

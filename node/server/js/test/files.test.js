@@ -64,6 +64,34 @@ test('files of any length are shown offline, and reach another replica', LIMIT, 
   assert.deepEqual(ann.current.changes, []);
 });
 
+test('listings show a file while it waits for its upload, unless it is deleted or refused', LIMIT, async t => {
+  const folder = scratch();
+  const first = await open(t, 'listed/', { folder });
+  first.link.cut();
+  await until(() => first.current.connection === 'offline');
+  await first.put('listed/e', 'text');
+  for (const name of 'bcde') await first.putFile(`listed/${name}`, photo(name));
+  await first.close();
+  const [mesh, shown] = [await open(t, 'listed/', { folder }, first.link), []];
+  const view = entries => entries.map(({ key, unsent }) => key.slice(7) + (unsent ? '*' : '')).join('');
+  mesh.live('listed/').subscribe(entries => shown.at(-1) === view(entries) || shown.push(view(entries)));
+  await mesh.putFile('listed/a', photo('a'));
+  const entry = { key: 'listed/a', unsent: { size: 100_000, type: 'image/png', modified: (await mesh.file('listed/a')).lastModified } };
+  const read = async scope => [await scope.get('listed/a'), ...await scope.list('listed/a')];
+  assert.deepEqual([...await read(mesh), ...await mesh.transaction(read)], Array(4).fill(entry));
+  assert.deepEqual(await mesh.collection('listed/').list(), []);
+  await mesh.delete('listed/b');
+  await mesh.transaction(async scope => {
+    for (const name of 'cd') scope.delete(`listed/${name}`);
+    assert.equal(await scope.get('listed/c'), undefined);
+  });
+  await mesh.meet();
+  assert.deepEqual(shown, ['b*c*d*e', 'a*b*c*d*e', 'a*c*d*e', 'a*e', 'ae']);
+  intercept(t, async () => new Response('', { status: 413 }));
+  await assert.rejects(mesh.putFile('listed/f', photo('f')).saved);
+  assert.deepEqual(shown.slice(5), ['aef*', 'ae']);
+});
+
 test('mistakes are typed errors, and a file replaces no record', LIMIT, async t => {
   const mesh = await open(t, 'wrong/');
   assert.throws(() => mesh.putFile('wrong/a', 'text'), TypeError);
@@ -210,6 +238,6 @@ test('tabs send the file of a killed tab, and a full quota evicts only the cache
   await last.evaluate('mesh.signOut()');
   await until(() => last.evaluate(async () => {
     const { name } = (await indexedDB.databases()).find(database => database.name.includes('files'));
-    return !(await new (await import('/src/blobs.js')).DatabaseBlobs(indexedDB, name, Error).list()).length;
+    return !(await new (await import('/src/blobs.js')).DatabaseBlobs(indexedDB, name, await import('/src/log.js')).list()).length;
   }));
 });
