@@ -113,10 +113,28 @@ export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUn
 
   /** Whether another entry has the number of the last one, because the folder was deleted and written anew. */
   async #isReplaced() {
-    const file = await this.#system.open(this.#path(this.last.number)).catch(ignoreMissing);
+    return await this.#isStored(this.last) === false;
+  }
+
+  /**
+   * Returns whether the file of a number has an id, or `undefined` without such a file.
+   * @param {Log['last']} entry
+   * @returns {Promise<boolean | undefined>}
+   */
+  async #isStored({ number, id }) {
+    const file = await this.#system.open(this.#path(number)).catch(ignoreMissing);
     // The id is the first field, so one read finds it.
-    const start = await file?.read().finally(() => file.close());
-    return Boolean(start) && !start.buffer.includes(this.last.id);
+    return (await file?.read().finally(() => file.close()))?.buffer.includes(id);
+  }
+
+  /**
+   * Closes the replica, because another attempt could store the change twice.
+   * @param {unknown} cause
+   */
+  #giveUp(cause) {
+    const error = new MeshworkError('outcome_unknown', `The last change may be stored (${cause}): open the replica again.`, { cause });
+    this.onLost(error);
+    return error;
   }
 
   /** @param {any} cause */
@@ -153,7 +171,7 @@ export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUn
   async append({ records, ...content }) {
     if (!this.isDurable) return true;
     const head = { id: randomId(), ...content, number: this.last.number + 1, earlier: this.#ids };
-    if (!await this.#link(head.number, [bytesOf(`${toJson(head)}\n`), ...records])) return false;
+    if (!await this.#link(head, [bytesOf(`${toJson(head)}\n`), ...records])) return false;
     try {
       await this.#flushFolder();
       // A snapshot may have freed the number. The later entries then do not follow this one.
@@ -161,10 +179,7 @@ export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUn
       if (later && later.number - head.number > EARLIER_IDS) throw new Error('other processes have overtaken this one');
       if (later && !later.earlier.includes(head.id)) return await this.#trim(head.number).then(() => false);
     } catch (cause) {
-      // Another attempt could store the change twice.
-      const error = new MeshworkError('outcome_unknown', `The last change may be stored (${cause}): open the replica again.`, { cause });
-      this.onLost(error);
-      throw error;
+      throw this.#giveUp(cause);
     }
     this.#note({ ...head, records });
     if (head.start === 'erased') await this.#trim(head.number - 1, -Infinity);
@@ -174,16 +189,21 @@ export const folderLogClass = ({ Log, MeshworkError, bytesOf, fromJson, importUn
 
   /**
    * Stores a file under the next number, unless another process has come first.
-   * @param {number} number
+   * @param {Log['last']} entry
    * @param {Uint8Array[]} parts
    */
-  async #link(number, parts) {
+  async #link({ number, id }, parts) {
     const [{ open, link, rm }, temporary] = [this.#system, this.#path(`${randomId()}.new`)];
     try {
       const file = await open(temporary, 'wx', 0o600);
       await file.writeFile([this.#hash(parts), ...parts]).then(() => file.sync()).finally(() => file.close());
       if (await this.#newest() !== number - 1 || await this.#isReplaced()) return false;
-      await link(temporary, this.#path(number));
+      await link(temporary, this.#path(number)).catch(async (/** @type {unknown} */ error) => {
+        // NFS can report an error for a link that it has made. If a snapshot has replaced the file, `append` decides.
+        const mayBeLinked = await this.#isStored({ number, id }).then(async isStored => isStored ?? await this.#newest() > number)
+          .catch(ignoreMissing).catch(cause => { throw this.#giveUp(cause); });
+        if (!mayBeLinked) throw error;
+      });
       return true;
     } catch (error) {
       if (['EEXIST', 'ENOENT'].includes(Object(error).code)) return false;

@@ -94,9 +94,10 @@ test('a full disk refuses a change, and damage fails the start without deleting 
 
 test('closing stores all of a long removal from before the editor has loaded', LIMIT, async t => {
   const { open } = await offline(t, 'long/');
-  for (const text of ['x'.repeat(50_000), 'short']) {
+  const long = 'x'.repeat(50_000);
+  for (const [base, text] of [['', long], [long, 'short']]) {
     const mesh = await open();
-    mesh.text('long/note').set(text);
+    mesh.text('long/note').set(text, { base });
     await mesh.close();
   }
   const note = (await open()).text('long/note');
@@ -152,6 +153,25 @@ test('a disk may lack the flush of folders, but may not fail it', { ...LIMIT, sk
   await log.inFolder((system, path, flush) => flush());
   code = 'EIO';
   await assert.rejects(log.inFolder((system, path, flush) => flush()), { code: 'storage' });
+});
+
+test('a link that reports an error counts if it was made, also behind a snapshot', LIMIT, async t => {
+  const [folder, entry, lost] = [scratch(), { records: [], facts: {} }, []];
+  const [log, other] = [1, 2].map(() => new (folderLogClass(MODULE_TOOLS))(folder, 'share', ({ code }) => lost.push(code)));
+  const system = await log.inFolder(async system => system);
+  const [{ link }, fail] = [system, code => Promise.reject(Object.assign(new Error(code), { code }))];
+  const append = async (code, effect) => {
+    system.link = (...paths) => effect(...paths).then(() => fail(code));
+    await log.read();
+    return log.append(entry).catch(error => error.code);
+  };
+  const overtake = start => other.read().then(() => other.append({ ...entry, start }));
+  for (const code of ['EEXIST', 'EIO']) assert.equal(await append(code, link), true);
+  assert.equal(await append('EIO', async () => {}), 'storage');
+  assert.equal(await append('EEXIST', () => overtake()), false);
+  assert.equal(await append('EEXIST', () => overtake().then(() => overtake('compacted'))), false);
+  assert.equal(await append('EEXIST', (...paths) => link(...paths).then(() => overtake('compacted'))), true);
+  assert.deepEqual([await append('EIO', async () => { system.open = () => fail('EIO'); }), lost], ['outcome_unknown', ['outcome_unknown']]);
 });
 
 test('a read lists the folder once', LIMIT, async t => {
