@@ -1,6 +1,7 @@
 // Sign-in with OpenID Connect.
 
 import { base64, claimsOf, jsonOr, randomId, toJson } from './data.js';
+import { browserApi } from './engine.js';
 import { MeshworkError } from './errors.js';
 import { SILENCE_MS } from './transport.js';
 
@@ -13,7 +14,7 @@ import { SILENCE_MS } from './transport.js';
  * @property {string} [scope] By default `openid`, and `offline_access` if the provider supports it.
  * @property {Record<string, string>} [parameters] Further parameters for the provider, such as `audience`.
  * @property {'access_token' | 'id_token'} [use] The token for the node. By default the access token if it is a JWT, or else the ID token.
- * @property {Pick<Storage, 'getItem' | 'setItem' | 'removeItem'>} [storage] By default `sessionStorage`, or else memory.
+ * @property {Pick<import('./types.js').TextStorage, 'getItem' | 'setItem' | 'removeItem'>} [storage] By default `localStorage`. With `sessionStorage`, the sign-in ends with its tab.
  * @property {typeof fetch} [fetch]
  */
 
@@ -21,6 +22,10 @@ import { SILENCE_MS } from './transport.js';
 const RENEW_MS = 30_000;
 /** The time that other tabs have to offer newer tokens before a renewal. */
 const OFFER_MS = 100;
+/** The time that a start waits for the renewal of an expired token. */
+const START_WAIT_MS = 2_000;
+/** The parameters of the provider's answer. */
+const ANSWER_PARAMETERS = ['code', 'state', 'iss', 'session_state', 'error', 'error_description'];
 /** The refusals of a renewal that only a new sign-in can overcome. */
 const SIGNED_OUT = new Set(['invalid_grant', 'unauthorized_client', 'interaction_required', 'login_required', 'consent_required']);
 
@@ -31,6 +36,10 @@ const finishing = new Map();
 export class SignIn {
   #options;
   #storage;
+  /** Holds the tokens for all tabs, unless the application has chosen a storage. */
+  #shared;
+  /** @type {string | undefined} The user for which this object has returned tokens. */
+  #subject;
   #name;
   /** @type {Record<string, any> | undefined} */
   #provider;
@@ -44,6 +53,7 @@ export class SignIn {
     const memory = new Map();
     this.#options = options;
     this.#name = `meshwork-sign-in ${options.issuer} ${options.clientId}`;
+    this.#shared = options.storage ? undefined : browserApi('localStorage');
     this.#storage = options.storage ?? globalThis.sessionStorage
       ?? { getItem: memory.get.bind(memory), setItem: memory.set.bind(memory), removeItem: memory.delete.bind(memory) };
     if (!(options.storage ?? globalThis.sessionStorage) || !globalThis.BroadcastChannel) return;
@@ -112,17 +122,18 @@ export class SignIn {
       code_challenge_method: 'S256',
     };
     for (const [name, value] of Object.entries(query)) address.searchParams.set(name, value);
-    this.#save('flow', flow);
+    this.#save('flow', { ...flow, page: globalThis.location?.href });
     return address.href;
   }
 
   /**
-   * Completes a sign-in if the address has the provider's answer, and removes that answer from the
-   * address of the page. Returns whether a user is signed in.
+   * Completes a sign-in if the address has the provider's answer, and gives the page the query and
+   * the fragment that it had at `begin`. Returns whether a user is signed in, also offline.
    * @param {string | URL} [address] By default the address of the page.
    * @returns {Promise<boolean>}
    */
   async finish(address = location.href) {
+    this.#subject = undefined;
     // React calls effects twice, and the first call removes the answer from the address.
     const running = finishing.get(this.#name);
     if (running && !this.#load('flow')) return running.then(() => this.user !== undefined);
@@ -135,12 +146,9 @@ export class SignIn {
   async #finish(address) {
     const url = new URL(address);
     const { code, state, iss, error, error_description: description } = Object.fromEntries(url.searchParams);
-    if (!state || !(code || error)) return this.user !== undefined;
-    if (url.href === globalThis.location?.href) {
-      for (const name of ['code', 'state', 'iss', 'session_state', 'error', 'error_description']) url.searchParams.delete(name);
-      history.replaceState(history.state, '', url);
-    }
+    if (!hasAnswer(url)) return this.#resume();
     const flow = this.#load('flow');
+    if (url.href === globalThis.location?.href) history.replaceState(history.state, '', restoredAddress(url, state === flow?.state ? flow.page : undefined));
     if (state !== flow?.state || (iss && iss !== this.#options.issuer)) {
       throw new MeshworkError('sign_in', 'The answer does not belong to the sign-in that this page has begun.');
     }
@@ -156,7 +164,17 @@ export class SignIn {
       throw new MeshworkError('sign_in', 'The ID token is missing, or belongs to another sign-in.');
     }
     this.#keep(answer, { user });
+    this.#subject = undefined;
     return true;
+  }
+
+  /** Returns whether an earlier sign-in still holds. Without an answer of the provider, it does. */
+  async #resume() {
+    if (Date.now() >= this.#load('tokens')?.expiresAt) await new Promise(resolve => {
+      const timer = setTimeout(resolve, START_WAIT_MS);
+      this.token().then(resolve, resolve).finally(() => clearTimeout(timer));
+    });
+    return this.user !== undefined;
   }
 
   /**
@@ -167,6 +185,7 @@ export class SignIn {
   token = async ({ rejected } = {}) => {
     const held = this.#load('tokens');
     if (!held) return undefined;
+    this.#subject = held.user?.sub;
     // If the node also refuses the replacement of a refused token, as for a wrong audience, a further
     // renewal would not help.
     const isRefused = held.token === rejected;
@@ -188,8 +207,9 @@ export class SignIn {
 
   /** Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. */
   async signOut() {
-    const token = this.#load('tokens')?.refreshToken;
-    this.#save('tokens', undefined);
+    const held = this.#load('tokens');
+    if (held) this.#save('tokens', undefined);
+    const token = held?.refreshToken;
     if (!token) return;
     try {
       const { revocation_endpoint: address } = await this.#discover();
@@ -213,8 +233,10 @@ export class SignIn {
     // Another tab may renew the tokens in the meantime, and the user may sign out.
     const isOutdated = () => ['token', 'refreshToken'].some(name => this.#load('tokens')?.[name] !== held[name]);
     if (isOutdated()) return;
-    if (!held.refreshToken) return Date.now() < held.expiresAt ? undefined : this.#save('tokens', undefined);
-    const answer = await this.#grant({ grant_type: 'refresh_token', refresh_token: held.refreshToken })
+    if (!held.refreshToken && Date.now() < held.expiresAt) return;
+    // Without a refresh token, the user stays until the provider is reachable for a new sign-in.
+    if (!held.refreshToken) await this.#discoverAnew();
+    const answer = held.refreshToken && await this.#grant({ grant_type: 'refresh_token', refresh_token: held.refreshToken })
       .catch(error => { if (!SIGNED_OUT.has(error.code)) throw error; });
     if (isOutdated()) return;
     if (!answer) return this.#save('tokens', undefined);
@@ -245,8 +267,12 @@ export class SignIn {
   }
 
   async #discover() {
+    return this.#provider ?? this.#discoverAnew();
+  }
+
+  async #discoverAnew() {
     const { issuer } = this.#options;
-    const provider = this.#provider ?? await this.#ask(`${issuer.replace(/\/$/, '')}/.well-known/openid-configuration`);
+    const provider = await this.#ask(`${issuer.replace(/\/$/, '')}/.well-known/openid-configuration`);
     if (provider.issuer !== issuer) throw new MeshworkError('sign_in', `The provider calls itself ${provider.issuer}, not ${issuer}.`);
     return this.#provider = provider;
   }
@@ -257,7 +283,8 @@ export class SignIn {
    * @returns {Promise<Record<string, any>>}
    */
   async #ask(address, form) {
-    const request = { signal: AbortSignal.timeout(SILENCE_MS), ...form && { method: 'POST', body: new URLSearchParams(form) } };
+    /** @type {RequestInit} */
+    const request = { cache: 'no-store', signal: AbortSignal.timeout(SILENCE_MS), ...form && { method: 'POST', body: new URLSearchParams(form) } };
     const lost = (/** @type {unknown} */ cause) => {
       throw new MeshworkError('unreachable', 'The identity provider did not answer.', { cause });
     };
@@ -270,7 +297,10 @@ export class SignIn {
 
   /** @param {string} part */
   #load(part) {
-    return jsonOr(this.#storage.getItem(`${this.#name} ${part}`), undefined);
+    const name = `${this.#name} ${part}`;
+    const shared = part === 'tokens' ? jsonOr(this.#shared?.getItem(name), undefined) : undefined;
+    // The changes of this tab must not travel with the token of a user that has signed in elsewhere.
+    return jsonOr(this.#storage.getItem(name), undefined) ?? (!this.#subject || shared?.user?.sub === this.#subject ? shared : undefined);
   }
 
   /**
@@ -278,7 +308,34 @@ export class SignIn {
    * @param {object | undefined} value
    */
   #save(part, value) {
-    if (value) this.#storage.setItem(`${this.#name} ${part}`, toJson(value));
-    else this.#storage.removeItem(`${this.#name} ${part}`);
+    // A flow stays in its tab, so that several tabs can begin one.
+    const [name, shared] = [`${this.#name} ${part}`, part === 'tokens' ? this.#shared : undefined];
+    try {
+      if (shared && value) {
+        shared.setItem(name, toJson(value));
+        return this.#storage.removeItem(name);
+      }
+    } catch {
+      // `localStorage` is full, so only this tab keeps the tokens.
+    }
+    shared?.removeItem(name);
+    if (value) this.#storage.setItem(name, toJson(value));
+    else this.#storage.removeItem(name);
   }
+}
+
+/** @param {URL} url */
+const hasAnswer = ({ searchParams: query }) => query.get('state') && (query.get('code') || query.get('error'));
+
+/**
+ * Replaces the provider's answer in an address by the query and the fragment of an earlier page.
+ * @param {URL} answer
+ * @param {string | undefined} page
+ */
+function restoredAddress(answer, page) {
+  const [url, before] = [new URL(answer), new URL(page ?? answer)];
+  for (const { searchParams } of [url, before].filter(hasAnswer)) for (const name of ANSWER_PARAMETERS) searchParams.delete(name);
+  for (const [name, value] of [...before.searchParams].filter(([name]) => !url.searchParams.has(name))) url.searchParams.append(name, value);
+  url.hash = before.hash;
+  return url;
 }

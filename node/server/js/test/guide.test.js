@@ -101,17 +101,62 @@ example('mesh.batch(', async (t, run) => {
   assert.deepEqual(shown, ['not_granted', 'withheld']);
 });
 
-example('new SignIn(', async (t, run) => {
-  const { fetch, visit } = mockProvider('https://accounts.example', {});
+/** Gives the test the globals of a browser, in which `tab` opens a new tab. */
+function mockBrowser(t, traits) {
+  const { fetch, visit } = mockProvider('https://accounts.example', traits);
   const location = Object.assign(new URL(PAGE), { assign(address) { location.href = visit(address); } });
-  const browser = { location, sessionStorage: new MemoryStorage(), history: { replaceState(_state, _title, url) { location.href = url; } } };
-  Object.assign(globalThis, browser);
-  t.after(() => Object.keys(browser).forEach(name => delete globalThis[name]));
-  t.mock.method(globalThis, 'fetch', fetch);
-  const started = [];
+  const history = { replaceState(_state, _title, url) { location.href = url; } };
+  const globals = { location, history, indexedDB: {}, localStorage: new MemoryStorage(), sessionStorage: new MemoryStorage() };
+  Object.assign(globalThis, globals);
+  t.after(() => Object.keys(globals).forEach(name => delete globalThis[name]));
+  t.mock.method(globalThis, 'fetch', (...request) => browser.isOffline ? Promise.reject(new TypeError('fetch failed')) : fetch(...request));
+  const browser = {
+    isOffline: false,
+    tab() {
+      globalThis.sessionStorage = new MemoryStorage();
+      return new SignIn({ issuer: 'https://accounts.example', clientId: 'todo' });
+    },
+    async signIn(tab = browser.tab()) {
+      location.assign(await tab.begin());
+      await tab.finish();
+      return tab;
+    },
+    alter: fields => localStorage.items.forEach((text, name) => localStorage.setItem(name, JSON.stringify({ ...JSON.parse(text), ...fields }))),
+  };
+  return browser;
+}
+
+example('new SignIn(', async (t, run) => {
+  const [browser, started, invitation] = [mockBrowser(t, {}), [], `${PAGE}?code=mine&tag=a&tag=b#join=secret`];
   const scope = { SignIn, Meshwork, url: node.url, start: mesh => started.push(mesh) };
+  location.href = invitation;
   await run(scope);
-  assert.deepEqual([await run(scope, 'signIn.user.sub'), started.length, location.href], ['ann', 1, PAGE]);
+  assert.doesNotMatch(location.href, /secret|mine/);
+  assert.deepEqual([await run(scope, 'signIn.user.sub'), started.length, location.href], ['ann', 1, invitation]);
+  browser.tab();
+  browser.isOffline = true;
+  browser.alter({ expiresAt: 0 });
+  assert.deepEqual([await run(scope, 'signIn.user.sub'), started.length], ['ann', 2]);
+});
+
+test('an expired sign-in without a refresh token lasts until the provider is reachable', LIMIT, async t => {
+  const browser = mockBrowser(t, { refreshes: () => false });
+  await browser.signIn();
+  browser.alter({ expiresAt: 0 });
+  for (browser.isOffline of [true, true, false]) assert.equal(await browser.tab().finish(), browser.isOffline);
+});
+
+test('tabs share a sign-in and its end, but never take the token of another user', LIMIT, async t => {
+  const browser = mockBrowser(t, {});
+  const [first, second] = [await browser.signIn(), browser.tab()];
+  assert.equal(await second.token(), await first.token());
+  await second.signOut();
+  assert.deepEqual([await first.token(), localStorage.length], [undefined, 0]);
+  await browser.signIn();
+  browser.alter({ user: { sub: 'bob' } });
+  assert.deepEqual([await first.token(), await first.signOut(), browser.tab().user.sub], [undefined, undefined, 'bob']);
+  localStorage.quota = 0;
+  assert.deepEqual([(await browser.signIn()).user.sub, browser.tab().user], ['ann', undefined]);
 });
 
 example('mesh.automerge(', async (t, run) => {
