@@ -1,7 +1,7 @@
 // A replica of some prefixes in this browser.
 
 import { Collection, keptKey } from './collection.js';
-import { entryOfListed } from './core.js';
+import { entryOfListed, recordOf } from './core.js';
 import { CustomHandle } from './custom.js';
 import { dataOf, jsonOr, senderOf, textOf, toJson } from './data.js';
 import { Engine, browserApi } from './engine.js';
@@ -13,10 +13,11 @@ import { operationsOf } from './order.js';
 import { subjectOf } from './socket.js';
 import { Store, deferred } from './store.js';
 import { SharedText } from './text.js';
-import { runTransaction } from './transaction.js';
+import { Transactions } from './transaction.js';
 /** @import { Meshwork } from './client.js' */
 /** @import { Listed } from './core.js' */
 /** @import { ListOptions } from './live-list.js' */
+/** @import { CollectionOfSchema, CollectionOptions } from './shape.js' */
 /** @import { Projects } from './sharing.js' */
 /** @import { Connection, Transport } from './transport.js' */
 /** @import { Data, Entry, Input, Operation, TokenSource } from './types.js' */
@@ -29,6 +30,7 @@ import { runTransaction } from './transaction.js';
  * @property {string} [user] Each user has a replica. By default the subject of a JWT, or else the token itself.
  * @property {string} [folder] In Node.js, keeps the replica in this folder instead of in memory.
  * @property {number} [fileCacheBytes] The budget for downloaded files: 256 MiB by default.
+ * @property {boolean} [persist] With `false`, only `persist()` asks the browser for persistent storage.
  * @property {string} [name] Separates the replicas of several meshes in one origin.
  * @property {{ minMs: number, maxMs: number }} [backoff] The pauses between connections: 250 ms to 15 s by default.
  */
@@ -62,6 +64,7 @@ const TOKEN_WAIT_MS = 2_000;
 export class Replica extends Store {
   #engine;
   #keys;
+  #transactions;
   #lastUser;
   /** @type {Set<string>} */
   #warned = new Set();
@@ -81,6 +84,7 @@ export class Replica extends Store {
     this.user = user;
     this.#lastUser = name;
     this.#engine = new Engine(this, transport, urls, { name: `${name} ${user}`, ...place });
+    this.#transactions = new Transactions(this.#engine);
     this.#keys = keyCallsOf(this.#engine);
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     this.subscribe(state => this.#warn(state));
@@ -94,7 +98,7 @@ export class Replica extends Store {
    * @param {string[]} urls
    * @param {ReplicaOptions} options
    */
-  static async open(remote, transport, urls, { keep, name: mesh = '', user, folder, fileCacheBytes }) {
+  static async open(remote, transport, urls, { keep, name: mesh = '', user, folder, fileCacheBytes, persist = true }) {
     if (!Array.isArray(keep) || !keep.length || !keep.every(prefix => /^[\w.-]{1,64}\//.test(prefix))) {
       throw new TypeError('`keep` lists prefixes that begin with a namespace, such as ["notes/"].');
     }
@@ -114,16 +118,31 @@ export class Replica extends Store {
       // Without room for this user, the next start must not take the one before.
       memory?.removeItem(name);
     }
-    const manager = engine.log.isDurable ? globalThis.navigator?.storage : undefined;
-    manager?.persist?.().then(isGranted => isGranted && replica.update({ storage: 'persistent' }), () => {});
+    replica.#askStorage(persist ? 'persist' : 'persisted');
     return replica;
+  }
+
+  /** Asks the browser never to evict the replica, and returns whether it agrees. Firefox asks its user. */
+  persist() {
+    return this.#askStorage('persist');
+  }
+
+  /** @param {'persist' | 'persisted'} question */
+  async #askStorage(question) {
+    const { log } = this.#engine;
+    const isGranted = log.isDurable && await globalThis.navigator?.storage?.[question]?.().catch(() => false);
+    if (isGranted && log.isDurable) this.update({ storage: 'persistent' });
+    return this.current.storage === 'persistent';
   }
 
   /**
    * @template {object} [T=Record<string, any>]
+   * @template {object} [const Schema=object]
+   * @template {Record<string, string>} [const Renamed={}]
+   * @template {object} [Defaults={}]
    * @param {string} prefix
-   * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
-   * @returns {Collection<T>}
+   * @param {CollectionOptions & { schema?: Schema, renamed?: Renamed, defaults?: Defaults }} [options]
+   * @returns {object extends Schema ? Collection<T> : CollectionOfSchema<Schema, Renamed, Defaults>}
    */
   collection(prefix, options) {
     return this.#keys.collection(prefix, options);
@@ -188,7 +207,14 @@ export class Replica extends Store {
    */
   async projects(root) {
     const { openProjects } = await import('./sharing.js');
-    return openProjects(this, root, () => this.#engine.facts.subject);
+    const engine = this.#engine;
+    // A replica may keep only some of the projects.
+    if (!engine.facts.keep.some(kept => kept.startsWith(root))) keptKey(engine, root);
+    const itemOf = (/** @type {Listed} */ listed) => {
+      const record = listed[0].endsWith('/project') ? recordOf(listed) : undefined;
+      return record && { ...record, id: listed[0].slice(root.length) };
+    };
+    return openProjects(this, root, engine, options => new LiveList(engine, root, new ListQuery(itemOf, options)));
   }
 
   /**
@@ -283,12 +309,13 @@ export class Replica extends Store {
   /**
    * Makes the writes to a scope as one: they are stored, and later accepted or refused, together.
    * Resolves with the result of the function once they are durable here. If it fails, nothing has changed.
+   * Transactions run one after the other. The function runs again if another one has outdated its reads.
    * @template T
    * @param {(scope: TransactionScope) => T} write
    * @returns {Promise<Awaited<T>>}
    */
   transaction(write) {
-    return runTransaction(this.#engine, collector => write(keyCallsOf(collector)));
+    return this.#transactions.run(collector => write(keyCallsOf(collector)));
   }
 
   /**
@@ -305,7 +332,7 @@ export class Replica extends Store {
    * @returns {Promise<void>}
    */
   async synced({ signal } = {}) {
-    await this.#engine.step(() => this.#engine.refresh());
+    await this.#transactions.thenStep(() => this.#engine.refresh());
     const [earlier, { promise, resolve, reject }] = [this.current.changes, deferred()];
     const abort = () => reject(signal?.reason);
     signal?.throwIfAborted();
@@ -341,13 +368,13 @@ export class Replica extends Store {
    * @param {{ discard?: boolean }} [options]
    */
   async signOut({ discard = false } = {}) {
-    await this.#engine.step(() => this.#engine.erase({ discard }));
+    await this.#transactions.thenStep(() => this.#engine.erase({ discard }));
     browserApi('localStorage')?.removeItem(this.#lastUser);
   }
 
   /** Stores the pending changes, and closes the replica in this tab. */
   async close() {
-    await this.#engine.step(() => this.#engine.end(closed())).catch(() => {});
+    await this.#transactions.thenStep(() => this.#engine.end(closed())).catch(() => {});
   }
 }
 
@@ -358,10 +385,12 @@ export class Replica extends Store {
  */
 function keyCallsOf(engine) {
   const kept = (/** @type {Input} */ key) => keptKey(engine, key);
+  // A transaction shows unsent files itself, below its own writes.
+  const shown = (/** @type {Listed} */ stored) => engine === engine.outer ? engine.withUnsent(stored) : stored;
   /** @type {Replica['apply']} */
   const apply = (key, operations) => engine.write(new LocalChange(engine, kept(key), { ops: operationsOf(toJson(operations)) }));
   return {
-    collection: (prefix, { sets = [] } = {}) => new Collection(engine, textOf(kept(prefix)), sets),
+    collection: (/** @type {string} */ prefix, options = {}) => /** @type {any} */ (new Collection(engine, textOf(kept(prefix)), options)),
     counter: key => new CounterHandle(engine, kept(key)),
     set(key, mistaken) {
       // Without this check, a call that means `put` would write nothing.
@@ -370,7 +399,7 @@ function keyCallsOf(engine) {
     },
     sequence: key => new SequenceHandle(engine, kept(key)),
     custom: (key, tag, merge) => new CustomHandle(engine, kept(key), tag, merge),
-    get: key => engine.step(() => presentEntry(engine.get(kept(key)))),
+    get: key => engine.step(() => presentEntry(shown(engine.get(kept(key))))),
     list: async (prefix, options = {}) => new ListQuery(presentEntry, options).run(engine, textOf(kept(prefix))),
     put: (key, value) => apply(key, { op: 'put', value }),
     delete: key => apply(key, { op: 'delete' }),

@@ -1,5 +1,7 @@
 // Projects that users share. This module is loaded on demand, and so imports no other.
 
+/** @import { Engine } from './engine.js' */
+/** @import { ListOptions, LiveList } from './live-list.js' */
 /** @import { Replica } from './replica.js' */
 
 /** @typedef {'owner' | 'writer' | 'reader'} ProjectRole */
@@ -19,11 +21,11 @@
  * The projects of a user. `current`, `subscribe` and `create` work offline.
  * @template [T=Record<string, any>]
  * @typedef {object} Projects
- * @property {readonly Project<T>[]} current The own and the joined projects, oldest first.
+ * @property {readonly Project<T>[]} current The own and the joined projects that the replica keeps, oldest first.
  * @property {(listener: (projects: readonly Project<T>[]) => void) => () => void} subscribe
  * @property {(record: T) => string} create Creates a project, and returns its prefix.
  * @property {(prefix: string, role: 'writer' | 'reader') => Promise<Invitation & { code: string }>} invite The code admits one user within seven days.
- * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join Waits until the replica has the project, or its connection fails.
+ * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join Adds the project to `keep`, and waits until the replica has it, or its connection fails.
  * @property {(prefix: string) => Promise<{ members: { user: string, name: string, role: ProjectRole }[], invitations: Invitation[] }>} members
  * @property {(prefix: string, user: string, role: 'writer' | 'reader') => Promise<{ confirmed: boolean }>} setRole
  * @property {(prefix: string, user: string) => Promise<{ confirmed: boolean }>} remove
@@ -42,14 +44,15 @@ const invitationOf = ({ expires_ms, ...fields }) => ({ ...fields, expiresMs: exp
 /**
  * @param {Replica} mesh
  * @param {string} root
- * @param {() => string | undefined} subject Returns the user, once the replica has had a token.
+ * @param {Engine} engine
+ * @param {(options: ListOptions<any>) => LiveList<any>} live Lists the kept records below the root.
  * @returns {Projects<any>}
  */
-export function openProjects(mesh, root, subject) {
+export function openProjects(mesh, root, engine, live) {
   if (!/^[^@]+\/$/.test(root)) throw new TypeError('Name the prefix of the grant `share`, such as "projects/".');
-  const records = mesh.collection(root).live({ where: ({ id }) => PROJECT_RECORD.test(id), orderBy: ({ id }) => id.split('/')[1] });
+  const records = live({ where: ({ id }) => PROJECT_RECORD.test(id), orderBy: ({ id }) => id.split('/')[1] });
   const home = () => mesh.current.grants.map(({ prefix }) => String(prefix))
-    .find(prefix => prefix.startsWith(root) && /^@[^/]+\/$/.test(prefix.slice(root.length))) ?? `${root}@${encodeURIComponent(subject() ?? '')}/`;
+    .find(prefix => prefix.startsWith(root) && /^@[^/]+\/$/.test(prefix.slice(root.length))) ?? `${root}@${encodeURIComponent(engine.facts.subject ?? '')}/`;
   /** @type {(method: string, path: string, body?: object) => Promise<any>} */
   const call = (method, path, body) => mesh.remote.call(method, `projects/${path}`, body);
   /** @type {(method: string, path: string, query: Record<string, string>) => Promise<any>} */
@@ -82,6 +85,8 @@ export function openProjects(mesh, root, subject) {
     },
     create(record) {
       if (home() === `${root}@/`) throw new TypeError('The prefix of a project names its owner: create it after the first sign-in.');
+      // If the replica keeps only single projects, this error names the prefix that `keep` lacks.
+      mesh.collection(home());
       latestMs = Math.max(latestMs + 1, Date.now());
       const prefix = `${home()}${latestMs.toString(36).padStart(9, '0')}${crypto.getRandomValues(new Uint32Array(1))[0]?.toString(36)}/`;
       mesh.collection(prefix).set('project', record);
@@ -90,6 +95,7 @@ export function openProjects(mesh, root, subject) {
     invite: (project, role) => call('POST', 'invitations', { project, role }).then(invitationOf),
     async join(code) {
       const { project, role } = await call('POST', 'members', { code });
+      await engine.step(() => engine.keep(before => [...before, project]));
       // Without the new grant, the replica would refuse writes.
       mesh.reconnect();
       const earlier = mesh.current.error;

@@ -100,6 +100,28 @@ test('a deleted project leaves all replicas, and the value of its file brings no
   await assert.rejects(ann.mesh.put(`${prefix}plan`, value).saved, { code: 'not_granted' });
 });
 
+test('a replica that keeps one project shares it, and joins another', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const [ann, bob] = await users(t, 'auth0|ann', 'bob');
+  const [roof, shed] = ['Roof', 'Shed', 'Private'].map(title => ann.projects.create({ title }));
+  ann.link.isCut = false;
+  await ann.mesh.synced();
+  const [owner, guest] = await Promise.all([ann, bob].map(async ({ url, token }) => {
+    const mesh = await Meshwork.open({ url, token, keep: [roof] });
+    t.after(() => mesh.close());
+    await mesh.synced();
+    await assert.rejects(mesh.projects('others/'), { code: 'not_kept' });
+    return mesh.projects('projects/');
+  }));
+  const view = ({ current }) => current.map(({ record, role }) => `${record.title} ${role}`).join();
+  for (const prefix of [roof, shed]) await guest.join((await owner.invite(prefix, 'reader')).code);
+  assert.deepEqual([view(owner), view(guest)], ['Roof owner', 'Roof reader,Shed reader']);
+  assert.throws(() => guest.create({}), /does not keep projects\/@bob\/:/);
+  await owner.setRole(roof, 'bob', 'writer');
+  await guest.leave(shed);
+  await until(() => view(guest) === 'Roof writer');
+});
+
 test('a project needs a user that has signed in once', LIMIT, async t => {
   const mesh = await Meshwork.open({ url: 'http://127.0.0.1', user: 'guest', token: () => new Promise(() => {}), keep: ['projects/'] });
   t.after(() => mesh.close());
