@@ -25,7 +25,15 @@ fn the_javascript_client_passes_its_tests() {
 #[ignore = "long"]
 fn replicas_keep_records_and_transactions() {
     run_tests(
-        &["replica", "records", "transaction", "custom", "quotas"],
+        &[
+            "replica",
+            "records",
+            "versions",
+            "schema",
+            "transaction",
+            "custom",
+            "quotas",
+        ],
         None,
     );
 }
@@ -50,6 +58,24 @@ fn the_javascript_client_passes_its_tests_behind_nginx() {
 #[ignore = "long"]
 fn replicas_work_in_browsers_and_from_the_package() {
     run_tests(&["browser", "shopping", "firefox", "package"], None);
+}
+
+#[test]
+#[ignore = "long"]
+fn texts_keep_the_typing_of_all_users() {
+    run_tests(&["typing", "react"], None);
+}
+
+#[test]
+#[ignore = "long"]
+fn replicas_work_in_webkit() {
+    run_tests(&["webkit"], None);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_guide_takes_an_app_to_production() {
+    run_tests(&["production"], None);
 }
 
 fn run_tests(names: &[&str], nginx: Option<&str>) {
