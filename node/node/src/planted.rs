@@ -37,6 +37,8 @@ pub enum NodeBug {
     LeafSettledEarly,
     /// A member merges the changes of a transaction singly.
     LeafTransactionSplit,
+    /// A member does not tell the others which keys a transaction writes.
+    LeafManifestUnpublished,
     /// A member takes a resumed snapshot of a leaf for its original.
     LeafTrailIgnored,
     /// A member accepts a copy of a leaf without waiting for the connected original.

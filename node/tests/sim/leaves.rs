@@ -35,6 +35,7 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafNameShared,
         NodeBug::LeafSettledEarly,
         NodeBug::LeafTransactionSplit,
+        NodeBug::LeafManifestUnpublished,
         NodeBug::LeafTrailIgnored,
         NodeBug::LeafCloneAdmitted,
         NodeBug::LeafWriterForgotten,

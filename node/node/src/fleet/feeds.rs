@@ -10,17 +10,20 @@ use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{KEYS_MAX, LeafId, Update};
+use meshwork_membership::Time;
 use meshwork_sync::{Cursor, Key, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::device::RecentRevocations;
+use super::manifests::{RecentManifests, TransactionManifest, manifest_topic};
 use super::quotas::NewReplicas;
 use super::records::{NAMESPACE, REVOKED, key_of};
 use crate::driver::Since;
 use crate::keys::Watch;
 use crate::keys::names::Names;
 use crate::mesh::{Mesh, Options};
+use crate::planted::{NodeBug, planted};
 
 /// The state that the sessions of a member share.
 #[derive(Debug)]
@@ -33,10 +36,13 @@ pub struct LeafHub {
     pub(super) revocations: Arc<RecentRevocations>,
     /// Held while a session reserves namespaces.
     pub(super) reserving: Mutex<()>,
+    pub(super) manifests: Locked<RecentManifests>,
     feeds: Locked<Feeds>,
     /// Held while a watch begins.
-    watches: Mutex<mpsc::Sender<(Prefix, Watch, Cursor, CancellationToken)>>,
+    watches: Mutex<mpsc::Sender<BegunWatch>>,
 }
+
+type BegunWatch = (Prefix, Watch, Cursor, CancellationToken);
 
 /// The figures of a member about its leaves.
 #[derive(Debug, Default)]
@@ -106,11 +112,12 @@ pub(super) const READS_AT_ONCE: usize = 32;
 impl LeafHub {
     /// Returns the hub of a member, and the work that has to run beside its sessions.
     pub fn new(mesh: &Mesh) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
-        let (watches, mut begun) = mpsc::channel(1);
+        let (watches, begun) = mpsc::channel(1);
         let hub = Arc::new(Self {
             mesh: mesh.in_background(),
             counts: mesh.running.extensions.get(""),
             turns: Semaphore::new(64),
+            manifests: Locked::default(),
             feeds: Locked::default(),
             new_replicas: Locked::default(),
             revocations: Arc::default(),
@@ -118,14 +125,58 @@ impl LeafHub {
             watches: Mutex::new(watches),
         });
         (Arc::clone(&hub), async move {
-            let (hub, begun) = (&hub, stream::poll_fn(|context| begun.poll_recv(context)));
-            begun
-                .for_each_concurrent(None, |(root, reports, cursor, end)| async move {
-                    end.run_until_cancelled(hub.follow(&root, cursor)).await;
-                    drop(reports);
-                })
-                .await;
+            // A manifest is taken before the reports that have arrived with it.
+            futures::join!(hub.follow_manifests(), hub.follow_watches(begun));
         })
+    }
+
+    async fn follow_watches(&self, mut begun: mpsc::Receiver<BegunWatch>) {
+        stream::poll_fn(|context| begun.poll_recv(context))
+            .for_each_concurrent(None, |(root, reports, cursor, end)| async move {
+                end.run_until_cancelled(self.follow(&root, cursor)).await;
+                drop(reports);
+            })
+            .await;
+    }
+
+    async fn follow_manifests(&self) -> Option<()> {
+        let mut published = self.mesh.subscribe((&manifest_topic()).into()).await?;
+        let arrived = Notify::new();
+        let adding = async {
+            while let Some(message) = published.next().await {
+                if message.origin != self.mesh.id() {
+                    self.manifests.lock().add(&message.bytes);
+                }
+                arrived.notify_one();
+            }
+        };
+        // The next manifest must not wait for the clock.
+        let expiring = async {
+            while self.expire_manifests().await.is_some() {
+                arrived.notified().await;
+            }
+        };
+        futures::join!(adding, expiring);
+        None
+    }
+
+    /// Drops the old manifests, and returns the time.
+    pub(super) async fn expire_manifests(&self) -> Option<Time> {
+        let now = self.mesh.call(|_, clock| clock.now).await?;
+        self.manifests.lock().expire(now);
+        Some(now)
+    }
+
+    /// Tells the sessions of all members which keys a transaction is about to write.
+    pub(super) async fn announce(&self, manifest: TransactionManifest) {
+        for message in manifest.messages() {
+            self.manifests.lock().add(&message);
+            if !planted(NodeBug::LeafManifestUnpublished)
+                && let Err(error) = self.mesh.publish(&manifest_topic(), &message).await
+            {
+                tracing::debug!(%error, "the leaves of other members may show a transaction in parts");
+            }
+        }
     }
 
     /// Returns the hub of a node with a network, until the node stops.
@@ -228,12 +279,7 @@ impl LeafHub {
     pub(super) async fn read(&self, key: Key) -> Arc<Update> {
         Arc::new(match self.mesh.read_any(&key, CausalContext::new()).await {
             Ok(found) => Update::new(key, &found),
-            // No leaf has this version, so each of them asks for the key.
-            Err(_) => Update {
-                id: Some(key.position().short()),
-                key,
-                object: None,
-            },
+            Err(_) => unknown_version(key),
         })
     }
 
@@ -296,6 +342,15 @@ impl LeafHub {
             feed.index
                 .take_if(|_| feed.inboxes.len() <= SESSIONS_OF_LEAF_MAX);
         }
+    }
+}
+
+/// Announces a version that no leaf has, so that each of them asks for the key.
+pub(super) fn unknown_version(key: Key) -> Update {
+    Update {
+        id: Some(key.position().short()),
+        key,
+        object: None,
     }
 }
 

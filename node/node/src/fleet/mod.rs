@@ -2,8 +2,8 @@
 //!
 //! A [`session`] serves one leaf. It merges [`uploads`], and sends the changes that the [`feeds`]
 //! report. All lasting state is in ordinary keys ([`records`]), so any member can continue. Only
-//! [`sockets`] uses the network, and only it and [`uplink`] use timers; the simulator drives the
-//! same sessions.
+//! [`sockets`] uses the network, and timers run only on nodes with a network; the simulator drives
+//! the same sessions.
 //!
 //! A [`device`] also sends readings and reads files. The [`roster`] gives each name to one leaf, and
 //! [`gateways`] are limited members that serve the leaves of a site. Signed-in users share
@@ -14,6 +14,7 @@ pub(crate) mod device;
 pub(crate) mod feeds;
 mod gateways;
 pub(crate) mod inventory;
+mod manifests;
 mod positions;
 pub(crate) mod projects;
 pub(crate) mod quotas;

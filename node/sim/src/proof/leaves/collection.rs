@@ -69,7 +69,7 @@ impl LeafBook {
     }
 
     /// Syncs a leaf until it has been idle for long enough to report its settled writes.
-    async fn stay_connected(&self, leaf: &mut SimLeaf) -> Result<(), Violation> {
+    pub(super) async fn stay_connected(&self, leaf: &mut SimLeaf) -> Result<(), Violation> {
         let mut idle_s = 0;
         leaf.loss = 0.0;
         leaf.disconnect();

@@ -18,6 +18,7 @@ use rand::RngExt;
 use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
+use super::visibility::shown_transactions;
 use crate::world::World;
 
 pub(super) const SECRET: [u8; 32] = [7; 32];
@@ -45,6 +46,8 @@ pub(super) struct SimLeaf {
     ahead_ms: u64,
     /// Whether a member has told it a wrong time, after which its readings may be out of order.
     pub(super) was_misled: bool,
+    /// If set, the result of [`shown_transactions`] after each message, up to its first failure.
+    pub(super) shown: Option<Result<usize, String>>,
 }
 
 /// The budget is small, so that segments are begun and removed.
@@ -77,7 +80,7 @@ impl SimLeaf {
             preferred: None,
             ahead_ms: 0,
             was_misled: false,
-
+            shown: None,
             log,
             rng,
             ticket,
@@ -240,6 +243,9 @@ impl SimLeaf {
             self.guard
                 .handle_message(&mut self.core, &mut self.readings, clocks.now_ms, message)
                 .ok()?;
+            if let Some(shown @ Ok(_)) = &mut self.shown {
+                *shown = shown_transactions(&self.core.replica);
+            }
         }
         Some(())
     }

@@ -12,6 +12,7 @@ mod names;
 mod readings;
 mod records;
 mod transactions;
+mod visibility;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,6 +190,7 @@ impl LeafRun {
             Box::pin(book.check_daily_image()).await?;
         }
         Box::pin(book.check_collection()).await?;
+        Box::pin(book.check_visibility()).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
 }

@@ -20,9 +20,13 @@ fn moved([(counter, amount), _]: &Additions) -> [Key; 2] {
 
 impl SimLeaf {
     /// Makes a durable transaction, and returns the numbers of its changes.
-    fn write_together(&mut self, world: &World, changes: [(Key, Op); 4]) -> Option<Vec<u64>> {
-        let mut staged =
-            StagedTransaction::begin(&mut self.core.replica, &changes.clone().map(|it| it.0));
+    pub(super) fn write_together(
+        &mut self,
+        world: &World,
+        changes: Vec<(Key, Op)>,
+    ) -> Option<Vec<u64>> {
+        let keys = Vec::from_iter(changes.iter().map(|it| it.0.clone()));
+        let mut staged = StagedTransaction::begin(&mut self.core.replica, &keys);
         let numbers = changes.into_iter().map(|(key, operation)| {
             let change = self.prepare(world, key, operation)?;
             let number = change.number();
@@ -51,7 +55,7 @@ impl LeafBook {
         device
             .leaf
             .write(&self.world, source.clone(), value.clone())?;
-        let changes = [one, other, (source, Op::Delete), (target, value)];
+        let changes = vec![one, other, (source, Op::Delete), (target, value)];
         let numbers = device.leaf.write_together(&self.world, changes)?;
         device
             .changes
