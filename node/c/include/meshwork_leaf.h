@@ -97,7 +97,7 @@ int meshwork_leaf_keys(meshwork_leaf *leaf, const char *prefix, meshwork_each ea
  * Calls a function, and makes its writes to the scope as one: they are stored, and later accepted or
  * refused, together. If the function returns another result than MESHWORK_OK, this call returns it,
  * and nothing has changed. The function reads a key only before it writes it, and neither keeps nor
- * closes the scope.
+ * closes the scope. The transactions of all threads run one after the other.
  */
 int meshwork_leaf_transaction(meshwork_leaf *leaf, int (*write)(meshwork_leaf *scope, void *context), void *context);
 /* Sets a number that the refused changes of one transaction share, or 0 for a single change. */

@@ -129,4 +129,9 @@ pub enum LeafError {
     /// The handle belongs to a transaction that has ended.
     #[error("the transaction has ended: write through the leaf itself")]
     TransactionEnded,
+    /// The transactions of other threads have not ended within 30 s. The function was not called.
+    #[error(
+        "another transaction does not end: try again, and nest transactions only through their scope"
+    )]
+    TransactionBusy,
 }

@@ -143,6 +143,7 @@ impl LeafOptions {
             changed: Condvar::new(),
             waker,
             downloading: Mutex::default(),
+            transacting: Default::default(),
         });
         let connector = Connector {
             shared: Arc::clone(&shared),

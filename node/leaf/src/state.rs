@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 use std::time::{Duration, SystemTime};
 
 use meshwork_crdt::Op;
@@ -26,6 +27,8 @@ pub(crate) struct Shared {
     pub(crate) waker: mio::Waker,
     /// Held during a download.
     pub(crate) downloading: Mutex<()>,
+    /// The threads with a transaction, in their order. The first one runs.
+    pub(crate) transacting: (Mutex<Vec<ThreadId>>, Condvar),
 }
 
 #[derive(Debug)]

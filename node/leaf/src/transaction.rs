@@ -1,6 +1,8 @@
 //! The writes that a transaction collects, and their commit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use meshwork_crdt::Op;
 use meshwork_leaf_core::StagedTransaction;
@@ -8,7 +10,7 @@ use meshwork_sync::Key;
 
 use crate::error::LeafError;
 use crate::leaf::Leaf;
-use crate::state::{Place, State};
+use crate::state::{Place, Shared, State};
 
 /// Computes the operations of a write from the state that it follows.
 type Operations = Box<dyn FnOnce(&State) -> Result<Vec<Op>, LeafError> + Send>;
@@ -48,6 +50,40 @@ impl Scope {
     }
 }
 
+/// The place of a thread among those with a transaction. A panic frees it, too.
+struct Turn<'a>(&'a Shared, ThreadId);
+
+/// The running transaction may be waiting for this thread.
+const TURN_WITHIN: Duration = Duration::from_secs(30);
+
+impl<'a> Turn<'a> {
+    /// Waits for the transactions of other threads. Returns `None` if this thread has the turn.
+    fn take(shared: &'a Shared) -> Result<Option<Self>, LeafError> {
+        let ((threads, ended), own) = (&shared.transacting, thread::current().id());
+        let mut threads = threads.lock().unwrap_or_else(PoisonError::into_inner);
+        if threads.contains(&own) {
+            return Ok(None);
+        }
+        threads.push(own);
+        let waited = ended.wait_timeout_while(threads, TURN_WITHIN, |it| it.first() != Some(&own));
+        let is_late = waited.unwrap_or_else(PoisonError::into_inner).1.timed_out();
+        let turn = Self(shared, own);
+        match is_late {
+            true => Err(LeafError::TransactionBusy),
+            false => Ok(Some(turn)),
+        }
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let (threads, ended) = &self.0.transacting;
+        let mut threads = threads.lock().unwrap_or_else(PoisonError::into_inner);
+        threads.retain(|it| *it != self.1);
+        ended.notify_all();
+    }
+}
+
 impl Leaf {
     /// Makes the writes to `scope` as one: they are stored, and later accepted or refused, together.
     ///
@@ -61,16 +97,20 @@ impl Leaf {
     /// ```
     ///
     /// The writes take effect after the function has returned, so each returns 0 as its number.
-    /// Readings are no part of a transaction. It locks nothing, and merges with concurrent changes.
-    /// Other replicas can see some of its changes before the others.
+    /// Readings are no part of a transaction. The transactions of all threads run one after the
+    /// other, and merge with the concurrent changes of other replicas.
     ///
     /// # Errors
-    /// The error of the function or of any write, or [`LeafError::TransactionTooLarge`]. Nothing
-    /// has then changed.
+    /// The error of the function or of any write, [`LeafError::TransactionTooLarge`] or
+    /// [`LeafError::TransactionBusy`]. Nothing has then changed.
     pub fn transaction<T, E: From<LeafError>>(
         &self,
         write: impl FnOnce(&Self) -> Result<T, E>,
     ) -> Result<T, E> {
+        let _turn = match self.scopes.is_empty() {
+            true => Turn::take(&self.shared)?,
+            false => None,
+        };
         let (mut inner, scope) = (self.clone(), Scope(Arc::new(Mutex::new(Some(Vec::new())))));
         inner.keys.scopes.push(scope.clone());
         let answer = write(&inner);

@@ -599,6 +599,25 @@ fn a_transaction_is_stored_accepted_and_refused_as_a_whole() {
 }
 
 #[test]
+fn the_transactions_of_threads_run_one_after_the_other() {
+    let site = Site::founded("hub");
+    let (leaf, _folder) = joined(&invite(&site, &[]));
+    let sell = |scope: &Leaf| {
+        let sold = scope.get::<u8>("shared/sold")?.unwrap_or(0);
+        leaf.transaction(|nested| nested.put("shared/seen", sold))?;
+        scope.put("shared/sold", sold + 1)
+    };
+    std::thread::scope(|threads| {
+        let failing = threads.spawn(|| leaf.transaction::<(), LeafError>(|_| panic!("a bug")));
+        assert!(failing.join().is_err());
+        for _ in 0..8 {
+            threads.spawn(|| leaf.transaction(sell).unwrap());
+        }
+    });
+    assert_eq!(leaf.get::<u8>("shared/sold").unwrap(), Some(8));
+}
+
+#[test]
 #[ignore = "long"]
 fn an_offline_write_before_the_deadline_keeps_the_whole_value_and_a_later_one_does_not() {
     let site = Site::founded("hub");
