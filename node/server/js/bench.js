@@ -27,6 +27,7 @@ const SIDES = {
     const tasks = mesh.collection('tasks/');
     return {
       sync: () => (isOnline = true, mesh.synced()),
+      follow: () => tasks.live({ orderBy: 'due' }).subscribe(all => { document.body.textContent = all.length; }),
       disconnect: () => (isOnline = false, mesh.reconnect()),
       list: () => tasks.list({ where: task => !task.done, orderBy: 'due' }),
       write: (id, record) => tasks.set(id, record),
@@ -91,6 +92,22 @@ async function measure(scope, site, start, insert, count) {
   return times;
 }
 
+/** Returns the longest task of a page during its first sync under a live list, and the snapshot after it. */
+async function longestPause(scope, site, start) {
+  const profile = new Profile(scope);
+  const [page, events] = [await profile.tab(`${site.url}/blank`), []];
+  await page.evaluate(`(async () => { ${start}; side.follow(); })()`);
+  page.devtools.on('Tracing.dataCollected', ({ value }) => events.push(value));
+  await page.devtools.send('Tracing.start', { categories: '-*,disabled-by-default-devtools.timeline,blink.user_timing' });
+  await page.evaluate('performance.mark("sync"), side.sync().then(() => new Promise(resolve => setTimeout(resolve, 3000)))');
+  await Promise.all([new Promise(resolve => page.devtools.once('Tracing.tracingComplete', resolve)), page.devtools.send('Tracing.end')]);
+  await profile.close();
+  const { pid, tid } = events.flat().find(({ name }) => name === 'sync');
+  const tasks = events.flat().filter(event => event.name === 'RunTask' && event.pid === pid && event.tid === tid);
+  const longest = field => Math.round(tasks.reduce((most, task) => Math.max(most, task[field] ?? 0), 0) / 1000);
+  return `${longest('dur')} ms, ${longest('tdur')} ms of processor time`;
+}
+
 for (const count of process.argv.slice(2).map(Number)) {
   const [cleanups, node, database] = [[], await TestNode.start('--origin', '*'), `bench-${Date.now()}`];
   const scope = { after: cleanup => cleanups.push(cleanup) };
@@ -107,7 +124,11 @@ for (const count of process.argv.slice(2).map(Number)) {
   const [settings, times] = [JSON.stringify({ url: node.url, token: node.token, remote: COUCHDB && new URL(database, COUCHDB) }), []];
   for (const [name, side] of Object.entries(SIDES).slice(0, COUCHDB ? 2 : 1)) {
     console.log(`${name}, ${count} records`);
-    times.push(await measure(scope, site, `window.side = await ({ ${side} }).${name}(${settings})`, inserts[name], count));
+    const start = `window.side = await ({ ${side} }).${name}(${settings})`;
+    times.push(await measure(scope, site, start, inserts[name], count));
+    if (name !== 'Meshwork') continue;
+    console.log('longest pause of a first sync, with IndexedDB:', await longestPause(scope, site, start));
+    console.log('longest pause of a first sync, in memory:', await longestPause(scope, site, `delete window.indexedDB; ${start}`));
   }
   console.table(!COUCHDB ? times[0] : Object.entries(times[0]).map(([step, ms]) =>
     ({ step, 'Meshwork, ms': +ms.toFixed(1), 'PouchDB, ms': +times[1][step].toFixed(1), 'times as fast': +(times[1][step] / ms).toFixed(2) })));

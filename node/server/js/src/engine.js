@@ -8,10 +8,12 @@ import { bytesOf, fromJson, hashOf, keyPath, randomId, textOf, toJson, withQuery
 import { MeshworkError, asFailure, isPassing } from './errors.js';
 import { lacksOwnChanges, mayRestoreLog, restoredFacts } from './eviction.js';
 import { LocalChange, LocalChanges } from './local-changes.js';
-import { Log, erased, storageFailure } from './log.js';
+import { Log, commitRequests, erased, storageFailure } from './log.js';
+import { CachedRules } from './rules.js';
 import { PendingWrites, writesRegister } from './pending.js';
 import { ReplicaSocket, importUnbundled, isHeartbeat, subjectOf } from './socket.js';
-import { stageTransaction } from './transaction.js';
+import { nextTask, onceInNextTask } from './store.js';
+import { stageSingly, stageTransaction } from './transaction.js';
 /** @import { Listed } from './core.js' */
 /** @import { QueuedFile, ReplicaFiles } from './files.js' */
 /** @import { LiveList } from './live-list.js' */
@@ -32,22 +34,25 @@ import { stageTransaction } from './transaction.js';
  * @property {() => { change: LocalChange } | Promise<{ change: LocalChange } | undefined>} [fill] Gives the change its content when its
  * turn has come, and returns it, unless it has none. If it returns another change, that change is stored first, and `fill` is called again.
  * @property {number} [together] The number of writes in its transaction.
+ * @property {() => void} [checkReads] Throws if its transaction has read outdated values.
  */
 
 /** The single changes that share an append. */
 const WRITES_AT_ONCE = 256;
-/** The time after which a step lets the page render. */
-const STEP_MS = 40;
+/** The time for which a step takes messages. Listing, sorting and storing their keys takes twice as long again. */
+const STEP_MS = 15;
+const LONG_MESSAGE_BYTES = 16 << 10;
 /** The writes of one turn that each call the subscribers of lists. Further writes share one call. */
 const WRITES_ANNOUNCED = 32;
 const NO_FACTS = { store: '', keep: [], hasSynced: false, written: 0 };
 /** The parts of the client that are passed to the modules that load on demand. */
-export const MODULE_TOOLS = { Core, LocalChange, Log, MeshworkError, bytesOf, fromJson, hashOf, importUnbundled, isPassing, keyPath, randomId, storageFailure, textOf, toJson, withQuery };
+export const MODULE_TOOLS = { Core, LocalChange, Log, MeshworkError, bytesOf, commitRequests, fromJson, hashOf, importUnbundled, isPassing, keyPath, randomId, storageFailure, textOf, toJson, withQuery };
 
 export class Engine {
   core = /** @type {Core} */ (/** @type {unknown} */ (undefined));
   changes = new LocalChanges(this);
   pending = new PendingWrites(this);
+  rules = new CachedRules(this);
   /** @type {Set<LiveList<any> | SharedText>} */
   lists = new Set();
   /** @type {LogFacts} */
@@ -71,6 +76,8 @@ export class Engine {
   #inbox = [];
   #unsaved = { records: /** @type {Uint8Array[]} */ ([]), commutes: true, needsSnapshot: false };
   #due = { sync: false, read: false };
+  /** Lets the page run first. Without a storage to wait for, steps would follow each other in one task. */
+  #syncLater = onceInNextTask(() => this.syncSoon());
   /** When the next attempts to store the records of the sync, and a snapshot, are due after a failure. */
   #retryAt = { records: 0, snapshot: 0 };
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -103,11 +110,15 @@ export class Engine {
     this.log = new Log(folder === undefined ? browserApi('indexedDB') : undefined, name, onLost);
     this.socket = new ReplicaSocket(transport, urls, {
       hello: token => this.step(() => this.#hello(token)),
+      learnMisfit: misfit => this.rules.noteReason(misfit),
+      // With a full storage, the rules apply until the next reload.
+      learnRules: rules => this.step(() => this.#commit(() => rules === this.rules.text ? undefined : { records: [], facts: { ...this.facts, rules } })).catch(() => this.rules.adopt(rules)),
       receive: message => {
         this.#inbox.push(message);
         // A killed tab may not have announced its last write.
         this.#due.read ||= isHeartbeat(message);
-        this.syncSoon();
+        if (message.length < LONG_MESSAGE_BYTES) this.syncSoon();
+        else this.#syncLater();
       },
       show: (connection, error) => {
         if (this.ended) return;
@@ -223,7 +234,8 @@ export class Engine {
   // ---- The log ----
 
   /** @param {LogFacts} facts */
-  #adopt(facts) {
+  #adopt({ rules, ...facts }) {
+    this.rules.adopt(rules);
     if (this.facts.store && facts.store !== this.facts.store) throw erased();
     if (toJson(facts.keep) !== toJson(this.facts.keep)) this.socket.end();
     this.facts = facts;
@@ -231,6 +243,7 @@ export class Engine {
 
   /** @param {LogEntry[]} entries */
   async #load(entries) {
+    for (const { facts } of entries) this.rules.adopt(facts.rules);
     this.#adopt(entries.at(-1)?.facts ?? this.facts);
     this.core = await Core.open(entries.flatMap(({ records }) => records));
     this.#unsaved = { records: [], commutes: true, needsSnapshot: false };
@@ -291,6 +304,7 @@ export class Engine {
    * @param {{ facts?: LogFacts | undefined, start?: LogEntry['start'], durability?: IDBTransactionDurability }} options
    */
   async #append(records, { facts = this.facts, start, durability = 'strict' }) {
+    if (start && start !== 'erased') facts = { rules: this.rules.text, ...facts };
     if (!await this.log.append({ records, facts, start }, durability)) return false;
     if (!this.ended) this.tabs?.postMessage('appended');
     if (start !== 'erased') this.#adopt(facts);
@@ -399,10 +413,10 @@ export class Engine {
     await this.#commit(() => {
       this.#checkStorage();
       const request = (/** @type {QueuedWrite} */ { change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...this.pending.request(change) });
-      const singly = (changes = writes.map(request)) => ({ changes, ...this.core.call('prepare', { changes, sent: this.facts.sent }) });
-      const { changes, answer, bytes } = together ? stageTransaction(this, writes, request) : singly();
+      const { changes, answer, bytes } = (together ? stageTransaction : stageSingly)(this, writes, request);
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
+      if (together) facts.transaction = answer[0];
       if (together || writes.some(({ change }) => change.content.chunk)) facts.isFenced = true;
       if (this.#files) facts.files = this.#files.after(changes.filter((_, at) => !answer[at].code), together ? answer : undefined);
       return bytes.length ? { records: [bytes, ...records], facts: { ...facts, written: Math.max(...answer.filter(Number)) } } : undefined;
@@ -415,8 +429,8 @@ export class Engine {
     /** @type {Map<number, LocalChange>} */
     const stored = new Map();
     for (const [at, { change, replaces }] of writes.entries()) {
-      const { code, message } = answers[at];
-      if (code) change.advance('refused', new MeshworkError(code, message));
+      const { code, message, answer } = answers[at];
+      if (code) change.advance('refused', new MeshworkError(code, message, { answer }));
       else stored.set(answers[at], change);
       if (code && !replaces && !together) this.changes.unstored.add(change);
       if (!code && replaces) this.changes.unstored.delete(replaces);
@@ -472,8 +486,11 @@ export class Engine {
 
   /** @param {string} prefix */
   list(prefix) {
-    return listedIn(this.core.call('list', { prefix }).bytes);
+    const stored = listedIn(this.core.call('list', { prefix }).bytes);
+    return this.#files?.overlayAll(prefix, stored) ?? stored;
   }
+
+  withUnsent = (/** @type {Listed} */ stored) => this.#files?.overlay(stored) ?? stored;
 
   /** @param {number[]} numbers */
   #dismissing(numbers) {
@@ -548,7 +565,7 @@ export class Engine {
     });
     if (waitMs < Infinity) this.#timer = setTimeout(() => this.syncSoon(), waitMs);
     this.#publish();
-    if (this.#inbox.length) return this.syncSoon();
+    if (this.#inbox.length) return this.#syncLater();
     const { connection, upToDate } = this.state.current;
     if (this.log.isLong && (upToDate || connection !== 'online')) this.#compactSoon();
   }
@@ -558,7 +575,11 @@ export class Engine {
     this.#compaction ??= setTimeout(() => this.step(() => {
       this.#compaction = undefined;
       const isDue = this.log.isLong && !this.#unsaved.records.length && !this.#unsaved.needsSnapshot;
-      if (isDue) return this.#tryStoring('snapshot', 60_000, () => this.#append([this.core.call('snapshot').bytes], { start: 'compacted' }));
+      if (isDue) return this.#tryStoring('snapshot', 60_000, async () => {
+        const { bytes } = this.core.call('snapshot');
+        // IndexedDB pauses the page, too, while it copies the bytes.
+        await nextTask().then(() => !this.ended && this.#append([bytes], { start: 'compacted' }));
+      });
     }).catch(() => {}), 1000 * (1 + Math.random()));
   }
 
@@ -586,7 +607,7 @@ export class Engine {
     this.#events = this.#events.concat(events);
     const changed = new Map(listedIn(bytes));
     for (const key of written) if (!changed.has(textOf(key))) changed.set(...this.get(key));
-    const shown = [...changed].map(stored => this.pending.replay(stored));
+    const shown = [...changed].map(stored => this.pending.replay(this.withUnsent(stored)));
     for (const list of this.lists) list.learn(shown);
     return sync;
   }
@@ -615,7 +636,7 @@ export class Engine {
       if (event.saved) this.log.outdate(4 * (toJson(changes.byNumber.get(event.saved)?.content)?.length ?? 0));
       changes.hear(event);
     }
-    this.#files?.publish();
+    this.#files?.publish(keys => this.#readNews(keys));
     const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.upToDate })
       .filter(([name, value]) => toJson(value) !== toJson(/** @type {any} */ (state.current)[name]));
     // Keys that the user may no longer read leave the disk, too.

@@ -64,3 +64,25 @@ export function deferred() {
   ends.promise.catch(() => {});
   return ends;
 }
+
+/** Waits for a new task of the event loop. A timer would take a second in a hidden tab. */
+export const nextTask = () => new Promise(resolve => {
+  const { setImmediate = globalThis.MessageChannel ? undefined : setTimeout } = /** @type {any} */ (globalThis);
+  if (setImmediate) return void setImmediate(resolve);
+  const { port1, port2 } = new MessageChannel();
+  port1.onmessage = () => resolve(port1.close());
+  port2.postMessage(0);
+});
+
+/**
+ * Returns a function that plans some work for the next task, unless it is planned already.
+ * @param {() => void} work
+ */
+export function onceInNextTask(work) {
+  /** @type {Promise<void> | undefined} */
+  let planned;
+  return () => void (planned ??= nextTask().then(() => {
+    planned = undefined;
+    work();
+  }));
+}
