@@ -25,3 +25,4 @@ mod shown_tokens;
 mod sign_in;
 mod tasks;
 mod token;
+mod users;

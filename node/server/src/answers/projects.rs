@@ -43,7 +43,7 @@ pub struct JoinedProject {
 pub struct ProjectMembers {
     /// The members, without the owner.
     pub members: Vec<ProjectMember>,
-    /// The open invitations. Only the owner sees them.
+    /// The open invitations. Only the owner and administrators see them.
     pub invitations: Vec<OpenInvitation>,
 }
 

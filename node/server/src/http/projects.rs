@@ -22,6 +22,10 @@ use crate::answers::projects::{
 pub(super) const PATH: &str = "/v1/projects";
 /// A code consists of a secret of this length, and the prefix of its project.
 const SECRET_BYTES: usize = 18;
+const EVERYTHING: Grant = Grant {
+    right: Right::Admin,
+    within: None,
+};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -107,7 +111,12 @@ pub(super) async fn members(
     Extension(access): Extension<Access>,
     Parameters(named): Parameters<NamedProject>,
 ) -> JsonResult<ProjectMembers> {
-    let mut all = begin(&door, &access, &named.project).await?.list()?;
+    let mut all = if access.allows(&EVERYTHING) {
+        check_node(&door.mesh, &EVERYTHING).await?;
+        ProjectRequests::list_for_admin(&door.mesh, &named.project).await?
+    } else {
+        begin(&door, &access, &named.project).await?.list()?
+    };
     // A user with several invitations has the highest of their rights.
     all.sort_by_key(|it| it.right());
     let (mut members, mut invitations) = (BTreeMap::new(), Vec::new());
@@ -207,15 +216,11 @@ pub(super) async fn delete(
     Extension(access): Extension<Access>,
     Parameters(named): Parameters<NamedProject>,
 ) -> JsonResult<ProjectChanged> {
-    let everything = Grant {
-        right: Right::Admin,
-        within: None,
-    };
-    let owner = match access.allows(&everything) {
+    let owner = match access.allows(&EVERYTHING) {
         true => None,
         false => Some(user(&access)?),
     };
-    check_node(&door.mesh, &everything).await?;
+    check_node(&door.mesh, &EVERYTHING).await?;
     let confirmed = Box::pin(delete_project(&door.mesh, owner, &named.project)).await?;
     Ok(Json(ProjectChanged { confirmed }))
 }

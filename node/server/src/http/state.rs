@@ -35,6 +35,7 @@ use crate::shown_tokens::ShownTokens;
 use crate::sign_in::SignInConfig;
 use crate::tasks::DoorTasks;
 use crate::token::Token;
+use crate::users::UserActivity;
 
 /// A handle on the state of an API server, which every request receives.
 #[derive(Clone, Debug)]
@@ -57,6 +58,7 @@ pub(super) struct DoorState {
     pub(super) feeds: Feeds,
     pub(super) tally: RequestTally,
     pub(super) clients: Arc<ClientActivity>,
+    pub(super) users: Arc<UserActivity>,
     pub(super) traces: OwnTraces,
     /// The source of ids, opened by the first request for an id.
     pub(super) ids: Mutex<Option<Ids>>,
@@ -119,6 +121,7 @@ impl Door {
             feeds: Feeds::new(u64::from_ne_bytes(*random::<8>()?)),
             tally: RequestTally::default(),
             clients: Arc::default(),
+            users: mesh.shared(),
             traces: OwnTraces::default(),
             ids: Mutex::new(None),
             stop: plan.stop,

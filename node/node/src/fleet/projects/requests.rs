@@ -7,7 +7,7 @@ use meshwork_sync::{Expires, Key, KeyChange, Level, ReadError, Right, WorkFuncti
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::record::{InvitationFact, ProjectInvitation, ProjectRecord, VALID_MS};
-use super::user::{ProjectUser, project_key};
+use super::user::{ProjectUser, project_key, root_of};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::planted::{NodeBug, planted};
 
@@ -88,6 +88,22 @@ impl<'a> ProjectRequests<'a> {
         }
         let mut all = self.record.invitations;
         all.retain(|it| it.is_accepted() || (is_owner && it.is_open(self.wall_ms)));
+        Ok(all)
+    }
+
+    /// Returns the accepted and the open invitations of any project.
+    pub async fn list_for_admin(
+        mesh: &Mesh,
+        project: &str,
+    ) -> Result<Vec<ProjectInvitation>, ShareProject> {
+        root_of(project).ok_or(ShareProject::NoProject)?;
+        let wall_ms = mesh
+            .call(|_, clock| clock.wall_ms)
+            .await
+            .unwrap_or_default();
+        let mut all =
+            ProjectRecord::of(&mesh.read_sharing(&project_key(project)).await?).invitations;
+        all.retain(|it| it.is_accepted() || it.is_open(wall_ms));
         Ok(all)
     }
 

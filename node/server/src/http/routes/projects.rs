@@ -42,7 +42,7 @@ routes! {
 
     /// List the members of a project
     ///
-    /// The owner and the members may do this.
+    /// The owner, the members and administrators may do this.
     GET "/v1/projects/members" => projects::members, Node, AnyToken, About::default()
         .query::<projects::NamedProject>()
         .answer::<ProjectMembers>("The members and open invitations.").fails(&[404, 503, 504]);
