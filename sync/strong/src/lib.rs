@@ -89,7 +89,7 @@ pub mod internals {
         strong.standstill()
     }
 
-    /// Returns the size of all keys and values, or 0 if this node has no copy.
+    /// Returns the size of all keys, values and stored answers, or 0 if this node has no copy.
     pub fn stored_bytes(strong: &crate::Strong) -> usize {
         strong.group().map_or(0, |it| it.state().stored_bytes())
     }

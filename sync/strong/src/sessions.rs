@@ -72,6 +72,10 @@ impl Sessions {
         true
     }
 
+    pub(crate) const fn stored_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns whether the limit for values in stored answers is reached.
     pub(crate) const fn keeps_too_much(&self) -> bool {
         self.bytes >= FOUND_BYTES_MAX

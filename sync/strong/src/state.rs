@@ -133,7 +133,7 @@ impl State {
     }
 
     pub(crate) const fn stored_bytes(&self) -> usize {
-        self.kept.keys.stored_bytes()
+        self.kept.keys.stored_bytes() + self.kept.sessions.stored_bytes()
     }
 
     #[cfg(test)]

@@ -125,8 +125,28 @@ impl Mesh {
         };
         let answer = self.ask_patiently(timeout, ask).await;
         match answer.ok_or(RequestError::Stopped)? {
-            Ok(done) => Ok(done),
+            Ok(done) => {
+                self.confirm_deletion(&request, timeout).await;
+                Ok(done)
+            }
             Err(error) => Err(self.explain_ordinary(error).await.into()),
+        }
+    }
+
+    /// The group keeps deleted values in its answers until the next change confirms these. A node
+    /// with a full disk therefore sends an empty change.
+    async fn confirm_deletion(&self, request: &StrongRequest, timeout: Duration) {
+        let is_deletion = |op: &KeyOp| matches!(op, KeyOp::Delete { key } if !meshwork_sync::is_own(key.namespace()));
+        if let StrongRequest::Do(Request::Transact(change)) = request
+            && change.then.iter().any(is_deletion)
+            && crate::mesh::serving::store_failure(self).await.is_some()
+        {
+            let ask = |timeout, answer| NodeRequest::Strong {
+                request: StrongRequest::Do(Request::Transact(Transaction::default())),
+                timeout,
+                answer,
+            };
+            drop(Box::pin(self.ask_patiently(timeout, ask)).await);
         }
     }
 

@@ -140,6 +140,12 @@ impl Group {
         // A second snapshot at the same entry would have the same keys for its parts, and these are
         // deleted when it replaces the first one.
         let new = self.applied > self.log().snapshot().index;
+        // Only the next snapshot frees the log. It needs another entry, and a full disk takes no put.
+        let is_idle =
+            self.stood.leads && !new && self.applied == self.raft.raft.raft_log.last_index();
+        if is_idle && self.has_log_to_free() && self.raft.propose(Vec::new(), Vec::new()).is_ok() {
+            return;
+        }
         if self.halted.is_some() || !new || !(due || self.somebody_needs_one()) {
             return;
         }
@@ -159,13 +165,15 @@ impl Group {
     /// Returns whether the log is long enough for a snapshot. A snapshot that fills the disk would
     /// stop the group, but a small snapshot frees the space of deleted keys.
     fn is_worth_its_room(&self, enough: usize) -> bool {
-        const SMALL_BYTES: usize = 1 << 20;
-        let (bytes, is_due) = (self.state.stored_bytes(), self.since_snapshot >= enough);
-        let has_room = |bytes: usize| self.store.bytes_free() / 3 >= bytes as u64;
-        match bytes <= SMALL_BYTES {
-            true => is_due || (self.log().bytes() > 4 * SMALL_BYTES && !has_room(SMALL_BYTES)),
-            false => is_due && has_room(bytes),
-        }
+        let bytes = self.state.stored_bytes();
+        let fits = || bytes <= SMALL_BYTES || self.store.bytes_free() / 3 >= bytes as u64;
+        (self.since_snapshot >= enough && fits()) || self.has_log_to_free()
+    }
+
+    fn has_log_to_free(&self) -> bool {
+        self.state.stored_bytes() <= SMALL_BYTES
+            && self.log().bytes() > 4 * SMALL_BYTES
+            && self.store.bytes_free() / 3 < SMALL_BYTES as u64
     }
 
     /// Returns whether a member has joined after the last snapshot, and lacks entries from before
@@ -358,6 +366,9 @@ pub(super) fn read_snapshot(store: &dyn Store, head: &SnapshotHead) -> Result<St
 
 /// Maximum number of snapshot parts in one batch, and of requested parts.
 pub(super) const PARTS_AT_ONCE: usize = 16;
+
+/// The size of a state that fits into the reserve of a full disk.
+const SMALL_BYTES: usize = 1 << 20;
 
 /// While members fetch the snapshot, the log may grow to this multiple of its usual size before a
 /// new snapshot is created.
