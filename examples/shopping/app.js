@@ -60,7 +60,13 @@ function showField(input, value, save) {
   input.readOnly = shown.role === 'reader';
   input.onchange = () => {
     const before = input.defaultValue;
-    save(input.defaultValue = input.value, before);
+    if (input.value !== before) save(input.defaultValue = input.value, before);
+  };
+  // Names are text areas only so that they wrap: Enter saves them.
+  input.onkeydown = event => {
+    if (event.key !== 'Enter' || event.isComposing) return;
+    event.preventDefault();
+    input.onchange();
   };
 }
 
@@ -103,13 +109,13 @@ function openList({ prefix, role, owner }) {
   document.body.className = role;
   $('#share').textContent = role === 'owner' ? 'Share' : 'Members';
   $('#role').textContent = ROLES[role] ?? '';
-  $('textarea').readOnly = role === 'reader';
+  $('#text').readOnly = role === 'reader';
   [$('#undo').onclick, $('#redo').onclick] = [() => note.undo(), () => note.redo()];
   shown.ends = [
     note.subscribe(() => { [$('#undo').disabled, $('#redo').disabled] = [!note.canUndo, !note.canRedo]; }),
     shown.live.subscribe(showItems),
     mesh.live(`${prefix}photos/`).subscribe(showPhotos),
-    role === 'reader' ? note.subscribe(text => { $('textarea').value = text; }) : note.bind($('textarea')),
+    role === 'reader' ? note.subscribe(text => { $('#text').value = text; }) : note.bind($('#text')),
     () => note.close(),
     () => shown.photos.forEach(({ url }) => URL.revokeObjectURL(url)),
   ];

@@ -14,9 +14,9 @@ const press = (page, name) => page.getByRole('button', { name, exact: true }).pr
 
 /** Waits for the items, each with `!` if bought, its tags and `*` for its photo, and for the note. */
 const shows = (page, text) => page.waitForFunction(expected => expected === [...document.querySelectorAll('#items li')].map(row => {
-  const [box, title, tags, photo] = row.querySelectorAll('input, img');
+  const [box, title, tags, photo] = row.querySelectorAll('input, textarea, img');
   return `${title.value}${box.checked ? '!' : ''}${tags.value && `(${tags.value.split(', ').sort()})`}${photo.naturalWidth ? '*' : ''}`;
-}).concat(document.querySelector('textarea').value).join('|'), text, { polling: 50 });
+}).concat(document.querySelector('#text').value).join('|'), text, { polling: 50 });
 
 async function startApp(t) {
   const [program, folder] = [process.env.MESHWORK_PROGRAM ?? 'meshwork', `${scratch()}/dev`];
