@@ -266,11 +266,13 @@ const checks = {
     await assert.rejects(api('PUT', `keys/${project}tür`, '1', bob), /403/);
     await assert.rejects(api('GET', 'keys/p/@ann/private/read', undefined, bob), /403/);
     await api('POST', 'changes', JSON.stringify({ changes: [{ key: `${project}batch`, put: '1' }] }), bob);
+    await api('PUT', 'schemas?pattern=p/*/*/items/', '{"type":"object","properties":{"price":{"type":"number","minimum":0}}}');
+    await assert.rejects(api('PUT', 'keys/p/@bob/shop/items/tea', '{"price":-1}', bob), /minimum/);
 
     await signIn(page);
     await page.locator('#people summary', { hasText: /ann 2 refused writes1 replica connected/ }).click();
-    await page.locator('#people summary', { hasText: 'bob 2 refused writes' }).click();
-    for (const row of [/roof\/socket.*quota.*replica/, /roof\/once.*quota.*HTTP/, /roof\/tür.*may write/, /roof\/batch.*may write/]) await shows(page, '#people ol li', row);
+    await page.locator('#people summary', { hasText: 'bob 3 refused writes' }).click();
+    for (const row of [/roof\/socket.*quota.*replica/, /roof\/once.*quota.*HTTP/, /roof\/tür.*may write/, /roof\/batch.*may write/, /items\/tea.*price.*minimum/]) await shows(page, '#people ol li', row);
     await shows(page, '#largest li', /p\/@ann\/.*1 of 1 keys/);
     await openKey(page, `${project}first`);
     await shows(page, '#project', 'Shared with bob as reader.');

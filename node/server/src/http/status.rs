@@ -41,11 +41,12 @@ impl DoorFailure {
 impl IntoResponse for DoorFailure {
     fn into_response(self) -> Response {
         // `FailureReason` is published, and cannot gain fields.
-        if let Some(it) = &self.violation {
+        let mut response = if let Some(it) = &self.violation {
             let error = json!({"code": self.code, "message": self.message, "field": it.field, "rule": it.rule});
-            return (status(self.class), Json(json!({"error": error}))).into_response();
-        }
-        let mut response = (status(self.class), Json(self.body())).into_response();
+            (status(self.class), Json(json!({"error": error}))).into_response()
+        } else {
+            (status(self.class), Json(self.body())).into_response()
+        };
         if self.class == FailureClass::NoToken {
             let bearer = HeaderValue::from_static("Bearer");
             response
