@@ -221,7 +221,7 @@ test('the first sync with a distant node takes one request, and arrives compress
   globalThis.WebSocket = class extends Socket {
     constructor(url) {
       super(url.replace('far.invalid', new URL(link.url).host));
-      this.addEventListener('message', ({ data }) => { longest = Math.max(longest, data.byteLength); });
+      this.addEventListener('message', ({ data }) => { longest = Math.max(longest, data.byteLength ?? data.length); });
     }
     send(message) { sent += 1; super.send(message); }
   };
