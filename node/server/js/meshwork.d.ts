@@ -15,6 +15,10 @@ export class MeshworkError extends Error {
     retryAfterMs: number;
     /** The whole answer. After a `timeout` it contains the `answers` of the operations. */
     answer: any;
+    /** @type {string | undefined} For the code `schema`, the path of the field. */
+    field: string | undefined;
+    /** @type {string | undefined} For the code `schema`, the keyword of the broken rule. */
+    rule: string | undefined;
 }
 /**
  * A name or value: text, or bytes that are not UTF-8.
@@ -74,7 +78,18 @@ export type Member = {
     id: string;
     name: string;
 };
-export type TextStorage = Pick<Storage, "getItem" | "setItem" | "removeItem" | "key" | "length">;
+export type TextStorage = {
+    getItem: (name: string) => string | null;
+    setItem: (name: string, text: string) => void;
+    removeItem: (name: string) => void;
+    key: (at: number) => string | null;
+    length: number;
+};
+export type TextArea = typeof globalThis extends {
+    HTMLTextAreaElement: {
+        prototype: infer Element;
+    };
+} ? Element : never;
 /**
  * A key with its value. The fields other than `value` are those of the HTTP API.
  */
@@ -96,6 +111,14 @@ export type Entry<T = any> = {
      * The size of a value that is too long for a list or an event. `get` reads it.
      */
     bytes?: number;
+    /**
+     * In a replica, a file that waits for its upload. It has no `value` yet.
+     */
+    unsent?: {
+        size: number;
+        type: string;
+        modified: number;
+    };
     /**
      * The reason for which the node could not read the key.
      */
@@ -185,7 +208,7 @@ export type ChangeOptions = {
     patienceMs?: number;
 };
 export type RequestOptions = {
-    body?: BodyInit;
+    body?: NonNullable<RequestInit["body"]>;
     headers?: Record<string, string>;
     signal?: AbortSignal;
     /**
@@ -457,11 +480,80 @@ export type Rows<Row = Record<string, any>> = {
      */
     missing?: number;
 };
+export type CollectionOptions = {
+    /**
+     * The arrays that merge by element, such as `tags` or `roof.tags`.
+     */
+    sets?: readonly string[];
+    /**
+     * The stored fields that this version knows, with their types and defaults: JSON Schema, TypeBox or Zod.
+     */
+    schema?: object;
+    /**
+     * The stored name of each renamed field, such as `{ name: "title", "address.zip": "code" }`.
+     */
+    renamed?: Record<string, string>;
+    /**
+     * The values of missing fields, by their new names.
+     */
+    defaults?: object;
+};
+export type CollectionOfSchema<S, Renamed, Defaults> = WithNewNames<Omit<TypeOfSchema<S>, "id">, Renamed> extends infer T extends object ? Collection<T & { [K in keyof T & keyof Defaults]: Exclude<T[K], undefined>; }, WithOptional<T, keyof Defaults | NewName<DefaultedIn<S>, Renamed>>> : never;
+/**
+ * The type of the values that a schema allows.
+ */
+export type TypeOfSchema<S> = S extends {
+    "~standard": {
+        types?: {
+            output: infer T;
+        } | undefined;
+    };
+} ? T : S extends {
+    static: infer T;
+} ? T : S extends {
+    const: infer T;
+} ? T : S extends {
+    enum: readonly (infer T)[];
+} ? T : S extends {
+    anyOf: readonly (infer One)[];
+} ? TypeOfSchema<One> : S extends {
+    type: infer Names;
+} ? TypeNamed<Names extends readonly (infer Name)[] ? Name : Names, S> : any;
+export type TypeNamed<Name, S> = Name extends "string" ? string : Name extends "number" | "integer" ? number : Name extends "boolean" ? boolean : Name extends "null" ? null : Name extends "array" ? (S extends {
+    items: infer Item;
+} ? TypeOfSchema<Item> : any)[] : S extends {
+    properties: infer P;
+} ? WithOptional<{ -readonly [K in keyof P]: TypeOfSchema<P[K]>; }, Exclude<keyof P, DefaultedIn<S> | (S extends {
+    required: readonly (infer K)[];
+} ? string extends K ? never : K : never)>> : S extends {
+    additionalProperties: infer Item;
+} ? Record<string, TypeOfSchema<Item>> : any;
+/**
+ * The top-level fields of a schema that have a default.
+ */
+export type DefaultedIn<S> = S extends {
+    "~standard": {
+        types?: {
+            input: infer T;
+        } | undefined;
+    };
+} ? { [K in keyof T]-?: {} extends Pick<T, K> ? K : never; }[keyof T] : S extends {
+    properties: infer P;
+} ? { [K in keyof P]: P[K] extends {
+    default: unknown;
+} ? K : never; }[keyof P] : never;
+export type WithOptional<T, Names> = { [K in keyof T as Exclude<K, Names>]: T[K]; } & { [K in keyof T as Extract<K, Names>]?: T[K]; };
+export type NewName<K, Renamed> = K extends unknown ? keyof { [N in keyof Renamed as N extends `${string}.${string}` ? never : Renamed[N] extends K ? N : never]: 1; } extends infer Name extends PropertyKey ? [Name] extends [never] ? K : Name : never : never;
+export type WithNewNames<T, Renamed> = [keyof Renamed] extends [never] ? T : { [K in keyof T as NewName<K, Renamed> & PropertyKey]: WithNewNames<T[K], { [N in keyof Renamed as N extends `${NewName<K, Renamed> & string}.${infer Rest}` ? Rest : never]: Renamed[N]; }>; };
+/**
+ * Some fields of a record, at any depth.
+ */
+export type SomeFields<T> = T extends readonly unknown[] ? T : { [K in keyof T]?: SomeFields<T[K]>; };
 /**
  * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
  * rest of its key, and is not stored among its fields.
  */
-export class Collection<T extends object = Record<string, any>> {
+export class Collection<T extends object = Record<string, any>, New extends object = T> {
     protected constructor();
     prefix: string;
     get(id: string): Promise<(T & {
@@ -480,7 +572,7 @@ export class Collection<T extends object = Record<string, any>> {
     /**
      * Creates a record with a new id, which is the `id` of the change. These ids sort by their time.
      */
-    add(record: T): LocalChange;
+    add(record: New): LocalChange;
     /**
      * Replaces some top-level fields. `undefined` removes a field. A missing record is created, or
      * with `create: false` the change is refused as `not_found`.
@@ -491,10 +583,17 @@ export class Collection<T extends object = Record<string, any>> {
     /**
      * Writes the fields, at any depth, that differ from the present record, or from `base`: the
      * version that a form has loaded. A missing record is written whole.
+     * @overload
      */
-    set(id: string, record: T, { base, ...others }?: {
-        base?: T | undefined;
+    set(id: string, record: SomeFields<T>, options: {
+        base: SomeFields<T>;
     }): LocalChange;
+    /**
+     * @overload
+     */
+    set(id: string, record: New, options?: {
+        base?: T | undefined;
+    } | undefined): LocalChange;
     /**
      * Deletes a record. It stays whole if another replica updates it concurrently.
      */
@@ -520,7 +619,7 @@ export class SharedText {
     set takenBack(text: string | undefined);
     /** The text before the latest refusal or deletion took edits back. */
     get takenBack(): string | undefined;
-    /** The text, which is empty until it is `ready`. */
+    /** The text. Until it is `ready`, it has only the edits of this page. */
     get current(): string;
     /**
      * Calls the listener now and after each change. Returns a function that ends the subscription.
@@ -531,13 +630,32 @@ export class SharedText {
      */
     splice(at: number, remove: number, insert?: string): LocalChange;
     /**
-     * Replaces the part of the text from its first to its last difference.
+     * Writes the differences from `base`, the text that the author saw, which is `current` by default.
+     * Passages that `base` lacks stay, so a call before `ready` removes no stored text.
      */
-    set(text: string): LocalChange;
+    set(text: string, { base }?: {
+        base?: string | undefined;
+    }): LocalChange;
+    /**
+     * Gives a template to a key without a value. If several devices do so, the text has it once.
+     */
+    initialize(template: string): LocalChange;
+    /** Whether this page has made an edit that `undo` can take back. */
+    get canUndo(): boolean;
+    /** Whether `redo` can repeat an edit. */
+    get canRedo(): boolean;
+    /**
+     * Takes back the latest edit of this page, if there is any. The edits of others stay.
+     */
+    undo(): LocalChange;
+    /**
+     * Repeats the edit that `undo` has taken back last, if no other edit of this page has followed.
+     */
+    redo(): LocalChange;
     /**
      * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
      */
-    bind: (element: HTMLTextAreaElement) => () => void;
+    bind: (element: TextArea) => () => void;
     /** Frees the memory of the text. Its edits are still stored. */
     close(): void;
     #private;
@@ -568,7 +686,7 @@ export type Invitation = {
  */
 export type Projects<T = Record<string, any>> = {
     /**
-     * The own and the joined projects, oldest first.
+     * The own and the joined projects that the replica keeps, oldest first.
      */
     current: readonly Project<T>[];
     subscribe: (listener: (projects: readonly Project<T>[]) => void) => () => void;
@@ -583,7 +701,7 @@ export type Projects<T = Record<string, any>> = {
         code: string;
     }>;
     /**
-     * Waits until the replica has the project, or its connection fails.
+     * Adds the project to `keep`, and waits until the replica has it, or its connection fails.
      */
     join: (code: string) => Promise<{
         prefix: string;
@@ -628,12 +746,13 @@ export class Replica extends Store<ReplicaState> {
     remote: Meshwork;
     /** The option `user` that opens this replica. */
     user: string;
-    /**
-     * @param {{ sets?: readonly string[] }} [options] `sets` names the arrays that merge by element, such as `tags` or `roof.tags`.
-     */
-    collection<T extends object = Record<string, any>>(prefix: string, options?: {
-        sets?: readonly string[];
-    }): Collection<T>;
+    /** Asks the browser never to evict the replica, and returns whether it agrees. Firefox asks its user. */
+    persist(): Promise<boolean>;
+    collection<T extends object = Record<string, any>, const Schema extends object = object, const Renamed extends Record<string, string> = {}, Defaults extends object = {}>(prefix: string, options?: CollectionOptions & {
+        schema?: Schema;
+        renamed?: Renamed;
+        defaults?: Defaults;
+    }): object extends Schema ? Collection<T> : CollectionOfSchema<Schema, Renamed, Defaults>;
     counter(key: string): CounterHandle;
     set<T extends Data = string>(key: string, mistaken?: never): SetHandle<T>;
     sequence<T = any>(key: string): SequenceHandle<T>;
@@ -677,6 +796,7 @@ export class Replica extends Store<ReplicaState> {
     /**
      * Makes the writes to a scope as one: they are stored, and later accepted or refused, together.
      * Resolves with the result of the function once they are durable here. If it fails, nothing has changed.
+     * Transactions run one after the other. The function runs again if another one has outdated its reads.
      */
     transaction<T>(write: (scope: TransactionScope) => T): Promise<Awaited<T>>;
     /**
@@ -728,6 +848,10 @@ export type ReplicaOptions = {
      * The budget for downloaded files: 256 MiB by default.
      */
     fileCacheBytes?: number;
+    /**
+     * With `false`, only `persist()` asks the browser for persistent storage.
+     */
+    persist?: boolean;
     /**
      * Separates the replicas of several meshes in one origin.
      */
@@ -1190,11 +1314,6 @@ export class Meshwork extends Store<ClientState> {
 }
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
-    static "__#private@#listen"(channel: BroadcastChannel & {
-        unref?: () => void;
-    }, owner: WeakRef<SignIn>): BroadcastChannel & {
-        unref?: () => void;
-    };
     constructor(options: SignInOptions);
     /**
      * The claims of the signed-in user, such as `sub`, or `undefined`.
@@ -1205,8 +1324,8 @@ export class SignIn {
      */
     begin(): Promise<string>;
     /**
-     * Completes a sign-in if the address has the provider's answer, and removes that answer from the
-     * address of the page. Returns whether a user is signed in.
+     * Completes a sign-in if the address has the provider's answer, and gives the page the query and
+     * the fragment that it had at `begin`. Returns whether a user is signed in, also offline.
      * @param {string | URL} [address] By default the address of the page.
      */
     finish(address?: string | URL): Promise<boolean>;
@@ -1250,8 +1369,8 @@ export type SignInOptions = {
      */
     use?: "access_token" | "id_token";
     /**
-     * By default `sessionStorage`, or else memory.
+     * By default `localStorage`. With `sessionStorage`, the sign-in ends with its tab.
      */
-    storage?: Pick<Storage, "getItem" | "setItem" | "removeItem">;
+    storage?: Pick<TextStorage, "getItem" | "setItem" | "removeItem">;
     fetch?: typeof fetch;
 };

@@ -24,6 +24,7 @@ export class Collection {
   #engine;
   #sets;
   #shape;
+  #newShape;
 
   /**
    * @internal
@@ -34,6 +35,8 @@ export class Collection {
   constructor(engine, prefix, { sets = [], ...options }) {
     if (!Array.isArray(sets) || sets.some(name => typeof name !== 'string')) throw new TypeError('`sets` lists names of fields, such as ["tags"].');
     this.#shape = Shape.of(options);
+    // Zod calls the functions for defaults, such as a new UUID, at each conversion of its schema.
+    this.#newShape = () => '~standard' in (options.schema ?? {}) ? Shape.of(options) : this.#shape;
     this.#sets = sets.map(path => this.#shape.storedPath(path));
     this.#engine = engine;
     this.prefix = prefix;
@@ -94,7 +97,7 @@ export class Collection {
   add(record) {
     latestId = Math.max(latestId + 1, Date.now());
     const id = latestId.toString(36).padStart(9, '0') + randomId().slice(16);
-    const value = toJson(this.#shape.withDefaults(this.#stored(record, id)));
+    const value = toJson(this.#newShape().withDefaults(this.#stored(record, id)));
     return this.#write(id, () => ({ ops: [{ op: 'put', value }] }));
   }
 
@@ -112,11 +115,11 @@ export class Collection {
     // Only a write of the whole field replaces the elements that its other versions have.
     const conflicts = this.#sets.length && !this.#engine.ended ? this.conflicts(id) : {};
     const rules = (/** @type {string} */ name) => ({ sets: Object.hasOwn(conflicts, name) ? [] : this.#sets, overwrite: true });
-    return this.#write(id, before => ({
-      paths: places.flatMap(({ name, stored }) => pathsBetween(ownField(before, stored), ownField(after, stored), rules(name), [`.${stored}`])),
-      mustExist: !create,
-      fields: json,
-    }));
+    return this.#write(id, before => {
+      const whole = this.#shape.withForeign(after, before);
+      const paths = places.flatMap(({ name, stored }) => pathsBetween(ownField(before, stored), Object.hasOwn(after, stored) ? whole[stored] : undefined, rules(name), [`.${stored}`]));
+      return { paths, mustExist: !create, fields: json };
+    });
   }
 
   /**
@@ -144,12 +147,12 @@ export class Collection {
     refuseMerge(others);
     const [shape, saved, loaded] = [this.#shape, this.#stored(record, id), base === undefined ? undefined : this.#stored(base, id)];
     const isPartial = loaded && !Object.keys(loaded).length;
-    const whole = isPartial ? saved : shape.withDefaults(saved);
-    const value = toJson(whole);
+    const value = toJson(isPartial ? saved : this.#newShape().withDefaults(saved));
     return this.#write(id, present => {
-      const after = isPartial ? saved : shape.withoutDefaults(whole, present);
+      const edited = (/** @type {object} */ version) => shape.withoutDefaults(shape.withDefaults(version), present);
       // The key hides a stored field `id` from the application, which thus has not removed it.
-      const before = isPartial ? {} : shape.known(loaded ? shape.withoutDefaults(shape.withDefaults(loaded), present) : { ...present, id: undefined }, after);
+      const before = isPartial ? {} : loaded ? shape.withForeign(edited(loaded), present) : { ...present, id: undefined };
+      const after = isPartial ? saved : shape.withForeign(edited(saved), before);
       return {
         // The paths from an empty base have the whole record, and merge with one that has not arrived yet.
         ...isPartial ? { fields: value } : { ops: [{ op: 'put', value }] },

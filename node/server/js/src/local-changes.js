@@ -262,7 +262,8 @@ export class LocalChanges {
       const absorbed = [...folded].sort((a, b) => a - b).flatMap(earlier => this.byNumber.get(earlier) ?? []);
       for (const earlier of absorbed) this.#unlist(earlier);
       if (absorbed.length) change.absorb(absorbed);
-      change.advance(error ? 'refused' : 'stored', error && new MeshworkError(error.code, error.message), uncertain);
+      const misfit = error?.code === 'schema' && this.engine.rules.reasonFor(key, content);
+      change.advance(error ? 'refused' : 'stored', misfit || (error && new MeshworkError(error.code, error.message)), uncertain);
       this.touched.add(textOf(key));
     } else if (known && (dismissed || known.state !== 'refused')) {
       this.#remove(known);

@@ -16,12 +16,14 @@ import { canonicalJson, isSameJson, ownField } from './paths.js';
 
 /** @type {(value: unknown) => string} */
 const jsonTypeOf = value => value === null ? 'null' : Array.isArray(value) ? 'array' : typeof value === 'bigint' ? 'number' : typeof value;
+/** @type {(value: unknown, names: string | string[]) => boolean} */
+export const hasJsonType = (value, names) => [names].flat().some(name => name === jsonTypeOf(value) || (name === 'integer' && jsonTypeOf(value) === 'number' && Number(value) % 1 === 0));
 /** @type {(schema: any, root: any) => any[]} */
 const partsOfSchema = (schema, root) => [...schema.allOf ?? [], ...schema.$ref ? [schema.$ref.split('/').slice(1).reduce(ownField, root) ?? true] : []];
 
 /** @type {Record<string, [type: string, holds: (value: any, limit: any) => boolean, need: string]>} */
 const KEYWORDS = {
-  type: ['', (value, names) => [names].flat().some(name => name === jsonTypeOf(value) || (name === 'integer' && jsonTypeOf(value) === 'number' && Number(value) % 1 === 0)), 'have the type'],
+  type: ['', hasJsonType, 'have the type'],
   const: ['', (value, only) => canonicalJson(value) === canonicalJson(only), 'be'],
   enum: ['', (value, /** @type {unknown[]} */ all) => all.map(canonicalJson).includes(canonicalJson(value)), 'be one of'],
   minimum: ['number', (value, limit) => value >= limit, 'be at least'],

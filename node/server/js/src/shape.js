@@ -2,7 +2,8 @@
 
 import { isRecord } from './core.js';
 import { fromJson, toJson } from './data.js';
-import { isSameJson, ownField } from './paths.js';
+import { canonicalJson, isSameJson, ownField } from './paths.js';
+import { hasJsonType } from './schema.js';
 /** @import { Collection } from './collection.js' */
 
 /**
@@ -80,6 +81,8 @@ export class Shape {
   #isClosed = false;
   /** @type {Shape | undefined} The entries of a map. */
   #others;
+  /** @type {Shape | undefined} The elements of an array. */
+  #items;
   /** @type {string[]} */
   #required = [];
 
@@ -121,9 +124,10 @@ export class Shape {
     for (const [name, inner] of Object.entries(schema.properties ?? {})) this.#field(name).#learn(inner, root, within);
     const others = Object.values(schema.patternProperties ?? {})[0] ?? schema.additionalProperties ?? {};
     if (Object.keys(others).length) (this.#others ??= new Shape()).#learn(others, root, within);
+    if (isRecord(schema.items)) (this.#items ??= new Shape()).#learn(schema.items, root, within);
     this.#isClosed ||= Boolean(schema.properties);
     this.#required.push(...schema.required ?? []);
-    if (schema.default !== undefined) this.#setDefault(schema.default);
+    if (schema.default !== undefined && (!schema.type || hasJsonType(schema.default, schema.type))) this.#setDefault(schema.default);
   }
 
   /** @param {any} value */
@@ -172,6 +176,7 @@ export class Shape {
   /** @type {(stored: any) => any} */
   withDefaults(stored) {
     const value = stored === undefined && this.#fallback ? fromJson(this.#fallback) : stored;
+    if (Array.isArray(value)) return value.map(item => (this.#items ?? ANY_SHAPE).withDefaults(item));
     if (!(this.#fields.size || this.#others) || !isRecord(value)) return value;
     const missing = [...this.#fields].filter(([name, field]) => field.#fallback && !Object.hasOwn(value, name));
     const all = { ...value, ...Object.fromEntries(missing.map(([name]) => [name, undefined])) };
@@ -191,14 +196,53 @@ export class Shape {
     });
   }
 
+  /** @param {string} stored */
+  #isForeign(stored) {
+    return this.#isShadowed(stored) || (this.#isClosed && !this.#others && !this.#fields.has(stored));
+  }
+
+  /** @type {(stored: any) => any} */
+  #known(stored) {
+    if (Array.isArray(stored)) return stored.map(item => (this.#items ?? ANY_SHAPE).#known(item));
+    return this.#map(stored, (name, inner, field) => !this.#isForeign(name) && [name, field.#known(inner)]);
+  }
+
   /**
-   * Omits the fields that this version does not know, so that a save without them does not remove them.
-   * @type {(before: any, after: unknown) => any}
+   * Adds the fields that this version does not know, so that a save without them does not remove them.
+   * @type {(after: any, before: any) => any}
    */
-  known(before, after) {
-    return this.#map(before, (name, inner, field) => {
-      const isForeign = this.#isShadowed(name) || (this.#isClosed && field === ANY_SHAPE);
-      return !(isForeign && ownField(after, name) === undefined) && [name, field.known(inner, ownField(after, name))];
+  withForeign(after, before) {
+    if (this.#items && Array.isArray(after) && Array.isArray(before)) return this.#items.#elementsWithForeign(after, before);
+    if (!isRecord(after) || !isRecord(before)) return after;
+    const foreign = Object.entries(before).filter(([name]) => this.#isForeign(name) && !Object.hasOwn(after, name));
+    return { ...this.#map(after, (name, inner, field) => [name, field.withForeign(inner, ownField(before, name))]), ...Object.fromEntries(foreign) };
+  }
+
+  /**
+   * Pairs each element with an equal old one, or else by its `id`, or else by its order among the edited ones.
+   * @type {(after: any[], before: any[]) => any[]}
+   */
+  #elementsWithForeign(after, before) {
+    const [unpaired, pairs] = [new Set(before.keys()), /** @type {Map<number, number>} */ (new Map())];
+    const pairBy = (/** @type {(element: any) => unknown} */ traitOf) => {
+      const places = new Map();
+      for (const at of unpaired) {
+        const trait = traitOf(before[at]);
+        if (trait !== undefined && !places.get(trait)?.push(at)) places.set(trait, [at]);
+      }
+      for (const [at, element] of after.entries()) {
+        const old = pairs.has(at) ? undefined : places.get(traitOf(element))?.shift();
+        if (unpaired.delete(old)) pairs.set(at, old);
+      }
+    };
+    pairBy(element => canonicalJson(this.#known(this.withDefaults(element))));
+    pairBy(element => ownField(element, 'id'));
+    if (after.length === before.length) pairBy(element => ownField(this.#known(element), 'id') === undefined || undefined);
+    return after.map((element, at) => {
+      const old = before[pairs.get(at) ?? -1];
+      const whole = this.withForeign(element, old);
+      // An element that has only gained its defaults is no edit.
+      return old !== undefined && isSameJson(whole, this.withDefaults(old)) ? old : whole;
     });
   }
 }

@@ -76,6 +76,8 @@ export class ReplicaSocket {
    * @param {object} engine
    * @param {(token: string) => Promise<object>} engine.hello
    * @param {(message: Uint8Array) => void} engine.receive
+   * @param {(text: string) => void} engine.learnRules
+   * @param {(misfit: any) => void} engine.learnMisfit
    * @param {(connection: Connection, error?: MeshworkError) => void} engine.show
    */
   constructor(transport, urls, engine) {
@@ -148,11 +150,13 @@ export class ReplicaSocket {
       resolve(this.#fail(error));
     };
     socket.binaryType = 'arraybuffer';
-    socket.onopen = () => socket.send(toJson({ ...hello, quotas: true, unpacks: !LOOPBACK.test(url) }));
+    socket.onopen = () => socket.send(toJson({ ...hello, quotas: true, schemas: true, unpacks: !LOOPBACK.test(url) }));
     socket.onclose = socket.onerror = lost;
     socket.onmessage = ({ data }) => {
       if (typeof data === 'string') {
-        const { code = 'unreachable', message = 'The answer is not from a node.' } = jsonOr(data, {}) ?? {};
+        const { code = 'unreachable', message = 'The answer is not from a node.', schemas, misfit } = jsonOr(data, {}) ?? {};
+        if (schemas) return this.engine.learnRules(schemas.length ? data : '');
+        if (misfit) return this.engine.learnMisfit(misfit);
         if (code === 'rights_changed' && this.send) return this.end();
         const error = new MeshworkError(code, message);
         // The node postpones the uploads of this replica, and still sends changes.

@@ -16,7 +16,11 @@ const CHANGED_WORDS_MAX = 2_000;
  * @returns {TextSplice[]}
  */
 export function mergedSplices({ base, edited, present }) {
-  if (base === present || edited === present) return [spliceBetween(present, edited)];
+  if (base === present || edited === present) {
+    // Words between two edits keep their identity, so that concurrent edits of them apply.
+    const [at, remove, insert] = spliceBetween(present, edited);
+    return remove && insert && /[^\p{L}\p{N}]/u.test(insert) ? splicesByWord(present, edited) : [[at, remove, insert]];
+  }
   const [others, merged] = [splicesByWord(base, present), /** @type {TextSplice[]} */ ([])];
   /** @type {{ from: number, to: number, shift: number }[]} The ranges of `base` that `present` has. */
   const kept = [];

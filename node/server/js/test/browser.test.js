@@ -87,6 +87,29 @@ test('tabs share a store, and a frozen or killed tab blocks and loses nothing', 
   assert.equal(await read(t, 'tabs/sum'), 1160);
 });
 
+test('the transactions of tabs lose no update, also if a tab freezes or dies within one', IN_BROWSER, async t => {
+  const { open } = await app(t, 'till/');
+  const tabs = [await open(), await open(), await open(), await open()];
+  for (const page of tabs) await page.evaluate(() => {
+    window.sell = pause => mesh.transaction(async scope => {
+      const sold = Number((await scope.get('till/sold'))?.value ?? 0);
+      await pause?.(sold);
+      scope.put('till/sold', String(sold + 1));
+      return sold;
+    });
+  });
+  const [frozen, killed, ...others] = tabs;
+  await killed.evaluate('void sell(() => new Promise(() => {}))');
+  await Promise.all([killed.waitForEvent('crash'), void killed.devtools.send('Page.crash').catch(() => {})]);
+  await frozen.devtools.send('Debugger.enable');
+  const paused = new Promise(resolve => frozen.devtools.once('Debugger.paused', resolve));
+  const late = frozen.evaluate('sell(sold => { if (!sold) debugger; })');
+  await paused;
+  const counts = await Promise.all(others.map(page => page.evaluate('Promise.all(Array.from({ length: 20 }, () => sell()))')));
+  await frozen.devtools.send('Debugger.resume');
+  assert.deepEqual([new Set(counts.flat()).size, await late], [40, 40]);
+});
+
 test('long entries, which Chromium keeps as files, reach other tabs and leave with their prefix', IN_BROWSER, async t => {
   const { link, open } = await app(t, 'long/');
   const [writer, other] = [await open(), await open()];
@@ -128,6 +151,15 @@ test('a full storage is a typed error, and the queue still reaches the mesh', IN
   assert.equal(await read(t, 'full/sum'), 1);
   await devtools.send('Storage.overrideQuotaForOrigin', { origin: site.url });
   await is(page, 'mesh.current.changes[0].retry().saved.then(() => [mesh.current.changes, mesh.current.storageError])', [[], undefined]);
+});
+
+test('an application can postpone the question for persistent storage', IN_BROWSER, async t => {
+  const page = await (await app(t, 'asked/')).open({ prepare: () => { navigator.storage.persist = async () => true; } });
+  assert.deepEqual(await page.evaluate(async () => {
+    const later = await mesh.remote.constructor.open({ user: 'later', token: () => undefined, keep: ['asked/'], persist: false });
+    await later.put('asked/a', 'tea');
+    return [later.current.storage, await later.persist(), later.current.storage];
+  }), ['evictable', true, 'persistent']);
 });
 
 test('an eviction is visible, and an open tab restores its unsent changes', IN_BROWSER, async t => {

@@ -39,12 +39,14 @@ export class Profile {
   folder = scratch();
   context;
 
-  constructor(test) {
+  constructor(test, options) {
+    this.options = options;
     test.after(() => this.close());
   }
 
   async tab(url) {
     this.context ??= await modules('playwright-core').chromium.launchPersistentContext(this.folder, {
+      ...this.options,
       executablePath: process.env.PATH.split(delimiter).map(folder => join(folder, 'chromium')).find(existsSync),
       args: ['--disable-background-networking', '--disable-quic', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
     });

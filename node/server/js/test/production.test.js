@@ -58,11 +58,10 @@ test('the guide leads from a laptop to two versions in production', { ...IN_BROW
   places['localhost:7119'] = `127.0.0.1:${(await until(() => printed.match(/:(\d+)\/meshwork.js/)))[1]}`;
   for (let file = 0; file < 4; file += 1) save(next());
   await shell('NODE_ENV=development npx vite build');
-  const [phone, laptop] = [0, 1].map(() => new Profile(t, { ignoreHTTPSErrors: true }));
-  await add(await phone.tab(site.url), 'Trial', 1);
-  let [old, updated] = [undefined, await laptop.tab(site.url)];
-  await updated.getByText('Trial: 1').waitFor();
-  await Promise.all([phone.close(), laptop.close()]);
+  const [developer, phone, laptop] = [0, 1, 2].map(() => new Profile(t, { ignoreHTTPSErrors: true }));
+  await add(await developer.tab(site.url), 'Trial', 1);
+  await until(() => shell('meshwork --dir dev ls users/').then(({ stdout }) => stdout.includes('ann/visits/'), () => false));
+  await developer.close();
 
   await node.stop();
   node.options = wordsOf(next()).slice(1);
@@ -72,7 +71,7 @@ test('the guide leads from a laptop to two versions in production', { ...IN_BROW
   await shell(rules);
   save(next());
   await shell('npx vite build');
-  [old, updated] = [await signIn(await phone.tab(site.url)), await signIn(await laptop.tab(site.url))];
+  let [old, updated] = [await signIn(await phone.tab(site.url)), await signIn(await laptop.tab(site.url))];
   await add(old, 'Roof', 5);
   await updated.getByText('Roof: 5').waitFor();
   assert.match(await node.run('usage'), /users\/ann\//);
@@ -99,6 +98,7 @@ test('the guide leads from a laptop to two versions in production', { ...IN_BROW
   updated = await laptop.tab(site.url);
   await updated.getByText('Wall: 7 EUR').waitFor();
   await add(updated, 'Door', 9);
-  await old.getByText(/^Roof: 5\nWall: 7\nDoor: 9$/).waitFor();
+  await old.getByText('Door').waitFor();
+  assert.equal(await old.locator('pre').textContent(), 'Roof: 5\nWall: 7\nDoor: 9');
   assert.deepEqual(blocks, []);
 });

@@ -53,7 +53,7 @@ test('a replica keeps the input that its node refuses, and then refuses at the c
   await assert.rejects(async () => visits().update('old', { price: -3 }), refusal);
   await assert.rejects(mesh.transaction(scope => [1, -1].forEach(price => visits(scope).add({ price }))), refusal);
   await assert.rejects(async () => mesh.counter('work/a/visits/sum').add(1), { code: 'schema', rule: 'type' });
-  assert.deepEqual(mesh.current.changes.slice(0, 2).map(({ fields, error }) => [fields.price, error.field]), [[-2, 'price'], [-3, 'price']]);
+  assert.deepEqual(mesh.current.changes.slice(0, 2).map(({ fields, operations, error }) => [(fields ?? JSON.parse(operations[0].value)).price, error.field]), [[-2, 'price'], [-3, 'price']]);
   assert.deepEqual(await visits().list(), [{ id: 'old', price: -1, title: 'Roof' }]);
 
   link.isCut = false;

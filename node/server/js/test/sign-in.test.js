@@ -3,47 +3,14 @@
 // MESHWORK_SIGN_IN_MODULES  the folder in which `npm install oidc-provider` was run
 
 import assert from 'node:assert/strict';
-import { generateKeyPairSync } from 'node:crypto';
-import { once } from 'node:events';
-import { createServer } from 'node:http';
-import { createRequire } from 'node:module';
-import { join, resolve } from 'node:path';
 import { test } from 'node:test';
-import { pathToFileURL } from 'node:url';
 import { SignIn } from '../meshwork.js';
 import { LIMIT, MemoryStorage, TestNode, until } from './node.js';
+import { startProvider } from './provider.js';
 
 const MODULES = process.env.MESHWORK_SIGN_IN_MODULES;
 /** No server listens here: the test stops at this redirect. */
 const PAGE = 'http://127.0.0.1/app';
-
-async function startProvider(t) {
-  const { Provider } = await import(pathToFileURL(createRequire(join(resolve(MODULES), 'from-here.js')).resolve('oidc-provider')));
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  t.after(() => server.close().closeAllConnections());
-  const issuer = `http://127.0.0.1:${server.address().port}`;
-  const key = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({ format: 'jwk' });
-  const provider = new Provider(issuer, {
-    clients: [{
-      client_id: 'todo',
-      token_endpoint_auth_method: 'none',
-      id_token_signed_response_alg: 'ES256',
-      grant_types: ['authorization_code', 'refresh_token'],
-      redirect_uris: [PAGE],
-    }],
-    jwks: { keys: [{ ...key, use: 'sig', alg: 'ES256', kid: 'key' }] },
-    features: {
-      revocation: { enabled: true },
-      resourceIndicators: {
-        enabled: true,
-        getResourceServerInfo: (_context, resource) => ({ scope: 'notes', audience: resource.slice(4), accessTokenFormat: 'jwt', jwt: { sign: { alg: 'ES256' } } }),
-      },
-    },
-  });
-  server.on('request', provider.callback());
-  return issuer;
-}
 
 /** Fills in the forms of the provider as a user would, and returns the address to which it redirects. */
 async function visit(address, login) {
@@ -61,7 +28,7 @@ async function visit(address, login) {
 }
 
 test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODULES && 'MESHWORK_SIGN_IN_MODULES is not set' }, async t => {
-  const issuer = await startProvider(t);
+  const issuer = await startProvider(t, 'todo', PAGE);
   const node = await TestNode.start('--sign-in-with', issuer, '--audience', 'todo', '--grant', 'write users/{sub}/');
   t.after(() => node.stop());
   const grants = [];

@@ -196,3 +196,14 @@ test('a textarea survives resets, scripts and restored forms, and has keys for u
   await page.goBack();
   await bothShow('milk');
 });
+
+test('a save with edits at both ends keeps a concurrent deletion between them', LIMIT, async t => {
+  const [ann, bob] = [await open(t, 'p/ends'), await open(t, 'p/ends')];
+  ann.note.set('one two secret four');
+  await meet(ann, bob);
+  ann.link.cut();
+  ann.note.set('One two secret four!');
+  bob.note.set('one two four');
+  await meet(ann, bob);
+  assert.deepEqual([ann.note.current, bob.note.current], ['One two four!', 'One two four!']);
+});

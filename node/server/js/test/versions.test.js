@@ -85,3 +85,22 @@ test('the entries of maps and new inner objects follow their schema', LIMIT, asy
   await meet();
   for (const one of [typed, raw]) assert.deepEqual(await one.get('a'), { id: 'a', count: 1, lines: { b: { text: 2, later: 1 } }, place: { land: 'DE' } });
 });
+
+test('elements of arrays get their defaults, and keep the fields of a later version', LIMIT, async t => {
+  const schema = { properties: { title: { type: 'string', default: null }, lines: { items: { properties: { text: {}, count: { default: 1 } } } } } };
+  const [meet, old, raw] = await devices(t, 'arrays/', { schema }, {});
+  raw.set('a', { lines: [{ text: 'a', later: 1 }, { text: 'b', later: 2 }] });
+  await meet();
+  assert.deepEqual([(await old.get('a')).lines[0].count, (await old.get('a')).title], [1, undefined]);
+  assert.deepEqual(old.set('a', { title: 'Roof', lines: [{ text: 'a' }, { text: 'b' }] }).fields, { title: 'Roof' });
+  old.update('a', { lines: [{ text: 'b' }, { text: 'edited' }] });
+  await meet();
+  assert.deepEqual((await raw.get('a')).lines, [{ text: 'b', later: 2 }, { text: 'edited', later: 1 }]);
+});
+
+test('a computed default differs for each new record', LIMIT, async t => {
+  let count = 0;
+  const [, jobs] = await devices(t, 'computed/', { schema: { '~standard': { jsonSchema: { input: () => ({ properties: { code: { default: count++ } } }) } } } });
+  for (const change of [jobs.add({}), jobs.add({}), jobs.set('z', {})]) await change;
+  assert.deepEqual((await jobs.list()).map(({ code }) => code), [1, 2, 3]);
+});
