@@ -42,7 +42,7 @@ function sureButton(label, question, act, properties = {}) {
   }, { ...properties, blur: ({ target }) => calm(target) });
 }
 
-/** Quotes a name for the shell of the browser's machine, by the rules of `shell_word` in the program. */
+/** Quotes a name for the shell of the browser's machine, by the same rules as the program. */
 function shellWord(name, isWindows = navigator.userAgent.includes('Windows')) {
   if (typeof name !== 'string') return 'NAME';
   if (/^[\w/.+:-]+$/.test(name)) return name;
