@@ -49,7 +49,12 @@ async fn a_schema_holds_on_every_route() {
         ("PUT", "claims/c/a", WRONG, price),
         ("PUT", "claims/c/a", "{}", "ok"),
         ("POST", "keys/v/a", r#"[{"op":"add","amount":1}]"#, kind),
-        ("POST", "docs/v/a", r#"{"fields":{"a":1}}"#, kind),
+        (
+            "POST",
+            "docs/v/a",
+            r#"{"splices":[{"at":0,"insert":"a"}]}"#,
+            kind,
+        ),
         ("PUT", "files/v/a", &"x".repeat(99_000), kind),
     ] {
         let reply = home.send(method, &format!("/v1/{path}"), body).await;
