@@ -203,3 +203,28 @@ fn a_forged_tombstone_of_a_limited_member_hides_no_write_of_a_leaf() {
         assert_eq!(register.latest().await.unwrap(), Some(b"1".into()));
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn the_tombstone_of_an_unknown_store_is_collected_without_limited_writers() {
+    run(1, 3, |world| async move {
+        start_all(&world, secs(20)).await;
+        let mesh = world.mesh(0).unwrap();
+        let (hub, feeds) = LeafHub::new(&mesh);
+        world.spawn(feeds);
+        let _ann = BareLeaf::open(&hub, 2, "a/").await;
+        let ([key], departed) = (keys("b/"), ReplicaId::from_bytes([7; 8]));
+        let object = Object::deleted(invented(departed, 9).version().clone()).encode();
+        let items = vec![Item {
+            key: key.clone(),
+            object,
+        }];
+        import_states(&mesh, items, RestoreMode::Merge)
+            .await
+            .remove(0)
+            .unwrap();
+        assert!(scan(&mesh, drop).await.iter().any(|it| it.key == key));
+        world.sleep(secs(900)).await;
+        assert!(scan(&mesh, drop).await.iter().all(|it| it.key != key));
+    });
+}

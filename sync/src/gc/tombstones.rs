@@ -34,6 +34,7 @@ use crate::gc::leaves::SettledWrites;
 use crate::gc::seen::{SeenByPeer, pages_of};
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
+use crate::key::Key;
 use crate::local_node::LocalNode;
 use crate::message::Message;
 use crate::message::deletions::{GRAVES_MAX, KnownDeleted, SeenRecord};
@@ -437,7 +438,7 @@ impl Tombstones {
         for position in graves {
             let loaded = node.storage.load(position, &node.io);
             let Ok(Some(entry)) = loaded else { continue };
-            let object = entry.object.clone();
+            let (key, object) = (entry.key.clone(), entry.object.clone());
             let has_leaves = node.policies.has_leaves(entry.key.namespace());
             let is_recalled = node.policies.keeps_tombstone(&entry.key);
             if !object.is_deleted() || is_recalled || node.delivery.holds(position) {
@@ -453,7 +454,7 @@ impl Tombstones {
                         .io
                         .version_limits()
                         .admit([&seen, &forgotten.members, &dots]);
-                (fits && may_forget(partition, &seen, &dots, &sums, node)).then_some(dots)
+                (fits && may_forget((partition, &key), &seen, &dots, &sums, node)).then_some(dots)
             };
             let Some(dots) = dots else { continue };
             let removed = node.storage.remove(position, &mut node.io);
@@ -571,7 +572,7 @@ fn tell_known_deleted(
 /// Whether a tombstone may be collected, because all writes of the key that can still arrive
 /// from another node were seen.
 fn may_forget(
-    partition: Partition,
+    (partition, key): (Partition, &Key),
     seen: &CausalContext,
     dots: &CausalContext,
     sums: &BTreeSet<ReplicaId>,
@@ -582,7 +583,9 @@ fn may_forget(
     let mut left = unseen.replicas();
     // The unseen dots will count as deleted in all namespaces of the partition. A limited member
     // can put the id of a leaf or a linked store into a tombstone, but not into the seen writes.
-    let was_member = |store| seen.max_of(store) > 0 || !node.policies.has_any_outside_writers();
+    let may_be_forged =
+        || node.policies.has_any_outside_writers() && node.policies.had_limited_writers(key);
+    let was_member = |store| seen.max_of(store) > 0 || !may_be_forged();
     let has_ended =
         |store| node.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store);
     node.all_know(partition, dots, sums) && left.all(has_ended)

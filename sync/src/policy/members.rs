@@ -376,6 +376,33 @@ mod tests {
     }
 
     #[test]
+    fn only_the_grants_of_a_ticket_show_which_keys_a_member_never_wrote() {
+        let mut here = TestNode::new(1, 1..=4);
+        let written = |here: &TestNode| {
+            ["a/x", "b/x"].map(|it| {
+                here.node
+                    .policies
+                    .had_limited_writers(&crate::key::Key::parse(it).unwrap())
+            })
+        };
+        assert_eq!(written(&here), [false, false]);
+        let grants = [Grant {
+            right: Right::Write,
+            within: "a/".parse().ok(),
+        }];
+        administer(&mut here)
+            .limit_member(WALL_MS, id(3), Some(&grants))
+            .unwrap();
+        administer(&mut here).enrol_limited(id(3), id(1));
+        assert!(administer(&mut here).shut_out(id(3)));
+        assert_eq!(written(&here), [true, false]);
+        administer(&mut here)
+            .limit_member(WALL_MS, id(3), Some(&[]))
+            .unwrap();
+        assert_eq!(written(&here), [true, true]);
+    }
+
+    #[test]
     fn all_nodes_learn_the_same_in_any_order_and_nothing_from_a_limited_member() {
         let [mut one, mut other] = [1, 2].map(|n| TestNode::new(n, 1..=4));
         one.connect(2);

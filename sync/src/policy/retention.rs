@@ -13,11 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_crdt::Hlc;
 use meshwork_membership::NodeId;
 
+use crate::key::Key;
 use crate::message::admitted::{LET_IN_MAX, short, write};
-use crate::message::policy::Policy;
+use crate::message::policy::{Policy, is_own};
 use crate::policy::removed_members::{LIST_RECORD, listed_in};
 use crate::policy::rights::{node_of, record_of};
 use crate::policy::tenure::{HOUR_MS, Tenure};
+use crate::policy::tokens::Right;
 use crate::policy::{Administration, Policies};
 
 /// The limits for the records of machines that are not in the member list.
@@ -75,6 +77,26 @@ impl Policies {
     #[must_use]
     pub fn has_collected_rights(&self) -> bool {
         self.namespaces.named(LIST_RECORD).next().is_some()
+    }
+
+    /// Whether a limited member may ever have written a key. Grants that were replaced or collected
+    /// are unknown, so they count for all keys.
+    pub(crate) fn had_limited_writers(&self, key: &Key) -> bool {
+        let may_have_written = |(name, record): (&str, &Policy)| {
+            let (granted_at, node) = (record.said_at(Policy::GRANTS)?, node_of(name)?);
+            let is_of_ticket =
+                record.enrolment().and_then(|it| it.ticket_grants) == Some(granted_at);
+            Some(
+                !is_of_ticket
+                    || is_own(key.namespace())
+                    || self.rights.allow(&node, Right::Write, key),
+            )
+        };
+        self.has_collected_rights()
+            || self
+                .namespaces
+                .named("")
+                .any(|it| may_have_written(it) == Some(true))
     }
 
     /// Whether any issuer has lost the right to admit machines.
