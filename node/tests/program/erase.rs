@@ -84,3 +84,25 @@ fn an_erasure_takes_only_the_named_keys_and_names_its_refusals() {
         json!(["app/", "app/a"])
     );
 }
+
+#[test]
+fn only_a_new_erasure_discards_the_uploads_of_an_earlier_release() {
+    let mut site = Site::founded("one");
+    site.until_ok("the path is erased", &["erase", "app/eve/", "--yes"]);
+    site.stop();
+    let new = site.folder().join("content/new");
+    let [keyless, erased] = ["named-a", "named-b"].map(|it| new.join(it));
+    std::fs::create_dir_all(new).unwrap();
+    std::fs::write(&keyless, "begun").unwrap();
+    std::fs::write(&erased, "begun").unwrap();
+    std::fs::write(erased.with_extension("key"), b"\x03app\x05eve/a").unwrap();
+    site.up();
+    eventually("the old erasure applies", || {
+        (!erased.exists()).then_some(())
+    });
+    assert!(keyless.exists());
+    site.until_ok("the path is erased", &["erase", "app/ann/", "--yes"]);
+    eventually("the new erasure applies", || {
+        (!keyless.exists()).then_some(())
+    });
+}

@@ -19,7 +19,7 @@
 //!
 //! * when a file of this node refers to them;
 //! * when members join, leave, or have been down for an hour;
-//! * after an erasure;
+//! * after an erasure or a purge;
 //! * once an hour in any case, to find contents that files do not need any more.
 //!
 //! In a mesh with several zones, each copy goes to another zone, and three zones get three copies.
@@ -64,10 +64,7 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         mesh: mesh.downgrade(),
         contents,
     };
-    tokio::spawn(uploads::end_uploads(
-        tools.contents.clone(),
-        follow_erasures(mesh),
-    ));
+    tokio::spawn(uploads::end_uploads(tools.clone(), follow_erasures(mesh)));
     tokio::spawn(verify::verify_all(tools.clone()));
     tokio::spawn(owed::add_owed(tools.clone()));
     tokio::spawn(carried::fetch_carried(tools.clone()));

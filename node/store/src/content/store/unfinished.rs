@@ -79,7 +79,7 @@ impl UnfinishedUploads {
             if let Some(cipher) = &store.cipher {
                 record = cipher.encrypt(PLACE, &record);
             }
-            // This is not flushed, because any erasure removes the uploads without a key.
+            // This is not flushed, because a new erasure removes the uploads without a key.
             store
                 .disk
                 .create(&running.path.with_extension(KEY))?
