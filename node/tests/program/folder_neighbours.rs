@@ -253,9 +253,12 @@ fn a_file_passes_along_a_chain_even_after_its_content_was_evicted() {
     bob.site.stop();
     bob.sh("rm -r ../data/content");
     bob.site.up();
+    let part = format!("content/{}", &blake3::hash(&photo(1)).to_hex()[..2]);
+    eventually("a failed fetch leaves an empty content", || {
+        bob.site.folder().join(&part).exists().then_some(())
+    });
     cy.site.up();
-    // The first neighbour supplies the content once its author is down. Fetches repeat after 5, 15 and 35 s.
-    within(4 * PATIENCE, "the second neighbour has the file", || {
+    eventually("the second neighbour has the file", || {
         cy.tree().keys().eq(["cat"]).then_some(())
     });
     drop(bob);

@@ -10,6 +10,7 @@ pub(crate) mod entry;
 mod error;
 mod handle;
 pub(crate) mod info;
+mod past_contents;
 pub(crate) mod paths;
 pub(crate) mod permission;
 mod reader;

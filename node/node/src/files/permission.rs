@@ -22,7 +22,8 @@ use crate::values::past::VisiblePast;
 const FILES_READ_MAX: usize = 8;
 
 /// Whether a client may write the value of a file without sending its content. The key must have
-/// this content, or have had it in the client's part of the history, as for an undo.
+/// this content, or have had it in the client's part of the history, as for an undo. In that case,
+/// a member must still keep it.
 ///
 /// # Errors
 /// [`ReadError`] if the key or its history cannot be read.
@@ -42,11 +43,12 @@ pub async fn may_write_value(
         return Ok(true);
     }
     let page = past.history(mesh, key, None, options.timeout).await?;
-    Ok(page
+    let had_it = page
         .versions
         .iter()
         .filter_map(|it| it.object())
-        .any(has_it))
+        .any(has_it);
+    Ok(had_it && mesh.has_content(file).await)
 }
 
 impl Mesh {

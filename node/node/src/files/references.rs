@@ -69,6 +69,9 @@ pub struct HeldReferences {
     ids: Vec<ReferenceId>,
 }
 
+/// The time in the reference of a purged version, for which each retention has ended.
+pub(crate) const PURGED_MS: u64 = 0;
+
 const PRESENT: u8 = 1;
 const PAST: u8 = 2;
 

@@ -13,7 +13,7 @@ use super::map::COPIES;
 use super::plan::ContentNeed;
 use crate::files::entry::VALUE_BYTES_MAX;
 use crate::files::files_in;
-use crate::files::references::{ContentUse, ReferringFile, key_of, uses_in};
+use crate::files::references::{ContentUse, PURGED_MS, ReferringFile, key_of, uses_in};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::WrittenReference;
 
@@ -258,7 +258,9 @@ async fn examine(mesh: &Mesh, root: &[u8; 32], uses: &[ContentUse]) -> ExaminedR
                     let history_ms = u64::try_from(history.as_millis()).unwrap_or(u64::MAX);
                     reached_ms >= at_ms.saturating_add(history_ms)
                 });
-                if is_over.await.unwrap_or_default() {
+                // A holder may have retired the reference during its purge.
+                let is_purged = uses.contains(&ContentUse::Past(file.clone(), PURGED_MS));
+                if is_purged || is_over.await.unwrap_or_default() {
                     examined.has_removed |= end_past(mesh, root, found).await.is_some();
                 }
             }

@@ -436,6 +436,9 @@ impl HolderService {
                     .add(Instant::now(), content, HolderAim::Spread);
                 self.count_soon();
             }
+            HolderErrand::Purged(id) => {
+                self.tasks.spawn_blocking(move || tools.review(id));
+            }
             HolderErrand::Spare(id) if !self.plan.map().selects(self.me, id) => {
                 let content = ListedContent { id, is_whole: true };
                 self.schedule.add(Instant::now(), content, HolderAim::Free);

@@ -230,6 +230,14 @@ impl HolderTools {
         fetched.unwrap_or(Ok(0))
     }
 
+    /// Looks after a stored content as after a new one, until it is safe or deleted. This blocks.
+    pub(super) fn review(self, id: ContentId) -> ServiceEvent {
+        if self.contents.store().has_whole(id) {
+            self.contents.protect(id);
+        }
+        ServiceEvent::Served
+    }
+
     /// Deletes a content. This blocks.
     pub(super) fn delete(self, id: ContentId, reason: DeletedContent) -> ServiceEvent {
         let result = match self.contents.store().remove(id) {

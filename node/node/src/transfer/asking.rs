@@ -1,25 +1,30 @@
 //! Asks other members about contents and references.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::{join_all, ready};
+use futures::{StreamExt, stream};
 use meshwork_membership::NodeId;
 use meshwork_net::ContentStream;
 use meshwork_store::content::ContentId;
 use meshwork_store::file_value::{FileReference, FileValue};
-use meshwork_sync::Key;
+use meshwork_sync::{Key, Terms};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Contents;
 use super::message::{
     CONTENTS_MAX, ContentAnswer, ContentRequest, KeepAnswer, KeepWish, REFERENCES_MAX,
     WrittenReference,
 };
+use super::{ASKED_AT_ONCE, Contents, HolderErrand};
 
 /// The time for a link to wake, and the interval at which this is checked.
 const WAKES_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time for a member to answer. It may have to read many references.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+/// The time for which a silent member can delay a purge, for each content.
+const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 impl Contents {
     /// Asks a member whether it keeps contents, or can take them. Returns `None` if it does not
@@ -57,6 +62,29 @@ impl Contents {
             }
         }
         Some(answers)
+    }
+
+    /// Whether one of these holders or a connected member promises to keep a content.
+    pub(crate) async fn is_kept_elsewhere(&self, id: ContentId, holders: Vec<NodeId>) -> bool {
+        let members = BTreeSet::from_iter(holders.into_iter().chain(self.0.net.connected()));
+        let wishes = [(id, KeepWish::Tell)];
+        let answers = stream::iter(members).map(|it| self.ask_to_keep(it, &wishes));
+        answers
+            .buffer_unordered(ASKED_AT_ONCE)
+            .any(|it| ready(it == Some(vec![KeepAnswer::Keeps])))
+            .await
+    }
+
+    /// Lets this node and connected members delete a content now, if no file needs it. Other
+    /// members find it in their next sweep.
+    pub(crate) async fn report_purged(&self, id: ContentId) {
+        drop(self.0.errands.send(HolderErrand::Purged(id)).await);
+        let (request, mut members) = (ContentRequest::Purged(id), self.0.net.connected());
+        members.retain(|it| self.0.net.terms(*it).speaks(Terms::V6));
+        let told = members
+            .into_iter()
+            .map(|it| self.ask(it, &request, REPORTED_WITHIN, |_| Some(())));
+        drop(timeout(REPORTED_WITHIN, join_all(told)).await);
     }
 
     /// Asks a member which of its references its files may still need. Returns `None` if it does

@@ -52,6 +52,8 @@ pub(crate) enum HolderErrand {
     ),
     /// A file of this node refers to a content.
     Protect(ContentId),
+    /// A file with this content was purged.
+    Purged(ContentId),
     /// A member asks for the descriptions of files.
     Describe(NodeId, Vec<Key>, oneshot::Sender<Vec<Option<FileValue>>>),
     /// Count the contents that reachable members are about to get.

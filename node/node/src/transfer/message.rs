@@ -41,6 +41,9 @@ pub(super) enum ContentRequest {
     /// The next requests of the stream are for a content of this file. There is no answer. Since
     /// version 6.
     File(Key),
+    /// A file with this content was purged: read its references now. The answer is `Lacks`. Since
+    /// version 6.
+    Purged(ContentId),
 }
 
 /// The reference of a version of a file, for the member that has written it.
@@ -145,7 +148,7 @@ impl ContentRequest {
         let request = decode(bytes)?;
         let fits = match &request {
             Self::Held(contents) => contents.len() <= CONTENTS_MAX,
-            Self::Page(id, _) | Self::Sums(id, _) => id.is_valid(),
+            Self::Page(id, _) | Self::Sums(id, _) | Self::Purged(id) => id.is_valid(),
             Self::Turn(id, preferred) => id.is_valid() && preferred.len() <= PREFERRED_MAX,
             Self::Groups(id, first, count) => {
                 let end = first.checked_add(*count);

@@ -195,7 +195,7 @@ impl Contents {
         &self.0.owed
     }
 
-    /// Reports the files that members have asked for, and of which the store has no content.
+    /// Reports the files that members have asked for, and of which the store lacks some content.
     pub fn follow_missed(&self) -> broadcast::Receiver<(Key, ContentId)> {
         self.0.missed.subscribe()
     }
@@ -281,6 +281,13 @@ impl Contents {
     pub async fn free_bytes(&self) -> io::Result<u64> {
         let store = Arc::clone(&self.0.store);
         blocking(move || store.free_bytes()).await
+    }
+
+    /// Whether this node has a whole content. This cancels a removal that is under way.
+    pub(crate) async fn keeps_here(&self, id: ContentId) -> bool {
+        let store = Arc::clone(&self.0.store);
+        let found = blocking(move || store.find(store.pin(id).id())).await;
+        matches!(found, Ok(Ok(Some(it))) if it.has_all())
     }
 
     /// Returns a reader of a content, wherever it is.

@@ -158,6 +158,10 @@ impl ContentServer {
                 };
                 self.pass_on(errand, ContentAnswer::Referred, sender).await
             }
+            ContentRequest::Purged(id) => {
+                drop(self.served.errands.try_send(HolderErrand::Purged(id)));
+                sender.send(&ContentAnswer::Lacks.encode()).await
+            }
             ContentRequest::Describe(keys) => self.describe(from, keys, sender).await,
             ContentRequest::Copies(roots) => {
                 let errand = |answer| HolderErrand::Copies { roots, answer };
@@ -301,9 +305,12 @@ impl ContentServer {
         if self.last.as_ref().is_none_or(|last| last.id() != id) {
             let store = Arc::clone(self.store());
             self.last = self.read(move || store.find(id)).await??;
+            // Each failed fetch of this node leaves a partial content, which may be empty.
+            if !self.last.as_ref().is_some_and(|it| it.has_all()) {
+                self.note_missed(id, from).await;
+            }
         }
         if self.last.is_none() {
-            self.note_missed(id, from).await;
             return Ok(None);
         }
         Ok(self.permit(id, from).await.and(self.last.clone()))

@@ -76,6 +76,11 @@ pub enum UndeleteError {
     /// The restored value was not written, or not acknowledged in time.
     #[error(transparent)]
     Write(#[from] RequestError<WriteError>),
+    /// The value is a file, and no reachable member has its content. Nothing has changed.
+    #[error(
+        "no reachable member has the content of this version, which a full disk may have deleted: try again when all members are online, or restore the file from a backup"
+    )]
+    NoContent,
 }
 
 fn nothing_kept(silent: &[NodeId]) -> String {
@@ -168,6 +173,7 @@ impl Mesh {
         key: &Key,
         timeout: Duration,
     ) -> Result<HistoryPage, RequestError<ReadError>> {
+        Box::pin(self.release_history(key, timeout / 4)).await;
         let key = key.clone();
         self.ask_history(HistoryOf::Purge { key }, timeout).await
     }
@@ -193,6 +199,12 @@ impl Mesh {
         let expires = expires_again(&object);
         let references = self.renew_references(key, &mut ops);
         let held = self.refer_at_quorum(key, &references, options).await?;
+        // With the new references, a member that confirms a content also keeps it.
+        if !Box::pin(self.has_contents(key, &object)).await {
+            self.withdraw_references(key, &references, options).await;
+            held.settle();
+            return Err(UndeleteError::NoContent);
+        }
         if present == PresentValue::IsReplaced {
             self.delete_for_history(key, options).await?;
         }

@@ -329,7 +329,7 @@ impl KeyRequest {
             && let Some(file) = FileValue::decode(&self.key, value)
             && !Box::pin(may_write_value(&self.mesh, past, &self.key, &file)).await?
         {
-            let message = "this value names the content of another file: send the content with PUT /v1/files/KEY, or copy the file with WebDAV";
+            let message = "this value names the content of another file, or a content that no reachable member has: send the content with PUT /v1/files/KEY, or copy the file with WebDAV";
             return Err(DoorFailure::forbidden("not_granted", message));
         }
         Ok(())

@@ -215,6 +215,7 @@ impl From<UndeleteError> for DoorFailure {
             UndeleteError::NotFound { .. } => Self::missing("no_version", error),
             UndeleteError::HasValue => Self::conflict("has_value", error),
             UndeleteError::Unwritable => Self::conflict("unwritable", error),
+            UndeleteError::NoContent => Self::conflict("no_content", error),
             UndeleteError::Read(error) => error.into(),
             UndeleteError::Write(error) => error.into(),
             _ => Self::internal(error),

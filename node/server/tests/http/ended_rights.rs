@@ -250,3 +250,54 @@ async fn a_project_with_the_name_of_a_deleted_one_inherits_nothing() {
     apps.0.stop().await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_without_its_content_replaces_no_file() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let ann = User::at(&apps, "ann");
+    ann.call("PUT /v1/files/*plan", vec![1; 100_000])
+        .await
+        .good();
+    let listed = ann.call("GET /v1/keys/*plan?raw=1", "").await.body;
+    ann.call("PUT /v1/files/*plan", "good").await.good();
+    std::fs::remove_dir_all(home.folder.path().join("content")).unwrap();
+    let restored = ann.call("POST /v1/undelete/*plan?replace=1", "").await;
+    assert_eq!(restored.refusal(), "409 no_content");
+    assert_eq!(ann.call("PUT /v1/keys/*plan", &listed).await.status, 403);
+    assert_eq!(ann.call("GET /v1/files/*plan", "").await.body, b"good");
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_projects_leave_no_contents() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let ann = User::at(&apps, "ann");
+    for round in 0..12 {
+        for byte in [round, 100 + round] {
+            ann.call("PUT /v1/files/*plan", vec![byte; 100_000])
+                .await
+                .good();
+        }
+        ann.call(DELETE, "").await.good();
+    }
+    until("contents stay", async || home.contents() == 0).await;
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_of_claims_is_not_deleted_and_keeps_its_members() {
+    let home = Home::voting().await;
+    home.change("/v1/claims", r#"{"name":"p"}"#).await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    ann.call("PUT /v1/claims/*seat", "1").await.good();
+    ann.admit(&bob).await;
+    assert_eq!(ann.call(DELETE, "").await.refusal(), "409 written_once");
+    assert_eq!(ann.count(MEMBERS, "members").await, 1);
+    apps.0.stop().await;
+    home.close().await;
+}

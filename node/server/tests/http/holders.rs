@@ -57,7 +57,7 @@ impl Home {
     }
 
     /// Returns the number of files in the folder of contents.
-    fn contents(&self) -> usize {
+    pub(crate) fn contents(&self) -> usize {
         let folders = std::fs::read_dir(self.folder.path().join("content"));
         let folders = folders.into_iter().flatten().flatten();
         let files = folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok());
@@ -194,6 +194,29 @@ async fn content_without_a_file_is_deleted() {
     for node in [one, two, three] {
         node.close().await;
     }
+}
+
+#[tokio::test]
+async fn a_purge_deletes_the_contents_that_no_other_version_needs_on_all_holders() {
+    let one = node(None, offer).await;
+    let two = node(Some(&one), offer).await;
+    for (file, byte) in [("/v1/files/films/b", 1), (FILE, 1), (FILE, 2), (FILE, 3)] {
+        one.put(file, vec![byte; BYTES]).await;
+    }
+    one.delete("/v1/files/films/b").await;
+    one.mesh.synced(Duration::from_secs(60)).await.unwrap();
+    until("the contents are not copied", async || two.contents() == 3).await;
+    one.delete("/v1/versions/films/a").await;
+    until("the content stays", async || {
+        [one.contents(), two.contents()] == [2, 2]
+    })
+    .await;
+    assert!(two.get(FILE).await.body == vec![3; BYTES]);
+
+    // The copy of another member is enough for a restore.
+    std::fs::remove_dir_all(one.folder.path().join("content")).unwrap();
+    one.change("/v1/undelete/films/b", "").await;
+    assert!(one.get("/v1/files/films/b").await.body == vec![1; BYTES]);
 }
 
 #[tokio::test]

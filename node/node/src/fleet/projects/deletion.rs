@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_crdt::Op;
-use meshwork_sync::{Expires, Key, Level, Lifetime, Prefix, ReadError, is_own};
+use meshwork_sync::{Expires, Key, Level, Lifetime, Prefix, ReadError, WriteError, is_own};
 use tokio::sync::Mutex;
 
 use super::requests::ShareProject;
@@ -34,6 +34,14 @@ pub async fn delete_project(
         .ok_or(ShareProject::NoProject)?;
     if user.is_some_and(|it| !it.owns(project)) {
         return Err(ShareProject::NotOwner);
+    }
+    if mesh
+        .policy(&prefix.namespace)
+        .await
+        .is_some_and(|it| it.has_claims())
+    {
+        let namespace = prefix.namespace;
+        return Err(ShareProject::Write(WriteError::Claims { namespace }.into()));
     }
     // An owner above a quota can still delete.
     let mesh = &mesh.admitted();

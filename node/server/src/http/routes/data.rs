@@ -299,7 +299,8 @@ routes! {
     ///
     /// The value is written anew, with all its concurrent values. 404 `no_version`: the replicas
     /// that answered have no such value. 409 `has_value`: the key has a value, and `replace` is not
-    /// set. 409 `unwritable`: this release cannot write a value of this kind.
+    /// set. 409 `unwritable`: this release cannot write a value of this kind. 409 `no_content`: no
+    /// reachable member has the content of the file.
     POST "/v1/undelete/{namespace}/{name}" => versions::undelete, Keys, Key(Write), About::default()
         .query::<versions::UndeleteQuery>()
         .answer::<RestoredVersion>("The value is restored.").fails(&[404, 409, 413, 504, 507]);
