@@ -79,7 +79,7 @@ impl Schema {
     }
 
     /// Returns the places of keywords that look like rules, but only annotate: `readOnly`,
-    /// `writeOnly`, and a `format` without a `pattern`.
+    /// `writeOnly`, an unknown `format`, and a required `id`.
     pub fn unchecked(&self) -> impl Iterator<Item = &str> {
         self.unchecked.iter().map(String::as_str)
     }
@@ -318,6 +318,13 @@ impl Compiler<'_> {
             }
             "required" => {
                 rules.required = Vec::from_iter(place.read::<BTreeSet<String>>(value)?);
+                // The `id` of a record is the rest of its key, which collections do not store.
+                if place.path == Some(Vec::new())
+                    && let Ok(at) = rules.required.binary_search(&"id".into())
+                {
+                    rules.required.remove(at);
+                    self.schema.unchecked.insert(place.below("id").pointer);
+                }
                 for (at, name) in rules.required.iter().enumerate() {
                     rules.properties.entry(name.clone()).or_default().required = Some(at);
                 }
@@ -354,6 +361,13 @@ impl Compiler<'_> {
             }
             "x-immutable" | "x-creator" | "x-role" => self.guard(schema, value, place)?,
             "format" if has("pattern") || has("allOf") => {}
+            "format" if let Some(pattern) = value.as_str().and_then(Pattern::of_format) => {
+                self.cost += pattern.bytes();
+                rules.tests.push((
+                    Test::Pattern(pattern),
+                    Misfit::new("format", &format!("have the format {value}")),
+                ));
+            }
             "format" | "readOnly" | "writeOnly" => {
                 self.schema.unchecked.extend([place.pointer.clone()])
             }

@@ -28,6 +28,23 @@ impl Pattern {
         Ok(Self(all))
     }
 
+    /// Returns the pattern of a common `format`. It allows February 29 in each year.
+    pub(crate) fn of_format(name: &str) -> Option<Self> {
+        let date =
+            r"\d{4}-((0[1-9]|1[0-2])-(0[1-9]|[12]\d)|(0[13-9]|1[0-2])-30|(0[13578]|1[02])-31)";
+        let time =
+            r"([01]\d|2[0-3]):[0-5]\d:([0-5]\d|60)(\.\d+)?([Zz]|[+-]([01]\d|2[0-3]):[0-5]\d)";
+        let source = match name {
+            "date" => date,
+            "time" => time,
+            "date-time" => &format!("{date}[Tt]{time}"),
+            "uuid" => r"[\da-fA-F]{8}(-[\da-fA-F]{4}){3}-[\da-fA-F]{12}",
+            "email" => r"[^\s@]+@[^\s@]+",
+            _ => return None,
+        };
+        Self::parse(&format!("^{source}$")).ok()
+    }
+
     pub(crate) fn matches(&self, text: &str) -> bool {
         self.0
             .iter()

@@ -127,3 +127,27 @@ fn an_unusable_schema_is_refused_with_its_place_and_reason() {
         assert_eq!(Schema::parse(text).unwrap_err().place, "#");
     }
 }
+
+#[test]
+fn common_formats_are_checked_and_other_annotations_are_named() {
+    let schema = parse(
+        &json!({"required": ["id"], "properties": {"at": {"format": "date-time"}, "link": {"format": "uri"}}}),
+    );
+    for (time, fits) in [
+        ("2027-01-31T08:00:00.5+01:00", true),
+        ("2027-04-31T08:00:00Z", false),
+        ("2027-01-02", false),
+    ] {
+        assert_eq!(
+            schema
+                .check(json!({"at": time}).to_string().as_bytes())
+                .is_ok(),
+            fits,
+            "{time}"
+        );
+    }
+    assert_eq!(
+        Vec::from_iter(schema.unchecked()),
+        ["#/properties/link/format", "#/required/id"]
+    );
+}

@@ -35,6 +35,7 @@ export class Collection {
   constructor(engine, prefix, { sets = [], ...options }) {
     if (!Array.isArray(sets) || sets.some(name => typeof name !== 'string')) throw new TypeError('`sets` lists names of fields, such as ["tags"].');
     this.#shape = Shape.of(options);
+    if (this.#shape.schema) engine.outer.rules.declared.set(prefix, this.#shape.schema);
     // Zod calls the functions for defaults, such as a new UUID, at each conversion of its schema.
     this.#newShape = () => '~standard' in (options.schema ?? {}) ? Shape.of(options) : this.#shape;
     this.#sets = sets.map(path => this.#shape.storedPath(path));

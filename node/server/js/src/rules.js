@@ -25,6 +25,8 @@ export class CachedRules {
   #parsed;
   /** @type {Map<string, MeshworkError>} */
   #reasons = new Map();
+  /** @type {Map<string, object>} The schemas that the application has given to its collections. */
+  declared = new Map();
 
   /** @param {Engine} engine */
   constructor(engine) {
@@ -57,11 +59,16 @@ export class CachedRules {
   refusal(key, content) {
     if (!this.#parsed || typeof key !== 'string') return undefined;
     const roles = this.#parsed.roles.filter(({ prefix }) => key.startsWith(prefix)).map(({ role }) => role);
+    const writer = { ...this.#parsed, roles };
     for (const { schema } of this.#parsed.schemas.filter(({ pattern }) => matcherOf(pattern).test(key))) {
       const stored = this.engine.get(key);
       const [before, after] = [recordOf(stored), writesRegister(content) ? listedAfter(stored, key, content) : undefined];
       if (after && entryOfListed(after).deleted) return undefined;
-      for (const { field, rule, need } of misfitsOfWrite(schema, before, after && recordOf(after), { ...this.#parsed, roles })) {
+      const misfits = (/** @type {unknown} */ one) => misfitsOfWrite(one, before, after && recordOf(after), writer);
+      for (const { field, rule, need } of misfits(schema)) {
+        // A new version of the application can start before the new schema has arrived.
+        const own = this.engine.state.current.upToDate || rule.startsWith('x-') ? undefined : [...this.declared].find(([prefix]) => key.startsWith(prefix));
+        if (own && misfits(own[1]).next().done) continue;
         // The rest of the record may not have arrived yet.
         if (!before && !this.engine.facts.hasSynced && /^(required|x-)/.test(rule)) continue;
         const message = `${field ? `the field ${toJson(field)}` : 'the value'} breaks the rule \`${rule}\` of its schema: it must ${need}`;

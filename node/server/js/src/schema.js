@@ -93,6 +93,7 @@ function* misfitsIn(schema, value, old, place) {
     yield* misfitsIn(ownField(schema.properties, name) ?? others, inner, had, below(name, 'additionalProperties'));
   }
   for (const name of schema.required ?? []) {
+    if (name === 'id' && !path.length) continue;
     if (!Object.hasOwn(value, name) && (!isRecord(old) || Object.hasOwn(old, name))) yield misfit('required', 'be present', name);
   }
 }

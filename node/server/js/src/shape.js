@@ -85,6 +85,8 @@ export class Shape {
   #items;
   /** @type {string[]} */
   #required = [];
+  /** @type {object | undefined} The JSON Schema of the whole record. */
+  schema;
 
   /** @param {CollectionOptions & { schema?: any }} options */
   static of({ schema, renamed = {}, defaults = {} }) {
@@ -92,6 +94,8 @@ export class Shape {
     if (![schema ?? {}, renamed, defaults].every(isRecord)) throw new TypeError('`schema`, `renamed` and `defaults` are objects.');
     const json = schema?.['~standard']?.jsonSchema?.input({ target: 'draft-2020-12' }) ?? schema;
     if (json?.['~standard'] && !json.$schema && !json.properties) throw new TypeError('Convert `schema` to JSON Schema first.');
+    if (Object.values(defaults).some(value => typeof value === 'function')) throw new TypeError('`defaults` takes JSON values: compute other fields after the read.');
+    root.schema = json;
     root.#learn(json, json, []);
     // An object gets its new name before the paths that use it.
     for (const path of Object.keys(renamed).sort()) {
@@ -219,7 +223,7 @@ export class Shape {
   }
 
   /**
-   * Pairs each element with an equal old one, or else by its `id`, or else by its order among the edited ones.
+   * Pairs each element with an equal old one, or else by its `id`. A guess could give it the fields of another.
    * @type {(after: any[], before: any[]) => any[]}
    */
   #elementsWithForeign(after, before) {
@@ -237,7 +241,10 @@ export class Shape {
     };
     pairBy(element => canonicalJson(this.#known(this.withDefaults(element))));
     pairBy(element => ownField(element, 'id'));
-    if (after.length === before.length) pairBy(element => ownField(this.#known(element), 'id') === undefined || undefined);
+    const hasForeign = (/** @type {unknown} */ element) => !isSameJson(this.#known(element), element);
+    if (pairs.size < after.length && !after.some(hasForeign) && [...unpaired].some(at => hasForeign(before[at]))) {
+      console.warn('Meshwork: a save replaces an element that has fields of another version. If it is an edit, copy all fields of the element, or give it an `id`.');
+    }
     return after.map((element, at) => {
       const old = before[pairs.get(at) ?? -1];
       const whole = this.withForeign(element, old);

@@ -337,7 +337,8 @@ export class SharedText {
       else if (part.state === 'refused') this.#refuse(this.#commits.splice(0, left), last, part.error);
       const commit = left && this.#commits.shift();
       if (!commit) return undefined;
-      part = (left -= 1) ? new LocalChange(this.#engine, this.key, {}) : last;
+      left -= 1;
+      part = left ? new LocalChange(this.#engine, this.key, {}) : last;
       part.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
       this.#storing.set(part, commit);
       return { change: part };

@@ -155,7 +155,7 @@ test('a disk may lack the flush of folders, but may not fail it', { ...LIMIT, sk
   await assert.rejects(log.inFolder((system, path, flush) => flush()), { code: 'storage' });
 });
 
-test('a link that reports an error counts if it was made, also behind a snapshot', LIMIT, async t => {
+test('a link that reports an error counts if it was made, also behind a snapshot', LIMIT, async () => {
   const [folder, entry, lost] = [scratch(), { records: [], facts: {} }, []];
   const [log, other] = [1, 2].map(() => new (folderLogClass(MODULE_TOOLS))(folder, 'share', ({ code }) => lost.push(code)));
   const system = await log.inFolder(async system => system);

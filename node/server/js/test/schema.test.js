@@ -55,6 +55,9 @@ test('a replica keeps the input that its node refuses, and then refuses at the c
   await assert.rejects(async () => mesh.counter('work/a/visits/sum').add(1), { code: 'schema', rule: 'type' });
   assert.deepEqual(mesh.current.changes.slice(0, 2).map(({ fields, operations, error }) => [(fields ?? JSON.parse(operations[0].value)).price, error.field]), [[-2, 'price'], [-3, 'price']]);
   assert.deepEqual(await visits().list(), [{ id: 'old', price: -1, title: 'Roof' }]);
+  const newer = mesh.collection('work/b/visits/', { schema: { properties: { price: { minimum: -9 } } } }).add({ price: -5 });
+  await newer;
+  assert.equal(newer.state, 'stored');
 
   link.isCut = false;
   await mesh.synced();

@@ -93,9 +93,14 @@ test('elements of arrays get their defaults, and keep the fields of a later vers
   await meet();
   assert.deepEqual([(await old.get('a')).lines[0].count, (await old.get('a')).title], [1, undefined]);
   assert.deepEqual(old.set('a', { title: 'Roof', lines: [{ text: 'a' }, { text: 'b' }] }).fields, { title: 'Roof' });
-  old.update('a', { lines: [{ text: 'b' }, { text: 'edited' }] });
+  const warn = t.mock.method(console, 'warn', () => {});
+  old.update('a', { lines: [{ text: 'b' }, { text: 'new' }] });
+  raw.set('b', { lines: [{ id: 7, text: 'a', later: 1 }] });
   await meet();
-  assert.deepEqual((await raw.get('a')).lines, [{ text: 'b', later: 2 }, { text: 'edited', later: 1 }]);
+  old.update('b', { lines: [{ id: 7, text: 'edited' }] });
+  await meet();
+  assert.deepEqual((await raw.list()).map(it => it.lines), [[{ text: 'b', later: 2 }, { text: 'new' }], [{ id: 7, text: 'edited', later: 1 }]]);
+  assert.equal(warn.mock.callCount(), 1);
 });
 
 test('a computed default differs for each new record', LIMIT, async t => {
