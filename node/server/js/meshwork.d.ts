@@ -1314,6 +1314,9 @@ export class Meshwork extends Store<ClientState> {
 }
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
+    static "__#private@#listen"(channel: InstanceType<typeof BroadcastChannel> & {
+        unref?: () => void;
+    }, owner: WeakRef<SignIn>): InstanceType<typeof BroadcastChannel>;
     constructor(options: SignInOptions);
     /**
      * The claims of the signed-in user, such as `sub`, or `undefined`.

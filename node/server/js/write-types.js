@@ -40,7 +40,6 @@ export function declarations() {
     const isPublic = node => ts.isTypeAliasDeclaration(node) ? !internal.has(node.name.text) : exported.has(node.name?.text);
     const publicPart = node => {
       const isInternal = node.jsDoc?.at(-1).tags?.some(tag => tag.tagName.text === 'internal');
-      if (node.name?.text?.startsWith('__#')) return '';
       if (ts.isClassElement(node) && isInternal) return ts.isConstructorDeclaration(node) ? '\n    protected constructor();' : '';
       if (!ts.isClassDeclaration(node)) return node.getFullText();
       const { pos, end } = node.members;

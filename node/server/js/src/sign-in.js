@@ -64,8 +64,9 @@ export class SignIn {
   }
 
   /**
-   * @param {BroadcastChannel & { unref?: () => void }} channel
+   * @param {InstanceType<typeof BroadcastChannel> & { unref?: () => void }} channel
    * @param {WeakRef<SignIn>} owner
+   * @returns {InstanceType<typeof BroadcastChannel>}
    */
   static #listen(channel, owner) {
     channel.onmessage = ({ data }) => {
