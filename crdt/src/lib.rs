@@ -92,7 +92,7 @@ pub mod internals {
     #[cfg(feature = "records")]
     pub use crate::record::inspect::{canonical_json, merged_sets, writes_field};
     pub use crate::renewal::{
-        MissedParts, Overtaking, begin_after_expiry, brings_expiry, deadlines, expired_object,
+        MissedParts, Overtaking, begin_after_expiry, deadlines, expire_unseen, expired_object,
         has_rights, is_renewable, missed_parts, write_parts,
     };
 }

@@ -226,7 +226,7 @@ impl Object {
         }
         if let Some(deadlines) = self.as_expiry() {
             deadlines
-                .replaced_at(stamp.hlc.wall_ms())
+                .deadline_dots()
                 .for_each(|dot| edit.replaces.insert(dot));
         }
         Ok(Self(edit.map(|value| DotMap::of(wanted, value)).at(stamp)))

@@ -15,7 +15,7 @@ use crate::kinds::expiry::MARK;
 use crate::wire::{Reader, Writer};
 use crate::{
     ApplyOp, Causal, CausalContext, Dot, DotMap, DotStore, Draft, Edit, Expiry, Kind, Limits,
-    Object, Op, Receipt, Receipts, ReplicaId, Value,
+    Merges, Object, Op, Receipt, Receipts, ReplicaId, Stamp, Value,
 };
 
 /// The record of an expiry, which is stored among the deadlines.
@@ -36,6 +36,9 @@ struct ExpiryMark {
 pub struct MissedParts {
     /// The parts under their new dots.
     pub delta: Object,
+    /// Whether the parts cannot return, because they have rights or their mark was dropped. The
+    /// delta is then empty, and the writer must be told.
+    pub is_lost: bool,
     /// The deadline of the renewal, and the new dots of the parts that it covers.
     at_ms: u64,
     covers: CausalContext,
@@ -52,28 +55,68 @@ pub fn begin_after_expiry(draft: &mut Draft<'_>) -> Result<(), ApplyOp> {
     if !is_renewable(draft.object()) {
         return draft.begin_anew();
     }
-    draft.begin_with(|object, stamp, merges| {
-        let mut earlier = marks(object);
-        earlier.sort_unstable_by_key(|it| it.at_ms);
-        let kept =
-            CausalContext::from_dots(earlier.iter().rev().take(MARKS_MAX - 1).map(|it| it.dot));
-        let deletion = object.apply(stamp, &Op::Delete, merges)?;
-        let (mut live, mut sums) = (deletion.removed().clone(), CausalContext::new());
-        live.subtract(&kept);
-        object
-            .0
-            .store()
-            .show_sums(&mut |sum| sums.insert(start_of(sum)));
+    draft.begin_with(marked_deletion)
+}
 
-        let mut writer = Writer::with_version();
-        [&object.remains().0, &live, &sums]
-            .iter()
-            .for_each(|it| it.write(&mut writer));
-        let bytes = [&[MARK], writer.into_bytes().as_slice()].concat();
-        let mark = Expiry::of(stamp.dot, object.expires_ms().unwrap_or(0), bytes);
-        let store = DotMap::of(Kind::Expiry, Value::Expiry(mark));
-        Ok(Object(Causal::new(store, deletion.version().clone(), live)))
-    })
+fn marked_deletion(object: &Object, stamp: &Stamp, merges: &Merges) -> Result<Object, ApplyOp> {
+    let mut earlier = marks(object);
+    earlier.sort_unstable_by_key(|it| it.at_ms);
+    let kept = CausalContext::from_dots(earlier.iter().rev().take(MARKS_MAX - 1).map(|it| it.dot));
+    let deletion = object.apply(stamp, &Op::Delete, merges)?;
+    let (mut live, mut sums) = (deletion.removed().clone(), CausalContext::new());
+    live.subtract(&kept);
+    object
+        .0
+        .store()
+        .show_sums(&mut |sum| sums.insert(start_of(sum)));
+
+    let mut writer = Writer::with_version();
+    [&object.remains().0, &live, &sums]
+        .iter()
+        .for_each(|it| it.write(&mut writer));
+    let bytes = [&[MARK], writer.into_bytes().as_slice()].concat();
+    let mark = Expiry::of(stamp.dot, object.expires_ms().unwrap_or(0), bytes);
+    let store = DotMap::of(Kind::Expiry, Value::Expiry(mark));
+    Ok(Object(Causal::new(store, deletion.version().clone(), live)))
+}
+
+/// Deletes the expired writes of an object that lives on only through writes that have seen none of
+/// them. Otherwise, the draft stays empty.
+///
+/// # Errors
+/// The errors of [`Object::apply`].
+pub fn expire_unseen(draft: &mut Draft<'_>, now_ms: u64) -> Result<(), ApplyOp> {
+    let (object, mut passed, mut running) =
+        (draft.object(), CausalContext::new(), CausalContext::new());
+    for (dot, at_ms, covers) in object.as_expiry().into_iter().flat_map(Expiry::covered) {
+        let dots = if at_ms <= now_ms {
+            &mut passed
+        } else {
+            &mut running
+        };
+        dots.join(&covers);
+        dots.insert(dot);
+    }
+    let store = object
+        .0
+        .store()
+        .kept(&mut |dot| passed.contains(dot) && !running.contains(dot));
+    let old = Object(Causal::new(
+        store,
+        object.version().clone(),
+        CausalContext::new(),
+    ));
+    // A put replaces the values that it has seen. An edit names them only in its deadline.
+    let is_put = object.values().all(|it| it.kind() == Kind::Register);
+    let is_unseen = is_put
+        || is_renewable(&old) && object.expires_ms().is_some() && passed.is_disjoint(&running);
+    if is_unseen && old.has_value() && !old.values().any(has_rights) {
+        draft.carry_out(&Op::Delete, |_, stamp, _, _| match is_put {
+            true => old.apply(stamp, &Op::Delete, &Merges::default()),
+            false => marked_deletion(&old, stamp, &Merges::default()),
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the object of a draft that has begun anew.
@@ -171,17 +214,9 @@ impl<'a> Overtaking<'a> {
         parts_under(self.marks, &state, self.object, self.leaf, now_ms).filter(|it| {
             let mut after = self.object.clone();
             after.join(&it.delta);
-            after != *self.object
+            it.is_lost || after != *self.object
         })
     }
-}
-
-/// Whether `delta` has the mark of an expiry that is new to `object`.
-#[must_use]
-pub fn brings_expiry(object: &Object, delta: &Object) -> bool {
-    marks(delta)
-        .iter()
-        .any(|it| !object.version().contains(it.dot))
 }
 
 /// Returns the renewed parts of `object` that an expiry in `delta` is about to delete, for
@@ -204,7 +239,7 @@ fn parts_under(
     now_ms: u64,
 ) -> Option<MissedParts> {
     arriving.retain(|it| !object.version().contains(it.dot));
-    if arriving.is_empty() || object.values().any(has_rights) {
+    if arriving.is_empty() {
         return None;
     }
     let (store, mut expired) = (object.0.store(), CausalContext::new());
@@ -249,6 +284,20 @@ fn parts_under(
     // The removal of the last part also applies to its successor.
     let is_moved = |(it, run)| delta.version().overlaps(successor(it), &run);
     let has_effect = parts.has_value() || !missed.is_empty() && removed.runs().any(is_moved);
+    let lacks_mark = || {
+        arriving.len() >= MARKS_MAX
+            && !missed.is_empty()
+            && is_renewable(object)
+            && arriving
+                .iter()
+                .all(|it| !it.seen.is_disjoint(object.version()))
+    };
+    if parts.values().any(has_rights) || !has_effect && lacks_mark() {
+        return Some(MissedParts {
+            is_lost: true,
+            ..MissedParts::default()
+        });
+    }
     let mut missed = has_effect.then(|| moved(&parts, removed, object))?;
     // The parts must not overtake their marks, or a replica could not apply its removals to them.
     for mark in arriving {
@@ -326,6 +375,7 @@ fn moved(parts: &Object, mut removed: CausalContext, object: &Object) -> MissedP
     }
     MissedParts {
         delta,
+        is_lost: false,
         at_ms,
         covers,
     }
@@ -340,8 +390,8 @@ fn start_of(sum: &Receipt) -> Dot {
     Dot::new(sum.dot.replica, sum.start())
 }
 
-/// Whether a value has a bounded counter. Under another id, the withdrawals of a replica would no
-/// longer use up its rights, so such a value cannot be written again.
+/// Whether a value has a bounded counter. The writer of a renewal may have missed withdrawals, so
+/// its copy would bring back rights that are spent.
 #[must_use]
 pub fn has_rights(value: &Value) -> bool {
     value.kind() == Kind::BoundedCounter
@@ -367,7 +417,7 @@ fn marks(object: &Object) -> Vec<ExpiryMark> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Hlc, Merges, Stamp};
+    use crate::Hlc;
 
     const NOW: u64 = 100;
 

@@ -148,6 +148,7 @@ pub mod internals {
         remove_from_bundle,
     };
     pub use crate::coordinator::admission::WeighedChange;
+    pub use crate::coordinator::own_writes::restoring;
     pub use crate::delivery::status::SecondCopy;
     pub use crate::entry_id::entry_origin;
     pub use crate::planted::NeighbourBug;
@@ -165,6 +166,7 @@ pub mod internals {
         PendingData, judge_move, judge_pending, judge_transaction, largest_accounts, note_author,
         poll_usage_counted, quota_rules, weigh_change,
     };
+    pub use crate::replication::renewals::{late_renewals, note_late_renewal};
     pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
     pub use crate::violation::{WriteCheck, violation};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshwork_crdt::internals::{brings_expiry, missed_parts};
+use meshwork_crdt::internals::missed_parts;
 use meshwork_crdt::{CausalContext, Object, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
@@ -18,6 +18,7 @@ use crate::delivery::Delivery;
 use crate::entry_id::EntryId;
 use crate::history::effects::may_miss_renewal;
 use crate::history::keeping::{History, Supersession};
+use crate::history::late_renewals::LateRenewals;
 use crate::history::renewals::{Renewals, deadline_of_parts};
 use crate::identity::Identity;
 use crate::io::Io;
@@ -59,6 +60,7 @@ pub(crate) struct LocalNode {
     pub(crate) watch: Watch,
     pub(crate) history: History,
     pub(crate) renewals: Renewals,
+    pub(crate) late_renewals: LateRenewals,
     pub(crate) witnesses: Witnesses,
 }
 
@@ -461,6 +463,7 @@ impl LocalNode {
         written: Option<u64>,
     ) -> Result<Applied, Option<StoreFailure>> {
         self.keep_before(key, delta, written);
+        let was_expired = written.is_none() && delta.has_value() && self.is_expired(key);
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
         let is_claim = written.is_none() && policies.may_claim(&io.me, key);
         let claim = is_claim
@@ -478,8 +481,28 @@ impl LocalNode {
             if let Some(before) = claim {
                 self.check_claim(key, before);
             }
+            if was_expired && !self.is_expired(key) && self.may_expire(key) {
+                self.io.add_task(Task::Expire(key.clone()));
+            }
         }
         Ok(applied)
+    }
+
+    fn is_expired(&self, key: &Key) -> bool {
+        let entry = self.storage.cached(&key.position());
+        entry.is_some_and(|it| self.io.is_expired(&it.object))
+    }
+
+    /// Whether this node may mark an expiry by itself. A single clock may be days ahead.
+    pub(crate) fn may_expire(&self, key: &Key) -> bool {
+        let (io, replicas) = (&self.io, self.holdings.replicas(&key.position()));
+        replicas.contains(&io.me)
+            && (replicas.len() == 1 || io.has_compared_clocks())
+            && io.takes_writes
+            && io.peers.common.speaks(crate::terms::Terms::V6)
+            && !(is_own(key.namespace())
+                || is_bundle(key)
+                || self.policies.has_claims(key.namespace()))
     }
 
     /// Passes the state before a merge to the history, and handles a renewal that an expiry has missed.
@@ -499,9 +522,21 @@ impl LocalNode {
             let is_renewed = is_pending || deadline_of_parts(&it.object, io).is_some();
             is_renewed && !io.is_expired(&it.object) && may_miss_renewal(&it.object, delta)
         };
-        let is_late = written.is_none()
-            && (is_pending || is_linked)
-            && storage.entry(&position, io).is_some_and(is_hit);
+        let (writer, day_ms) = (storage.no_dot().replica, io.day_ms());
+        let parts = (written.is_none() && delta.as_expiry().is_some())
+            .then(|| {
+                missed_parts(
+                    &storage.entry(&position, io)?.object,
+                    delta,
+                    Some(writer),
+                    day_ms,
+                )
+            })
+            .flatten();
+        let is_late = parts.as_ref().is_some_and(|it| it.is_lost)
+            || written.is_none()
+                && (is_pending || is_linked)
+                && storage.entry(&position, io).is_some_and(is_hit);
         let cause = match is_late {
             true => Supersession::LateExpiry,
             false => Supersession::Ordinary,
@@ -513,28 +548,21 @@ impl LocalNode {
         let may_be_expiry = is_late
             && (self.renewals.is_overdue(&position, io)
                 || !io.peers.common.speaks(crate::terms::Terms::V6)
-                || policies.has_outside_writers(namespace)
-                || storage
-                    .entry(&position, io)
-                    .is_some_and(|it| brings_expiry(&it.object, delta)));
+                || policies.keeps_all_tombstones(namespace)
+                || parts.is_some());
         let is_reported =
             may_be_expiry && (self.renewals.end(&position, io) || is_linked && is_kept);
         let loss = || Output::LateRenewal {
             key: key.clone(),
             is_kept,
         };
-        let (writer, day_ms) = (storage.no_dot().replica, io.day_ms());
-        if written.is_none()
-            && delta.as_expiry().is_some()
-            && let Some(parts) = storage
-                .entry(&position, io)
-                .and_then(|it| missed_parts(&it.object, delta, Some(writer), day_ms))
+        if let Some(parts) = parts
             && io.takes_writes
             && policies.rights.allow(&io.me, Right::Write, key)
         {
             io.add_task(Task::Renew(key.clone(), parts.into(), loss().into()));
         } else if is_reported {
-            io.output(loss());
+            self.late_renewals.report(loss(), io);
         }
     }
 
@@ -597,6 +625,7 @@ impl LocalNode {
             watch: Watch::open(identity, &storage, &io)?,
             history: History::restore(io.store())?,
             renewals: Renewals::restore(io.store())?,
+            late_renewals: LateRenewals::restore(io.store()),
             witnesses: Witnesses::restore(io.store())?,
             storage,
             io,

@@ -176,6 +176,8 @@ pub(crate) mod meta {
     /// Prefix for the position of a key that this node has renewed. The record contains the time by
     /// which the replicas must have the renewal.
     pub(crate) const RENEWED: &[u8] = b"renewed/";
+    /// The latest keys that have lost their older parts despite a renewal, with the times.
+    pub(crate) const LATE_RENEWALS: &[u8] = b"late-renewals";
     /// The position of this store, by which it notices a rollback.
     pub(crate) const TIMELINE: &[u8] = b"timeline";
     /// Prefix for the id of a peer. The record contains its latest position.

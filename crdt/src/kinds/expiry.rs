@@ -23,7 +23,7 @@ wire_of_store!(Expiry);
 /// releases take a mark for a deadline that covers nothing.
 pub(crate) const MARK: u8 = 0;
 
-/// The time for which an expired counter or collection, or its mark, waits for a renewal.
+/// The time for which an expired counter or collection waits for a renewal.
 pub const RENEWAL_WAIT_MS: u64 = 7 * 86_400_000;
 
 impl Expiry {
@@ -36,16 +36,14 @@ impl Expiry {
         self.0.iter().map(|(dot, it)| (dot, it.0, it.1.as_slice()))
     }
 
-    /// Returns the entries that a write replaces: the deadlines, and marks that have waited long enough.
-    pub(crate) fn replaced_at(&self, now_ms: u64) -> impl Iterator<Item = Dot> {
-        let replaced = self.entries().filter(move |it| {
-            it.2.first() != Some(&MARK) || now_ms.saturating_sub(it.1) > RENEWAL_WAIT_MS
-        });
-        replaced.map(|it| it.0)
+    /// Returns the dots of the deadlines, which a write replaces. Marks stay.
+    pub(crate) fn deadline_dots(&self) -> impl Iterator<Item = Dot> {
+        let deadlines = self.entries().filter(|it| it.2.first() != Some(&MARK));
+        deadlines.map(|it| it.0)
     }
 
     pub(crate) fn without_marks(&self) -> Self {
-        let deadlines = CausalContext::from_dots(self.replaced_at(0));
+        let deadlines = CausalContext::from_dots(self.deadline_dots());
         self.kept(&mut |dot| deadlines.contains(dot))
     }
 

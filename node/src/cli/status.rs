@@ -68,8 +68,8 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     summary(&answer.status)?;
     super::files_uploads::print_summary(folder)?;
     neighbours(&answer)?;
-    if let Some(rollback) = &answer.rollback {
-        output::line(output::one_line(rollback))?;
+    for report in answer.rollback.iter().chain(&answer.late_renewals) {
+        output::line(output::one_line(report))?;
     }
     availability(&answer.availability)?;
     super::zones::print_backlogs(&answer.zones)?;

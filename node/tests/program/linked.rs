@@ -154,20 +154,31 @@ fn a_renewal_in_the_source_keeps_a_large_value_that_the_target_has_started_anew(
     let (mut eu, mut us) = (Region::new("eu", "http"), Region::new("us", "http"));
     let long = "x".repeat(60_000);
     us.site.does(&eu.offer("us", "shop/").1);
+    let deposit = |it: &Region, lifetime| {
+        let op = r#"{"op":"deposit","amount":7}"#;
+        it.site.ok(&["op", "shop/seats", op, "--expires", lifetime])
+    };
+    deposit(&eu, "12s");
+    us.site.soon_has("get shop/seats", "7");
     eu.site
         .does(&format!("set add shop/a {long} --expires 12s"));
     us.site.soon_has("get shop/a", &long);
     us.site.stop();
     eu.site.does("set add shop/a renewed --expires 1h");
+    deposit(&eu, "1h");
     eu.site.stop();
     us.up();
     eventually("the key expires", || {
         (us.site.run(&["get", "shop/a"]).status.code() == Some(4)).then_some(())
     });
     us.site.does("set add shop/a new");
+    deposit(&us, "1h");
     eu.up();
     us.site
         .soon_has("get shop/a", &format!("new\nrenewed\n{long}"));
+    eu.site.soon_has("status", "older parts: shop/seats.");
+    eu.site.soon_has("doctor", "older parts: shop/seats.");
+    assert_eq!(eu.site.says("get shop/seats"), "14");
 }
 
 #[test]

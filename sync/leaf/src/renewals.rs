@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_crdt::internals::has_rights;
 use meshwork_crdt::{CausalContext, Object};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +16,7 @@ use crate::replica::Replica;
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RenewedState {
     Whole(Object),
-    /// The version of a value that is too large, or has a bounded counter.
+    /// The version of a value that is too large.
     Withheld(CausalContext),
 }
 
@@ -25,7 +24,8 @@ pub enum RenewedState {
 const ATTACHED: u8 = 0;
 
 impl RenewedState {
-    pub fn of(change: &SentChange) -> Option<Self> {
+    /// Also returns the deadline that the change has replaced.
+    pub fn of(change: &SentChange) -> Option<(Self, Option<u64>)> {
         decode(split(change).1)
     }
 }
@@ -59,14 +59,16 @@ impl Replica {
             state.clone_from(base.map_or(&entry.confirmed, |it| &it.1));
             let made = entry
                 .pending
-                .range(..=change.first)
+                .range(..change.first)
                 .filter_map(|it| self.queue.get(it));
             made.for_each(|it| state.join(&it.delta));
         }
-        let state = match state.encode().len() > room || state.values().any(has_rights) {
+        let deadline_ms = state.expires_ms();
+        state.join(&change.delta);
+        let state = match state.encode().len() > room {
             true => RenewedState::Withheld(state.version().clone()),
             false => RenewedState::Whole(state),
         };
-        encode(&(ATTACHED, change.delta.encode(), state))
+        encode(&(ATTACHED, change.delta.encode(), state, deadline_ms))
     }
 }

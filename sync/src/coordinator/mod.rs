@@ -21,7 +21,7 @@ pub(crate) mod histories;
 pub(crate) mod incoming;
 pub(crate) mod lists;
 pub(crate) mod locate;
-mod own_writes;
+pub(crate) mod own_writes;
 pub(crate) mod pending;
 pub(crate) mod reads;
 mod room;

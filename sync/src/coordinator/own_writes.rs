@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use meshwork_crdt::Op;
-use meshwork_crdt::internals::{MissedParts, write_parts};
+use meshwork_crdt::internals::{MissedParts, expire_unseen, write_parts};
 
 use crate::cache::Cache;
 use crate::coordinator::Coordinator;
@@ -16,7 +16,29 @@ use crate::request::lifetime::Expires;
 use crate::request::work::{Work, WorkFunction};
 use crate::request::{KeyChange, Level};
 
+/// The write that restores the parts that a member, a leaf or a linked mesh has renewed.
+#[must_use]
+pub fn restoring(parts: MissedParts) -> Work {
+    WorkFunction::new(move |draft| write_parts(draft, &parts)).into()
+}
+
 impl Coordinator {
+    /// Deletes the expired writes of a key, and leaves a mark for a renewal that is still on its way.
+    pub(crate) fn expire(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
+        let (entry, day_ms) = (
+            node.storage.entry(&key.position(), &node.io),
+            node.io.day_ms(),
+        );
+        let work = if entry.is_some_and(|it| node.io.is_expired(&it.object)) {
+            node.io.counts.expired += 1;
+            // Any write starts an expired key anew.
+            restoring(MissedParts::default())
+        } else {
+            WorkFunction::new(move |draft| expire_unseen(draft, day_ms)).into()
+        };
+        self.write_unasked(key, work, node, cache);
+    }
+
     /// Deletes an expired key like any client would.
     pub(crate) fn delete(&mut self, key: Key, node: &mut LocalNode, cache: &mut Cache) {
         node.io.counts.expired +=
@@ -34,9 +56,8 @@ impl Coordinator {
     ) {
         let entry = node.storage.entry(&key.position(), &node.io);
         let is_live = entry.is_some_and(|it| !node.io.is_expired(&it.object));
-        let work = WorkFunction::new(move |draft| write_parts(draft, &parts));
-        if !(is_live && self.write_unasked(key, work.into(), node, cache)) {
-            node.io.output(loss);
+        if parts.is_lost || !(is_live && self.write_unasked(key, restoring(parts), node, cache)) {
+            node.late_renewals.report(loss, &mut node.io);
         }
     }
 

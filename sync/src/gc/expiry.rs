@@ -7,6 +7,7 @@
 //!
 //! A write that renews a counter or a collection does not repeat its older parts, so a concurrent
 //! deletion would take these away. Such a value stays hidden while a renewal may be on its way.
+//! After a week, only the mark of its expiry waits.
 //!
 //! For each deadline, there is another record beside the objects. These records are sorted by time.
 
@@ -94,20 +95,23 @@ fn expire(
     unheard: &[NodeId],
     node: &mut LocalNode,
 ) {
-    let (key, deadline_ms, has_parts) = match node.storage.load(position, &node.io) {
-        Ok(Some(entry)) if entry.object.expires_ms().is_some_and(|it| it <= at_ms) => (
-            entry.key.clone(),
-            entry.object.expires_ms().unwrap_or(at_ms),
-            entry.object.kinds().any(|it| it != Kind::Register) || is_renewable(&entry.object),
-        ),
-        Ok(None) => {
-            node.io.add_task(Task::DropExpired(*position, until_ms));
-            return note(&mut node.io.journal, position, Some(at_ms), None);
-        }
-        Ok(Some(_)) => return note(&mut node.io.journal, position, Some(at_ms), None),
-        // The repair of this object restores its deadline, too.
-        Err(_) => return,
-    };
+    let (key, deadline_ms, has_parts, needs_mark, has_value) =
+        match node.storage.load(position, &node.io) {
+            Ok(Some(entry)) if entry.object.expires_ms().is_some_and(|it| it <= at_ms) => (
+                entry.key.clone(),
+                entry.object.expires_ms().unwrap_or(at_ms),
+                entry.object.kinds().any(|it| it != Kind::Register) || is_renewable(&entry.object),
+                is_renewable(&entry.object),
+                entry.object.has_value(),
+            ),
+            Ok(None) => {
+                node.io.add_task(Task::DropExpired(*position, until_ms));
+                return note(&mut node.io.journal, position, Some(at_ms), None);
+            }
+            Ok(Some(_)) => return note(&mut node.io.journal, position, Some(at_ms), None),
+            // The repair of this object restores its deadline, too.
+            Err(_) => return,
+        };
     let replicas = node.holdings.replicas(position);
     let Some(turn) = replicas.iter().position(|peer| *peer == node.io.me) else {
         // This copy is handed over to the replicas, which delete the key.
@@ -129,6 +133,17 @@ fn expire(
         if next_ms.is_some() {
             return note(&mut node.io.journal, position, Some(at_ms), next_ms);
         }
+    }
+    let is_linked = node.policies.keeps_all_tombstones(key.namespace());
+    if needs_mark
+        && (is_linked || may_lack_writes(position, unheard, node))
+        && node.may_expire(&key)
+    {
+        let next_ms = (!is_linked).then_some(until_ms + RENEWAL_WAIT_MS);
+        return match has_value {
+            true => node.io.add_task(Task::Expire(key)),
+            false => note(&mut node.io.journal, position, Some(at_ms), next_ms),
+        };
     }
     // A single clock may be days ahead.
     if is_alone || node.io.has_compared_clocks() {

@@ -12,6 +12,7 @@
 
 pub(crate) mod effects;
 pub(crate) mod keeping;
+pub(crate) mod late_renewals;
 mod lately_kept;
 pub(crate) mod log;
 #[cfg(test)]

@@ -70,6 +70,8 @@ pub(crate) enum Task {
     Fetch(Fetch),
     /// The record with the settled writes of a leaf was fetched. It is empty after a failure.
     Settled(ReplicaId, Box<Object>),
+    /// Delete the expired writes of a key, with a mark.
+    Expire(Key),
     /// Write the parts again that an expiry has deleted although they were renewed. The output reports
     /// a failure.
     Renew(

@@ -15,6 +15,7 @@ mod mirrors;
 mod neighbours;
 mod node;
 pub(crate) mod quotas;
+pub(crate) mod renewals;
 mod requests;
 pub(crate) mod rollback;
 mod tasks;

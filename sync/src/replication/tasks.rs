@@ -73,6 +73,7 @@ impl Replication {
                 Task::Fetch(fetch) => coordinator.fetch(fetch, node),
                 Task::Settled(writer, record) => gc.receive_settled(writer, &record, node),
                 Task::Renew(key, parts, loss) => coordinator.renew(key, *parts, *loss, node, cache),
+                Task::Expire(key) => coordinator.expire(key, node, cache),
                 Task::Delete(key) => coordinator.delete(key, node, cache),
                 Task::DropExpired(position, until_ms) => {
                     cache.drop_expired_copy(&position, until_ms, node);

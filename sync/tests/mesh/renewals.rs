@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meshwork_crdt::{Object, Op};
+use meshwork_sync::internals::late_renewals;
 use meshwork_sync::{
     Config, Expires, HistoryOf, KeyChange, Level, Lifetime, Output, Space, Work, WorkFunction,
 };
@@ -120,17 +121,79 @@ fn a_renewal_keeps_the_whole_value_after_the_key_was_started_anew() {
 
 #[test]
 fn a_member_that_was_switched_off_for_more_than_a_week_keeps_the_whole_value() {
-    let (mut sim, name) = renewed_offline(offline::config(), Role::Client);
-    for n in 0..6 {
-        sim.crash(n);
-        sim.nodes[n].clock_ahead = MONTH / 2;
+    for (has_mark, warned, expected) in [(true, 0, 6), (false, 1, 1)] {
+        let (mut sim, name) = renewed_offline(offline::config(), Role::Client);
+        for n in 0..6 {
+            sim.crash(n);
+            sim.nodes[n].clock_ahead = MONTH / 2;
+        }
+        (0..DEVICE).for_each(|n| sim.start(n));
+        sim.connect_all();
+        sim.run_for(secs(900));
+        if !has_mark {
+            sim.write(0, 1, change(&name, Op::Delete.into(), None));
+            sim.run_for(secs(5));
+        }
+        sim.start(DEVICE);
+        assert_eq!(deliver(&mut sim, &name), warned);
+        let found = offline::read(&mut sim, 0, &key(&name), Level::All).unwrap();
+        assert_eq!(sum(&found.object), expected);
+        assert!(kept(&mut sim, DEVICE, &name).iter().any(|it| sum(it) == 6));
     }
-    (0..DEVICE).for_each(|n| sim.start(n));
-    sim.connect_all();
-    sim.run_for(secs(900));
-    sim.start(DEVICE);
-    assert_eq!(deliver(&mut sim, &name), 1);
-    assert!(kept(&mut sim, DEVICE, &name).iter().any(|it| sum(it) == 6));
+}
+
+#[test]
+fn the_writer_is_told_of_parts_that_cannot_return() {
+    for (op, expiries) in [(Op::Deposit(1), 1), (Op::Add(1), 9)] {
+        let mut meshes = [1, 2].map(crate::claims::mesh);
+        let [writer, other] = &mut meshes;
+        write_for(writer, 0, "a/a", op.clone(), secs(5));
+        writer.run_for(secs(1));
+        other.write(
+            1,
+            1,
+            change("a/a", Work::Merge(local(writer, 0, &key("a/a"))), None),
+        );
+        write_for(writer, 0, "a/a", op.clone(), MONTH);
+        for _ in 0..expiries {
+            other.run_for(secs(20));
+            write_for(other, 1, "a/a", op.clone(), secs(5));
+        }
+        other.run_for(secs(1));
+        writer.run_for(secs(200));
+        let whole = local(writer, 0, &key("a/a"));
+        writer.write(
+            0,
+            1,
+            change("a/a", Work::Merge(local(other, 1, &key("a/a"))), None),
+        );
+        writer.run_for(secs(5));
+        assert_eq!(warnings(writer, 0, "a/a"), 1, "{op:?}");
+        writer.crash(0);
+        writer.start(0);
+        assert!(kept(writer, 0, "a/a").contains(&whole));
+        writer.on(0, |core| assert_eq!(late_renewals(core), [key("a/a")]));
+    }
+}
+
+#[test]
+fn a_write_that_has_never_seen_an_expired_value_does_not_bring_it_back() {
+    for role in ROLES {
+        for [old, new] in [[5, 1].map(Op::Add), [5, 1].map(|it| Op::Put(vec![it]))] {
+            let mut sim = offline::mesh(offline::config());
+            let name = name(&sim, role);
+            offline::cut_off(&mut sim);
+            write_for(&mut sim, 0, &name, old, secs(10));
+            sim.run_for(secs(20));
+            write_for(&mut sim, DEVICE, &name, new, MONTH);
+            sim.run_for(secs(1));
+            let written = local(&mut sim, DEVICE, &key(&name));
+            assert_eq!(deliver(&mut sim, &name), 0);
+            let found = offline::read(&mut sim, 0, &key(&name), Level::All).unwrap();
+            assert!(found.object.values().eq(written.values()), "{found:?}");
+            assert_eq!(found.object.expires_ms(), written.expires_ms());
+        }
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use meshwork_sync::{RefusedKey, Refuser};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::renewals::describe_late_renewals;
 use super::rollback::{audit_progress, describe_rollback};
 use crate::mesh::Mesh;
 
@@ -116,6 +117,7 @@ impl Mesh {
         };
         found.advice = found.advise(&status);
         found.advice.extend(describe_rollback(self).await);
+        found.advice.extend(describe_late_renewals(self).await);
         found.advice.extend(advise_on_uploads(self));
         found.advice.extend(self.advise_on_schemas().await);
         let audit = audit_progress(self).await?;

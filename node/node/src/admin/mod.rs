@@ -8,6 +8,7 @@ pub(crate) mod mesh_keys;
 pub(crate) mod namespace_settings;
 pub(crate) mod neighbours;
 mod prefix_mirrors;
+pub(crate) mod renewals;
 pub(crate) mod roles;
 pub(crate) mod rollback;
 pub(crate) mod schemas;

@@ -1,7 +1,8 @@
 //! Merges the objects of a backup.
 
 use futures::{StreamExt, stream};
-use meshwork_crdt::{CausalContext, Kind, Limits, Object, Op, Value};
+use meshwork_crdt::internals::has_rights;
+use meshwork_crdt::{CausalContext, Kind, Limits, Object, Op};
 use meshwork_sync::internals::hear_saved_dot;
 use meshwork_sync::{Expires, Item, Key, KeyChange, SeenRecord, Work, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
@@ -194,9 +195,4 @@ fn work_of(saved: &Object, before: &Object) -> Work {
 
 fn differs(one: &Object, other: &Object) -> bool {
     one.values().ne(other.values()) || one.expires_ms() != other.expires_ms()
-}
-
-fn has_rights(value: &Value) -> bool {
-    matches!(value, Value::BoundedCounter(_))
-        || matches!(value, Value::Map(map) if map.fields().any(|(_, _, it)| has_rights(it)))
 }

@@ -308,7 +308,7 @@ impl Dispatcher {
                         "On this node, `meshwork history KEY` shows the whole value, and `meshwork undelete KEY --version N --replace` restores it"
                     }
                     false => {
-                        "The history of this node does not have them, so look for them in a backup"
+                        "The history of this node does not have them, so read the key here, or look for them in a backup"
                     }
                 };
                 tracing::warn!(%key, "a key was renewed too late for another node, so its older parts may have expired. {advice}");

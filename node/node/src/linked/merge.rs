@@ -1,12 +1,13 @@
 //! Merges the objects of the source at a quorum, each file after its content.
 
 use futures::future::join_all;
-use meshwork_crdt::internals::{Overtaking, has_rights, write_parts};
+use meshwork_crdt::internals::Overtaking;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_dht::Partition;
 use meshwork_store::content::{ContentId, PinnedContent};
 use meshwork_store::file_value::FileReference;
-use meshwork_sync::{Expires, Key, KeyChange, Level, ReadError, Work, WorkFunction, WriteError};
+use meshwork_sync::internals::restoring;
+use meshwork_sync::{Expires, Key, KeyChange, Level, ReadError, Work, WriteError};
 use serde_bytes::ByteBuf;
 use tokio::sync::Semaphore;
 
@@ -102,7 +103,7 @@ impl<L: LinkLine> LinkPull<'_, L> {
     }
 
     /// Writes the parts again that the source has renewed, if this mesh has started their key anew.
-    /// A replica that receives the expiry after the merge does this by itself.
+    /// A replica that receives the expiry after the merge does this by itself, so one copy suffices.
     async fn restore_renewed(
         &self,
         key: &Key,
@@ -119,22 +120,26 @@ impl<L: LinkLine> LinkPull<'_, L> {
         }
         let found = self
             .mesh
-            .read(key, CausalContext::new(), Options::level(Level::Quorum))
+            .read(key, CausalContext::new(), Options::level(Level::One))
             .await?;
         let Some(expiries) = Overtaking::of(&found.object, merged, None) else {
             return Ok(());
         };
         if is_delta {
-            if merged.values().any(has_rights) {
-                tracing::warn!(%key, "a linked mesh has renewed a bounded counter that was started anew here, so its older amounts have expired");
-            }
             return Err(UnmergedKey::NoParts);
         }
         let Some(parts) = expiries.parts(merged.clone(), self.line.now_ms()) else {
             return Ok(());
         };
-        let work = WorkFunction::new(move |draft| write_parts(draft, &parts));
-        self.change(key, work.into()).await
+        if !parts.is_lost {
+            return self.change(key, restoring(parts)).await;
+        }
+        tracing::warn!(%key, "a linked mesh has renewed a key that has expired here, and its older parts cannot return: read the whole value in the source");
+        match self.ask(LinkQuestion::LateRenewal(key.clone())).await {
+            // A source of release 0.2.0 does not know the question.
+            Ok(()) | Err(LinkError::Refused(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn write(&self, key: &Key, object: &Object) -> Result<(), UnmergedKey> {

@@ -83,6 +83,8 @@ pub(super) enum LinkQuestion {
         id: ContentId,
         offset: u64,
     },
+    /// Reports that the target lacks the older parts of a renewed key. The answer is empty.
+    LateRenewal(Key),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use meshwork_base::internals::shell_word;
 use meshwork_crdt::{Limits, Object, ReplicaId};
 use meshwork_dht::{Partitions, Position};
 use meshwork_store::content::ContentId;
-use meshwork_sync::internals::{is_bundle, note_old_target};
+use meshwork_sync::internals::{is_bundle, note_late_renewal, note_old_target};
 use meshwork_sync::{ExportOf, Grant, Item, Key, PartitionSet, Prefix, Right};
 use serde_bytes::ByteBuf;
 use tokio::sync::Semaphore;
@@ -280,6 +280,17 @@ impl Mesh {
         Ok(())
     }
 
+    async fn hear_late_renewal(&self, prefix: &Prefix, key: Key) -> LinkResult<()> {
+        if key.check().is_ok() && prefix.covers(&key) {
+            let found = self.read_state(&key).await;
+            if found.map_err(LinkError::unavailable)?.object.has_value() {
+                self.call(move |node, _| note_late_renewal(node.replication_mut(), key))
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
     /// Reads a content only if a present version of the file has it.
     async fn read_linked_content(
         &self,
@@ -333,6 +344,10 @@ pub async fn answer_link(
     let tag = mesh.mesh_tag();
     Ok(seal(&match question {
         LinkQuestion::Check => encode(&tag),
+        LinkQuestion::LateRenewal(key) => {
+            mesh.hear_late_renewal(&prefix, key).await?;
+            encode(&tag)
+        }
         LinkQuestion::Changes {
             cursor,
             mut stores,

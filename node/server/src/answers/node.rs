@@ -88,6 +88,9 @@ pub struct NodeReport {
     /// A readable report, for a week after this node has turned out to be an old snapshot or a clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<String>,
+    /// A readable report, for a week after a renewed key has lost its older parts to an expiry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_renewals: Option<String>,
     /// The losses of machines that each part of the data survives.
     #[serde(default)]
     pub losses: Vec<LossAnswer>,

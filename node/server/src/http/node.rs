@@ -9,7 +9,9 @@ use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::TicketTerms;
 use meshwork_node::internals::access::Access;
-use meshwork_node::internals::admin::{describe_rollback, link_rates, zone_backlogs};
+use meshwork_node::internals::admin::{
+    describe_late_renewals, describe_rollback, link_rates, zone_backlogs,
+};
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::internals::fleet::bind_ticket;
 use serde::Deserialize;
@@ -81,6 +83,7 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
             .collect(),
         unreplicated: neighbours.unreplicated,
         rollback: describe_rollback(mesh).await,
+        late_renewals: describe_late_renewals(mesh).await,
         link_rates: link_rates(&door.mesh)
             .map(|(id, up, down)| (id.to_string(), LinkRates { up, down }))
             .collect(),

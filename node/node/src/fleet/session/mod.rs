@@ -627,6 +627,8 @@ const fn make_readable(outcome: &mut Outcome) {
             *reason = Refusal::TooLarge;
         } else if matches!(reason, Refusal::Schema) {
             *reason = Refusal::Invalid;
+        } else if matches!(reason, Refusal::Expired) {
+            *reason = Refusal::UnknownWrite;
         }
     }
 }

@@ -1,14 +1,18 @@
 //! The order in which a member merges the changes of an upload: singly, or as transactions.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use futures::future::join_all;
-use meshwork_crdt::internals::{MissedParts, Overtaking, is_renewable, missed_parts, write_parts};
-use meshwork_crdt::{HybridClock, Object};
+use meshwork_crdt::internals::{
+    MissedParts, Overtaking, RENEWAL_WAIT_MS, is_renewable, missed_parts,
+};
+use meshwork_crdt::{DotStore, HybridClock, Kind, Object};
 use meshwork_leaf_core::internals::RenewedState;
 use meshwork_leaf_core::{Denial, Outcome, Refusal, SentChange};
-use meshwork_sync::internals::{WeighedChange, judge_transaction, weigh_change};
+use meshwork_sync::internals::{
+    WeighedChange, judge_transaction, note_late_renewal, restoring, weigh_change,
+};
 use meshwork_sync::{Expires, Key, KeyChange, Level, QuotaKind, Work, WriteError};
 
 use super::Uploader;
@@ -33,7 +37,7 @@ pub(super) struct CheckedKey<'a> {
 }
 
 const MERGED_WITHIN_MS: u64 = 10_000;
-const KEYS_AT_ONCE: usize = 32;
+pub(super) const KEYS_AT_ONCE: usize = 32;
 
 /// Returns the number of the transaction of a change.
 pub(super) fn header_of(transactions: &Transactions, change: &SentChange) -> Option<u64> {
@@ -208,21 +212,29 @@ impl Uploader<'_> {
         [object, merged]: [&Object; 2],
     ) -> Result<Result<Option<MissedParts>, Refusal>, Denial> {
         let replica = self.id.replica(self.upload.writer);
-        let first = changes.iter().find(|it| it.wall_ms > 0);
-        let Some(expiries) =
-            first.and_then(|it| Overtaking::of(object, merged, Some((replica, it.wall_ms))))
-        else {
+        let Some(written_ms) = changes.iter().map(|it| it.wall_ms).find(|it| *it > 0) else {
             return Ok(Ok(None));
         };
-        let parts = match changes.iter().find_map(|it| RenewedState::of(it)) {
-            Some(RenewedState::Whole(state)) => expiries.parts(state, self.wall_ms),
-            Some(RenewedState::Withheld(version)) if !expiries.hits(&version) => None,
-            _ if self.sends_states => return Ok(Err(Refusal::Expired)),
-            _ => {
-                tracing::warn!(%key, leaf = %self.id, "a leaf of release 0.2.0 has renewed a key that was started anew, so its older parts have expired: upgrade the leaf");
+        let sent = changes.iter().find_map(|it| RenewedState::of(it));
+        let is_swept = self.sends_states
+            && is_swept([object, merged], sent.as_ref(), written_ms..self.wall_ms);
+        let state = sent.map(|it| it.0);
+        let parts = match (
+            Overtaking::of(object, merged, Some((replica, written_ms))),
+            state,
+        ) {
+            (None, _) => None,
+            (Some(expiries), Some(RenewedState::Whole(state))) => {
+                expiries.parts(state, self.wall_ms)
+            }
+            (Some(expiries), Some(RenewedState::Withheld(version))) if !expiries.hits(&version) => {
                 None
             }
+            _ => return Ok(Err(Refusal::Expired)),
         };
+        if parts.as_ref().map_or(is_swept, |it| it.is_lost) {
+            return Ok(Err(Refusal::Expired));
+        }
         if let Some(MissedParts { delta, .. }) = &parts
             && (delta.hlc_max().unwrap_or_default().wall_ms()
                 > self.wall_ms + HybridClock::DRIFT_MS_MAX
@@ -246,10 +258,15 @@ impl Uploader<'_> {
         key: &Key,
         parts: Option<MissedParts>,
     ) -> Result<(), RequestError<WriteError>> {
-        if let Some(parts) = parts {
-            let work = meshwork_sync::WorkFunction::new(move |draft| write_parts(draft, &parts));
+        if parts.as_ref().is_some_and(|it| it.is_lost) {
+            let key = key.clone();
+            self.writer
+                .call(move |node, _| note_late_renewal(node.replication_mut(), key))
+                .await;
+        } else if let Some(parts) = parts {
             let writer = self.writer.writing_as(SchemaWriter::Judged);
-            Box::pin(writer.write_waiting(key, work.into(), Expires::Never, self.wait)).await?;
+            Box::pin(writer.write_waiting(key, restoring(parts), Expires::Never, self.wait))
+                .await?;
         }
         Ok(())
     }
@@ -303,6 +320,34 @@ impl Uploader<'_> {
     }
 }
 
+/// Whether a change may renew a value that was deleted without a mark while the change was `queued`.
+/// Only the state that the leaf has `sent` tells such an expiry from an ordinary deletion.
+fn is_swept(
+    [object, merged]: [&Object; 2],
+    sent: Option<&(RenewedState, Option<u64>)>,
+    queued: Range<u64>,
+) -> bool {
+    let (writes, deadline_ms) = match sent {
+        Some((RenewedState::Whole(it), at_ms)) => {
+            (it.version(), at_ms.filter(|_| is_renewable(it)))
+        }
+        Some((RenewedState::Withheld(version), at_ms)) => (version, *at_ms),
+        None => (merged.removed(), Some(queued.start)),
+    };
+    let overdue = queued.start..queued.end.saturating_sub(RENEWAL_WAIT_MS);
+    if !deadline_ms.is_some_and(|it| overdue.contains(&it))
+        || merged.is_empty()
+        || merged.as_register().is_some()
+    {
+        return false;
+    }
+    let mut is_gone = !writes.is_empty();
+    for value in object.values().chain(object.value(Kind::Expiry)) {
+        value.visit(&mut |dot| is_gone &= !writes.contains(dot));
+    }
+    is_gone
+}
+
 fn by_key(changes: &[SentChange]) -> Vec<(&Key, Vec<&SentChange>)> {
     let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
     for change in changes.iter().filter(|it| !it.delta.is_empty()) {
@@ -337,5 +382,43 @@ fn refusal_of(error: RequestError<WriteError>) -> Result<Refusal, Denial> {
             _ => Refusal::ByteQuota,
         }),
         error => Err(unwritten(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshwork_crdt::{Dot, Hlc, Merges, Op, ReplicaId, Stamp};
+
+    use super::*;
+
+    #[test]
+    fn only_a_renewal_that_has_outlasted_the_wait_counts_as_swept() {
+        let add = |object: &Object, counter| {
+            let dot = Dot::new(ReplicaId::from_bytes([1; 8]), counter);
+            let stamp = Stamp {
+                dot,
+                claim_after: Some(counter - 1),
+                hlc: Hlc::new(1, 0),
+            };
+            object
+                .apply(&stamp, &Op::Add(1), &Merges::default())
+                .unwrap()
+        };
+        let (old, gone, late) = (
+            add(&Object::new(), 1),
+            Object::new(),
+            10..2 * RENEWAL_WAIT_MS,
+        );
+        let delta = add(&old, 2);
+        assert!(is_swept([&gone, &delta], None, late.clone()));
+        assert!(!is_swept([&gone, &delta], None, 10..RENEWAL_WAIT_MS));
+        assert!(!is_swept([&old, &delta], None, late.clone()));
+        for deadline_ms in [None, Some(5), Some(20), Some(late.end)] {
+            let sent = (RenewedState::Whole(delta.clone()), deadline_ms);
+            assert_eq!(
+                is_swept([&gone, &delta], Some(&sent), late.clone()),
+                deadline_ms == Some(20)
+            );
+        }
     }
 }
