@@ -97,11 +97,15 @@ export class ReplicaSocket {
       this.#answeredAt = Infinity;
       /** @type {string | undefined} */
       let token;
+      // The token and the hello can take long, and an `end` in this time outdates them.
+      let isOutdated = false;
+      this.end = () => { isOutdated = true; };
       const error = await (async () => {
         token = await transport.currentToken(rejected);
         // Every second round allows for a long line, and the others skip dead nodes quickly.
         const opensMs = SOCKET_OPENS_MS * (urls.length > 1 && failures % (2 * urls.length) < urls.length ? 1 : 4);
-        return this.#connect(await socketClass(), url, token, await this.engine.hello(token), opensMs);
+        const [Socket, hello] = [await socketClass(), await this.engine.hello(token)];
+        return isOutdated ? undefined : this.#connect(Socket, url, token, hello, opensMs);
       })().catch(failure => this.#fail(asFailure(failure)));
       rejected = error?.code === 'token' ? token : undefined;
       const wasStable = performance.now() - this.#answeredAt > STABLE_MS;
