@@ -14,6 +14,7 @@ export class KeptRefusals {
   #published = this.stored;
   /** @type {WeakMap<LocalChange, string>} */
   #ids = new WeakMap();
+  #hasWarned = false;
 
   /** @param {Engine} engine */
   constructor(engine) {
@@ -32,11 +33,14 @@ export class KeptRefusals {
       const [name, { key, id, content }] = [randomId(), change];
       this.#ids.set(change, name);
       return /** @type {const} */ ([name, toJson({ key, id, content, code, message, answer })]);
-    }).filter(([, json]) => json.length <= KEPT_CHARACTERS_MAX);
+    });
     if (!gone.length && !added.length) return undefined;
-    const all = [...Object.entries(this.stored).filter(([name]) => !gone.includes(name)), ...added].slice(-KEPT_REFUSALS_MAX);
+    const all = [...Object.entries(this.stored).filter(([name]) => !gone.includes(name)), ...added];
     let room = KEPT_CHARACTERS_MAX;
-    const newest = all.reverse().filter(([, json]) => (room -= json.length) >= 0).reverse();
+    const newest = all.slice(-KEPT_REFUSALS_MAX).reverse().filter(([, { length }]) => length <= KEPT_CHARACTERS_MAX && (room -= length) >= 0).reverse();
+    const isOver = newest.length < all.length;
+    if (isOver && !this.#hasWarned) console.warn(`Meshwork: only the newest ${KEPT_REFUSALS_MAX} refused writes survive a reload, up to ${KEPT_CHARACTERS_MAX} characters: retry or dismiss those in \`mesh.current.changes\`.`);
+    this.#hasWarned = isOver;
     return { refusals: Object.fromEntries(newest), dismissed: [...dismissed, ...gone].slice(-256) };
   }
 
