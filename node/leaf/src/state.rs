@@ -270,8 +270,10 @@ impl State {
         }
     }
 
-    fn report_changes(&mut self) {
-        let changed = self.core.replica.take_changed();
+    pub(crate) fn report_changes(&mut self) {
+        let DeviceClocks { now_ms, wall_ms } = self.clocks();
+        self.core.handle_day(self.core.day_ms(now_ms, wall_ms));
+        let changed = self.core.take_changed();
         let mut watches = std::mem::take(&mut self.watches);
         for (place, keys) in watches.values_mut() {
             if let Ok(begin) = place.resolve(self) {

@@ -25,7 +25,7 @@ fn ticket() -> String {
     .to_string()
 }
 
-fn open(folder: &Path) -> Leaf {
+pub(crate) fn open(folder: &Path) -> Leaf {
     Leaf::open_or_join(folder, format!("\u{feff}{}\r\n", ticket())).unwrap()
 }
 

@@ -2,10 +2,11 @@
 
 use std::mem::take;
 
-use meshwork_crdt::{Merges, Object};
+use meshwork_crdt::{ApplyOp, Merges, Object};
+use meshwork_leaf_core::internals::is_unexpired;
 use meshwork_leaf_core::{
-    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, Replica, ReplicaSetup,
-    StagedTransaction, decode, encode,
+    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, RejectChange, Replica,
+    ReplicaSetup, StagedTransaction, decode, encode,
 };
 use meshwork_sync::{Grant, Key, Prefix, Right};
 
@@ -16,6 +17,8 @@ use crate::values::push_entry;
 
 pub(crate) struct Tab {
     core: LeafCore,
+    /// The time of day for reads. It stands still within a transaction.
+    day_ms: u64,
     /// The new states of changes, in JSON.
     events: Vec<String>,
     staged: Option<StagedTransaction>,
@@ -48,6 +51,7 @@ pub(crate) fn call(
     let core = LeafCore::new(Replica::open(setup, records(&mut rest)));
     tab.insert(Tab {
         core,
+        day_ms: 0,
         events: Vec::new(),
         staged: None,
         hasher: blake3::Hasher::new(),
@@ -63,7 +67,8 @@ impl Tab {
         mut payload: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<String, Failure> {
-        let (now_ms, replica) = (arguments.get("now")?, &mut self.core.replica);
+        let now_ms = self.follow_clocks(arguments)?;
+        let replica = &mut self.core.replica;
         let own = replica.identity().id.replica(replica.writer());
         match arguments.get::<String>("call")?.as_str() {
             "create" => replica.become_leaf(payload.try_into().or(Err(unreadable()))?),
@@ -115,19 +120,35 @@ impl Tab {
             "get" => self.push_key(&arguments.get("key")?, out),
             "list" => replica
                 .objects(&arguments.get("prefix")?)
+                .filter(|it| is_unexpired(it.1, self.day_ms))
                 .for_each(|(key, it)| push_entry(out, key, it, own)),
             "replica" => return Ok(own.json()),
-            "chunks" => *out = chunks_for(replica.get(&arguments.get("key")?), payload),
+            "chunks" => *out = chunks_for(self.shown(&arguments.get("key")?), payload),
             "news" => return Ok(self.news(arguments, out)),
             other => return Err(Failure::new("client", other)),
         }
         Ok(String::new())
     }
 
+    /// Sets the time of day, and returns the time of the clock that does not jump.
+    fn follow_clocks(&mut self, clocks: &Arguments<'_>) -> Result<u64, Failure> {
+        let now_ms = clocks.get("now")?;
+        if self.staged.is_none() {
+            self.day_ms = self.core.day_ms(now_ms, clocks.get("wall")?);
+            self.core.handle_day(self.day_ms);
+        }
+        Ok(now_ms)
+    }
+
+    fn shown(&self, key: &Key) -> Option<&Object> {
+        let found = self.core.replica.get(key);
+        found.filter(|it| is_unexpired(it, self.day_ms))
+    }
+
     fn push_key(&self, key: &Key, out: &mut Vec<u8>) {
         let replica = &self.core.replica;
         let own = replica.identity().id.replica(replica.writer());
-        push_entry(out, key, replica.get(key).unwrap_or(&Object::new()), own);
+        push_entry(out, key, self.shown(key).unwrap_or(&Object::new()), own);
     }
 
     /// Returns the grants within `keep`. An `added` prefix is writable until a node says otherwise.
@@ -208,6 +229,10 @@ impl Tab {
         }
         let key = change.get("key")?;
         let operations = operations_of(&change)?;
+        let is_hidden = self.core.replica.get(&key).is_some() && self.shown(&key).is_none();
+        if is_hidden && change.raw("mustExist") == "true" {
+            return Err(RejectChange::Apply(ApplyOp::MissingRecord).into());
+        }
         let hlc = self
             .core
             .timestamp(&key, clocks.get("now")?, clocks.get("wall")?);
@@ -265,7 +290,7 @@ impl Tab {
     /// Returns the state of the sync, and lists the changed keys under the `watched` prefixes.
     fn news(&mut self, arguments: &Arguments<'_>, out: &mut Vec<u8>) -> String {
         let watched = Vec::from_iter(arguments.each("watched").filter_map(Prefix::read));
-        let changed = self.core.replica.take_changed();
+        let changed = self.core.take_changed();
         let has_changed = !changed.is_empty();
         for key in changed {
             if watched.iter().any(|it| it.covers(&key)) {
@@ -281,6 +306,8 @@ impl Tab {
         object(&[
             ("events", list(take(&mut self.events).into_iter())),
             ("hasChanged", has_changed.json()),
+            ("dayMs", self.day_ms.json()),
+            ("waitMs", self.core.deadline_wait_ms().json()),
             ("upToDate", self.core.is_current().json()),
             ("grants", list(self.core.replica.grants().iter().map(grant))),
             (

@@ -17,6 +17,7 @@
 mod checks;
 mod claims;
 mod copies;
+mod deadlines;
 mod device;
 mod documents;
 mod entry;
@@ -79,6 +80,7 @@ pub mod internals {
     pub use crate::checks::update_over_lost;
     pub use crate::claims::{UploadTrails, Writers};
     pub use crate::copies::{CopyGuard, CopyNotice, RECHECK_MS, Trail, TrailEnds};
+    pub use crate::deadlines::is_unexpired;
     pub use crate::message::{appended, encode_short};
     pub use crate::readings::{BatchTrails, ESTIMATE_MARK, segment_bytes};
     pub use crate::renewals::RenewedState;

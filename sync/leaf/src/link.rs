@@ -6,6 +6,7 @@ use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
 use meshwork_sync::{Grant, Key};
 
 use crate::claims::UPLOAD_RUNS_MAX;
+use crate::deadlines::DeadlineScan;
 use crate::device::LeafLimit;
 use crate::identity::{derive, may_write};
 use crate::message::{
@@ -24,7 +25,8 @@ pub struct LeafCore {
     link: Link,
     clock: HybridClock,
     /// The time of day of the last member, less `now_ms`.
-    offset_ms: Option<u64>,
+    pub(crate) offset_ms: Option<u64>,
+    pub(crate) deadlines: DeadlineScan,
     /// The last change of an upload without an answer.
     unanswered: u64,
     /// The time for which the leaf stays with a member that reaches too few replicas.
@@ -110,6 +112,7 @@ impl LeafCore {
             link: Link::default(),
             clock: HybridClock::default(),
             offset_ms: None,
+            deadlines: DeadlineScan::default(),
             unanswered: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
@@ -132,14 +135,6 @@ impl LeafCore {
         seen.filter(is_accepted).map_or(own, |it| {
             own.max(Hlc::from_bits(it.to_bits().saturating_add(1)))
         })
-    }
-
-    /// Returns an object unless it has expired, by the same clock as for timestamps.
-    pub fn unexpired(&self, key: &Key, now_ms: u64, wall_ms: u64) -> Option<&Object> {
-        let day_ms = self.offset_ms.map_or(wall_ms, |it| it.wrapping_add(now_ms));
-        self.replica
-            .get(key)
-            .filter(|it| it.expires_ms().is_none_or(|at| at > day_ms))
     }
 
     pub const fn is_connected(&self) -> bool {

@@ -36,6 +36,10 @@ export class Core {
   #exports;
   /** A clock that neither goes back nor stands still while the machine sleeps. */
   #clock = { now: 0, wall: Date.now(), awake: performance.now() };
+  /** Whether the machine has slept or its clock was set forward. Only a node can tell these apart. */
+  hasJumped = false;
+  /** How far the clock of the device was ahead at the last contact. */
+  aheadMs = 0;
 
   /** @param {any} exports */
   constructor(exports) {
@@ -59,8 +63,9 @@ export class Core {
     const { memory, meshwork_reserve: reserve, meshwork_call: run } = this.#exports;
     const [before, wall, awake] = [this.#clock, Date.now(), performance.now()];
     const slept = wall - before.wall - (awake - before.awake);
+    this.hasJumped ||= slept > 1000;
     this.#clock = { now: before.now + awake - before.awake + (slept > 1000 ? slept : 0), wall, awake };
-    const json = bytesOf(toJson({ call, now: Math.floor(this.#clock.now), wall: Math.max(wall, 0), ...fields }));
+    const json = bytesOf(toJson({ call, now: Math.floor(this.#clock.now), wall: Math.max(wall - this.aheadMs, 0), ...fields }));
     let at = reserve(payload.reduce((sum, part) => sum + part.length, json.length)) >>> 0;
     for (const part of [json, ...payload]) {
       new Uint8Array(memory.buffer).set(part, at);

@@ -29,6 +29,8 @@ import { WriteQueue } from './writes.js';
 /** The time for which a step takes messages. Listing, sorting and storing their keys takes twice as long again. */
 const STEP_MS = 15;
 const LONG_MESSAGE_BYTES = 16 << 10;
+/** A smaller difference between two clocks may be the delay of a message. */
+const CLOCK_TOLERANCE_MS = 5_000;
 const NO_FACTS = { store: '', keep: [], hasSynced: false, written: 0 };
 /** The parts of the client that are passed to the modules that load on demand. */
 export const MODULE_TOOLS = { Core, LocalChange, Log, MeshworkError, bytesOf, commitRequests, fromJson, hashOf, importUnbundled, isPassing, keyPath, randomId, storageFailure, textOf, toJson, withQuery };
@@ -59,7 +61,9 @@ export class Engine {
   /** @type {Uint8Array[]} */
   #inbox = [];
   #unsaved = { records: /** @type {Uint8Array[]} */ ([]), commutes: true, needsSnapshot: false };
-  #due = { sync: false, read: false };
+  #due = { sync: false, read: false, clock: true };
+  /** @type {number | undefined} How far the clock of the device is ahead, while the replica is up to date. */
+  #aheadMs;
   /** Lets the page run first. Without a storage to wait for, steps would follow each other in one task. */
   #syncLater = onceInNextTask(() => this.syncSoon());
   /** When the next attempts to store the records of the sync, and a snapshot, are due after a failure. */
@@ -68,6 +72,8 @@ export class Engine {
   #timer;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #compaction;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #expiry;
   /** @type {BroadcastChannel | undefined} */
   tabs;
   /** @type {ReplicaFiles | undefined} */
@@ -108,6 +114,7 @@ export class Engine {
         if (this.ended) return;
         if (connection !== 'online') {
           this.#inbox = [];
+          this.#due.clock = true;
           this.core.call('disconnected');
         }
         state.update({ connection, error, upToDate: false });
@@ -231,6 +238,7 @@ export class Engine {
     if (this.facts.store && facts.store !== this.facts.store) throw erased();
     if (toJson(facts.keep) !== toJson(this.facts.keep)) this.socket.end();
     this.facts = facts;
+    if (this.core) this.core.aheadMs = facts.aheadMs ?? 0;
   }
 
   /** @param {LogEntry[]} entries */
@@ -238,6 +246,7 @@ export class Engine {
     for (const { facts } of entries) this.#adoptRare(facts);
     this.#adopt(entries.at(-1)?.facts ?? this.facts);
     this.core = await Core.open(entries.flatMap(({ records }) => records));
+    this.core.aheadMs = this.facts.aheadMs ?? 0;
     this.#unsaved = { records: [], commutes: true, needsSnapshot: false };
     this.socket.end();
     for (const list of this.lists) list.needsListing = true;
@@ -422,16 +431,23 @@ export class Engine {
   async #sync() {
     this.#due.sync = false;
     if (this.#due.read) await this.#catchUp();
+    // A new connection brings the time of the node.
+    if (this.core.hasJumped) this.socket.end();
+    this.core.hasJumped = false;
     this.#onLink(() => {
       for (const end = performance.now() + STEP_MS; this.#inbox.length && performance.now() < end;) this.core.call('receive', {}, this.#inbox.splice(0, 1));
     });
     this.#showKeys();
     // With a full storage the sync goes on in memory, so that the waiting changes reach the mesh.
     this.#collect();
+    // Once for each connection, because tabs with different nodes would overwrite each other without end.
+    const aheadMs = this.#due.clock ? this.#aheadMs : undefined;
+    this.#due.clock &&= aheadMs === undefined;
     await this.#tryStoring('records', 2_000, () => this.commit(() => {
       const { facts, core } = this;
       const [hasSynced, sent] = [facts.hasSynced || core.call('is_current').answer, Math.max(facts.sent ?? 0, core.call('foreign').answer ?? 0)];
-      return hasSynced !== facts.hasSynced || sent > (facts.sent ?? 0) ? { records: [], facts: { ...facts, hasSynced, sent } } : undefined;
+      const clock = aheadMs !== undefined && Math.abs(aheadMs - core.aheadMs) > CLOCK_TOLERANCE_MS && { aheadMs };
+      return clock || hasSynced !== facts.hasSynced || sent > (facts.sent ?? 0) ? { records: [], facts: { ...facts, ...clock, hasSynced, sent } } : undefined;
     }));
     if (this.ended) return;
     clearTimeout(this.#timer);
@@ -480,7 +496,11 @@ export class Engine {
    */
   readNews(written = []) {
     const watched = [...this.lists].flatMap(list => list.needsListing ? [] : list.prefix);
-    const { answer: { events, hasChanged, ...sync }, bytes } = this.core.call('news', { watched });
+    const { answer: { events, hasChanged, dayMs, waitMs, ...sync }, bytes } = this.core.call('news', { watched });
+    // A slow clock stays uncorrected, because the correction would hide keys early once that clock is set.
+    this.#aheadMs = sync.upToDate ? Math.max(0, Date.now() - dayMs) : undefined;
+    clearTimeout(this.#expiry);
+    if (typeof waitMs === 'number') this.#expiry = setTimeout(() => this.syncSoon(), waitMs);
     if (hasChanged || events.length || written.length) this.revision += 1;
     this.#events = this.#events.concat(events);
     const changed = new Map(listedIn(bytes));
@@ -554,7 +574,7 @@ export class Engine {
     if (this.ended) return;
     this.ended = error;
     this.revision += 1;
-    for (const timer of [this.#timer, this.#compaction]) clearTimeout(timer);
+    for (const timer of [this.#timer, this.#compaction, this.#expiry]) clearTimeout(timer);
     this.tabs?.close();
     this.log.close();
     for (const change of [...this.changes.byNumber.values(), ...this.changes.files.values()]) change.advance(change.state, error);

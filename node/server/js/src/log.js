@@ -23,6 +23,7 @@ import { MeshworkError } from './errors.js';
  * @property {string[]} keep
  * @property {boolean} hasSynced
  * @property {number} written The number of the latest change.
+ * @property {number} [aheadMs] How far the clock of the device was ahead of its node.
  * @property {number} [transaction] The first change of the latest transaction.
  * @property {number} [sent] Another tab than their author may have sent the changes up to this one, so they are not folded.
  * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.

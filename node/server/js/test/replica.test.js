@@ -10,6 +10,7 @@ import { after, before, test } from 'node:test';
 import { deflateSync } from 'node:zlib';
 import { Meshwork } from '../meshwork.js';
 import { unpacker } from '../src/socket.js';
+import { scratch } from './chromium.js';
 import { LIMIT, TestNode, cable, until } from './node.js';
 
 let node;
@@ -259,4 +260,51 @@ test('a missing grant is named in the console, once', LIMIT, async t => {
   const [mesh] = await open(t, 'warned/', { token: await node.run('token', 'create', 'warned', '--read', 'warned/'), keep: ['warned/', 'unlisted/'] });
   await Promise.allSettled([mesh.put('warned/a', '1'), mesh.put('warned/b', '1'), mesh.synced()]);
   assert.deepEqual([named('--write unlisted/'), named('warned/ was refused'), mock.callCount()], [1, 1, 2]);
+});
+
+test('a reconnect replaces a token that is still on its way', LIMIT, async t => {
+  let { token } = await node.tokenFor('turn/a/');
+  const [[mesh], next] = [await open(t, 'turn/', { user: 'ann', token: () => token }), await node.tokenFor('turn/b/')];
+  const earlier = token;
+  const arrive = await new Promise(asked => mesh.reconnect(token = { then: asked }));
+  token = next.token;
+  mesh.reconnect();
+  arrive(earlier);
+  await mesh.synced();
+  assert.deepEqual(mesh.current.grants, [{ prefix: 'turn/b/', write: true }]);
+});
+
+test('an offline replica hides expired keys, and a wrong clock loses none', LIMIT, async t => {
+  const [link, folder, now] = [await cable(t, node), scratch(), Date.now];
+  await node.run('namespace', 'set', 'brief', '--expires', '1h');
+  for (const [id, expiresMs] of [['a', 3_600_000], ['b', 'never']]) await node.client(t).put(`brief/${id}`, '{}', { expiresMs });
+  const [mesh, records] = await open(t, 'brief/', { url: link.url, folder });
+  const text = mesh.text('brief/text');
+  await text.initialize('draft').saved;
+  await mesh.synced();
+  let shown;
+  records.live().subscribe(all => { shown = all.map(({ id }) => id).join(''); });
+  assert.equal(shown, 'ab');
+  link.cut();
+  t.mock.method(Date, 'now', () => now() + 7_200_000);
+  await until(() => shown === 'b');
+  assert.deepEqual([await mesh.get('brief/a'), await records.list(), text.current], [undefined, [{ id: 'b' }], '']);
+  await assert.rejects(records.update('a', { n: 1 }, { create: false }).saved, { code: 'not_found' });
+
+  link.isCut = false;
+  await mesh.synced();
+  assert.deepEqual([shown, text.current], ['ab', 'draft']);
+  await mesh.close();
+  link.cut();
+  const reloaded = await Meshwork.open({ url: link.url, token: node.token, keep: ['brief/'], folder });
+  t.after(() => reloaded.close());
+  assert.equal((await reloaded.get('brief/a'))?.value, '{}');
+});
+
+test('a replica warns when a refused write will not survive a reload', LIMIT, async t => {
+  const [[mesh], { mock }] = [await open(t, 'refused/'), t.mock.method(console, 'warn', () => {})];
+  const refuse = count => Promise.allSettled(Array.from({ length: count }, (_, at) => mesh.collection('refused/').update(`${at}`, { at }, { create: false })));
+  await assert.rejects(mesh.put('refused/long', 'x'.repeat(1_000_000)).saved, { code: 'too_large' });
+  for (const [count, warnings] of [[100, 1], [1, 2], [1, 2]]) assert.equal(await refuse(count).then(() => mock.callCount()), warnings);
+  assert.match(mock.calls[1].arguments[0], /retry or dismiss/);
 });
