@@ -189,7 +189,7 @@ pub(crate) fn set(folder: &Path, command: &SetCommand) -> Result<(), Failure> {
         })
     };
     match command {
-        SetCommand::Add(args) => change(args, "insert"),
+        SetCommand::Add(args) => change(args, "insert").map(|()| args.until.note_whole_key()),
         SetCommand::Rm(args) => change(args, "remove"),
         SetCommand::Take(args) => take(&door, args),
         SetCommand::Show(args) => show_kind(&door, args, "set"),
@@ -206,7 +206,8 @@ pub(crate) fn map(folder: &Path, command: &MapCommand) -> Result<(), Failure> {
                 "kind": args.kind.name(),
                 "then": args.kind.op(&args.value)?,
             });
-            apply(&door, &args.key, &args.reach, args.until, &op).map(drop)
+            apply(&door, &args.key, &args.reach, args.until, &op)
+                .map(|_| args.until.note_whole_key())
         }
         MapCommand::Get(args) => {
             let map = read_kind(&door, &args.key, &args.reach, "map")?;

@@ -189,6 +189,7 @@ fn add(door: &NodeClient, args: &ListAdd) -> Result<(), Failure> {
             after = added.element;
         }
     }
+    args.until.note_whole_key();
     Ok(())
 }
 

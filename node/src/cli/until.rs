@@ -26,6 +26,15 @@ impl StaysUntil {
         };
         path.with_some("expires_ms", expires_ms)
     }
+
+    /// Warns the writer of an element or a field that its lifetime also ends all others.
+    pub(crate) fn note_whole_key(self) {
+        if matches!(self.expires, Some(it @ Expires::After(_)) if it != Expires::KEEP) {
+            super::output::note(
+                "# the whole key expires, with its earlier entries: to expire one entry, give it a key of its own",
+            );
+        }
+    }
 }
 
 /// Parses a duration, a point in time, `never` or `keep`.

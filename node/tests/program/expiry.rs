@@ -50,6 +50,7 @@ fn a_write_keeps_a_deadline_on_request_and_says_when_it_ends_one() {
     assert_eq!(deadline(), Some(first));
     assert!(is_noted(&["incr", "a/b"]) && !is_noted(&["incr", "a/b"]));
     assert_eq!(deadline(), None);
-    site.ok(&["set", "add", "a/set", "x", "--expires", "1h"]);
+    let added = site.run(&["set", "add", "a/set", "x", "--expires", "1h"]);
+    assert!(String::from_utf8_lossy(&added.stderr).contains("the whole key expires"));
     assert!(is_noted(&["set", "add", "a/set", "y"]));
 }
