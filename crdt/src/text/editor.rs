@@ -59,6 +59,8 @@ pub struct Text {
     pub(super) chunks: BTreeMap<Dot, Vec<u8>>,
     /// The commits of a plain text that were not read from a chunk yet.
     pub(super) committed: Vec<u8>,
+    /// The chunks that are in a pack of this text. They stay if the store has a new replica id.
+    pub(super) packed: CausalContext,
     pub(super) content: TextContent,
     /// The id of a text that is open without automerge.
     id: ObjId,
@@ -76,8 +78,8 @@ pub(super) enum TextContent {
 /// The input from which the automerge actor is derived.
 ///
 /// It is never random, so that the same edits give the same bytes. `session` must be new for every
-/// [`Text::open`] of a store; the next dot counter of the store is suitable. An actor that starts
-/// again without all of its own changes would use a sequence number twice. If two actors insert at
+/// [`Text::open`] of a store; the next dot counter of the store is suitable. If an actor gets two
+/// histories, both are kept, but their equal changes count once. If two actors insert at
 /// the same place concurrently, replica and then session determine the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActorSeed {
@@ -112,6 +114,7 @@ impl Text {
             read,
             chunks,
             committed: Vec::new(),
+            packed: CausalContext::new(),
             content,
             id: ObjId::Id(FIRST_COUNTER, ActorId::from(&[0][..]), 0),
         }

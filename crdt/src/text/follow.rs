@@ -86,7 +86,7 @@ impl Text {
     pub fn commit_to(&mut self, document: &Document) -> Option<Op> {
         let commit = self.commit()?;
         let own = document.chunks_of(self.seed.replica, 1..=u64::MAX);
-        Some(pack::write(own, commit, is_readable))
+        Some(pack_once(&mut self.packed, own, commit, is_readable))
     }
 
     /// Ends a commit like [`Text::commit_to`], for the document that this text has read.
@@ -97,8 +97,8 @@ impl Text {
         let own = own.map(|(dot, chunk)| (*dot, chunk.as_slice()));
         Some(match self.is_plain() {
             // All chunks were read.
-            true => pack::write(own, commit, |_| true),
-            false => pack::write(own, commit, is_readable),
+            true => pack_once(&mut self.packed, own, commit, |_| true),
+            false => pack_once(&mut self.packed, own, commit, is_readable),
         })
     }
 
@@ -111,13 +111,15 @@ impl Text {
         let [version, _] = known;
         let mut new = Vec::new();
         self.read.read(document, version, |dot, chunk| {
-            self.chunks.insert(dot, chunk.to_vec());
-            new.push((dot, chunk));
+            if self.chunks.insert(dot, chunk.to_vec()).as_deref() != Some(chunk) {
+                new.push((dot, chunk));
+            }
         });
         let gone = self.read.take_gone(document, known);
         if new.is_empty() && gone.is_empty() {
             return;
         }
+        self.packed.subtract(&gone);
         for (replica, counters) in gone.runs() {
             let gone = self.chunks.range(run(replica, counters));
             let dots: Vec<Dot> = gone.map(|(dot, _)| *dot).collect();
@@ -138,13 +140,38 @@ impl Text {
                 rich.read(new.into_iter()) && (gone.is_empty() || !rich.has_lost(&gone))
             }
         };
+        let moved = core::mem::take(match &mut self.content {
+            TextContent::Plain(plain, _) => &mut plain.ready.moved,
+            TextContent::Rich(rich) => &mut rich.ready.moved,
+        });
         if !fits {
             self.committed = Vec::new();
             let unsent = self.content.take_unsent();
             self.rebuilds = self.rebuilds.saturating_add(1);
             self.content = TextContent::open(&self.chunks, (self.seed, self.rebuilds), unsent);
         }
+        // After a rollback, the old dots belong to the chunks of the lost history.
+        if !moved.is_empty() {
+            moved
+                .iter()
+                .for_each(|[old, _]| self.read.doubt(old.replica));
+            self.take_in(document, known);
+        }
     }
+}
+
+/// Writes a commit, and leaves the chunks of earlier packs out of its pack.
+fn pack_once<'a>(
+    packed: &mut CausalContext,
+    own: impl Iterator<Item = (Dot, &'a [u8])>,
+    commit: Vec<u8>,
+    is_readable: fn(&[u8]) -> bool,
+) -> Op {
+    let op = pack::write(own.filter(|it| !packed.contains(it.0)), commit, is_readable);
+    if let Op::Pack { replaces, .. } = &op {
+        packed.join(replaces);
+    }
+    op
 }
 
 /// Returns whether all changes of a chunk can be read.

@@ -9,6 +9,7 @@
 
 #[cfg(feature = "document")]
 mod apply;
+mod branches;
 mod characters;
 mod chunk;
 #[cfg(feature = "document")]

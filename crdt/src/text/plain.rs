@@ -18,7 +18,7 @@ use crate::{CausalContext, Dot};
 #[derive(Clone, Debug)]
 pub(crate) struct PlainText {
     pub(super) elements: Characters,
-    ready: Ready<PlainChange>,
+    pub(super) ready: Ready<PlainChange>,
     /// The changes in an order in which each follows those on which it depends.
     changes: Vec<ChangeRecord>,
     by_hash: BTreeMap<ChangeHash, usize>,
@@ -52,7 +52,6 @@ struct PastVersion {
 #[derive(Clone, Debug)]
 struct ChangeRecord {
     actor: usize,
-    seq: u64,
     first: u64,
     len: u64,
     deps: Vec<usize>,
@@ -102,7 +101,6 @@ impl PlainText {
         let index = elements.actor(first.actors.first()?);
         let created = ChangeRecord {
             actor: index,
-            seq: first.seq,
             first: first.first,
             len: first.len,
             deps: Vec::new(),
@@ -134,7 +132,7 @@ impl PlainText {
     /// Applies new chunks. Returns `None` if one of them has other content than a text. The document
     /// then has to be opened by automerge.
     pub(crate) fn read<'a>(&mut self, chunks: impl Iterator<Item = (Dot, &'a [u8])>) -> Option<()> {
-        let mut changes = Vec::new();
+        let (mut changes, mut is_plain) = (Vec::new(), true);
         let first = first_hash();
         for (dot, chunk) in chunks {
             // Packs and commits of this text contain changes that were applied before.
@@ -142,22 +140,20 @@ impl PlainText {
                 self.has_first |= *hash == first;
                 let known = self.by_hash.get(hash).and_then(|at| self.changes.get(*at));
                 let actor = known.and_then(|known| self.elements.actor_id(known.actor));
-                if let Some((known, actor)) = known.zip(actor) {
-                    self.ready.read_again((actor.clone(), known.seq), dot);
-                }
-                known.is_some()
-            })?;
-            changes.extend(read.into_iter().map(|change| (dot, change)));
+                actor.is_some_and(|actor| !self.ready.note_read(*hash, actor, dot))
+            });
+            // The other chunks may still show that a change has moved.
+            is_plain &= read.is_some();
+            changes.extend(read.unwrap_or_default().into_iter().map(|it| (dot, it)));
         }
-        self.take_in(changes)
+        self.take_in(is_plain.then_some(changes)?)
     }
 
     fn take_in(&mut self, changes: Vec<ReadChange<PlainChange>>) -> Option<()> {
-        if changes.is_empty() {
-            return Some(());
+        let ready = self.ready.add(changes)?;
+        if self.ready.branches.is_split(&self.actor.id) {
+            self.set_actor(self.ready.unused(self.actor.id.clone()));
         }
-        self.ready.add(changes).ok()?;
-        let ready = self.ready.take();
         ready.iter().try_for_each(|change| self.apply(change))
     }
 
@@ -170,7 +166,8 @@ impl PlainText {
         let actors = change.actors.iter();
         let actors: Vec<usize> = actors.map(|actor| self.elements.actor(actor)).collect();
         let actor = *actors.first()?;
-        if change.first < last || self.elements.has_after(actor, change.first) {
+        let is_repeated = self.last.get(&actor).is_some_and(|it| it.0 >= change.seq);
+        if is_repeated || change.first < last || self.elements.has_after(actor, change.first) {
             return None;
         }
         let id = |id: CharacterId| {
@@ -210,7 +207,6 @@ impl PlainText {
         }
         let record = ChangeRecord {
             actor,
-            seq: change.seq,
             first: change.first,
             len: change.len,
             deps,
@@ -246,7 +242,7 @@ impl PlainText {
     /// Returns whether the last change that was made here has arrived in a chunk.
     pub(crate) fn is_written(&self) -> bool {
         let last = self.last.get(&self.actor.index);
-        last.is_none_or(|(seq, _)| self.ready.is_read(&self.actor.id, *seq))
+        last.is_none_or(|(_, hash)| self.ready.is_read(hash))
     }
 
     pub(crate) fn waiting_len(&self) -> usize {
@@ -358,7 +354,6 @@ impl PlainText {
         deps.sort_unstable();
         let record = ChangeRecord {
             actor: self.actor.index,
-            seq,
             first: self.next_counter(),
             len,
             deps: self.known(&deps)?,
@@ -375,6 +370,7 @@ impl PlainText {
             edits,
             text,
         };
+        change = self.ready.branches.stored(&change).unwrap_or(change);
         let bytes = change.encode(0);
         // The edit depends on the change that creates the text.
         if !core::mem::replace(&mut self.has_first, true) {
@@ -449,7 +445,7 @@ impl PlainText {
             return Ok(Some(()));
         }
         let present_actor = self.actor.clone();
-        self.set_actor(actor);
+        self.set_actor(self.ready.unused(actor));
         self.past = Some(PastVersion {
             present_actor,
             heads: match heads.is_empty() {

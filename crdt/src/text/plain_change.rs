@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use sha2::{Digest, Sha256};
 
+use crate::text::branches::RenameActor;
 use crate::text::chunk::{self, CHANGE, MAGIC, signed, string, take, unsigned};
 use crate::text::ids::{ActorId, ChangeHash};
 use crate::text::pack;
@@ -90,10 +91,58 @@ impl Receivable for PlainChange {
     fn seq(&self) -> u64 {
         self.seq
     }
+
+    fn first_counter(&self) -> u64 {
+        self.first
+    }
+
+    /// Keeps the hash, so a plain text has only stored hashes.
+    fn rewritten(&self, deps: Vec<ChangeHash>, seq: u64, rename: RenameActor<'_>) -> Option<Self> {
+        let actors = alloc::vec![rename(self.actor(), self.first), FIRST_ACTOR.into()];
+        let (edits, text) = (Vec::new(), self.text.clone());
+        let mut new = Self {
+            deps,
+            seq,
+            actors,
+            edits,
+            text,
+            ..*self
+        };
+        let renamed = |id: CharacterId, actors: &mut Vec<ActorId>| {
+            let name = rename(self.actors.get(id.actor)?, id.counter);
+            let actor = actors.iter().position(|it| *it == name).unwrap_or_else(|| {
+                let at = 1 + actors.iter().skip(1).filter(|it| **it < name).count();
+                actors.insert(at, name);
+                at
+            });
+            Some(CharacterId { actor, ..id })
+        };
+        // The first pass collects the actors, which automerge expects in their order.
+        for _ in 0..2 {
+            new.edits.clear();
+            for mut edit in self.edits.iter().copied() {
+                match &mut edit {
+                    PlainEdit::Insert { after, .. } => {
+                        if let Some(after) = after {
+                            *after = renamed(*after, &mut new.actors)?;
+                        }
+                        new.edits.push(edit);
+                    }
+                    PlainEdit::Delete { first, characters } => {
+                        for at in 0..*characters {
+                            let id = renamed(first.plus(at), &mut new.actors)?;
+                            new.add_delete(id, 1);
+                        }
+                    }
+                }
+            }
+        }
+        Some(new)
+    }
 }
 
 /// The actor of the change that creates the text.
-const FIRST_ACTOR: &[u8] = &[0];
+pub(crate) const FIRST_ACTOR: &[u8] = &[0];
 /// The counter of the operation that creates the text.
 pub(crate) const FIRST_COUNTER: u64 = 1;
 /// The actions and the type of a string, as automerge numbers them.
@@ -422,6 +471,6 @@ fn write_lengths(text: &str, characters: u64, values: &mut RunWriter) {
 /// Length of magic bytes and checksum, which are not part of the hash.
 const HEAD_BYTES: usize = MAGIC.len() + 4;
 
-fn hash_of(hashed: &[u8]) -> [u8; 32] {
+pub(crate) fn hash_of(hashed: &[u8]) -> [u8; 32] {
     Sha256::digest(hashed).into()
 }

@@ -1,6 +1,6 @@
 //! The chunks that an open document has read.
 
-use crate::{CausalContext, Document, Dot};
+use crate::{CausalContext, Document, Dot, ReplicaId};
 
 /// The chunks that an open document has read, without their content.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +39,13 @@ impl ReadChunks {
             }
         }
         self.seen.join(&unseen);
+    }
+
+    /// Lets the next read pass on all chunks of a replica again.
+    pub(crate) fn doubt(&mut self, replica: ReplicaId) {
+        let mut dots = CausalContext::new();
+        dots.insert_run(replica, 1..=u64::MAX);
+        self.seen.subtract(&dots);
     }
 
     /// Records a chunk that was written from the open document.

@@ -1,10 +1,11 @@
-//! Changes that wait for their dependencies, and the selection of one change for each sequence
-//! number of an actor.
+//! Changes that wait for their dependencies.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use crate::text::branches::{Branches, RenameActor};
 use crate::text::ids::{ActorId, ChangeHash};
+use crate::text::plain_change::FIRST_ACTOR;
 use crate::{CausalContext, Dot, ReplicaId};
 
 /// The changes that automerge has received, and those that wait for their dependencies.
@@ -13,10 +14,15 @@ use crate::{CausalContext, Dot, ReplicaId};
 /// applied itself, and the good change that it waited for is not blamed.
 #[derive(Clone, Debug)]
 pub(crate) struct Ready<C> {
-    known: BTreeMap<(ActorId, u64), KnownChange>,
-    applied: BTreeSet<ChangeHash>,
+    known: BTreeMap<ChangeHash, KnownChange>,
+    /// The shown actors and sequence numbers of the applied changes.
+    places: BTreeSet<(ActorId, u64)>,
+    pub(crate) branches: Branches,
+    is_reranked: bool,
+    /// The old and new dots of applied changes that a rollback may have moved to another replica id.
+    pub(crate) moved: Vec<[Dot; 2]>,
     waiting: Vec<C>,
-    /// Own changes that are not in `known` and `applied` yet. They are added only when needed,
+    /// Own changes that are not in `known` and `places` yet. They are added only when needed,
     /// which is never the case in a text that only its own store edits.
     own: Vec<((ActorId, u64), ChangeHash)>,
 }
@@ -26,11 +32,14 @@ pub(crate) struct Ready<C> {
 pub(crate) type ReadChange<C> = (Dot, C);
 
 /// A change that may have to wait for others.
-pub(crate) trait Receivable {
+pub(crate) trait Receivable: Sized {
     fn hash(&self) -> ChangeHash;
     fn deps(&self) -> &[ChangeHash];
     fn actor(&self) -> &ActorId;
     fn seq(&self) -> u64;
+    fn first_counter(&self) -> u64;
+    /// Returns the change with other actors, including its own, or `None` if it is malformed.
+    fn rewritten(&self, deps: Vec<ChangeHash>, seq: u64, rename: RenameActor<'_>) -> Option<Self>;
 }
 
 #[cfg(feature = "document")]
@@ -50,21 +59,46 @@ impl Receivable for automerge::Change {
     fn seq(&self) -> u64 {
         self.seq()
     }
+
+    fn first_counter(&self) -> u64 {
+        self.start_op().get()
+    }
+
+    fn rewritten(&self, deps: Vec<ChangeHash>, seq: u64, rename: RenameActor<'_>) -> Option<Self> {
+        use automerge::legacy::{ElementId, Key, ObjectId, OpId};
+        let renamed = |id: &OpId| OpId(id.0, rename(&id.1, id.0));
+        let rewrite = std::panic::AssertUnwindSafe(|| {
+            let mut change = self.decode();
+            change.actor_id = rename(self.actor_id(), self.first_counter());
+            (change.deps, change.seq) = (deps, seq);
+            change.deps.sort_unstable();
+            for op in &mut change.operations {
+                if let ObjectId::Id(id) = &mut op.obj {
+                    *id = renamed(id);
+                }
+                if let Key::Seq(ElementId::Id(id)) = &mut op.key {
+                    *id = renamed(id);
+                }
+                op.pred = op.pred.iter().map(renamed).collect();
+            }
+            Self::from(change)
+        });
+        std::panic::catch_unwind(rewrite).ok()
+    }
 }
 
-/// The change of an actor with one sequence number.
 #[derive(Clone, Copy, Debug)]
 struct KnownChange {
     origin: Origin,
-    hash: ChangeHash,
+    is_applied: bool,
     /// The chunk from which the change was read last.
     dot: Dot,
 }
 
 /// Whether the store that wrote a chunk also made the change.
 ///
-/// Such a change wins over a relayed one, so that no store can forge a change in the name of
-/// another.
+/// Such a change keeps its actor beside a relayed rival, so that no store can take the name of
+/// another. After a rollback, it belongs to the history that the clients of the mesh have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
     /// The actor belongs to the store that wrote the chunk.
@@ -82,16 +116,14 @@ impl Origin {
     }
 }
 
-/// Two different changes have the same actor and sequence number, and the one that was applied
-/// loses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Equivocation;
-
 impl<C> Default for Ready<C> {
     fn default() -> Self {
         Self {
             known: BTreeMap::new(),
-            applied: BTreeSet::new(),
+            places: BTreeSet::new(),
+            branches: Branches::default(),
+            is_reranked: false,
+            moved: Vec::new(),
             waiting: Vec::new(),
             own: Vec::new(),
         }
@@ -105,10 +137,20 @@ impl<C: Receivable> Ready<C> {
 
     /// Returns whether a change is applied or waiting.
     pub(crate) fn has(&self, hash: &ChangeHash) -> bool {
-        self.applied.contains(hash) || self.waiting.iter().any(|waits| waits.hash() == *hash)
+        self.known.contains_key(hash) || self.branches.has(hash)
     }
 
+    /// Extends a new actor if a copy of this editor has used it already.
+    pub(crate) fn unused(&self, mut actor: ActorId) -> ActorId {
+        while self.places.contains(&(actor.clone(), 1)) {
+            actor = [actor.to_bytes(), &[0]].concat().as_slice().into();
+        }
+        actor
+    }
+
+    /// Records the stored form of a change that was made here.
     pub(crate) fn note_own(&mut self, change: &C) {
+        self.branches.show(change);
         let place = (change.actor().clone(), change.seq());
         self.own.push((place, change.hash()));
     }
@@ -117,27 +159,47 @@ impl<C: Receivable> Ready<C> {
         for (place, hash) in self.own.drain(..) {
             let known = KnownChange {
                 origin: Origin::Own,
-                hash,
+                is_applied: true,
                 dot: NOT_WRITTEN,
             };
-            self.known.insert(place, known);
-            self.applied.insert(hash);
+            self.known.insert(hash, known);
+            self.places.insert(place);
         }
     }
 
-    /// Records that a change with this actor and sequence number was read from another chunk.
-    pub(crate) fn read_again(&mut self, place: (ActorId, u64), dot: Dot) {
+    /// Records the chunk from which a change was read. Returns whether the change is new.
+    pub(crate) fn note_read(&mut self, hash: ChangeHash, actor: &ActorId, dot: Dot) -> bool {
         self.settle_own();
-        if let Some(known) = self.known.get_mut(&place) {
-            known.origin = known.origin.min(Origin::of(&place.0, dot.replica));
-            known.dot = dot;
+        let origin = Origin::of(actor, dot.replica);
+        let Some(known) = self.known.get_mut(&hash) else {
+            let is_applied = false;
+            self.known.insert(
+                hash,
+                KnownChange {
+                    origin,
+                    is_applied,
+                    dot,
+                },
+            );
+            return true;
+        };
+        let is_moved =
+            known.dot.replica != dot.replica && (1..=dot.counter).contains(&known.dot.counter);
+        if cfg!(feature = "document")
+            && is_moved
+            && known.is_applied
+            && actor.to_bytes() != FIRST_ACTOR
+        {
+            self.moved.push([known.dot, dot]);
         }
+        self.is_reranked |= self.branches.is_reranked(origin, hash);
+        (known.origin, known.dot) = (known.origin.min(origin), dot);
+        false
     }
 
-    /// Returns whether a change of this actor was read from a chunk, and not only made here.
-    pub(crate) fn is_read(&self, actor: &ActorId, seq: u64) -> bool {
-        let known = self.known.get(&(actor.clone(), seq));
-        known.is_some_and(|change| change.dot.counter > 0)
+    /// Returns whether a change was read from a chunk, and not only made here.
+    pub(crate) fn is_read(&self, hash: &ChangeHash) -> bool {
+        self.known.get(hash).is_some_and(|it| it.dot.counter > 0)
     }
 
     /// Returns whether a change was last read from one of these chunks, which the document no longer
@@ -147,38 +209,49 @@ impl<C: Receivable> Ready<C> {
         known.any(|change| gone.contains(change.dot))
     }
 
-    /// Adds changes. If two changes have the same actor and sequence number, the one of the actor's
-    /// own store wins, and otherwise the one with the smaller hash. The result is the same on every
-    /// node, for any order in which the changes arrive.
-    pub(crate) fn add(&mut self, changes: Vec<ReadChange<C>>) -> Result<(), Equivocation> {
-        self.settle_own();
-        for (dot, change) in changes {
-            let place = (change.actor().clone(), change.seq());
-            let (origin, hash) = (Origin::of(change.actor(), dot.replica), change.hash());
-            match self.known.get_mut(&place) {
-                Some(known) if known.hash == hash => {
-                    known.origin = known.origin.min(origin);
-                    known.dot = dot;
-                    continue;
-                }
-                Some(known) if (known.origin, known.hash) < (origin, hash) => continue,
-                Some(known) if self.applied.contains(&known.hash) => return Err(Equivocation),
-                Some(known) => {
-                    let loser = known.hash;
-                    self.waiting.retain(|waiting| waiting.hash() != loser);
-                }
-                None => {}
-            }
-            self.known.insert(place, KnownChange { origin, hash, dot });
-            self.waiting.push(change);
+    /// Adds changes, and returns the shown form of those that can be applied now, in a valid order.
+    ///
+    /// After `None`, the document has to be opened anew, because its branches have changed. The first
+    /// call never fails.
+    pub(crate) fn add(&mut self, changes: Vec<ReadChange<C>>) -> Option<Vec<C>> {
+        if changes.is_empty() {
+            return (!self.is_reranked).then(Vec::new);
         }
-        Ok(())
+        for (dot, change) in changes {
+            if self.note_read(change.hash(), change.actor(), dot) {
+                self.waiting.push(change);
+            }
+        }
+        let is_first = self.places.iter().all(|it| it.0.to_bytes() == FIRST_ACTOR);
+        let mut ready = self.take();
+        if !self.show(&mut ready) {
+            is_first.then_some(())?;
+            let origin = |it: &C| {
+                self.known
+                    .get(&it.hash())
+                    .map_or(Origin::Relayed, |it| it.origin)
+            };
+            self.branches = Branches::find(&ready, origin);
+            self.places.clear();
+            self.show(&mut ready);
+        }
+        (!self.is_reranked).then_some(ready)
     }
 
-    /// Returns the changes with applied dependencies in a valid order. They count as applied from
-    /// then on.
-    pub(crate) fn take(&mut self) -> Vec<C> {
-        self.settle_own();
+    /// Gives changes their shown form. Returns whether all their places were free.
+    fn show(&mut self, changes: &mut [C]) -> bool {
+        let mut are_free = true;
+        for change in changes {
+            if let Some(shown) = self.branches.show(change) {
+                *change = shown;
+            }
+            are_free &= self.places.insert((change.actor().clone(), change.seq()));
+        }
+        are_free
+    }
+
+    /// Returns the changes with applied dependencies. They count as applied from then on.
+    fn take(&mut self) -> Vec<C> {
         let mut ready = Vec::new();
         let mut lacks: BTreeMap<ChangeHash, Vec<usize>> = BTreeMap::new();
         let mut missing: Vec<usize> = Vec::with_capacity(self.waiting.len());
@@ -186,7 +259,7 @@ impl<C: Receivable> Ready<C> {
             let open = change
                 .deps()
                 .iter()
-                .filter(|dep| !self.applied.contains(dep));
+                .filter(|dep| !self.known.get(dep).is_some_and(|it| it.is_applied));
             missing.push(
                 open.map(|dep| lacks.entry(*dep).or_default().push(index))
                     .count(),
@@ -198,7 +271,9 @@ impl<C: Receivable> Ready<C> {
         let mut next = 0;
         while let Some(change) = ready.get(next).and_then(|index| self.waiting.get(*index)) {
             next += 1;
-            self.applied.insert(change.hash());
+            if let Some(known) = self.known.get_mut(&change.hash()) {
+                known.is_applied = true;
+            }
             for index in lacks.remove(&change.hash()).unwrap_or_default() {
                 if let Some(open) = missing.get_mut(index) {
                     *open -= 1;

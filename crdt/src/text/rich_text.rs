@@ -26,7 +26,7 @@ pub(crate) struct RichText {
     pub(crate) doc: AutoCommit,
     pub(crate) text: ObjId,
     first_text: ObjId,
-    ready: Ready<Change>,
+    pub(super) ready: Ready<Change>,
     unsent: Vec<u8>,
     refused: usize,
     /// Whether the change that creates the text has been written.
@@ -68,11 +68,9 @@ impl RichText {
         }
         text.find_text();
         text.first_text = text.text.clone();
-        // Only the first change has been applied so far, and no other change of its actor counts.
-        let added = text.ready.add(all.changes);
-        debug_assert_eq!(added, Ok(()), "no change that was applied can lose");
-        let ready = text.ready.take();
+        let ready = text.ready.add(all.changes).unwrap_or_default();
         text.refused += apply_good(&mut text.doc, ready);
+        text.leave_split_actor();
         text.find_text();
         text
     }
@@ -86,16 +84,26 @@ impl RichText {
         self.has_first |= new.has_first();
         // The document must also be opened anew if an actor has written two histories, or if
         // automerge failed in the middle of a batch.
-        if is_foreign != self.is_foreign || self.ready.add(new.changes).is_err() {
+        let ready = self.ready.add(new.changes);
+        let Some(ready) = ready.filter(|_| is_foreign == self.is_foreign) else {
             return false;
-        }
-        let ready = self.ready.take();
+        };
         if !ready.is_empty() {
             self.shown.forget();
         }
         let applied = try_apply(&mut self.doc, ready);
         self.find_text();
+        if applied {
+            self.leave_split_actor();
+        }
         applied
+    }
+
+    fn leave_split_actor(&mut self) {
+        if self.ready.branches.is_split(self.doc.get_actor()) {
+            let actor = self.ready.unused(self.doc.get_actor().clone());
+            self.doc.set_actor(actor);
+        }
     }
 
     /// Returns whether a change was last read from one of these chunks, which the document no longer
@@ -203,7 +211,8 @@ impl RichText {
     /// The first head that is not here.
     pub(crate) fn rewind(&mut self, heads: &[[u8; 32]], actor: ActorId) -> Result<(), [u8; 32]> {
         self.seal();
-        let mut heads: Vec<ChangeHash> = heads.iter().copied().map(ChangeHash).collect();
+        let shown = |head: &[u8; 32]| self.ready.branches.shown_hash(&ChangeHash(*head));
+        let mut heads = Vec::from_iter(heads.iter().map(shown));
         let named: BTreeSet<_> = heads.iter().copied().collect();
         if named == self.doc.get_heads().into_iter().collect() {
             return Ok(());
@@ -219,6 +228,7 @@ impl RichText {
         // that it deletes there.
         let past = self.doc.fork_at(&heads);
         let past = past.expect("all that was named is here, and all that it builds on");
+        let actor = self.ready.unused(actor);
         let present = core::mem::replace(&mut self.doc, past.with_actor(actor));
         self.present = Some((present, Vec::new()));
         self.shown.forget();
@@ -238,7 +248,8 @@ impl RichText {
 
     pub(crate) fn heads(&mut self) -> Vec<[u8; 32]> {
         let heads = self.doc.get_heads();
-        heads.into_iter().map(|head| head.0).collect()
+        let stored = heads.iter().map(|it| self.ready.branches.stored_hash(it).0);
+        Vec::from_iter(BTreeSet::from_iter(stored))
     }
 
     pub(crate) const fn refused_len(&self) -> usize {
@@ -286,9 +297,11 @@ impl RichText {
         if !self.is_foreign && !core::mem::replace(&mut self.has_first, true) {
             self.unsent.extend_from_slice(GENESIS);
         }
+        let stored = self.ready.branches.stored(&change);
+        let stored = stored.as_ref().unwrap_or(&change);
         // The change is written uncompressed, because other nodes refuse compressed changes.
-        self.unsent.extend_from_slice(change.raw_bytes());
-        self.ready.note_own(&change);
+        self.unsent.extend_from_slice(stored.raw_bytes());
+        self.ready.note_own(stored);
         if let Some((_, changes)) = &mut self.present {
             changes.push(change);
         }

@@ -55,7 +55,11 @@ pub struct SyncedDocument {
 ///
 /// Each connection starts with a new one.
 #[derive(Clone, Debug, Default)]
-pub struct SyncClient(State);
+pub struct SyncClient {
+    state: State,
+    /// The changes that cannot get their stored form before their dependencies.
+    early: Vec<Change>,
+}
 
 /// A checked message of a client.
 #[derive(Clone, Debug)]
@@ -64,6 +68,7 @@ pub struct SyncReceived {
     had_changes: bool,
     /// The changes that the document lacks.
     new: Vec<Change>,
+    early: Vec<Change>,
 }
 
 /// The message was refused, because it is not a sync message or would take too many resources.
@@ -96,7 +101,7 @@ impl SyncedDocument {
     /// Applies the new chunks in `document`, which may be a delta, and returns whether this was
     /// possible.
     ///
-    /// If it returns false, two changes have the same actor and sequence number, or automerge has
+    /// If it returns false, an actor or a store has two histories, or automerge has
     /// refused a change. The document then has to be opened anew, for all clients.
     #[must_use]
     pub fn absorb(&mut self, document: &Document, version: &CausalContext) -> bool {
@@ -141,18 +146,45 @@ impl SyncedDocument {
         let mut message = decoded.ok().and_then(Result::ok);
         let message = message.as_mut().filter(|message| is_sound(message));
         let message = message.ok_or(RefuseSync::Malformed)?;
-        let mut new = Vec::new();
+        let mut new = client.early.clone();
         let had_changes = !message.changes.is_empty();
-        for chunks in message.changes.iter().filter(|_| !client.0.read_only) {
-            let changes = chunk::received(chunks)?.into_iter();
-            new.extend(changes.filter(|it| !self.ready.has(&it.hash())));
+        for chunks in message.changes.iter().filter(|_| !client.state.read_only) {
+            new.extend(chunk::received(chunks)?);
         }
+        new.retain(|it| !self.ready.has(&it.hash()));
+        let [new, early] = self.to_stored(new);
         message.changes = ChunkList::empty();
         Ok(SyncReceived {
             message: message.clone(),
             had_changes,
             new,
+            early,
         })
+    }
+
+    /// Returns the stored form of a client's changes, and the changes that have to wait for it.
+    fn to_stored(&self, mut changes: Vec<Change>) -> [Vec<Change>; 2] {
+        if changes.is_empty() || self.ready.branches.is_empty() {
+            return [changes, Vec::new()];
+        }
+        let (mut branches, mut new, mut early) =
+            (self.ready.branches.clone(), Vec::new(), Vec::new());
+        changes.sort_by_key(|it| (it.start_op(), it.seq(), it.hash()));
+        changes.dedup_by_key(|it| it.hash());
+        for change in changes {
+            if change
+                .deps()
+                .iter()
+                .all(|it| branches.has(it) || self.doc.get_change_meta_by_hash(it).is_some())
+            {
+                let stored = branches.stored(&change).unwrap_or(change);
+                branches.show(&stored);
+                new.push(stored);
+            } else {
+                early.push(change);
+            }
+        }
+        [new, early]
     }
 
     /// Applies received changes that have been written with this dot.
@@ -195,9 +227,16 @@ impl SyncedDocument {
         client: &mut SyncClient,
         received: SyncReceived,
     ) -> Result<(), RefuseSync> {
+        client.early.retain(|it| !received.early.contains(it));
+        client.early.extend(received.early);
+        let mut bytes = 0;
+        client.early.retain(|it| {
+            bytes += it.raw_bytes().len();
+            bytes <= EARLY_BYTES_MAX && !self.ready.has(&it.hash())
+        });
         // A client that has sent changes must receive an acknowledgement.
-        client.0.have_responded &= !received.had_changes;
-        let (doc, state) = (&mut self.doc, &mut client.0);
+        client.state.have_responded &= !received.had_changes;
+        let (doc, state) = (&mut self.doc, &mut client.state);
         let taken = AssertUnwindSafe(|| doc.receive_sync_message(state, received.message));
         let taken = catch_unwind(taken).ok().and_then(Result::ok);
         taken.ok_or(RefuseSync::Malformed)
@@ -206,14 +245,14 @@ impl SyncedDocument {
     /// Returns the next message for a client, or `None` if the client is in sync or has not
     /// answered yet.
     pub fn message_for(&self, client: &mut SyncClient) -> Option<Vec<u8>> {
-        let message = AssertUnwindSafe(|| self.doc.generate_sync_message(&mut client.0));
+        let message = AssertUnwindSafe(|| self.doc.generate_sync_message(&mut client.state));
         Some(catch_unwind(message).ok()??.encode())
     }
 
     /// Returns whether a client has reported changes that the document lacks.
     #[must_use]
     pub fn lacks_some(&self, client: &SyncClient) -> bool {
-        let mut heads = client.0.their_heads.iter().flatten();
+        let mut heads = client.state.their_heads.iter().flatten();
         heads.any(|head| !self.ready.has(head))
     }
 
@@ -243,10 +282,16 @@ impl SyncedDocument {
     }
 
     fn add(&mut self, changes: Vec<ReadChange<Change>>) -> bool {
-        if self.ready.add(changes).is_err() {
+        let ready = self.ready.add(changes);
+        // After a rollback, dots that were read belong to the chunks of the lost history.
+        let is_moved = self
+            .ready
+            .moved
+            .drain(..)
+            .any(|[old, new]| old.counter == new.counter);
+        let Some(ready) = ready.filter(|_| !is_moved) else {
             return false;
-        }
-        let ready = self.ready.take();
+        };
         match self.is_empty() {
             // One of the changes may be bad. It is skipped.
             true => {
@@ -282,7 +327,10 @@ impl SyncClient {
     /// Its changes are ignored, and clients that know this mode send none.
     #[must_use]
     pub fn reader() -> Self {
-        Self(State::new_read_only())
+        Self {
+            state: State::new_read_only(),
+            early: Vec::new(),
+        }
     }
 }
 
@@ -318,6 +366,8 @@ fn is_sound(message: &Message) -> bool {
     message.have.len() <= HAVE_MAX && have.all(|have| is_filter(&have.bloom.to_bytes()))
 }
 
+/// The room for early changes. A client sends the others again on its next connection.
+const EARLY_BYTES_MAX: usize = 1 << 18;
 /// Maximum number of changes that are repeated one by one.
 const REPEATED_MAX: usize = 16;
 /// Maximum number of entries in the `have` field. automerge sends one.

@@ -1,10 +1,16 @@
 //! Text editing with late, repeated, damaged and hostile changes.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+use std::collections::BTreeSet;
+
 use meshwork_crdt::automerge::marks::ExpandMark;
 use meshwork_crdt::automerge::transaction::Transactable;
 use meshwork_crdt::automerge::{ObjType, ROOT, ReadDoc, ScalarValue};
-use meshwork_crdt::{ActorSeed, Dot, EditText, Hlc, Merges, Object, Op, ReplicaId, Stamp, Text};
+use meshwork_crdt::{
+    ActorSeed, Dot, EditText, Hlc, Merges, Object, Op, ReplicaId, Stamp, SyncClient,
+    SyncedDocument, Text,
+};
+use proptest::prelude::*;
 
 const A: ReplicaId = ReplicaId::from_bytes([1; 8]);
 const B: ReplicaId = ReplicaId::from_bytes([2; 8]);
@@ -143,10 +149,124 @@ fn two_histories_of_one_actor_end_the_same_in_any_order() {
         absorb(&mut early, &other);
         assert_eq!(
             [late.text(), early.text()],
-            ["real", "real"],
-            "a store's own change wins"
+            [(); 2].map(|()| format!("forged {n}real")),
+            "a store's own change keeps its actor"
         );
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// Editors are copied with their actors, and receive single chunks in any order.
+    #[test]
+    fn the_edits_of_all_copies_of_an_editor_survive(
+        steps in prop::collection::vec((0..4_usize, 0..12, 0..1_000_usize), 10..50),
+    ) {
+        let mut editors = [A, A, A, B].map(|it| (open(&Object::new(), it), Object::new()));
+        let (mut deltas, mut versions) = (Vec::new(), Vec::<(Vec<_>, _)>::new());
+        let (mut expected, mut letters) = (BTreeSet::new(), '\u{4e00}'..);
+        let content = |text: &Text| BTreeSet::from_iter(text.text().chars());
+        for (counter, (one, action, at)) in (1..).zip(steps) {
+            let (text, object) = &mut editors[one];
+            match action {
+                0 | 1 => editors[at % 4] = editors[one].clone(),
+                2 => _ = text.contents_mut(),
+                3..6 => {
+                    deltas.iter().rev().step_by(1 + at % 3).for_each(|it| object.join(it));
+                    absorb(text, object);
+                }
+                _ => {
+                    if let Some((heads, then)) = versions.get(at % 40)
+                        && text.rewind(heads).is_ok()
+                    {
+                        prop_assert_eq!(&content(text), then);
+                    }
+                    let start = at % (text.len() + 1);
+                    let gone = Vec::from_iter(text.text().chars().skip(start).take(at % 5));
+                    let new = String::from_iter(letters.by_ref().take(3));
+                    text.splice(start, gone.len(), &new).unwrap();
+                    expected.retain(|it| !gone.contains(it));
+                    expected.extend(new.chars());
+                    let op = Op::Chunk(text.commit().unwrap());
+                    deltas.push(delta(&Object::new(), [A, B][at % 2], counter, &op));
+                    versions.push((text.heads(), content(text)));
+                }
+            }
+        }
+        let mut all = Object::new();
+        deltas.iter().for_each(|it| all.join(it));
+        let mut anew = open(&all, B);
+        prop_assert!(anew.is_plain());
+        prop_assert_eq!((anew.len(), content(&anew)), (expected.len(), expected));
+        prop_assert_eq!(anew.contents().text(anew.object()).unwrap(), anew.text());
+        for (text, _) in &mut editors {
+            absorb(text, &all);
+            prop_assert_eq!((text.text(), text.heads()), (anew.text(), anew.heads()));
+        }
+    }
+}
+
+#[test]
+fn a_client_of_automerge_edits_the_objects_of_both_histories() {
+    use meshwork_crdt::automerge::sync::{Message, State, SyncDoc};
+    let (mut object, mut client) = (Object::new(), meshwork_crdt::automerge::AutoCommit::new());
+    let mut counters = 2..;
+    for (replica, name) in [(A, "lost"), (B, "copy")] {
+        let mut text = open(&Object::new(), A);
+        text.push_str(name).unwrap();
+        text.mark(0..4, name, true, ExpandMark::None).unwrap();
+        let map = text
+            .contents_mut()
+            .put_object(ROOT, name, ObjType::Map)
+            .unwrap();
+        text.contents_mut()
+            .put(map, "count", ScalarValue::counter(0))
+            .unwrap();
+        object.join(&delta(
+            &object,
+            replica,
+            1,
+            &Op::Chunk(text.commit().unwrap()),
+        ));
+        let mut ours = SyncedDocument::open(object.as_document().unwrap(), object.version());
+        let (mut known, mut state) = (SyncClient::default(), State::new());
+        for round in 0..9 {
+            // Two messages are read before the first one is written.
+            let received = ["lost", name].map(|name| {
+                if round == 4 {
+                    let (_, map) = client.get(ROOT, name).unwrap().unwrap();
+                    client.increment(map, "count", 1).unwrap();
+                }
+                let message = client.sync().generate_sync_message(&mut state)?;
+                Some(ours.read(&known, &message.encode()).unwrap())
+            });
+            for (received, counter) in received.into_iter().flatten().zip(&mut counters) {
+                if let Some(chunk) = received.chunk() {
+                    object.join(&delta(&object, B, counter, &Op::Chunk(chunk)));
+                    assert!(ours.commit(Dot::new(B, counter), &received));
+                }
+                ours.receive(&mut known, received).unwrap();
+            }
+            if let Some(answer) = ours.message_for(&mut known) {
+                let answer = Message::decode(&answer).unwrap();
+                client
+                    .sync()
+                    .receive_sync_message(&mut state, answer)
+                    .unwrap();
+            }
+        }
+        assert_eq!(ours.heads(), [client.get_heads()[0].0]);
+    }
+    let text = open(&object, B);
+    let count = |name| {
+        let (_, map) = text.contents().get(ROOT, name).ok()??;
+        text.contents().get(map, "count").ok()??.0.as_i64()
+    };
+    assert_eq!(
+        (count("lost"), count("copy"), text.marks().len()),
+        (Some(3), Some(1), 2)
+    );
 }
 
 #[test]

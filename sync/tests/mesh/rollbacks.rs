@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_crdt::Op;
+use meshwork_crdt::{ActorSeed, Op, Text};
 use meshwork_sync::{Config, Expires, KeyChange, Level, Lifetime, Message, Output, Space};
 use rand::RngExt;
 
@@ -275,6 +275,43 @@ fn a_member_starts_from_the_same_image_again_and_again() {
         shop.sell(2);
         shop.connect(10);
         shop.check(&[]);
+    }
+}
+
+#[test]
+fn a_document_that_was_open_in_a_snapshot_keeps_the_edits_of_both_histories() {
+    let edit = |shop: &mut Shop, text: &mut Text, letter| {
+        text.push_str(letter).unwrap();
+        let op = text.commit_here().unwrap();
+        offline::write(&mut shop.sim, 1, &key("shop/note"), op, Level::Local).unwrap();
+        shop.sim.run_for(secs(3));
+        let object = stored(&shop.sim, 1, "shop/note");
+        text.absorb(object.as_document().unwrap(), object.version());
+    };
+    let seed = ActorSeed::new(replica(1), 1);
+    for edits_alone in [true, false] {
+        let [(mut shop, mut lost), (mut twin, mut held)] = [(); 2].map(|()| {
+            let mut shop = Shop::open(1, 1);
+            let mut text = Text::open(&Default::default(), &Default::default(), seed);
+            edit(&mut shop, &mut text, "a");
+            (shop, text)
+        });
+        edit(&mut shop, &mut lost, "b");
+        edit(&mut shop, &mut lost, "c");
+        shop.sim.resume(1, twin.sim.nodes.remove(1));
+        shop.cut_off();
+        if !edits_alone {
+            shop.connect(40);
+        }
+        edit(&mut shop, &mut held, "d");
+        shop.connect(40);
+        edit(&mut shop, &mut held, "e");
+        edit(&mut shop, &mut held, "f");
+        assert_eq!(held.text(), if edits_alone { "adebcf" } else { "adbcef" });
+        for object in (0..3).map(|n| stored(&shop.sim, n, "shop/note")) {
+            let text = Text::open(object.as_document().unwrap(), object.version(), seed);
+            assert_eq!(text.text(), held.text());
+        }
     }
 }
 

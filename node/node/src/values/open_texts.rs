@@ -53,7 +53,7 @@ struct KeptText {
 #[derive(Debug)]
 struct OpenText {
     text: Text,
-    /// The replica id of its actor. After a rollback, the lost history has continued that actor.
+    /// The replica id of its actor. After a rollback, the text would pack none of its commits.
     writer: meshwork_crdt::ReplicaId,
     /// The latest changes that were read.
     heads: Vec<[u8; 32]>,
