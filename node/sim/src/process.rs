@@ -66,6 +66,7 @@ impl Inner {
             mesh_key: self.mesh_key,
             merges: self.merges.clone(),
             writer: watch::Sender::new(node.replication().writer()),
+            last_id: 0.into(),
             next_session: first_session.into(),
             copies,
             net: None,

@@ -100,6 +100,29 @@ async fn a_clock_that_is_set_back_makes_no_id_twice() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_with_a_corrected_clock_skips_the_time_of_its_original() {
+    let members = group_of(1).await;
+    let mesh = &members[0].mesh;
+    let (time, told) = clock(JUNE);
+    let ids = mesh.ids().clock(told).open().await.unwrap();
+    let mark = (ids.next().await.unwrap() >> 22) + 60_000;
+    let original = Transaction {
+        then: vec![KeyOp::Put {
+            key: key(&format!("meshwork.ids/mark/{}", ids.worker())),
+            value: mark.to_string().into_bytes(),
+            owner: Owner::Nobody,
+        }],
+        ..Transaction::default()
+    };
+    let lease = mesh.lease(Duration::from_secs(600)).await.unwrap();
+    lease.transact(original).await.unwrap();
+    assert!(ids.next().await.unwrap() >> 22 < mark);
+    // This time is still within the reservation from before the snapshot.
+    time.store(JUNE + 5_000, Ordering::SeqCst);
+    assert_eq!(ids.next().await.unwrap() >> 22, mark);
+}
+
 /// Takes all worker numbers but one, so that the next source gets this one.
 async fn leave_one(mesh: &Mesh, worker: u64) -> Lease {
     let lease = mesh.lease(Duration::from_secs(600)).await.unwrap();

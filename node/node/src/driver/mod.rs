@@ -69,6 +69,8 @@ pub struct Running {
     pub writer: watch::Sender<ReplicaId>,
     /// The next unused number in a simulated mesh.
     pub next_session: AtomicU64,
+    /// The last id from `Mesh::ids`, or 0.
+    pub last_id: AtomicU64,
     /// This node's copies of ordinary keys.
     pub copies: Copies,
     /// The network, or `None` in a simulated mesh.
@@ -90,6 +92,21 @@ pub struct Running {
 impl Running {
     pub(crate) fn replica(&self) -> ReplicaId {
         *self.writer.borrow()
+    }
+
+    fn note_rollback(&self, writer: ReplicaId) {
+        tracing::warn!(%writer, "this node was rolled back or cloned: it keeps its writes, takes a new replica id, and catches up");
+        self.writer.send_replace(writer);
+        self.warn_of_ids();
+    }
+
+    pub(crate) fn warn_of_ids(&self) {
+        if let last_id @ 1.. = self.last_id.swap(0, Ordering::Relaxed) {
+            tracing::warn!(
+                last_id,
+                "unique ids that this node has created since it was resumed from a snapshot may repeat: check their uses for duplicates"
+            );
+        }
     }
 
     pub(crate) fn folder(&self) -> Option<&Path> {

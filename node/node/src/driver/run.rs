@@ -355,8 +355,7 @@ impl Driver {
                     self.running.ended_lifetimes.note(dot)
                 }
                 Output::Replication(Replicated::RolledBack { writer }) => {
-                    tracing::warn!(%writer, "this node was rolled back or cloned: it keeps its writes, takes a new replica id, and catches up");
-                    self.running.writer.send_replace(writer);
+                    self.running.note_rollback(writer)
                 }
                 Output::Want { .. } if self.is_restoring => {}
                 Output::Want { peer, addresses } => {

@@ -557,10 +557,9 @@ impl Builder {
         let mut disk = OpenedStore::open(&opened, &files, &member.settings)?;
         let adopted = adopt(opened, &mut disk, &member, self.takeover.as_deref()).await?;
         first_kept::forget(&self.folder);
-        let instance = random_u64()?;
+        let (id, instance) = (member.keypair.node_id(), random_u64()?);
         let (listen, kept_port) = self.listeners(listen, &member.settings).await;
         let (net, events) = self.start_net(&member, instance, listen).await?;
-        let id = member.keypair.node_id();
         let setup = NodeSetup {
             id,
             meta: crate::backup::last_saved::LastSaved::recall(
@@ -595,6 +594,7 @@ impl Builder {
             mesh_key: *member.mesh.as_bytes(),
             merges: self.merges,
             writer: watch::Sender::new(node.replication().writer()),
+            last_id: 0.into(),
             next_session: random_u64()?.into(),
             copies,
             net: Some(net.clone()),

@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use meshwork_base::wall_clock;
+use meshwork_crdt::ReplicaId;
 use meshwork_sync::Key;
 use tokio::sync::{Mutex, oneshot};
 
 use super::handle::{STRONG_TIMEOUT, StrongFailure, StrongNamespace, unexpected};
 use super::lease::Lease;
-use super::mint::{Mint, WORKERS, is_ahead, mark_beyond};
+use super::mint::{Mint, WINDOW, WORKERS, is_ahead, mark_beyond};
 use super::records::{absent, change_if, put, unchanged};
 use super::{
-    Backup, Branch, KeyOp, Outcome, Owner, Refusal, Request, Revision, StrongDone, StrongError,
-    StrongRequest, Transaction,
+    Backup, Branch, Condition, KeyOp, Outcome, Owner, Refusal, Request, Revision, StrongDone,
+    StrongError, StrongRequest, Transaction,
 };
 use crate::mesh::{Mesh, RequestError};
 
@@ -54,6 +56,9 @@ pub struct IdsBuilder {
 /// group also stores a time for each worker number, up to which its ids may reach. The next owner
 /// of the number begins there, even if its own clock is behind.
 ///
+/// A snapshot with the memory also copies up to 6 s of reserved time. The copy gives it up when its
+/// clock jumps or a peer reveals the rollback. Its ids can repeat only until then.
+///
 /// Worker numbers and these times are keys of the namespace `meshwork.ids`. Applications must not
 /// write to it.
 ///
@@ -80,6 +85,18 @@ struct Minting {
     mint: Mint,
     /// The mark that the group was asked to set, and the channel for its answer.
     asked: Option<(u64, MarkAnswer)>,
+    /// Whether a failed request may have set the mark.
+    has_failed: bool,
+    last_use: SnapshotSigns,
+}
+
+/// The values that change when a snapshot of the memory is resumed.
+#[derive(Debug)]
+struct SnapshotSigns {
+    writer: ReplicaId,
+    wall_ms: u64,
+    /// It is `None` in a simulated mesh.
+    at: Option<Instant>,
 }
 
 type MarkAnswer = oneshot::Receiver<Result<StrongDone, StrongError>>;
@@ -109,6 +126,9 @@ pub enum IdError {
 
 /// The default time for which a worker number stays taken after its node is lost.
 const TTL: Duration = Duration::from_secs(30);
+
+/// The step of the clock from which it counts as set.
+const JUMP: Duration = Duration::from_millis(250);
 
 /// The namespace of worker numbers and their marks.
 pub(crate) const NAMESPACE: &str = "meshwork.ids";
@@ -163,7 +183,8 @@ impl IdsBuilder {
         namespace.create().await?;
         let lease = self.mesh.lease(self.ttl).await?;
         loop {
-            let wall_ms = self.clock.now_ms();
+            let last_use = SnapshotSigns::of(&self.mesh, &self.clock);
+            let wall_ms = last_use.wall_ms;
             let workers = Workers::read(&namespace).await?;
             let (worker, left) = workers
                 .choose(lease.session().0, wall_ms)
@@ -177,7 +198,12 @@ impl IdsBuilder {
             // Otherwise, another source took the number in the meantime.
             if branch == Branch::Then {
                 mint.reserved(mark);
-                let state = Mutex::new(Minting { mint, asked: None });
+                let state = Mutex::new(Minting {
+                    mint,
+                    asked: None,
+                    has_failed: false,
+                    last_use,
+                });
                 return Ok(Ids {
                     mesh: self.mesh,
                     lease,
@@ -199,32 +225,39 @@ impl Ids {
     /// [`IdError`]. After [`IdError::Lost`], open another source.
     pub async fn next(&self) -> Result<u64, IdError> {
         let mut state = self.state.lock().await;
+        // The clock of a test may jump at each reading.
+        let mut checks = 0..4;
         loop {
             if self.lease.is_lost() {
                 return Err(IdError::Lost);
             }
-            let Minting { mint, asked } = &mut *state;
-            if let Some((_, answered)) = asked
+            let now = SnapshotSigns::of(&self.mesh, &self.clock);
+            let wall_ms = now.wall_ms;
+            if checks.next().is_some() {
+                state.check(now);
+            }
+            if let Some((_, answered)) = &mut state.asked
                 && let Ok(answer) = answered.try_recv()
             {
                 // A failed request is repeated. Its error matters only when no reserved time is
                 // left.
-                drop(take(mint, asked, answer));
+                drop(state.take(&self.mesh, answer));
             }
-            let wall_ms = self.clock.now_ms();
+            let Minting { mint, asked, .. } = &mut *state;
             if asked.is_none()
                 && let Some(mark) = mint.wish(wall_ms)
             {
-                *asked = Some((mark, self.ask(mark).await?));
+                *asked = Some((mark, self.ask(mint, mark).await?));
             }
             if let Some(id) = mint.next(wall_ms) {
+                self.mesh.running.last_id.store(id, Ordering::Relaxed);
                 return Ok(id);
             }
             let Some((_, answered)) = asked else {
                 return Err(IdError::Over);
             };
             let answer = answered.await.map_err(|_gone| RequestError::Stopped)?;
-            take(mint, asked, answer)?;
+            state.take(&self.mesh, answer)?;
         }
     }
 
@@ -258,11 +291,16 @@ impl Ids {
     /// Asks the group to set the mark.
     ///
     /// The request belongs to the session of the lease. The group therefore refuses it once the
-    /// number may have another owner, and never applies an earlier mark after a later one.
-    async fn ask(&self, mark: u64) -> Result<MarkAnswer, StrongFailure> {
+    /// number may have another owner. Its condition gives each span of time to one copy of a source.
+    async fn ask(&self, mint: &Mint, mark: u64) -> Result<MarkAnswer, StrongFailure> {
+        let (key, value) = (
+            key(MARK, self.worker),
+            Some(mint.mark().to_string().into_bytes()),
+        );
         let transact = Request::Transact(Transaction {
+            otherwise: vec![KeyOp::Get { key: key.clone() }],
+            conditions: vec![Condition::Value { key, value }],
             then: vec![put_mark(self.worker, mark)],
-            ..Transaction::default()
         });
         let request = StrongRequest::In(self.lease.session(), transact);
         let answered = self.mesh.begin_strong(request, STRONG_TIMEOUT).await;
@@ -270,23 +308,62 @@ impl Ids {
     }
 }
 
-/// Processes the answer of the group to a new mark.
-fn take(
-    mint: &mut Mint,
-    asked: &mut Option<(u64, MarkAnswer)>,
-    answer: Result<StrongDone, StrongError>,
-) -> Result<(), IdError> {
-    let Some((mark, _)) = asked.take() else {
-        return Ok(());
-    };
-    match answer {
-        Ok(StrongDone::Done(Outcome::Done { .. })) => {
-            mint.reserved(mark);
-            Ok(())
+impl SnapshotSigns {
+    fn of(mesh: &Mesh, clock: &WallClock) -> Self {
+        Self {
+            writer: mesh.replica(),
+            wall_ms: clock.now_ms(),
+            at: mesh.running.net.as_ref().map(|_| Instant::now()),
         }
-        Ok(_) => Err(unexpected().into()),
-        Err(StrongError::Refused(Refusal::SessionExpired { .. })) => Err(IdError::Lost),
-        Err(error) => Err(StrongFailure::from(error).into()),
+    }
+}
+
+impl Minting {
+    /// Gives up the reserved time if a snapshot may have been resumed since the last use.
+    fn check(&mut self, now: SnapshotSigns) {
+        let last = &self.last_use;
+        let step = Duration::from_millis(now.wall_ms.saturating_sub(last.wall_ms));
+        let passed = now.at.zip(last.at).map_or(step, |(now, last)| now - last);
+        // Some hypervisors advance both clocks.
+        if now.writer != last.writer || step > WINDOW.min(passed + JUMP) {
+            // The original may have the answer to the open request, too.
+            let asked = self.asked.take().map(|it| it.0);
+            self.has_failed |= asked.is_some();
+            self.mint.skip_to(asked.unwrap_or(self.mint.mark()));
+        }
+        self.last_use = now;
+    }
+
+    /// Processes the answer of the group to a new mark.
+    fn take(
+        &mut self,
+        mesh: &Mesh,
+        answer: Result<StrongDone, StrongError>,
+    ) -> Result<(), IdError> {
+        let Some((mark, _)) = self.asked.take() else {
+            return Ok(());
+        };
+        let has_failed = std::mem::replace(&mut self.has_failed, answer.is_err());
+        match answer {
+            Ok(StrongDone::Done(Outcome::Done {
+                branch: Branch::Then,
+                ..
+            })) => self.mint.reserved(mark),
+            Ok(StrongDone::Done(Outcome::Done { found, .. })) => {
+                if !has_failed {
+                    mesh.running.warn_of_ids();
+                }
+                let stored = found
+                    .iter()
+                    .flatten()
+                    .find_map(|it| str::from_utf8(&it.value).ok()?.parse().ok());
+                self.mint.skip_to(stored.ok_or(IdError::Lost)?);
+            }
+            Ok(_) => return Err(unexpected().into()),
+            Err(StrongError::Refused(Refusal::SessionExpired { .. })) => return Err(IdError::Lost),
+            Err(error) => return Err(StrongFailure::from(error).into()),
+        }
+        Ok(())
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) const WORKERS: u64 = 1 << WORKER_BITS;
 
 /// The distance by which the mark is set ahead. A higher value needs fewer requests to the group; a
 /// lower one wastes less time when the number gets another owner.
-const WINDOW: Duration = Duration::from_secs(6);
+pub(crate) const WINDOW: Duration = Duration::from_secs(6);
 
 impl Mint {
     /// Begins at the mark of the former owner, or at the present time if that is later. No id is
@@ -75,6 +75,16 @@ impl Mint {
         let at = (self.next >> COUNTER_BITS).max(since_epoch(wall_ms));
         let mark = (at + window).min(END);
         (at + window / 2 >= self.mark && mark > self.mark).then_some(mark)
+    }
+
+    pub(crate) const fn mark(&self) -> u64 {
+        self.mark
+    }
+
+    /// Gives up the times below a mark, because a copy of this source may use them.
+    pub(crate) fn skip_to(&mut self, mark: u64) {
+        self.mark = mark.min(END);
+        self.next = self.next.max(self.mark << COUNTER_BITS);
     }
 
     /// Records that the group has set the mark.
