@@ -1,13 +1,15 @@
 //! The checks of an upload that may come from a copy of its leaf. `sync/leaf/src/copies` has the rules.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use meshwork_crdt::Op;
+use futures::future::join_all;
+use meshwork_crdt::{CausalContext, DotStore, Object, Op, Value};
 use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, Trail, TrailEnds, Writers};
-use meshwork_leaf_core::{Denial, Outcome};
+use meshwork_leaf_core::{Claim, Denial, Outcome, may_write};
 use meshwork_sync::Key;
 
 use super::Uploader;
+use super::merging::KEYS_AT_ONCE;
 use crate::fleet::quotas::ReplicaQuota;
 use crate::fleet::records::{LeafRecord, RETIRED, key_of, unavailable, unwritten};
 use crate::planted::{NodeBug, planted};
@@ -49,6 +51,23 @@ impl CopyLink {
     }
 }
 
+/// Whether an object has other values under the dots of a delta. Timestamps do not count, and neither
+/// do updates of records, because both can change between two attempts.
+fn contradicts(delta: &Object, object: &Object) -> bool {
+    let shared = |value: &Value, other: &Value| {
+        let mut live = CausalContext::new();
+        other.visit(&mut |dot| live.insert(dot));
+        value.kept(&mut |dot| live.contains(dot))
+    };
+    let [sent] = *Vec::from_iter(delta.values()) else {
+        return false;
+    };
+    let stored = object.values().find(|it| it.kind() == sent.kind());
+    stored
+        .map(|it| shared(it, sent))
+        .is_some_and(|it| it.content() != shared(sent, &it).content())
+}
+
 impl Uploader<'_> {
     /// Records the trail and the writer of the upload, or returns the milliseconds that it has to wait.
     pub(super) async fn admit(&self, record: &mut LeafRecord) -> Result<Option<u64>, Denial> {
@@ -87,6 +106,38 @@ impl Uploader<'_> {
         // A retired writer may have used any counter.
         writers.add(writer, if is_retired { u64::MAX } else { 0 });
         Ok(None)
+    }
+
+    /// Returns the first change that looks like a retry, although its dots have another content.
+    /// Only this reveals a snapshot of memory that has no trail, as in a browser or after a restart.
+    pub(super) async fn false_retry(&self, record: &LeafRecord) -> Option<u64> {
+        let (mesh, writer) = (&self.hub.mesh, self.upload.writer);
+        let mut retries = Vec::from_iter(&self.upload.changes);
+        retries.retain(|it| {
+            !it.is_held
+                && !it.delta.is_empty()
+                && record.claims.judge(writer, it) == Claim::Own
+                && may_write(&self.grants, self.id, &it.key)
+        });
+        for retries in retries.chunks(KEYS_AT_ONCE) {
+            let keys = BTreeSet::from_iter(retries.iter().map(|it| &it.key));
+            let found = join_all(
+                keys.iter()
+                    .map(|it| mesh.read_any(it, CausalContext::new())),
+            )
+            .await;
+            let found = BTreeMap::from_iter(keys.into_iter().zip(found));
+            for retry in retries {
+                if let Some(Ok(object)) = found.get(&retry.key)
+                    && retry
+                        .checked(self.id.replica(writer))
+                        .is_ok_and(|it| contradicts(&it, object))
+                {
+                    return Some(retry.first);
+                }
+            }
+        }
+        None
     }
 
     fn retired_key(&self, writer: u64) -> Key {

@@ -170,6 +170,7 @@ impl Uploader<'_> {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
+        let false_retry = Box::pin(self.false_retry(&record)).await;
         let delay = self.wait_for_original(&mut record);
         let stop = self.keep_until(transactions, |change| {
             delay.map_or(Ok(()), Err)?;
@@ -177,11 +178,8 @@ impl Uploader<'_> {
             if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
                 return Err(Outcome::Forked);
             }
-            usable(if is_doubted && claim != Claim::Own {
-                Claim::Ambiguous
-            } else {
-                claim
-            })?;
+            let is_shared = is_doubted && claim != Claim::Own || false_retry == Some(change.first);
+            usable(if is_shared { Claim::Ambiguous } else { claim })?;
             // A retry is cheap, but not free, because a leaf could fill claimed dots later.
             let bytes = (change.delta.len() + change.key.name().len())
                 / if claim == Claim::Own { 4 } else { 1 };

@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::link::SimLeaf;
 use super::readings::READINGS;
-use super::{HONEST, LeafBook, LeafDevice, SECOND, key};
+use super::{DIGITS, HONEST, LeafBook, LeafDevice, SECOND, key};
 use crate::violation::Violation;
 
 fn own_log(leaf: &SimLeaf) -> Key {
@@ -54,6 +54,25 @@ impl LeafBook {
                 self.settle(from_mut(&mut device)).await?;
             }
             device = copy;
+        }
+        Box::pin(self.resume_without_trail()).await
+    }
+
+    /// A copy without a trail adds to the same counter as its original, under the same dot.
+    async fn resume_without_trail(&self) -> Result<(), Violation> {
+        let mut device = self.new_device(41, HONEST);
+        self.settle(from_mut(&mut device)).await?;
+        let mut copy = self.clone_of(&mut device);
+        copy.leaf.core = device.leaf.core.clone();
+        copy.leaf.disconnect();
+        let first = self.written.get().next_multiple_of(DIGITS);
+        for (count, device) in [(first, &mut device), (first + 2, &mut copy)] {
+            self.written.set(count);
+            self.add(device);
+            if device.leaf.rng.random() {
+                device.leaf.crash();
+            }
+            self.settle(from_mut(device)).await?;
         }
         Ok(())
     }
