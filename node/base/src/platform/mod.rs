@@ -15,6 +15,7 @@ mod flush;
 mod names;
 #[cfg(feature = "program")]
 mod service;
+pub(crate) mod shared_flush;
 pub(crate) mod shell;
 pub(crate) mod sockets;
 #[cfg(unix)]

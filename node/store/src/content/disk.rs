@@ -6,8 +6,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use meshwork_base::internals::SharedFlush;
 use meshwork_base::platform::{
-    explained, read_at, rename_durably, retry_held, uncache, write_at, write_atomically,
+    explained, read_at, rename, rename_durably, retry_held, sync_folder, uncache, write_at,
+    write_atomically,
 };
 
 /// The operations on files that contents need.
@@ -138,6 +140,19 @@ impl ContentDisk for MachineDisk {
         let file = OpenOptions::new().write(true).open(path)?;
         file.set_modified(SystemTime::now())
     }
+}
+
+/// Flushes a file on the disk of a machine and moves it durably, together with other threads.
+pub(super) fn move_together(
+    shared: &SharedFlush,
+    file: &dyn ContentFile,
+    from: &Path,
+    to: &Path,
+) -> io::Result<()> {
+    shared.flush(|| file.sync())?;
+    create_folder_of(to)?;
+    rename(from, to)?;
+    shared.flush(|| to.parent().map_or(Ok(()), sync_folder))
 }
 
 fn create_folder_of(path: &Path) -> io::Result<()> {

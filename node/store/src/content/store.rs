@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use data_encoding::HEXLOWER;
+use meshwork_base::internals::SharedFlush;
 use meshwork_base::locked::Locked;
 use tokio::sync::watch;
 
@@ -37,6 +38,8 @@ pub struct ContentStore {
     damaged: DamagedContents,
     measure: MeasureFreeSpace,
     cipher: Option<Cipher>,
+    /// The flush of the running copies, or `None` on a simulated disk.
+    shared_flush: Option<Locked<Weak<SharedFlush>>>,
 }
 
 /// The contents that must not be removed, and those that may be.
@@ -97,7 +100,10 @@ impl ContentStore {
             let bytes = meshwork_base::platform::available_space(folder)?;
             Ok(inodes.map_or(bytes, |it| bytes.min(it << 20)))
         };
-        Self::on(Arc::new(MachineDisk), data_folder, measure)
+        Self {
+            shared_flush: Some(Locked::default()),
+            ..Self::on(Arc::new(MachineDisk), data_folder, measure)
+        }
     }
 
     /// Uses the contents in a data folder that may be encrypted.
@@ -121,6 +127,7 @@ impl ContentStore {
             damaged: DamagedContents::default(),
             measure,
             cipher: None,
+            shared_flush: None,
         }
     }
 
@@ -356,9 +363,22 @@ impl ContentStore {
         self.disk.write(&self.folder.join(VERIFIED), note)
     }
 
-    /// Makes a synced file the one of a complete content. Present users keep the partial file.
-    pub(super) fn take_in(&self, id: ContentId, file: &Path) -> io::Result<()> {
-        self.disk.rename(file, &self.paths(id).whole)?;
+    pub(super) fn shared_flush(&self) -> Option<Arc<SharedFlush>> {
+        let mut known = self.shared_flush.as_ref()?.lock();
+        let open = || SharedFlush::open(&self.folder.join(NEW)).map(Arc::new);
+        known
+            .upgrade()
+            .or_else(open)
+            .inspect(|it| *known = Arc::downgrade(it))
+    }
+
+    /// Lets `move_to` place the file of a complete content. Present users keep the partial file.
+    pub(super) fn take_in(
+        &self,
+        id: ContentId,
+        move_to: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        move_to(&self.paths(id).whole)?;
         self.open.lock().remove(&id);
         forget_damage(&self.damaged, id);
         Ok(())

@@ -8,8 +8,9 @@ use std::sync::mpsc::sync_channel;
 
 use data_encoding::HEXLOWER;
 use meshwork_base::admission::{NoEntropy, random};
+use meshwork_base::internals::SharedFlush;
 
-use super::disk::ContentDisk;
+use super::disk::{ContentDisk, move_together};
 use super::id::{CONTENT_BYTES_MAX, ContentId};
 use super::pieces::{Piece, PieceFile, in_memory};
 use super::store::unfinished::RunningUpload;
@@ -27,7 +28,9 @@ use super::tree::{
 pub struct NewContent {
     store: Arc<ContentStore>,
     data: PieceFile,
-    hashes: PieceFile,
+    /// An upload without a name gets this file with its first flush.
+    hashes: Option<PieceFile>,
+    shared_flush: Option<Arc<SharedFlush>>,
     tree: TreeBuilder,
     bytes: u64,
     /// The bytes of the last group, which is not complete.
@@ -106,12 +109,17 @@ impl NewContent {
     /// Opens the files of an upload, which have groups if it was begun before.
     pub(super) fn open(store: Arc<ContentStore>, files: UploadFiles) -> Result<Self, StoreContent> {
         // On Windows, a lock on the data would refuse the first readers of the finished content.
-        let hashes = files.disk.create(&files.hashes)?;
-        if !hashes.lock()? {
+        let hashes = UploadFiles::is_named(&files.data)
+            .then(|| files.disk.create(&files.hashes))
+            .transpose()?;
+        if let Some(hashes) = &hashes
+            && !hashes.lock()?
+        {
             return Err(StoreContent::Busy);
         }
         let mut new = Self {
-            hashes: store.pieces(hashes),
+            hashes: hashes.map(|it| store.pieces(it)),
+            shared_flush: None,
             data: store.pieces(files.disk.create(&files.data)?),
             store,
             tree: TreeBuilder::default(),
@@ -159,12 +167,14 @@ impl NewContent {
     /// Adds the rest of a file in such steps, unless `goes_on` refuses the received length. The upload
     /// cannot be finished then, and the result is `false`.
     ///
-    /// A second thread copies a long file while this thread hashes and flushes.
+    /// A second thread copies a long file while this thread hashes and flushes. Concurrent copies of
+    /// short files share their flushes.
     pub fn copy_all(
         &mut self,
         file: &File,
         goes_on: impl Fn(u64) -> bool,
     ) -> Result<bool, StoreContent> {
+        self.shared_flush = self.store.shared_flush().filter(|_| self.bytes == 0);
         while self.data.cipher.is_some() || self.bytes < SHARED_BYTES {
             if self.copy_from(file)? == 0 {
                 return Ok(true);
@@ -276,8 +286,11 @@ impl NewContent {
         // A user may upload a file again because the disk has damaged its content.
         if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
             self.append_pages(id.shape(), &tree.above)?;
-            self.data.raw.sync()?;
-            self.store.take_in(id, &self.files.data)?;
+            let (file, from) = (&*self.data.raw, &self.files.data);
+            self.store.take_in(id, |to| match &self.shared_flush {
+                Some(shared) if id.bytes <= SHARED_BYTES => move_together(shared, file, from, to),
+                Some(_) | None => file.sync().and_then(|()| self.files.disk.rename(from, to)),
+            })?;
         }
         self.files.remove()?;
         Ok(content)
@@ -291,11 +304,9 @@ impl NewContent {
         for (page, length) in shape.pages() {
             let from_file = stored.min(length as u64);
             stored -= from_file;
-            let mut bytes = match from_file {
-                0 => Vec::new(),
-                _ => self
-                    .hashes
-                    .read(Piece::hash(page.number * PAGE_HASHES), from_file)?,
+            let mut bytes = match self.hashes.as_ref().filter(|_| from_file > 0) {
+                None => Vec::new(),
+                Some(hashes) => hashes.read(Piece::hash(page.number * PAGE_HASHES), from_file)?,
             };
             others
                 .by_ref()
@@ -334,8 +345,15 @@ impl NewContent {
             self.data.raw.uncache(self.bytes);
         }
         let stored = self.groups() - self.fresh.len() as u64 / HASH_BYTES;
-        self.hashes.write(Piece::hash(stored), &self.fresh)?;
-        self.hashes.raw.sync()?;
+        let hashes = match &mut self.hashes {
+            Some(hashes) => hashes,
+            none @ None => none.insert(
+                self.store
+                    .pieces(self.files.disk.create(&self.files.hashes)?),
+            ),
+        };
+        hashes.write(Piece::hash(stored), &self.fresh)?;
+        hashes.raw.sync()?;
         self.fresh.clear();
         Ok(())
     }
@@ -343,14 +361,17 @@ impl NewContent {
     /// Takes over the groups of an earlier request. The last ones are verified, because a crash may
     /// have left the end of the second file with a length and without its bytes.
     fn resume(&mut self) -> io::Result<()> {
-        let length = self.hashes.raw.length()? / self.hashes.position(Piece::hash(1));
+        let Some(file) = &self.hashes else {
+            return Ok(());
+        };
+        let length = file.raw.length()? / file.position(Piece::hash(1));
         let groups = length.min(self.data.raw.length()? / self.data.position(Piece::group(1)));
         let mut page: Vec<u8> = Vec::new();
         for number in 0..groups {
             let (place, left) = (number % FLUSH_GROUPS, groups - number);
             if place == 0 {
                 let count = left.min(FLUSH_GROUPS) * HASH_BYTES;
-                page = self.hashes.read(Piece::hash(number), count)?;
+                page = file.read(Piece::hash(number), count)?;
             }
             let hashes = page.as_chunks::<32>().0;
             let hash = usize::try_from(place).ok().and_then(|at| hashes.get(at));
@@ -370,9 +391,7 @@ impl NewContent {
         self.data
             .raw
             .set_length(self.data.position(Piece::group(groups)))?;
-        self.hashes
-            .raw
-            .set_length(self.hashes.position(Piece::hash(groups)))
+        file.raw.set_length(file.position(Piece::hash(groups)))
     }
 }
 
