@@ -127,3 +127,18 @@ fn a_partial_file_survives_a_restart_and_goes_with_the_sync() {
     bob.folder("stop");
     assert_eq!(bob.sh("ls .meshwork/new"), "");
 }
+
+#[test]
+#[ignore = "long"]
+fn both_members_hold_a_burst_of_files() {
+    let desks = Desk::two();
+    desks[0].sh("mkdir ../new; for n in $(seq 100); do seq $n 20000 >../new/$n; done; mv ../new .");
+    desks[0].wait();
+    let files = desks[0].tree();
+    eventually("all files arrive and are held", || {
+        let is_held = files
+            .values()
+            .all(|file| desks.iter().all(|it| holds(&it.site, file)));
+        (is_held && desks[1].tree() == files).then_some(())
+    });
+}

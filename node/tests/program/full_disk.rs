@@ -12,6 +12,7 @@ use meshwork_leaf::{Leaf, LeafError, LeafLimit, LeafTicket};
 use meshwork_sync::{Grant, Right};
 
 use crate::site::{PATIENCE, Site, eventually, within};
+use crate::synced_folders::Desk;
 
 const FOLDER: &str = "MESHWORK_TEST_SMALL_DISK";
 const LOG: &str = "MESHWORK_TEST_LOG";
@@ -61,6 +62,14 @@ fn deletions_free_a_disk_without_inodes() {
 #[ignore = "long"]
 fn deletions_free_a_disk_that_strong_keys_have_filled() {
     if !run_on_small_disk("child_fills_the_disk_with_strong_keys", 48) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_download_into_a_folder_outlasts_a_full_disk() {
+    if !run_on_small_disk("child_fills_the_disk_of_a_folder", 160) {
         eprintln!("{SKIPPED}");
     }
 }
@@ -330,4 +339,39 @@ fn child_fills_the_disk_with_strong_keys() {
     within(2 * PATIENCE, "puts work", || {
         (0..20).all(|it| put(it).status.success()).then_some(())
     });
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_fills_the_disk_of_a_folder() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+        return;
+    };
+    let log = PathBuf::from(std::env::var(LOG).unwrap());
+    tempfile::env::override_temp_dir(log.parent().unwrap()).unwrap();
+    let ann = Desk::new(Site::founded("ann"), &[]);
+    let mut bob = Desk {
+        site: Site::joined("bob", &ann.site.invite()),
+        album: folder.join("Album"),
+    };
+    bob.restart_with("room = \"0\"\nfiles_fetch_kib_per_second = 1000");
+    bob.site
+        .ok(&["folder", "sync", bob.path(), "photos/album", "--wait", "1m"]);
+    ann.write("film", b"seventeen letters".repeat(400_000));
+    eventually("the download begins", || {
+        bob.sh("ls .meshwork/new || true")
+            .contains("part-")
+            .then_some(())
+    });
+    bob.sh("cat /dev/zero >../ballast || true");
+    eventually("the status names the cause", || {
+        let status = bob.site.run(&["folder", "status", bob.path()]).stdout;
+        String::from_utf8_lossy(&status)
+            .contains("No space")
+            .then_some(())
+    });
+    assert!(bob.tree().is_empty());
+    bob.sh("rm ../ballast");
+    bob.until_only("the download ends", "film");
+    assert!(bob.tree() == ann.tree());
 }

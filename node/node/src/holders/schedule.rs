@@ -96,6 +96,9 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_mins(10);
 /// The same for a node that is about to leave.
 const RETRY_MAX_LEAVING: Duration = Duration::from_secs(2);
+/// The expected time in which a member takes one content, and the longest wait for all of them.
+const TAKE_MS_EACH: u64 = 30;
+const TAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number of attempts after which no member will take a content of a leaving node.
 const TRIES_LEAVING: u32 = 3;
 
@@ -298,7 +301,12 @@ impl CareSchedule {
             true => RETRY_MAX_LEAVING,
             false => RETRY_MAX,
         };
-        let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16))).min(max);
+        // A member takes contents in turn, so early inquiries about a long backlog find no copy.
+        let backlog = if taking > 0 { self.totals.contents } else { 0 };
+        let least = Duration::from_millis(TAKE_MS_EACH * backlog).min(TAKE_WAIT_MAX);
+        let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16)))
+            .max(least)
+            .min(max);
         let due = now + if self.is_alone { SWEEP_EVERY } else { wait };
         let short = ShortContent {
             content,

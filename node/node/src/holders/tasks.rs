@@ -171,6 +171,7 @@ impl HolderTools {
 
     /// Fetches a content for another member if files refer to it.
     pub(super) async fn take(self, id: ContentId, from: NodeId) -> ServiceEvent {
+        self.contents.loans().yield_to_burst().await;
         let mut taken = Vec::new();
         let fetched = match self.need(id).await {
             Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) => {

@@ -13,7 +13,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_store::content::{ContentId, ContentStore, GroupRanges, StoreContent};
 use meshwork_store::internals::{LentContent, LentTree};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Contents;
@@ -42,6 +42,17 @@ struct LoanState {
     trees: BTreeMap<ContentId, (LentTree, Weak<LentContent>)>,
     tree_order: VecDeque<ContentId>,
     tree_bytes: u64,
+    /// The latest tree that would fill the cache. Short files do not displace it.
+    long_tree: Option<ContentId>,
+    burst: Option<ArrivalBurst>,
+}
+
+/// Files that have arrived in folders without a pause.
+#[derive(Clone, Copy, Debug)]
+struct ArrivalBurst {
+    first: Instant,
+    last: Instant,
+    files: usize,
 }
 
 /// The exclusive right to receive a content into a folder.
@@ -53,11 +64,15 @@ pub struct ContentArrival {
 
 /// Maximum length of a lent content. Its tree takes 64 MiB.
 pub const LENT_BYTES_MAX: u64 = 32 << 30;
-/// The memory for cached trees. The latest tree stays in any case.
+/// The memory for cached trees, besides the latest long tree.
 const TREE_BYTES_MAX: u64 = 8 << 20;
 /// Maximum length of a file that is hashed while a member waits.
 const HASHED_BYTES_MAX: u64 = 64 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The least number of files in a burst, the pause that ends it, and the time for which it has priority.
+const BURST_FILES_MIN: usize = 16;
+const BURST_PAUSE: Duration = Duration::from_secs(1);
+const BURST_MAX: Duration = Duration::from_secs(15);
 
 impl ContentLoans {
     pub(super) fn new(store: Arc<ContentStore>, stop: CancellationToken) -> Self {
@@ -169,6 +184,12 @@ impl ContentLoans {
         {
             return;
         }
+        if size(id) > TREE_BYTES_MAX / 2 {
+            if let Some(old) = state.long_tree.replace(id) {
+                state.trees.remove(&old);
+            }
+            return;
+        }
         state.tree_bytes += size(id);
         while state.tree_bytes > TREE_BYTES_MAX
             && let Some(old) = state.tree_order.pop_front()
@@ -194,10 +215,31 @@ impl ContentLoans {
         }
     }
 
-    /// Copies a content that this node has to hold from a folder to the store, if possible.
+    /// Lets a burst of files reach their folders before this node copies them for other members.
+    /// Those members keep their copies meanwhile.
+    pub(crate) async fn yield_to_burst(&self) {
+        let end = || {
+            let burst = self
+                .state
+                .lock()
+                .burst
+                .filter(|it| it.files >= BURST_FILES_MIN)?;
+            Some((burst.last + BURST_PAUSE).min(burst.first + BURST_MAX))
+        };
+        while let Some(end) = end().filter(|it| *it > Instant::now()) {
+            sleep_until(end).await;
+        }
+    }
+
+    /// Copies a content that this node has to hold from a folder to the store, if possible. If the
+    /// store has any of it, a reader fills only the gaps instead.
     pub(crate) async fn hold(self: &Arc<Self>, id: ContentId) -> Option<()> {
         let loans = self.has(id).then(|| Arc::clone(self))?;
         let copy = move || {
+            let stored = loans.store.find(id).ok()?;
+            stored
+                .is_none_or(|it| it.present().is_empty())
+                .then_some(())?;
             loans
                 .copy(&loans.lenders().iter().find_map(|it| it.open(id))?, id)
                 .ok()
@@ -244,6 +286,90 @@ impl ContentArrival {
 
 impl Drop for ContentArrival {
     fn drop(&mut self) {
-        self.loans.state.lock().arriving.remove(&self.id);
+        let (last, mut state) = (Instant::now(), self.loans.state.lock());
+        state.arriving.remove(&self.id);
+        let before = state.burst.filter(|it| last < it.last + BURST_PAUSE);
+        let (first, files) = before.map_or((last, 1), |it| (it.first, it.files + 1));
+        state.burst = Some(ArrivalBurst { first, last, files });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use meshwork_store::encryption::Cipher;
+
+    use super::*;
+
+    impl ContentLender for PathBuf {
+        fn has(&self, _: ContentId) -> bool {
+            true
+        }
+
+        fn open(&self, _: ContentId) -> Option<File> {
+            File::open(self).ok()
+        }
+    }
+
+    fn encrypted(folder: &Path) -> Arc<ContentLoans> {
+        let store = ContentStore::new(folder).with_cipher(Some(Cipher::new(&[1; 32])));
+        Arc::new(ContentLoans::new(Arc::new(store), CancellationToken::new()))
+    }
+
+    #[tokio::test]
+    async fn a_plain_file_is_lent_and_enters_an_encrypted_store_once() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, bytes) = (root.path().join("photo"), b"top secret".repeat(10_000));
+        fs::write(&path, &bytes).unwrap();
+        let id = ContentId {
+            root: *blake3::hash(&bytes).as_bytes(),
+            bytes: 100_000,
+        };
+        let lender: Arc<dyn ContentLender> = Arc::new(path);
+        let [held, filled] = ["held", "filled"].map(|it| encrypted(&root.path().join(it)));
+        held.add_lender(&lender);
+        let (lent, target) = (
+            held.lend(id).await.unwrap(),
+            filled.store.find_or_create(id).unwrap(),
+        );
+        assert!(lent.content().read(0..7).unwrap() == bytes && !held.store.has_whole(id));
+        assert_eq!([held.hold(id).await, held.hold(id).await], [Some(()), None]);
+        lent.fill(&target, 0..7).unwrap();
+        target.flush().unwrap();
+        for (name, loans) in [("held", held), ("filled", filled)] {
+            assert!(loans.store.find(id).unwrap().unwrap().read(0..7).unwrap() == bytes);
+            let file = format!("{name}/content/{:02x}/{id}-100000", id.root[0]);
+            let stored = fs::read(root.path().join(file)).unwrap();
+            assert!(!stored.windows(6).any(|it| it == b"secret"));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_burst_delays_copies_and_only_for_a_bounded_time() {
+        for (files, seconds) in [(1, 0), (16, 1), (999, 15)] {
+            let (loans, began) = (encrypted(Path::new("unused")), Instant::now());
+            let arrive = async {
+                for bytes in 1..=files {
+                    drop(
+                        loans
+                            .begin_arrival(ContentId {
+                                root: [0; 32],
+                                bytes,
+                            })
+                            .await,
+                    );
+                    if bytes >= 16 {
+                        sleep(LOOK_EVERY).await;
+                    }
+                }
+            };
+            let copy = async {
+                loans.yield_to_burst().await;
+                began.elapsed().as_secs()
+            };
+            assert_eq!(futures::future::join(arrive, copy).await.1, seconds);
+        }
     }
 }

@@ -168,7 +168,12 @@ impl ContentReader {
         for part in 0..end.div_ceil(FLUSHED_GROUPS) {
             let groups = part * FLUSHED_GROUPS..end.min((part + 1) * FLUSHED_GROUPS);
             let (source, target) = (Arc::clone(&source), Arc::clone(&self.content));
-            let fill = move || source.fill(&target, groups).ok().and(target.flush().ok());
+            let fill = move || {
+                source.fill(&target, groups).ok().and(target.flush().ok())?;
+                // The second copy of a long file would displace all other files from the cache.
+                target.uncache(part * FLUSHED_GROUPS * GROUP_BYTES);
+                Some(())
+            };
             blocking(fill).await.ok()??;
         }
         Some(())

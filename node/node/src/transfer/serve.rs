@@ -279,16 +279,22 @@ impl ContentServer {
             };
             // The receiver verifies the bytes, too. But only this check makes a holder notice that
             // its copy is damaged, so that it stops counting as a copy and is repaired.
-            let bytes = match self.read(move || content.read(piece)).await? {
-                Ok(bytes) => bytes,
+            let bytes = id.shape().bytes_of(&piece);
+            // The reading thread encodes the piece, which is still in the cache of its processor.
+            let read = move || {
+                content
+                    .read(piece)
+                    .map(|it| ContentAnswer::Groups(it.into()).encode())
+            };
+            let answer = match self.read(read).await? {
+                Ok(answer) => answer,
                 Err(ReadContent::Missing | ReadContent::Damaged) => {
                     return sender.send(&ContentAnswer::Lacks.encode()).await;
                 }
                 Err(ReadContent::Io(error)) => return Err(error),
             };
-            self.served.traffic.sent.wait_for(bytes.len() as u64).await;
-            self.served.figures.note_sent(bytes.len() as u64);
-            let answer = ContentAnswer::Groups(bytes.into()).encode();
+            self.served.traffic.sent.wait_for(bytes).await;
+            self.served.figures.note_sent(bytes);
             sender.send(&answer).await?;
         }
         Ok(())

@@ -257,6 +257,11 @@ impl StepQueue {
         self.quick.len()
     }
 
+    /// Returns the time for which a new plan would mostly repeat the steps that have not begun.
+    pub(super) fn lasts_for(&self) -> Duration {
+        Duration::from_secs((self.medium.len() >= MEDIUM_STEPS_MAX).into())
+    }
+
     /// Whether no step is being carried out.
     pub(super) fn is_idle(&self) -> bool {
         self.running.is_empty()

@@ -325,7 +325,8 @@ impl FolderRunner {
 
     /// Returns the earliest time for the next plan.
     fn plans_from(&self) -> Instant {
-        self.scans_from().unwrap_or(self.times.plan)
+        let needed = self.times.planned + self.queue.lasts_for();
+        self.scans_from().unwrap_or(self.times.plan.max(needed))
     }
 
     /// Returns when a file that the last plan has left out can be planned for.
