@@ -225,6 +225,7 @@ impl State {
             return Err(LeafError::TooManyKeys);
         }
         let DeviceClocks { now_ms, wall_ms } = self.clocks();
+        self.core.review_run(self.clocks(), u64::MAX);
         let hlc = self.core.timestamp(key, now_ms, wall_ms);
         self.core
             .replica

@@ -139,6 +139,7 @@ impl State {
     fn commit(&mut self, writes: Writes) -> Result<(), LeafError> {
         let keys: Result<Vec<Key>, LeafError> = writes.iter().map(|it| self.key(&it.0)).collect();
         let keys = keys?;
+        self.core.review_run(self.clocks(), u64::MAX);
         let mut staged = StagedTransaction::begin(&mut self.core.replica, &keys);
         let added = keys
             .iter()

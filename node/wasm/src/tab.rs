@@ -5,8 +5,8 @@ use std::mem::take;
 use meshwork_crdt::{ApplyOp, Merges, Object};
 use meshwork_leaf_core::internals::is_unexpired;
 use meshwork_leaf_core::{
-    LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, RejectChange, Replica,
-    ReplicaSetup, StagedTransaction, decode, encode,
+    DeviceClocks, LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, RejectChange,
+    Replica, ReplicaSetup, StagedTransaction, decode, encode,
 };
 use meshwork_sync::{Grant, Key, Prefix, Right};
 
@@ -27,6 +27,8 @@ pub(crate) struct Tab {
 }
 
 const QUEUE_BYTES_MAX: usize = 128 << 20;
+/// A browser has no trail, and may write before it notices that its connection is broken.
+const RUN_PAUSE_MS: u64 = 10_000;
 
 pub(crate) fn call(
     tab: &mut Option<Tab>,
@@ -68,9 +70,15 @@ impl Tab {
         out: &mut Vec<u8>,
     ) -> Result<String, Failure> {
         let now_ms = self.follow_clocks(arguments)?;
+        let call: String = arguments.get("call")?;
+        if call == "prepare" || call == "begin" {
+            let wall_ms = self.day_ms;
+            self.core
+                .review_run(DeviceClocks { now_ms, wall_ms }, RUN_PAUSE_MS);
+        }
         let replica = &mut self.core.replica;
         let own = replica.identity().id.replica(replica.writer());
-        match arguments.get::<String>("call")?.as_str() {
+        match call.as_str() {
             "create" => replica.become_leaf(payload.try_into().or(Err(unreadable()))?),
             "secret" => out.extend(replica.identity().secret),
             "keep" => out.extend(encode(&self.grants_for(arguments)?)),

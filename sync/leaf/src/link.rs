@@ -27,6 +27,8 @@ pub struct LeafCore {
     /// The time of day of the last member, less `now_ms`.
     pub(crate) offset_ms: Option<u64>,
     pub(crate) deadlines: DeadlineScan,
+    /// The last write to an empty queue since a connection has begun or ended.
+    pub(crate) run_reviewed_ms: Option<u64>,
     /// The last change of an upload without an answer.
     unanswered: u64,
     /// The time for which the leaf stays with a member that reaches too few replicas.
@@ -113,6 +115,7 @@ impl LeafCore {
             clock: HybridClock::default(),
             offset_ms: None,
             deadlines: DeadlineScan::default(),
+            run_reviewed_ms: None,
             unanswered: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
@@ -179,6 +182,7 @@ impl LeafCore {
     }
 
     pub fn handle_disconnected(&mut self) {
+        self.run_reviewed_ms = None;
         if let Some(Request::Upload(numbers)) = core::mem::take(&mut self.link).asked {
             self.unanswered = numbers.into_iter().fold(self.unanswered, u64::max);
         }
@@ -276,6 +280,7 @@ impl LeafCore {
     }
 
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
+        self.run_reviewed_ms.take_if(|_| !self.link.is_welcome);
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
         let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);

@@ -114,6 +114,31 @@ impl Hub {
 }
 
 #[test]
+fn a_snapshot_of_memory_keeps_its_change_without_a_trail() {
+    let add = |leaf: &mut LeafCore, now_ms, amount| {
+        leaf.review_run(DeviceClocks { now_ms, wall_ms: 0 }, 100);
+        write(leaf, "sum", 0, Op::Add(amount));
+    };
+    for restarts in [false, true] {
+        let (mut original, mut hub) = (open(1, []), Hub::default());
+        add(&mut original, 0, 1);
+        hub.sync(&mut original);
+        let mut copy = original.clone();
+        for amount in [10, 100] {
+            add(&mut original, 1, amount);
+            hub.sync(&mut original);
+        }
+        add(&mut copy, 2, 1_000);
+        if restarts {
+            copy = open(2, copy.replica.snapshot());
+        }
+        hub.sync(&mut copy);
+        let sum = hub.objects.get(&key("sum")).and_then(Object::as_counter);
+        assert_eq!(sum.unwrap().value(), 1_111);
+    }
+}
+
+#[test]
 fn autosave_uploads_a_note_once_also_after_a_restart_and_with_a_fast_clock() {
     for wall_ms in [0, 9_000_000] {
         let (mut leaf, mut hub, text) = (open(1, []), Hub::default(), "x".repeat(20_000));
