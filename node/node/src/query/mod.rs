@@ -48,6 +48,7 @@ mod scratch;
 mod search;
 mod serve;
 mod shown;
+mod snippets;
 pub(crate) mod splice;
 mod split;
 mod steps;

@@ -19,6 +19,7 @@ use super::own_scan::confined;
 use super::restrict::{QueryBrake, QueryGuard, restrict};
 use super::schema::{JSON_COLUMNS, ViewTables};
 use super::search::{SEPARATOR, with_searched_texts};
+use super::snippets::{guard_snippets, with_guarded_snippets};
 use super::steps::{QueryAlarm, fit_values, guard_functions};
 use super::{math, search};
 use crate::planted::{NodeBug, planted};
@@ -110,10 +111,11 @@ impl ViewReader {
         definition: &ViewDefinition,
     ) -> rusqlite::Result<Self> {
         math::register(&connection)?;
-        search::register_for_reader(&connection, definition)?;
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, LENGTH_MAX)?;
         let guard = restrict(&mut connection, namespace)?;
+        search::register_for_reader(&connection, definition, Arc::clone(&guard))?;
         guard_functions(&connection, &guard)?;
+        guard_snippets(&connection, &guard)?;
         Ok(Self {
             connection,
             tables: ViewTables::of(namespace),
@@ -301,10 +303,11 @@ impl ViewReader {
             .map_or(LENGTH_MAX, |_| SEARCHED_LENGTH_MAX);
         self.connection
             .set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max)?;
-        if let Some(searched) = &searched
-            && let Ok(rewritten) = self.prepared(searched)
-        {
-            (statement, sql) = (rewritten, searched);
+        let guard = |it: &String| with_guarded_snippets(it, &self.tables, &self.definition);
+        let guarded = searched.as_ref().map(guard).unwrap_or_default();
+        let mut forms = guarded.iter().chain(&searched);
+        if let Some(rewritten) = forms.find_map(|it| Some((self.prepared(it).ok()?, it))) {
+            (statement, sql) = rewritten;
         } else if typed.is_some() {
             statement = self.prepared(sql)?;
         }
@@ -531,7 +534,9 @@ mod tests {
     fn view(values: &[&str]) -> (TempDir, ViewReader) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notes.db");
-        let definition = ViewDefinition::new().column("due", "$.due");
+        let definition = ViewDefinition::new()
+            .column("due", "$.due")
+            .search(["value"]);
         let mut file = ViewFile::open(&path, "notes", &definition).unwrap();
         let rows: Vec<RowChange> = (b'a'..)
             .zip(values)
@@ -646,6 +651,27 @@ mod tests {
         assert_eq!((many.rows.len(), many.more), (ROWS_MAX, true));
         let long = read(&reader, &query("SELECT zeroblob(100000000)"));
         assert_eq!(long, Err(QueryError::TooLarge));
+    }
+
+    #[test]
+    fn a_text_with_too_many_matches_ends_only_the_queries_that_mark_them() {
+        let (_folder, reader) = view(&[&format!("\"{}tea\"", "a ".repeat(400_000))]);
+        for call in [
+            "snippet(notes_words,-1,'','','',1)",
+            "highlight(notes_words,0,'','')",
+        ] {
+            for from in [
+                "notes_words WHERE notes_words MATCH ?",
+                "notes_words(?) AS w",
+            ] {
+                let sql = |word| format!("SELECT {call} FROM {from}").replace('?', word);
+                assert_eq!(
+                    read(&reader, &query(&sql("'Á'"))),
+                    Err(QueryError::Slow { seconds: 20 })
+                );
+                assert_eq!(read(&reader, &query(&sql("'tea'"))).unwrap().rows.len(), 1);
+            }
+        }
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub(super) struct QueryGuard {
     /// The internal table that a statement has named last. The authorizer cannot refuse it, because
     /// it is also asked about the statements of the full-text index itself.
     pub(super) internal: Locked<Option<String>>,
+    /// The latest full-text search.
+    pub(super) search: Locked<String>,
     is_lifted: Locked<bool>,
 }
 
@@ -102,6 +104,7 @@ pub(super) fn restrict(
             cancelled: CancellationToken::new(),
         }),
         internal: Locked::default(),
+        search: Locked::default(),
         is_lifted: Locked::default(),
     });
     let (timed, asked) = (Arc::clone(&guard), Arc::clone(&guard));

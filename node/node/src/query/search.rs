@@ -5,6 +5,7 @@
 //! word, and a search finds the characters as a phrase.
 
 use std::cell::OnceCell;
+use std::sync::Arc;
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 use rusqlite::Connection;
@@ -14,6 +15,7 @@ use super::cell::is_json;
 use super::definition::ViewDefinition;
 use super::json_text::add_texts;
 use super::math::PURE;
+use super::restrict::QueryGuard;
 use super::row::WORDS_BYTES_MAX;
 use super::schema::ViewTables;
 use super::tokens::{SqlToken, edited, tokens};
@@ -41,6 +43,7 @@ pub(super) fn register_for_writer(connection: &Connection) -> rusqlite::Result<(
 pub(super) fn register_for_reader(
     connection: &Connection,
     definition: &ViewDefinition,
+    guard: Arc<QueryGuard>,
 ) -> rusqlite::Result<()> {
     let (create, empty) = (
         ViewTables::of("empty ").create_words(definition),
@@ -71,7 +74,9 @@ pub(super) fn register_for_reader(
             .unwrap_or(plain);
         let forms = [each_operand_or_folded(&query), or_folded(&query)];
         let form = forms.into_iter().find(|it| *it == query || is_valid(it));
-        Ok(form.unwrap_or(query))
+        let query = form.unwrap_or(query);
+        guard.search.lock().clone_from(&query);
+        Ok(query)
     })
 }
 
