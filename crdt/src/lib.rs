@@ -88,9 +88,12 @@ pub mod internals {
     pub use crate::divergence::repair;
     pub use crate::fork::{Fork, replaced_sums};
     pub use crate::kinds::expiry::RENEWAL_WAIT_MS;
+    pub use crate::object::with_only;
     pub use crate::own_part::own_part;
     #[cfg(feature = "records")]
-    pub use crate::record::inspect::{canonical_json, merged_sets, writes_field};
+    pub use crate::record::inspect::{
+        canonical_json, has_removed_names, merged_sets, writes_field,
+    };
     pub use crate::renewal::{
         MissedParts, Overtaking, begin_after_expiry, deadlines, expire_unseen, expired_object,
         has_rights, is_renewable, missed_parts, write_parts,

@@ -32,6 +32,8 @@ mod decided;
 mod delivery;
 mod entry_id;
 mod export;
+mod file_seal;
+mod forgery;
 mod gc;
 mod history;
 mod identity;
@@ -151,6 +153,8 @@ pub mod internals {
     pub use crate::coordinator::own_writes::restoring;
     pub use crate::delivery::status::SecondCopy;
     pub use crate::entry_id::entry_origin;
+    pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
+    pub use crate::forgery::deleted_by;
     pub use crate::planted::NeighbourBug;
     pub use crate::policy::mesh_keys::{
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
@@ -160,7 +164,9 @@ pub mod internals {
     pub use crate::policy::schemas::{store_schema, stored_schemas};
     pub use crate::quota::rules::{QuotaLimits, QuotaRule};
     pub use crate::quota::verdict::{AccountUsage, Author};
-    pub use crate::replication::bundles::{deadline_of_new, is_first_reader, may_bundle};
+    pub use crate::replication::bundles::{
+        deadline_of_new, is_first_reader, may_bundle, take_new_bundles,
+    };
     pub use crate::replication::figures::has_second_copy;
     pub use crate::replication::quotas::{
         PendingData, judge_move, judge_pending, judge_transaction, largest_accounts, note_author,
@@ -170,6 +176,12 @@ pub mod internals {
     pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
     pub use crate::store::memory::MemoryStore;
     pub use crate::violation::{WriteCheck, violation};
+
+    /// Whether a limited member may ever have written a key.
+    #[must_use]
+    pub fn had_limited_writers(engine: &crate::Replication, key: &crate::Key) -> bool {
+        engine.policies().had_limited_writers(key)
+    }
 
     /// Merges two states of a record.
     pub fn merge_policy(known: &mut crate::Policy, other: crate::Policy) {

@@ -24,6 +24,8 @@ pub(super) struct Manifest<'a> {
     pub(super) seen: CausalContext,
     /// Later times of writes are read as this one.
     pub(super) hlc_max: Hlc,
+    /// The writes to which `hlc_max` does not apply.
+    pub(super) proven: CausalContext,
     reader: Reader<'a>,
     writes: Vec<WriteId>,
 }
@@ -39,6 +41,7 @@ impl<'a> Manifest<'a> {
             flags,
             seen,
             hlc_max: Hlc::from_bits(u64::MAX),
+            proven: CausalContext::new(),
             reader,
             writes: Vec::new(),
         })
@@ -52,7 +55,10 @@ impl<'a> Manifest<'a> {
     /// Returns the state, or `None` if the manifest is malformed.
     pub(super) fn state(mut self, register: &'a str) -> Option<RecordState<'a>> {
         self.writes = self.list(usize::MAX, |it| {
-            let (dot, hlc) = (it.dot()?, Hlc::from_bits(it.number()?).min(it.hlc_max));
+            let (dot, mut hlc) = (it.dot()?, Hlc::from_bits(it.number()?));
+            if !it.proven.contains(dot) {
+                hlc = hlc.min(it.hlc_max);
+            }
             Some(WriteId {
                 hlc,
                 dot,

@@ -23,6 +23,7 @@ mod tree;
 
 mod manifest;
 
+mod proof;
 mod read;
 mod write;
 

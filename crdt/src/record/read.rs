@@ -161,9 +161,12 @@ impl<'a> RecordState<'a> {
     fn of_register(object: &'a Object, register: Sibling<'a>) -> Option<Self> {
         let (dot, json) = (register.0, str::from_utf8(register.2).ok()?);
         json_fields(register.2)?;
-        let stored = object
-            .manifest_of(dot)
-            .and_then(|it| Manifest::open(it)?.state(json));
+        let stored = object.manifest_of(dot).and_then(|it| {
+            let mut manifest = Manifest::open(it)?;
+            // An invented write must not be shown in preference to later updates.
+            (manifest.hlc_max, manifest.proven) = (register.1, object.past_dots());
+            manifest.state(json)
+        });
         Some(stored.unwrap_or_else(|| {
             let hlc = adopt::time_of(&adopt::origin(object, register));
             let whole = FieldCell::new(

@@ -94,6 +94,7 @@ impl Object {
         state.seen.insert_run(stamp.dot.replica, after + 1..=last);
         replaces.join(&state.renew_witnesses(self, stamp.dot, last - first, &requeued.folded));
         state.shorten_seen(self);
+        state.prove_seen(self, stamp.dot, &mut replaces);
         let previous = self
             .registers()
             .chain(self.entry(MANIFEST))
@@ -160,6 +161,7 @@ impl Object {
             Some(_) | None => {}
         }
         let mut state = RecordState::of(self);
+        state.drop_unproven(self, stamp.dot);
         // A `put` has no manifest, so the first update after it records the writes that it has replaced.
         if self.as_register().is_some() && self.as_map().is_none() && self.removed().is_empty() {
             state.seen.join(self.version());

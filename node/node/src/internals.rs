@@ -212,6 +212,9 @@ pub mod values {
         ShownValue, ValueReader, is_slow, shown_key, shown_values,
     };
     pub use crate::values::json::{bytes, contents};
+    pub use crate::values::late_edits::{
+        expect_late_edits, restore_late_edits, risk_of_late_edits,
+    };
     pub use crate::values::open_texts::{HeldText, TextState, hold_text};
     pub use crate::values::past::VisiblePast;
     pub use crate::values::questions::{

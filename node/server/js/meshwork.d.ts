@@ -705,7 +705,7 @@ export type Projects<T = Record<string, any>> = {
         warning?: string;
     }>;
     /**
-     * Removes the deleted passages of a text. Let its other editors sync first.
+     * Removes the deleted passages of a text, or the names of a record's removed fields.
      */
     freshStart: (key: string) => Promise<void>;
     /**

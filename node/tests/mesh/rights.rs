@@ -251,3 +251,45 @@ async fn a_guest_uses_strong_keys_and_locks_by_the_same_rights() {
     drop(lock);
     stop(members).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
+async fn a_guest_uses_queues_sagas_and_ids_with_the_grants_of_a_token() {
+    let mut members = group_of(1).await;
+    let grants = ["queues/mail", "sagas/order"].map(|it| Grant {
+        right: Right::Write,
+        within: Prefix::parse(it).ok(),
+    });
+    let ticket = members[0]
+        .mesh
+        .invite_limited(Duration::from_secs(60), grants.into())
+        .await;
+    members.push(join_by(&ticket.unwrap(), &options("guest")).await);
+    settle(&members).await;
+    let guest = &members[1].mesh;
+    let mail = guest.queue("mail").unwrap().soon_long();
+    mail.push_all((0..40).map(|it| meshwork::queues::NewJob::new([it])))
+        .await
+        .unwrap();
+    let mut worker = mail.worker().await.unwrap();
+    for number in 0..40 {
+        let job = worker.next().await.unwrap();
+        assert_eq!(job.payload(), [number]);
+        job.done().await.unwrap();
+    }
+    assert!(guest.queue("post").unwrap().status().await.is_err());
+    for name in ["order", "pay"] {
+        let json = serde_json::json!({"name": name, "steps": [{"name": "a", "do": ["true"]}, {"name": "b", "do": "http://127.0.0.1:1/"}]});
+        let (sagas, saga) = (
+            guest.sagas(),
+            meshwork::sagas::SagaDefinition::from_json(json).unwrap(),
+        );
+        assert_eq!(
+            sagas.begin(saga, &1.into(), None).await.is_ok(),
+            name == "order"
+        );
+    }
+    assert_eq!(guest.sagas().list(Some("order")).await.unwrap().0.len(), 1);
+    let ids = guest.ids().open().await.unwrap();
+    assert!(ids.next().await.unwrap() < ids.next().await.unwrap());
+}

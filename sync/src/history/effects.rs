@@ -38,6 +38,15 @@ pub(super) fn removes(object: &Object, delta: &Object) -> bool {
     is_lost
 }
 
+/// Whether `delta` begins a document anew. A pack also replaces chunks, but keeps their changes.
+pub(super) fn restarts(object: &Object, delta: &Object) -> bool {
+    let is_pack = |(_, chunk): (_, &[u8])| chunk.starts_with(b"mwp1");
+    delta
+        .as_document()
+        .is_some_and(|it| !it.chunks().any(is_pack))
+        && removes(object, delta)
+}
+
 /// Whether `delta` may contain an expiry that has not seen the latest renewal of the object.
 ///
 /// Any removal of parts or sums may, except for a single write that replaces all deadlines.

@@ -21,7 +21,7 @@ use meshwork_dht::Position;
 use meshwork_membership::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::history::effects::{has_parts, may_miss_renewal, removes, supersedes};
+use crate::history::effects::{has_parts, may_miss_renewal, removes, restarts, supersedes};
 use crate::history::lately_kept::LatelyKept;
 use crate::history::log::StateLog;
 use crate::history::segment::LoggedState;
@@ -244,7 +244,10 @@ impl History {
                 && !io.is_expired(object)
                 && next.take_late_expiry(minute);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);
-        let is_wanted = (deleted || is_late_expiry || is_due || cause == Supersession::Repair)
+        // A concurrent edit is readable only with the old document.
+        let is_needed =
+            cause == Supersession::Repair || restarts(object, delta) && next.take_deletion(minute);
+        let is_wanted = (deleted || is_late_expiry || is_due || is_needed)
             && !io.is_expired(object)
             && bytes as u64 <= bytes_max
             // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
@@ -259,10 +262,8 @@ impl History {
             }
             self.lately_kept.insert(&position, minute);
             let until_ms = superseded_ms(object, day_ms);
-            let mut past = PastRecord {
-                deleted,
-                ..PastRecord::of(object)
-            };
+            let mut past = PastRecord::of(object);
+            past.deleted = deleted;
             // A load examines only the last kept state, which a wrong clock may have dated ahead.
             let is_last = || last_kept(io.store(), &position).is_none_or(|it| it.0 < until_ms);
             if may_outline(entry)

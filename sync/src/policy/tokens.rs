@@ -120,6 +120,12 @@ impl Grant {
         };
         let covers = |it: &Prefix| {
             keys.is_some_and(|(namespace, name)| {
+                // Each writer of a long queue moves jobs into its packs and back.
+                if (&*it.namespace, namespace) == ("queues", "meshwork.packs") {
+                    return self.right == Right::Write
+                        && !it.name.contains(&b'/')
+                        && name.starts_with(&it.name);
+                }
                 it.namespace == namespace && name.starts_with(&it.name)
             })
         };

@@ -13,6 +13,7 @@ use meshwork_membership::NodeId;
 use meshwork_sync::{Grant, Key, Prefix, Right};
 
 use super::command::{Command, KeyOp, Outcome, Refusal, Request, SessionId, Transaction};
+use super::guest_records::{IDS, QUEUES, SAGAS, granted_name, is_confined, reserves_ids};
 use super::message::{Ask, Query, Reply, Turn};
 use super::request::StrongRequest;
 
@@ -117,6 +118,14 @@ fn allow(grants: &[Grant], right: Right, key: &Key) -> bool {
 }
 
 fn allow_all(grants: &[Grant], right: Right, keys: Option<&Prefix>) -> bool {
+    is_granted(grants, right, keys)
+        || keys
+            .and_then(granted_name)
+            .is_some_and(|it| is_granted(grants, right, Some(&it)))
+        || right == Right::Read && keys.is_some_and(|it| it.namespace == IDS)
+}
+
+fn is_granted(grants: &[Grant], right: Right, keys: Option<&Prefix>) -> bool {
     grants.iter().any(|grant| grant.allows(right, keys))
 }
 
@@ -137,15 +146,16 @@ fn may_open(grants: &[Grant]) -> bool {
 
 fn may_do(request: &Request, grants: &[Grant]) -> bool {
     match request {
-        Request::Transact(transaction) => may_transact(transaction, grants),
+        Request::Transact(transaction) => {
+            may_transact(transaction, grants) || reserves_ids(transaction)
+        }
         Request::Acquire { lock: key, .. }
         | Request::Release { lock: key }
         | Request::Draw { sequence: key, .. } => allow(grants, Right::Write, key),
         Request::Close => true,
         // The first use of ids, queues or sagas creates their namespace, as it does for a token.
         Request::Create { namespace } => {
-            ["meshwork.ids", "meshwork.queues", "meshwork.sagas"].contains(&namespace.as_str())
-                && allow_all(grants, Right::Write, None)
+            [IDS, QUEUES, SAGAS].contains(&namespace.as_str()) && may_open(grants)
         }
         Request::Stage { .. }
         | Request::Restore
@@ -156,14 +166,16 @@ fn may_do(request: &Request, grants: &[Grant]) -> bool {
 }
 
 fn may_transact(transaction: &Transaction, grants: &[Grant]) -> bool {
-    let ops = transaction.then.iter().chain(&transaction.otherwise);
-    let mut written = ops.filter_map(|op| match op {
-        KeyOp::Get { .. } => None,
-        KeyOp::Put { key, .. } | KeyOp::Delete { key } => Some(key),
-    });
+    let mut ops = transaction.then.iter().chain(&transaction.otherwise);
+    let may_write = |op: &KeyOp| match op {
+        KeyOp::Get { .. } => true,
+        KeyOp::Put { key, value, .. } if !is_confined(key, value) => {
+            is_granted(grants, Right::Write, Some(&key.into()))
+        }
+        KeyOp::Put { key, .. } | KeyOp::Delete { key } => allow(grants, Right::Write, key),
+    };
     let mut named = transaction.all_keys();
-    written.all(|key| allow(grants, Right::Write, key))
-        && named.all(|key| allow(grants, Right::Read, key))
+    ops.all(may_write) && named.all(|key| allow(grants, Right::Read, key))
 }
 
 impl Ask {
@@ -264,6 +276,54 @@ mod tests {
             assert_eq!(ask.is_within(&grants), may, "{ask:?}");
         }
         assert!(!Ask::Command(Command::Open { ttl_ms: 1 }).is_within(&grants[1..]));
+    }
+
+    #[test]
+    fn records_allow_no_more_than_a_token_can_cause() {
+        let grants = ["queues/mail", "sagas/o"].map(|it| Grant {
+            right: Right::Write,
+            within: Prefix::parse(it).ok(),
+        });
+        for (name, value, may) in [
+            ("queues/mail/max", "", true),
+            ("queues/post/max", "", false),
+            ("sagas/begun/o/1", "\x01\x01o\0\x01\0\x02\0\0\0\0\0", true),
+            (
+                "sagas/begun/o/1",
+                "\x01\x01o\0\x01\0\x05\0\0\0\0\0\0",
+                false,
+            ),
+            ("sagas/changes/o/1", "", false),
+            ("sagas/open/o/1", "\x01\x01p", false),
+            ("sagas/lane/p/due/0/o/1", "", false),
+            ("sagas/lane/o/due/0/p/1", "", false),
+            ("ids/mark/600", "6", true),
+            ("ids/mark/600", "4", false),
+            ("ids/mark/0600", "6", false),
+            ("ids/mark/7", "6", false),
+        ] {
+            let (key, owner) = (
+                key(&format!("meshwork.{name}")),
+                crate::command::Owner::Nobody,
+            );
+            let transaction = Transaction {
+                conditions: vec![crate::command::Condition::Value {
+                    key: key.clone(),
+                    value: Some("5".into()),
+                }],
+                then: vec![KeyOp::Put {
+                    key,
+                    value: value.into(),
+                    owner,
+                }],
+                otherwise: Vec::new(),
+            };
+            assert_eq!(
+                may_do(&Request::Transact(transaction), &grants),
+                may,
+                "{name} {value:?}"
+            );
+        }
     }
 
     #[test]

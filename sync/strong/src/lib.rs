@@ -18,6 +18,7 @@ mod freshness;
 mod gathered;
 mod group;
 mod growth;
+mod guest_records;
 mod guests;
 mod history;
 mod keys;
@@ -81,6 +82,7 @@ pub mod internals {
     use meshwork_membership::NodeId;
     use meshwork_sync::{Origin, Store};
 
+    pub use crate::guest_records::GUEST_WORKERS;
     pub use crate::state::sequences::{CONTINUE_MAX, marks_of, sequences_in};
     pub use crate::strong::Standstill;
 

@@ -140,6 +140,38 @@ fn a_forged_witness_makes_no_writer_remove_unknown_dots() {
 }
 
 #[test]
+fn a_forged_manifest_hides_no_later_write() {
+    use meshwork_crdt::{Dot, ReplicaId, Requeued, Stamp};
+
+    let replica = |it: u64| ReplicaId::from_bytes(it.to_be_bytes());
+    let mut forged = Requeued::default();
+    (3..6).for_each(|it| forged.seen.insert_run(replica(it), 1..=1_000));
+    let stamp = Stamp {
+        dot: Dot::new(replica(2), 1),
+        claim_after: None,
+        hlc: Hlc::new(2, 0),
+    };
+    let with = |forged: &Requeued| {
+        joined(
+            &base(),
+            &base()
+                .apply_update(&stamp, &edit("/a", "9"), forged)
+                .unwrap(),
+        )
+    };
+    let beside = |before: &Object, at, json| {
+        shown(&joined(
+            &write(before, 3, "/b", "1"),
+            &write(before, 4, at, json),
+        ))
+    };
+    assert_eq!(beside(&with(&forged), "/a", "1"), "{a:1,b:1}");
+    assert!(beside(&with(&forged), "", r#"{"a":1,"b":0}"#).starts_with("{a:1,b:1}"));
+    forged.writes = vec![Some((Dot::new(replica(8), 1), Hlc::new(999, 0)))];
+    assert!(beside(&with(&forged), "/a", "1").starts_with("{a:1,b:1}"));
+}
+
+#[test]
 fn an_edit_inside_a_removed_object_is_a_conflict() {
     let before = stored(r#"{"n":{"y":1.50,"x":0}}"#);
     let edited = write(&before, 2, "/n/x", "1");

@@ -272,6 +272,13 @@ impl FileEntry {
         }
     }
 
+    /// Refuses a version without a right to its content, because its copy would get a reference.
+    pub async fn check_source(&self, file: &FileValue) -> Result<(), FileError> {
+        let is_rightful = file.reference().is_none()
+            || Box::pin(self.mesh.is_rightful(&self.key, file.root)).await;
+        is_rightful.then_some(()).ok_or(FileError::Unreachable)
+    }
+
     /// Opens the content of a version.
     pub async fn open(&self, file: &FileValue) -> Result<FileReader, FileError> {
         self.open_with(file, Some(self.options), None).await

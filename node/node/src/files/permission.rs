@@ -10,6 +10,7 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::StoreOwner;
 use meshwork_store::content::ContentId;
 use meshwork_store::file_value::FileValue;
+use meshwork_sync::internals::had_limited_writers;
 use meshwork_sync::{Key, Level, ReadError, Right};
 
 use super::entry::{FileEntry, files_in};
@@ -37,6 +38,9 @@ pub async fn may_write_value(
     let is_same = |it: &FileValue| it.reference().is_some() && it.root == file.root;
     let has_it = |object: Object| files_in(key, &object).iter().any(is_same);
     let options = Options::default();
+    if file.reference().is_some() && !Box::pin(mesh.is_rightful(key, file.root)).await {
+        return Ok(false);
+    }
     if file.reference().is_none()
         || has_it(mesh.read(key, CausalContext::new(), options).await?.object)
     {
@@ -90,15 +94,42 @@ impl Mesh {
         owner.await?
     }
 
-    /// Whether the store that has written a version of a file had a right to its content.
-    pub(crate) async fn is_rightful(&self, writer: ReplicaId, file: &Key, root: [u8; 32]) -> bool {
-        match self.limited_owner(writer).await {
-            Some(member) => {
-                self.may_refer(member, file, root, self.known_files(&root).await)
-                    .await
-            }
-            None => true,
+    /// Whether a file has a right to a content. The writer that its value names may be forged, so a
+    /// version without a reference needs this right from each limited member that may write the key.
+    pub(crate) async fn is_rightful(&self, file: &Key, root: [u8; 32]) -> bool {
+        let key = file.clone();
+        let writers = self.call(move |node, _| {
+            let limited = node
+                .members()
+                .map(|it| it.id)
+                .filter(|it| node.grants_of(*it).is_some());
+            let writers = limited.filter(|it| member_may(node, *it, Right::Write, &key));
+            had_limited_writers(node.replication(), &key).then(|| Vec::from_iter(writers))
+        });
+        let writers = match writers.await {
+            Some(Some(writers)) => writers,
+            answer => return answer.is_some(),
+        };
+        let known = self.known_files(&root).await;
+        if known.is_empty() || known.contains(file) || self.owes_own(file, &root) {
+            return true;
         }
+        let others = self
+            .referring_files(&root, Level::Quorum)
+            .await
+            .unwrap_or(known);
+        for member in &writers {
+            if !self.may_refer(*member, file, root, others.clone()).await {
+                return false;
+            }
+        }
+        !writers.is_empty() || others.contains(file)
+    }
+
+    /// Whether this node has given a content to a file, and still owes the reference.
+    fn owes_own(&self, file: &Key, root: &[u8; 32]) -> bool {
+        let contents = self.running.contents.as_ref();
+        contents.is_some_and(|it| it.owed().has_written(self.replica(), file, root))
     }
 
     /// Whether a member may give a content to a file, beside the `others` that have it. The member

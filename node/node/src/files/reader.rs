@@ -75,13 +75,13 @@ impl Mesh {
         target: Option<&LentContent>,
     ) -> Result<ContentReader, FileError> {
         let contents = self.running.contents.as_ref().ok_or(FileError::Simulated)?;
-        if let Some((file, writer)) = &version {
+        if let Some((file, _)) = &version {
             // No check of files applies to the writes of these namespaces.
             let policy = self.policy(file.namespace()).await;
             if policy.is_some_and(|it| it.is_strong() || it.has_claims()) {
                 return Err(FileError::NotAFile);
             }
-            if !Box::pin(self.is_rightful(*writer, file, id.root)).await {
+            if !Box::pin(self.is_rightful(file, id.root)).await {
                 return Err(FileError::Unreachable);
             }
         }

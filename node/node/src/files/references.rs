@@ -290,7 +290,11 @@ impl Mesh {
         let Some(others) = self.referring_files(&reference.root, Level::Quorum).await else {
             return false;
         };
-        if !self.may_refer(member, file, reference.root, others).await {
+        // A neighbour that carries a version must not lend its own rights to the author.
+        let is_author = self.limited_owner(reference.id.replica()).await == Some(member);
+        if !self.may_refer(member, file, reference.root, others).await
+            || !is_author && !self.is_rightful(file, reference.root).await
+        {
             return false;
         }
         let added = vec![ContentUse::present(file, reference.id)];

@@ -79,8 +79,7 @@ impl HolderTools {
     async fn add_one(&self, written: WrittenReference) -> Option<WrittenReference> {
         let (mesh, reference) = (self.mesh.upgrade()?, written.reference);
         if reference.id.replica() == mesh.replica() || lacks_reference(&mesh, &written).await? {
-            let is_rightful =
-                mesh.is_rightful(reference.id.replica(), &written.file, reference.root);
+            let is_rightful = mesh.is_rightful(&written.file, reference.root);
             is_rightful.await.then_some(())?;
             let added = mesh.add_reference(&written.file, reference, Options::default());
             added.await.ok()?;

@@ -13,6 +13,7 @@ use super::plan::StepWay;
 use crate::strong::Transaction;
 
 /// The steps of a saga, each with the action that undoes it.
+// Voters check the stored form in `sync/strong/src/guest_records.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SagaDefinition {
     name: String,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_base::admission::{NoEntropy, random};
 use meshwork_base::wall_clock;
-use meshwork_sync::Key;
+use meshwork_sync::{Key, Right};
 use serde_json::Value as Json;
 use tokio::time::sleep;
 
@@ -310,7 +310,8 @@ impl Sagas {
 
     /// Lists the open and the latest ended sagas, of one name or of all.
     ///
-    /// It returns at most about a thousand of each.
+    /// It returns at most about a thousand of each. A limited member lists ended sagas only if it
+    /// may read all keys.
     ///
     /// # Errors
     /// [`SagaError`].
@@ -334,7 +335,8 @@ impl Sagas {
         let lanes: BTreeSet<&String> = open.iter().map(|(_, open)| &open.lane).collect();
         let mut busy = BTreeSet::new();
         for lane in lanes {
-            let page = self.strong.page(&busy_in(lane), None, u32::MAX).await?;
+            let prefix = name.map_or_else(|| busy_in(lane), |it| format!("{}{it}/", busy_in(lane)));
+            let page = self.strong.page(&prefix, None, u32::MAX).await?;
             busy.extend(page.iter().filter_map(|(key, _)| SagaId::of_key(key)));
         }
         let open = open.into_iter().map(|(saga, open)| {
@@ -351,6 +353,9 @@ impl Sagas {
             }
         });
         let open = open.collect();
+        if !self.covers_all(Right::Read).await {
+            return Ok((open, Vec::new()));
+        }
         let over = self.strong.page("over/", None, u32::MAX).await?;
         let over = over.iter().filter_map(|(key, found)| {
             let ended = decode::<EndedSaga>(&found.value)?;
@@ -427,10 +432,16 @@ impl Sagas {
         }
     }
 
-    /// Deletes records of sagas that ended long ago or exceed the limit.
-    pub(super) async fn tidy(&self, now_ms: u64) {
+    /// Whether this node has a right to the lists that all sagas share.
+    pub(super) async fn covers_all(&self, right: Right) -> bool {
+        let grants = self.strong.mesh.own_grants().await;
+        grants.is_none_or(|all| all.iter().any(|it| it.allows(right, None)))
+    }
+
+    /// Deletes some sagas that ended long ago or exceed the limit. Returns whether it deleted any.
+    pub(super) async fn tidy(&self, now_ms: u64) -> bool {
         let Ok(over) = self.strong.page("over/", None, u32::MAX).await else {
-            return;
+            return false;
         };
         let surplus = over.len().saturating_sub(ENDED_MAX - TIDIED_AT_ONCE);
         let is_old = |ended: &EndedSaga| ended.ended_ms.saturating_add(ENDED_KEPT_MS) < now_ms;
@@ -445,11 +456,13 @@ impl Sagas {
             then.extend(gone.map(|key| KeyOp::Delete { key }));
         }
         if then.is_empty() {
-            return;
+            return false;
         }
         let change = change_if(conditions, then);
         if let Err(error) = self.strong.commit(None, change).await {
             tracing::debug!(%error, "deleting old sagas failed, and is tried again later");
+            return false;
         }
+        true
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meshwork_base::wall_clock;
+use meshwork_sync::Right;
 use serde_json::Value as Json;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
@@ -50,14 +51,15 @@ impl CallRunner {
         &self.caller
     }
 
-    /// Starts a saga. If it consists of HTTP requests, this node runs it.
+    /// Starts a saga. If it consists of HTTP requests, this node runs it, or a voter for a
+    /// limited member.
     pub async fn begin(
         &self,
         definition: SagaDefinition,
         input: &Json,
         run: Option<&str>,
     ) -> Result<SagaId, SagaError> {
-        let is_own = definition.is_calls_alone();
+        let is_own = definition.is_calls_alone() && self.sagas.covers_all(Right::Write).await;
         let new = NewSaga::new(definition, input, run)?;
         let lease = match is_own {
             true => Some(self.lease().await?),
@@ -105,7 +107,9 @@ impl CallRunner {
                 if strong.role == "voter" && strong.namespaces.iter().any(|name| name == NAMESPACE)
                 {
                     self.wanted.notify_one();
-                    return;
+                    // The workers of limited members cannot delete old sagas.
+                    let has_limited = status.members.iter().any(|it| it.may.is_some());
+                    while has_limited && self.sagas.tidy(wall_clock::now_ms()).await {}
                 }
                 sleep(pause).await;
             }

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meshwork_base::wall_clock;
 use meshwork_crdt::ReplicaId;
+use meshwork_strong::internals::GUEST_WORKERS;
 use meshwork_sync::Key;
 use tokio::sync::{Mutex, oneshot};
 
 use super::handle::{STRONG_TIMEOUT, StrongFailure, StrongNamespace, unexpected};
 use super::lease::Lease;
 use super::mint::{Mint, WINDOW, WORKERS, is_ahead, mark_beyond};
-use super::records::{absent, change_if, put, unchanged};
+use super::records::{change_if, put};
 use super::{
     Backup, Branch, Condition, KeyOp, Outcome, Owner, Refusal, Request, Revision, StrongDone,
     StrongError, StrongRequest, Transaction,
@@ -182,16 +184,20 @@ impl IdsBuilder {
         let namespace = self.mesh.strong(NAMESPACE).expect("the name is a good one");
         namespace.create().await?;
         let lease = self.mesh.lease(self.ttl).await?;
+        let numbers = match self.mesh.own_grants().await {
+            Some(_) => GUEST_WORKERS,
+            None => 0..WORKERS,
+        };
         loop {
             let last_use = SnapshotSigns::of(&self.mesh, &self.clock);
             let wall_ms = last_use.wall_ms;
             let workers = Workers::read(&namespace).await?;
             let (worker, left) = workers
-                .choose(lease.session().0, wall_ms)
+                .choose(&numbers, lease.session().0, wall_ms)
                 .ok_or(IdError::NoWorker)?;
             let mut mint = Mint::new(worker, left.mark, wall_ms);
             let mark = mint.wish(wall_ms).ok_or(IdError::Over)?;
-            let claim = claim(&self.mesh, worker, left.revision, mark);
+            let claim = claim(&self.mesh, worker, left, mark);
             let Outcome::Done { branch, .. } = lease.transact(claim).await? else {
                 return Err(unexpected().into());
             };
@@ -418,19 +424,29 @@ impl Workers {
     /// one.
     ///
     /// The search starts at `first`, so that different sources usually choose different numbers.
-    fn choose(&self, first: u64, wall_ms: u64) -> Option<(u64, WorkerNumber)> {
-        let workers = (0..WORKERS).map(|step| first.wrapping_add(step) % WORKERS);
+    /// Those of limited members come last.
+    fn choose(
+        &self,
+        numbers: &Range<u64>,
+        first: u64,
+        wall_ms: u64,
+    ) -> Option<(u64, WorkerNumber)> {
+        let workers = (0..WORKERS).map(|step| (first ^ step) % WORKERS);
         let left = |worker| self.0.get(&worker).copied().unwrap_or_default();
         let free = workers.map(|worker| (worker, left(worker)));
-        let free = free.filter(|(_, left)| !left.taken);
-        free.min_by_key(|(_, left)| is_ahead(left.mark, wall_ms))
+        let free = free.filter(|(it, left)| numbers.contains(it) && !left.taken);
+        free.min_by_key(|(it, left)| (is_ahead(left.mark, wall_ms), GUEST_WORKERS.contains(it)))
     }
 }
 
 /// Returns the transaction that takes a worker number if its state is unchanged.
-fn claim(mesh: &Mesh, worker: u64, since: Revision, mark: u64) -> Transaction {
+fn claim(mesh: &Mesh, worker: u64, left: WorkerNumber, mark: u64) -> Transaction {
     let owner = key(OWNER, worker);
-    let conditions = vec![absent(owner.clone()), unchanged(key(MARK, worker), since)];
+    let stored = (left.revision != Revision(0)).then(|| left.mark.to_string().into_bytes());
+    let expected = [(owner.clone(), None), (key(MARK, worker), stored)];
+    let conditions = expected
+        .map(|(key, value)| Condition::Value { key, value })
+        .into();
     let node = mesh.id().to_string().into_bytes();
     let then = vec![put(&owner, node, Owner::Session), put_mark(worker, mark)];
     change_if(conditions, then)

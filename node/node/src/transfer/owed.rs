@@ -7,6 +7,7 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::{blocking, flush_file};
+use meshwork_crdt::ReplicaId;
 use meshwork_store::encryption::{DataFile, DataFiles};
 use meshwork_store::file_value::{FileReference, ReferenceId};
 use meshwork_sync::{Key, Prefix};
@@ -116,6 +117,15 @@ impl OwedReferences {
     pub(crate) fn covers(&self, root: &[u8; 32]) -> bool {
         let all = (*root, ReferenceId([0; 16]))..=(*root, ReferenceId([u8::MAX; 16]));
         self.is_unreadable || self.entries.lock().range(all).next().is_some()
+    }
+
+    /// Whether a reference of this writer and this file to a content is owed.
+    pub(crate) fn has_written(&self, writer: ReplicaId, file: &Key, root: &[u8; 32]) -> bool {
+        let all = (*root, ReferenceId([0; 16]))..=(*root, ReferenceId([u8::MAX; 16]));
+        let entries = self.entries.lock();
+        entries
+            .range(all)
+            .any(|((_, id), key)| id.replica() == writer && key == file)
     }
 
     /// Counts the references of all files, or of the files under a prefix.

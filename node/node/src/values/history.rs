@@ -198,6 +198,11 @@ impl Mesh {
         let mut ops = object.rewrite_merged().ok_or(UndeleteError::Unwritable)?;
         let expires = expires_again(&object);
         let references = self.renew_references(key, &mut ops);
+        for reference in &references {
+            if !Box::pin(self.is_rightful(key, reference.root)).await {
+                return Err(UndeleteError::NoContent);
+            }
+        }
         let held = self.refer_at_quorum(key, &references, options).await?;
         // With the new references, a member that confirms a content also keeps it.
         if !Box::pin(self.has_contents(key, &object)).await {

@@ -14,6 +14,7 @@ mod entry;
 mod flags;
 pub(crate) mod history;
 pub(crate) mod json;
+pub(crate) mod late_edits;
 mod map;
 mod namespace;
 mod numbers;

@@ -25,7 +25,7 @@
  * @property {(listener: (projects: readonly Project<T>[]) => void) => () => void} subscribe
  * @property {(record: T) => string} create Creates a project, and returns its prefix.
  * @property {(prefix: string, role: 'writer' | 'reader') => Promise<Invitation & { code: string, warning?: string }>} invite The code admits one user within seven days.
- * @property {(key: string) => Promise<void>} freshStart Removes the deleted passages of a text. Let its other editors sync first.
+ * @property {(key: string) => Promise<void>} freshStart Removes the deleted passages of a text, or the names of a record's removed fields.
  * @property {(code: string) => Promise<{ prefix: string, role: ProjectRole }>} join Adds the project to `keep`, and waits until the replica has it, or its connection fails.
  * @property {(prefix: string) => Promise<{ members: { user: string, name: string, role: ProjectRole }[], invitations: Invitation[] }>} members
  * @property {(prefix: string, user: string, role: 'writer' | 'reader') => Promise<{ confirmed: boolean }>} setRole

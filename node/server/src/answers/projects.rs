@@ -72,7 +72,7 @@ pub struct OpenInvitation {
     /// The secret for the invited user. It is shown only once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// A note for the owner, if the project may have texts with deleted passages.
+    /// A note for the owner, if the project may have deleted passages or names of removed fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
 use meshwork_crdt::{ActorSeed, CausalContext, Draft, EditText, Kind, Limits, Object, Op, Text};
-use meshwork_node::internals::values::{HeldText, TextState, contents, hold_text};
+use meshwork_node::internals::values::{
+    HeldText, TextState, contents, expect_late_edits, hold_text, restore_late_edits,
+    risk_of_late_edits,
+};
 use meshwork_sync::{Found, Written};
 use serde::Deserialize;
 
@@ -42,8 +45,9 @@ pub(super) struct Edit {
     #[cfg_attr(test, schemars(inner(regex(pattern = "^[0-9a-f]{64}$"))))]
     #[serde(default)]
     heads: Option<Vec<String>>,
-    /// Replaces a plain text by a copy without its deleted passages, and takes no other field.
-    /// Concurrent edits treat this as a deletion. 409 `not_as_expected`: it was edited meanwhile.
+    /// Replaces a plain text or a record by a copy without its deleted parts, and takes no other
+    /// field. 409 `not_as_expected`: it was edited meanwhile, or has a conflict. 503 `unavailable`:
+    /// another member may have undelivered edits.
     #[serde(default)]
     fresh_start: bool,
     #[serde(skip)]
@@ -85,6 +89,7 @@ async fn look_at<T: Send + 'static>(
     look: impl Fn(&mut Text) -> T + Clone + Send + 'static,
 ) -> Result<(T, bool), DoorFailure> {
     let mut held = hold_text(&asked.mesh, &(asked.key.clone(), Vec::new())).await;
+    let mut may_restore = true;
     loop {
         let since = held.version();
         // The memory for the answer was not reserved with that for the document if this is open.
@@ -99,6 +104,14 @@ async fn look_at<T: Send + 'static>(
         };
         let (back, state, answer) = asked.busy_work(read).await?;
         held = back;
+        if held.text().is_ok_and(|it| it.waiting_len() > 0)
+            && std::mem::take(&mut may_restore)
+            && Box::pin(restore_late_edits(&asked.mesh, &asked.key))
+                .await
+                .is_some()
+        {
+            continue;
+        }
         match state {
             TextState::Open => return Ok((answer.ok_or_else(DoorFailure::not_found)?, stale)),
             TextState::Absent if stale => return Err(DoorFailure::not_found_stale()),
@@ -193,18 +206,32 @@ async fn edit_text(asked: &KeyRequest, edit: Edit) -> Result<Response, DoorFailu
     .into_response())
 }
 
-/// Deletes a text and writes its present content, as one change.
+/// Deletes a text or a record and writes its present content, as one change.
 async fn start_afresh(asked: &KeyRequest) -> Result<Response, DoorFailure> {
     let mut held = hold_text(&asked.mesh, &(asked.key.clone(), Vec::new())).await;
+    restore_late_edits(&asked.mesh, &asked.key).await;
     let old = asked.read_present().await?.object;
+    let is_text = old.as_document().is_some();
+    if is_text && let Some(risk) = risk_of_late_edits(&asked.mesh, asked.key.clone()).await {
+        return Err(DoorFailure::unavailable("unavailable", risk));
+    }
     let reader = ActorSeed::new(asked.mesh.replica(), 0);
     let copy = move || {
+        if let Some(versions) = old.record_versions() {
+            let [record] = <[_; 1]>::try_from(versions).map_err(|_several| {
+                DoorFailure::conflict(
+                    "not_as_expected",
+                    "the record has a conflict: write its conflicting fields first",
+                )
+            })?;
+            return Ok((old, [Some(Op::Put(record)), None], Vec::new()));
+        }
         let document = old.as_document().filter(|_| old.kinds().count() == 1);
         let text = document
             .map(|it| Text::open(it, old.version(), reader))
-            .filter(Text::is_plain);
+            .filter(|it| it.is_plain() && it.waiting_len() == 0);
         let content = text.map(|it| it.text()).ok_or_else(|| {
-            DoorFailure::conflict("no_text", "only a text without marks and fields can start afresh: copy this value to a new key")
+            DoorFailure::conflict("no_text", "only an updated record, or a text without marks, fields and missing changes, can start afresh: copy this value to a new key")
         })?;
         held.begin(&Object::new());
         let text = held.text().map_err(refused)?;
@@ -227,9 +254,12 @@ async fn start_afresh(asked: &KeyRequest) -> Result<Response, DoorFailure> {
     let Written { acknowledged, .. } = changed.written.ok_or_else(|| {
         DoorFailure::conflict(
             "not_as_expected",
-            "the text was edited meanwhile: repeat the request",
+            "the value was edited meanwhile: repeat the request",
         )
     })?;
+    if is_text {
+        expect_late_edits(&asked.mesh, asked.key.clone());
+    }
     Ok(Json(DocumentEdited {
         acknowledged,
         heads,

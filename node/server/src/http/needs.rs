@@ -63,11 +63,9 @@ impl ApiRoute {
             _ if self.path == "/v1/sync" => Ok(None),
             // The most frequent requests save a second check.
             RouteRight::Key(_) if self.path.ends_with("/keys/{namespace}/{name}") => Ok(None),
-            // Voters check the keys of jobs, which no grant for a single queue covers.
-            RouteRight::Queue(right) | RouteRight::Saga(right) => {
-                RouteRight::Everywhere(right).need("", uri)
-            }
             RouteRight::AnyToken
+            | RouteRight::Queue(_)
+            | RouteRight::Saga(_)
             | RouteRight::Checked
             | RouteRight::Everywhere(_)
             | RouteRight::Key(_)

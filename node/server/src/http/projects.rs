@@ -6,13 +6,14 @@ use std::time::Duration;
 use axum::Extension;
 use data_encoding::BASE64URL_NOPAD;
 use meshwork_base::admission::random;
+use meshwork_crdt::internals::has_removed_names;
 use meshwork_node::internals::access::{Access, check_node};
 use meshwork_node::internals::driver::FREE_BYTES;
 use meshwork_node::internals::fleet::{
     JoinedProjects, ProjectRequests, ProjectUser, ShareProject, delete_project,
 };
 use meshwork_node::{Mesh, Names, Options};
-use meshwork_sync::{Grant, Level, Prefix, Right};
+use meshwork_sync::{Grant, Key, Level, Prefix, Right};
 use serde::Deserialize;
 
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed};
@@ -26,7 +27,7 @@ pub(super) const PATH: &str = "/v1/projects";
 /// A code consists of a secret of this length, and the prefix of its project.
 const SECRET_BYTES: usize = 18;
 const SEARCH_MAX: Duration = Duration::from_secs(1);
-const PAST_WARNING: &str = "a new member can recover the deleted passages of any text in this project: before you pass on the code, remove them with `projects.freshStart(key)`, or with `fresh_start` in POST /v1/docs/KEY";
+const PAST_WARNING: &str = "a new member can recover the deleted passages of texts and the names of removed fields in this project: before you pass on the code, remove them with `projects.freshStart(key)`, or with `fresh_start` in POST /v1/docs/KEY";
 const EVERYTHING: Grant = Grant {
     right: Right::Admin,
     within: None,
@@ -161,8 +162,11 @@ pub(super) async fn invite(
         .invite(secret.as_slice(), right_of(&role)?)
         .await?;
     let code = Some(BASE64URL_NOPAD.encode(&[secret.as_slice(), project.as_bytes()].concat()));
-    let search = tokio::time::timeout(SEARCH_MAX, Box::pin(has_texts(&door.mesh, &project)));
-    let warning = (search.await != Ok(Some(false))).then(|| PAST_WARNING.into());
+    let search = tokio::time::timeout(SEARCH_MAX, Box::pin(key_with_past(&door.mesh, &project)));
+    let warning = match search.await {
+        Ok(Some(key)) => key.map(|it| format!("{PAST_WARNING}. One such key is {it}")),
+        Ok(None) | Err(_) => Some(PAST_WARNING.into()),
+    };
     Ok(Json(OpenInvitation {
         id,
         role,
@@ -173,16 +177,20 @@ pub(super) async fn invite(
 }
 
 /// Returns `None` if a key is unreachable, or too long for a quick look.
-async fn has_texts(mesh: &Mesh, project: &str) -> Option<bool> {
+async fn key_with_past(mesh: &Mesh, project: &str) -> Option<Option<Key>> {
     let (prefix, options) = (Prefix::parse(project).ok()?, Options::default());
     let mut names = Names::new(mesh.clone(), &prefix.namespace, prefix.name, options);
+    let mut text = None;
     while let Some(key) = names.next().await.ok()? {
         let found = mesh.read_up_to(&key, Default::default(), options, FREE_BYTES);
-        if found.await.ok()?.object.as_document().is_some() {
-            return Some(true);
+        let object = found.await.ok()?.object;
+        if has_removed_names(&object) {
+            return Some(Some(key));
+        } else if object.as_document().is_some() {
+            text = Some(key);
         }
     }
-    (names.missing() == 0).then_some(false)
+    (names.missing() == 0).then_some(text)
 }
 
 pub(super) async fn withdraw(

@@ -341,6 +341,48 @@ async fn a_fresh_start_hides_deleted_passages_from_a_new_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fresh_start_drops_removed_names_and_keeps_late_edits() {
+    use meshwork_crdt::{ActorSeed, Limits, Object, ReplicaId, Text};
+
+    let home = Home::open().await;
+    let apps = open(&home);
+    let ann = User::at(&apps, "ann");
+    let good = async |request: &str, body: &str| ann.call(request, body).await.good();
+    let fresh = r#"{"fresh_start":true}"#;
+    good("PUT /v1/keys/*task", r#"{"a":1,"secret":2}"#).await;
+    good("PATCH /v1/keys/*task?merge=1", r#"{"secret":null}"#).await;
+    assert!(ann.invite(ROOF, "reader").await.good()["warning"].is_string());
+    good("POST /v1/docs/*task", fresh).await;
+    assert!(ann.invite(ROOF, "reader").await.good()["warning"].is_null());
+    let stored = ann.call("POST /v1/docs/*task/missing", "").await.body;
+    let stored = String::from_utf8_lossy(&stored);
+    assert!(stored.contains(r#"{"a":1}"#) && !stored.contains("secret"));
+
+    for _ in 0..3 {
+        good(
+            "POST /v1/docs/*note",
+            r#"{"splices":[{"at":0,"insert":"a"}]}"#,
+        )
+        .await;
+    }
+    let old = ann.call("POST /v1/docs/*note/missing", "").await.body;
+    let old = Object::decode(&old, &Limits::DEFAULT).unwrap();
+    let seed = ActorSeed::new(ReplicaId::from_bytes([7; 8]), 1);
+    let mut text = Text::open(old.as_document().unwrap(), old.version(), seed);
+    text.push_str(" late").unwrap();
+    good("POST /v1/docs/*note", fresh).await;
+    ann.call("POST /v1/docs/*note/chunks", text.commit().unwrap())
+        .await
+        .good();
+    let shown = good("GET /v1/docs/*note", "").await;
+    assert!(
+        shown["text"].as_str().unwrap().contains("aaa late"),
+        "{shown}"
+    );
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tickets_end_with_their_token() {
     let home = Home::open().await;
     let apps = open(&home);

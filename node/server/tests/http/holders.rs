@@ -320,6 +320,22 @@ async fn a_limited_member_needs_more_than_the_hash_of_a_content() {
     for node in [&limited, &host] {
         assert_eq!(node.get(FILE).await.refusal(), "503 content_unreachable");
     }
+    // This value names the host as its writer.
+    let key = Key::parse("films/forged").unwrap();
+    let put = meshwork_crdt::Op::Put(found.latest().encode(&key));
+    let forge = move |draft: &mut meshwork_crdt::Draft<'_>| draft.apply(&put).map(drop);
+    let options = Options::level(Level::Quorum);
+    _ = limited
+        .mesh
+        .change_until(&key, forge, Default::default(), options)
+        .await
+        .unwrap();
+    for node in [&limited, &host] {
+        assert_eq!(
+            node.get("/v1/files/films/forged").await.refusal(),
+            "503 content_unreachable"
+        );
+    }
     // A member with the same content may store and copy it.
     limited.put("/v1/files/films/c?level=quorum", film()).await;
     assert!(copy("films/b", Level::Quorum).await);

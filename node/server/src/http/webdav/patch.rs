@@ -73,6 +73,7 @@ pub(super) async fn patch(
             .write(place, after, client.door.user());
     } else if is_changed {
         let entry = client.entry(key?);
+        entry.check_source(&before).await?;
         let (rule, version) = (
             FileRule::OneOf(vec![before.root]).over([before.root]),
             entry.copy_of(&after),

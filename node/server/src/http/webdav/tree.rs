@@ -370,6 +370,7 @@ impl DavTransfer {
             .ok_or_else(DoorFailure::not_found)?;
         let entry = client.entry(DavClient::file_key(to)?);
         for version in found.versions().iter().rev() {
+            client.entry(from.key()?).check_source(version).await?;
             let mut copy = entry.copy_of(version);
             // Programs save under a temporary name.
             if ["", "application/octet-stream", type_of(from)].contains(&&*version.content_type) {
@@ -388,9 +389,10 @@ impl DavTransfer {
 
 /// Copies the versions under one key to another. Values that are no files are left out.
 async fn copy_key(client: &DavClient, key: Key, copy: Key) -> Result<(), DoorFailure> {
-    let entry = client.entry(copy);
+    let (source, entry) = (client.entry(key.clone()), client.entry(copy));
     if let Some(found) = read(client, key).await? {
         for version in found.versions().iter().rev() {
+            source.check_source(version).await?;
             entry
                 .write(entry.copy_of(version), FileRule::None.over([version.root]))
                 .await?;

@@ -1,0 +1,118 @@
+//! The records of queues, sagas and ids that a limited member may use.
+//!
+//! A node writes these records on behalf of a token. A limited member writes them itself, so the
+//! voters derive the right from each key, and refuse the values that no token could cause.
+
+use core::ops::Range;
+
+use meshwork_sync::{Key, Prefix};
+
+use crate::command::{Condition, KeyOp, Owner, Transaction};
+
+pub(crate) const QUEUES: &str = "meshwork.queues";
+pub(crate) const SAGAS: &str = "meshwork.sagas";
+pub(crate) const IDS: &str = "meshwork.ids";
+/// The lane of the sagas that voters run.
+const CALLS: &str = "=calls";
+
+/// The worker numbers for the ids of limited members, which thus cannot use up the others.
+pub const GUEST_WORKERS: Range<u64> = 512..1_024;
+
+/// The stored form of a saga's definition: version, name, time limit and steps.
+type GuestSaga<'a> = (u8, &'a str, Option<u64>, Vec<GuestStep<'a>>);
+type GuestStep<'a> = (
+    &'a str,
+    GuestAction,
+    Option<GuestAction>,
+    Vec<usize>,
+    bool,
+    u32,
+    u64,
+);
+
+/// The stored actions, without those that change keys with the rights of their runner.
+#[derive(serde::Deserialize)]
+#[expect(dead_code, reason = "only the form is checked")]
+enum GuestAction {
+    Call(String, String, Vec<(String, String)>),
+    Run(Vec<String>),
+    Code,
+    Ask(String),
+}
+
+fn parts(name: &[u8]) -> Vec<&str> {
+    str::from_utf8(name)
+        .unwrap_or_default()
+        .split('/')
+        .collect()
+}
+
+/// Returns the name under which grants cover records, such as `queues/mail`.
+pub(crate) fn granted_name(records: &Prefix) -> Option<Prefix> {
+    let (namespace, name) = match (records.namespace.as_str(), parts(&records.name).as_slice()) {
+        (QUEUES, &[queue, ..]) => ("queues", queue),
+        (
+            SAGAS,
+            &(["begun" | "open" | "ended", saga, _]
+            | ["over", _, saga, _]
+            | ["lane", CALLS, "due", _, saga, _]
+            | ["lane", CALLS, "busy", saga, _]),
+        ) => ("sagas", saga),
+        (SAGAS, &(["lane", lane, "due", _, saga, _] | ["lane", lane, "busy", saga, _]))
+            if lane == saga =>
+        {
+            ("sagas", saga)
+        }
+        (SAGAS, &(["lane", lane, ""] | ["lane", lane, _, ""])) => ("sagas", lane),
+        _ => return None,
+    };
+    Some(Prefix {
+        namespace: namespace.into(),
+        name: name.into(),
+    })
+}
+
+/// Whether a value stays within its saga: it changes no keys, and enters no foreign lane.
+pub(crate) fn is_confined(key: &Key, value: &[u8]) -> bool {
+    match (key.namespace(), parts(key.name()).as_slice()) {
+        (SAGAS, &["begun", saga, _]) => {
+            postcard::from_bytes::<GuestSaga<'_>>(value).is_ok_and(|it| (it.0, it.1) == (1, saga))
+        }
+        (SAGAS, &["open", saga, _]) => {
+            postcard::from_bytes::<(u8, &str)>(value).is_ok_and(|it| [saga, CALLS].contains(&it.1))
+        }
+        _ => true,
+    }
+}
+
+/// Whether a transaction only takes a worker number or raises its mark, so that no id can repeat.
+pub(crate) fn reserves_ids(transaction: &Transaction) -> bool {
+    let number = |text: &[u8]| str::from_utf8(text).ok()?.parse::<u64>().ok();
+    let is_allowed = |op: &KeyOp| {
+        let KeyOp::Put { key, value, owner } = op else {
+            return None;
+        };
+        let (kind, worker) = str::from_utf8(key.name()).ok()?.split_once('/')?;
+        // Another spelling of the number would give it a second mark.
+        number(worker.as_bytes())
+            .filter(|it| GUEST_WORKERS.contains(it) && it.to_string() == worker)?;
+        let before = transaction.conditions.iter().find_map(|it| match it {
+            Condition::Value { key: tested, value } if tested == key => Some(value.as_deref()),
+            Condition::Value { .. } | Condition::Unchanged { .. } | Condition::Held { .. } => None,
+        })?;
+        Some(match kind {
+            "owner" => *owner == Owner::Session && before.is_none(),
+            "mark" => *owner == Owner::Nobody && before.map_or(Some(0), number)? <= number(value)?,
+            _ => false,
+        })
+    };
+    transaction.all_keys().all(|it| it.namespace() == IDS)
+        && transaction
+            .then
+            .iter()
+            .all(|it| is_allowed(it) == Some(true))
+        && transaction
+            .otherwise
+            .iter()
+            .all(|it| matches!(it, KeyOp::Get { .. }))
+}
