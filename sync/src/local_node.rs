@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
 use crate::entry_id::EntryId;
+use crate::forgery::{is_suspect, rescued};
 use crate::history::effects::may_miss_renewal;
 use crate::history::keeping::{History, Supersession};
 use crate::history::late_renewals::LateRenewals;
@@ -62,6 +63,8 @@ pub(crate) struct LocalNode {
     pub(crate) renewals: Renewals,
     pub(crate) late_renewals: LateRenewals,
     pub(crate) witnesses: Witnesses,
+    /// Whether a bundle has changed since the last search for bundles.
+    pub(crate) has_new_bundles: bool,
 }
 
 /// Factor by which the concurrent writes of several replicas may grow an object beyond the limit
@@ -420,9 +423,29 @@ impl LocalNode {
         written: Option<u64>,
     ) -> Result<Applied, Option<StoreFailure>> {
         let before = self.stored_entries(key);
-        let applied = self.merge_object(key, delta, written)?;
+        let rescued = written.is_none().then(|| self.rescue(key, delta)).flatten();
+        let applied = self.merge_object(key, rescued.as_ref().unwrap_or(delta), written)?;
         self.note_stored_entries(key, before, written);
         Ok(applied)
+    }
+
+    /// Sends the own writes again that a [forged](crate::forgery) delta deletes, and adds them to it.
+    fn rescue(&mut self, key: &Key, delta: &Object) -> Option<Object> {
+        let free = Some(self.storage.free_dot()).filter(|it| is_suspect(delta, *it))?;
+        (self.policies.had_limited_writers(key) && !self.policies.is_erased(key)).then_some(())?;
+        let entry = self.storage.entry(&key.position(), &self.io)?;
+        let mut writes = rescued(key, [&entry.object, delta], free)?;
+        self.doubt_key(key.clone());
+        let (key, object) = (key.clone(), writes.encode());
+        self.forward(Item { key, object });
+        writes.join(delta);
+        Some(writes)
+    }
+
+    /// Keeps the state of a key in the history, and warns that it may have lost a write.
+    pub(crate) fn doubt_key(&mut self, key: Key) {
+        let is_kept = self.keep_whole(&key);
+        self.io.output(Output::DoubtfulKey { key, is_kept });
     }
 
     /// Returns the ids in a bundle among the objects.
@@ -473,6 +496,7 @@ impl LocalNode {
         if applied.changed() {
             self.watch.report(key, applied.after, io, storage, policies);
             io.add_task(Task::Merged(key.clone(), applied));
+            self.has_new_bundles |= is_bundle(key);
             // The crash has also undone the entry in the outbox, so other replicas may lack the put.
             if written.is_none() && storage.covers_lost_put(delta.version()) {
                 let (key, object) = (key.clone(), delta.encode());
@@ -619,6 +643,7 @@ impl LocalNode {
             holdings: Holdings::restore(identity, io.config.replication_factor, io.store())?,
             superseded: Displaced::restore(io.store())?,
             heirs: Vec::new(),
+            has_new_bundles: false,
             damages: BTreeMap::new(),
             damaged: Partitions::new(),
             delivery: Delivery::open(identity, &mut io)?,

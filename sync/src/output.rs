@@ -134,7 +134,7 @@ pub enum Output {
         /// Whether the history of this node has kept its own state.
         is_kept: bool,
     },
-    /// After a rollback, a key may count a write twice, or lack one.
+    /// After a rollback or a forged version, a key may count a write twice, or lack one.
     DoubtfulKey {
         /// The key.
         key: Key,

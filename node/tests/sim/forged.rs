@@ -197,6 +197,15 @@ fn a_forged_tombstone_of_a_limited_member_hides_no_write_of_a_leaf() {
         let register =
             at(Level::All, &world, 1, "a").register(str::from_utf8(later.name()).unwrap());
         assert_eq!(register.latest().await.unwrap(), Some(b"1".into()));
+
+        // In the forged key itself, the leaf learns that its change is void, also on a retry.
+        let counter = ann.counter;
+        let mut ann = BareLeaf::open(&hub, 2, "b/").await;
+        for _ in 0..2 {
+            ann.counter = counter;
+            let outcome = ann.change(&forged, &Object::new(), &put()).await;
+            assert_eq!(outcome, Outcome::Refused(Refusal::Invalid));
+        }
     });
 }
 

@@ -274,13 +274,22 @@ impl Cache {
 
     /// Fetches the changes that a copy lacks.
     pub(super) fn fetch_copy(&mut self, position: &Position, node: &mut LocalNode) {
+        let replicas = match node.renewals.is_late(position, &node.io) {
+            true => node.reachable(position),
+            false => 1,
+        };
+        self.fetch_from(replicas, position, node);
+    }
+
+    pub(super) fn fetch_from(
+        &mut self,
+        replicas: usize,
+        position: &Position,
+        node: &mut LocalNode,
+    ) {
         let loaded = node.storage.load(position, &node.io);
         if let Ok(Some(entry)) = loaded {
             let (key, have) = (entry.key.clone(), entry.object.version().clone());
-            let replicas = match node.renewals.is_late(position, &node.io) {
-                true => node.reachable(position),
-                false => 1,
-            };
             self.copies.handoff.under_way.push(position.partition());
             node.io.add_task(Task::Fetch(Fetch {
                 key,

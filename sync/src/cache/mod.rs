@@ -20,6 +20,7 @@ pub(crate) mod assignment;
 pub(crate) mod carried;
 mod carrying;
 pub(crate) mod copies;
+pub(crate) mod covered;
 pub(crate) mod handoff;
 pub(crate) mod known_writes;
 pub(crate) mod last_copies;

@@ -5,12 +5,14 @@ use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
+use crate::forgery::deleted_by;
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::local_node::{LocalNode, MERGED_FACTOR};
 use crate::message::{Item, Message, Refusal, TAKEN};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
 use crate::storage::objects::CachedObject;
+use crate::terms::Terms;
 
 /// An item that was merged.
 struct TakenItem {
@@ -20,6 +22,8 @@ struct TakenItem {
     is_ahead: bool,
     /// Whether a part of the item was deleted here, and its tombstone collected.
     is_deleted: bool,
+    /// Whether a version that may be forged has deleted a value of the item before its arrival.
+    is_covered: bool,
 }
 
 impl TakenItem {
@@ -29,6 +33,7 @@ impl TakenItem {
             batch,
             is_ahead: false,
             is_deleted: false,
+            is_covered: false,
         }
     }
 }
@@ -52,6 +57,10 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
                         refused.push((at | TAKEN, Refusal::ClockAhead));
                     }
                 }
+                // With `TAKEN`, this reason asks the sender to examine the version of the key.
+                if taken.is_covered && node.io.peers.speaks(from, Terms::V6) {
+                    refused.push((at | TAKEN, Refusal::NotAllowed));
+                }
                 if taken.is_deleted && knows_taken {
                     refused.push((at | TAKEN, Refusal::Deleted));
                 }
@@ -73,8 +82,10 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
     if planted(Bug::AckBeforeDurable) {
         batch = 0;
     }
-    let reasons = refused.iter().map(|(_, reason)| *reason);
-    let reasons = reasons.filter(|reason| *reason != Refusal::Deleted);
+    let reasons = refused
+        .iter()
+        .filter(|(at, reason)| at & TAKEN == 0 || *reason == Refusal::ClockAhead);
+    let reasons = reasons.map(|(_, reason)| *reason);
     node.io.tell_refusals(from, Refuser::Us, reasons);
     // The other replicas check only the rights of this node, so it passes on no refused item.
     let is_accepted = refused.iter().all(|(at, _)| at & TAKEN != 0);
@@ -118,6 +129,12 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
     if is_ahead && planted(Bug::AheadRefused) {
         return Err(Refusal::ClockAhead);
     }
+    let is_covered = node.storage.cached(&position).is_some_and(|it| {
+        let known = [it.object.version(), it.object.removed()];
+        known.iter().any(|it| !it.is_disjoint(delta.version()))
+            && node.policies.had_limited_writers(&item.key)
+            && !deleted_by(&delta, &it.object).is_empty()
+    });
     let applied = node
         .merge(&item.key, &delta, None)
         .ok()
@@ -140,6 +157,7 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
         batch: applied.batch,
         is_ahead: is_ahead && applied.changed(),
         is_deleted,
+        is_covered,
     })
 }
 

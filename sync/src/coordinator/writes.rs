@@ -16,6 +16,7 @@ use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
 use crate::coordinator::{Coordinator, room};
 use crate::entry_id::changes_entry;
+use crate::forgery::{claims, unclaimed};
 use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::history::renewals::deadline_of_parts;
 use crate::key::Key;
@@ -264,11 +265,7 @@ impl Coordinator {
             Ok(None) => (Object::new().into(), None, 0),
             Err(error) => return Err(write_error(error, node)),
         };
-        let first = Stamp {
-            dot: node.storage.free_dot(),
-            claim_after: written.map(|written| node.storage.claim_after(written)),
-            hlc: work.stamp(node.io.next_stamp()),
-        };
+        let first = first_stamp(change, &object, written, here, node);
         let expires_ms = deadline_ms(change, &object, node)?;
         let mut draft = Draft::new(&object, first, &self.merges);
         if !work.is_deletion() && node.io.is_expired(&object) {
@@ -302,7 +299,7 @@ impl Coordinator {
         judge(author, key, [&object, &delta], &mut node.io)?;
         if expires_ms.is_none() && ends_lifetime(change, &object, node) {
             node.io.output(Output::LifetimeEnded {
-                dot: Dot::new(dot.replica, counter),
+                dot: Dot::new(first.dot.replica, counter),
             });
         }
         let old_ms = deadline_of_parts(&object, &node.io).filter(|_| !work.is_deletion());
@@ -322,7 +319,29 @@ impl Coordinator {
             node.renewals
                 .begin(position, seq, old_ms, expires_ms, &mut node.io);
         }
-        Ok((Dot::new(dot.replica, counter), seq))
+        Ok((Dot::new(first.dot.replica, counter), seq))
+    }
+}
+
+/// Returns the stamp of the first operation, with an alias if the version is [forged](crate::forgery).
+fn first_stamp(
+    KeyChange { key, work, .. }: &KeyChange,
+    object: &Object,
+    mut written: Option<u64>,
+    here: CopyQuality,
+    node: &mut LocalNode,
+) -> Stamp {
+    let mut dot = node.storage.free_dot();
+    if claims(object, dot) && node.policies.had_limited_writers(key) {
+        dot = unclaimed(key, object, dot);
+        // A partial copy may lack writes of the alias, which a claim would delete.
+        let last = object.version().max_of(dot.replica);
+        written = (written.is_some() && last > 0 && here == CopyQuality::Current).then_some(last);
+    }
+    Stamp {
+        dot,
+        claim_after: written.map(|written| node.storage.claim_after(written)),
+        hlc: work.stamp(node.io.next_stamp()),
     }
 }
 

@@ -357,6 +357,7 @@ impl Delivery {
         {
             self.compare_clocks(from, seqs, refused, io, storage);
         }
+        self.note_covered(&push.purpose, refused, io);
         let deleted = refused.iter().filter(|(_, why)| *why == Refusal::Deleted);
         let deleted = deleted.count();
         let refused = refused.iter().copied().filter(|(at, _)| at & TAKEN == 0);
@@ -417,6 +418,30 @@ impl Delivery {
             PushPurpose::ReadRepair => {}
         }
         Ok(())
+    }
+
+    /// Has the keys examined in which a delivered value was deleted before its arrival.
+    fn note_covered(&self, purpose: &PushPurpose, answer: &[(u32, Refusal)], io: &mut Io) {
+        let covered = answer
+            .iter()
+            .filter(|(at, why)| at & TAKEN != 0 && *why == Refusal::NotAllowed);
+        let positions = covered.filter_map(|(at, _)| {
+            let at = (at & !TAKEN) as usize;
+            if let PushPurpose::Owed(hints) = purpose {
+                return Some(hints.get(at)?.0);
+            }
+            let PushPurpose::Deliver(seqs) = purpose else {
+                return None;
+            };
+            self.outbox.position_of(*seqs.get(at)?)
+        });
+        for position in BTreeSet::from_iter(positions) {
+            // A value that another replica has acknowledged may well have been overwritten since.
+            if self.outbox.waiting_at(position).map(|it| it.votes).max() == Some(0) {
+                io.add_task(Task::DoubtCovered(position));
+            }
+            io.add_task(Task::FetchCovered(position));
+        }
     }
 
     /// Queues everything again that was in transit to a peer, because its connection is gone.

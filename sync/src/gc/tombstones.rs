@@ -30,6 +30,7 @@ use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
+use crate::forgery::is_alias;
 use crate::gc::leaves::SettledWrites;
 use crate::gc::seen::{SeenByPeer, pages_of};
 use crate::io::tasks::Task;
@@ -582,10 +583,12 @@ fn may_forget(
     unseen.subtract(seen);
     let mut left = unseen.replicas();
     // The unseen dots will count as deleted in all namespaces of the partition. A limited member
-    // can put the id of a leaf or a linked store into a tombstone, but not into the seen writes.
-    let may_be_forged =
-        || node.policies.has_any_outside_writers() && node.policies.had_limited_writers(key);
-    let was_member = |store| seen.max_of(store) > 0 || !may_be_forged();
+    // can put a leaf, a linked store or an alias into a tombstone, but not into the seen writes.
+    let may_be_forged = |store| {
+        (is_alias(store) || node.policies.has_any_outside_writers())
+            && node.policies.had_limited_writers(key)
+    };
+    let was_member = |store| seen.max_of(store) > 0 || !may_be_forged(store);
     let has_ended =
         |store| node.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store);
     node.all_know(partition, dots, sums) && left.all(has_ended)

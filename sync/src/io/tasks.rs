@@ -55,6 +55,10 @@ pub(crate) enum Task {
     Erase,
     /// Report the expiry of a key to its watchers, if its copy on this node has this deadline.
     Expired(Position, u64),
+    /// Warn that a write was deleted before any replica had acknowledged it.
+    DoubtCovered(Position),
+    /// Fetch the version that has deleted a write before its arrival, because it may be forged.
+    FetchCovered(Position),
     /// A replica has acknowledged this delta of the outbox.
     Acknowledged(NodeId, u64, Position),
     /// The peer has answered a push of this sync session, which this node has started. It has not

@@ -17,7 +17,7 @@ use crate::key::Key;
 use crate::message::admitted::{LET_IN_MAX, short, write};
 use crate::message::policy::{Policy, is_own};
 use crate::policy::removed_members::{LIST_RECORD, listed_in};
-use crate::policy::rights::{node_of, record_of};
+use crate::policy::rights::{MEMBER_RECORD, node_of, record_of};
 use crate::policy::tenure::{HOUR_MS, Tenure};
 use crate::policy::tokens::Right;
 use crate::policy::{Administration, Policies};
@@ -83,7 +83,10 @@ impl Policies {
     /// are unknown, so they count for all keys.
     pub(crate) fn had_limited_writers(&self, key: &Key) -> bool {
         let may_have_written = |(name, record): (&str, &Policy)| {
-            let (granted_at, node) = (record.said_at(Policy::GRANTS)?, node_of(name)?);
+            let (granted_at, node) = (
+                record.said_at(Policy::GRANTS)?,
+                node_of(&[MEMBER_RECORD, name].concat())?,
+            );
             let is_of_ticket =
                 record.enrolment().and_then(|it| it.ticket_grants) == Some(granted_at);
             Some(
@@ -95,7 +98,7 @@ impl Policies {
         self.has_collected_rights()
             || self
                 .namespaces
-                .named("")
+                .named(MEMBER_RECORD)
                 .any(|it| may_have_written(it) == Some(true))
     }
 

@@ -45,7 +45,7 @@ pub(crate) struct Rights {
 }
 
 /// The prefix of the records' names.
-const MEMBER_RECORD: &str = "meshwork.m.";
+pub(super) const MEMBER_RECORD: &str = "meshwork.m.";
 
 impl Policy {
     /// The rights of a member. The value is empty if it may do everything.

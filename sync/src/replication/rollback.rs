@@ -279,11 +279,7 @@ impl Replication {
         let is_unsure =
             first <= last && object.version().overlaps(rollback.retired, &(first..=last));
         if (is_unsure || moved.as_ref().is_some_and(|it| !it.1)) && !report.named.contains(&key) {
-            let is_kept = node.keep_whole(&key);
-            node.io.output(Output::DoubtfulKey {
-                key: key.clone(),
-                is_kept,
-            });
+            node.doubt_key(key.clone());
             rollback.report.doubtful_keys += 1;
             if rollback.report.named.len() < NAMED_MAX {
                 rollback.report.named.push(key.clone());

@@ -3,6 +3,7 @@
 use meshwork_crdt::Object;
 use meshwork_dht::Position;
 
+use crate::cache::covered::doubt_covered;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::records;
@@ -57,10 +58,7 @@ impl Replication {
                 Task::Expired(position, at_ms) => self.report_expired(&position, at_ms),
                 Task::Acknowledged(peer, seq, position) => {
                     coordinator.write_acknowledged(peer, seq, node);
-                    let is_delivered = || !node.delivery.is_owed(&position, seq);
-                    let (io, holdings) = (&mut node.io, &node.holdings);
-                    node.renewals
-                        .acknowledge(&position, seq, is_delivered, io, holdings);
+                    acknowledge_renewal(&position, seq, node);
                 }
                 Task::RepairPushed(peer, session, refused) => {
                     anti_entropy.push_acknowledged(peer, session, refused, node, gc);
@@ -68,6 +66,8 @@ impl Replication {
                 Task::ServedPushed(peer, session, refused) => {
                     anti_entropy.serve_on(peer, session, refused, node);
                 }
+                Task::DoubtCovered(position) => doubt_covered(&position, node),
+                Task::FetchCovered(position) => cache.fetch_covered(&position, node),
                 Task::SyncSoon(peer) => anti_entropy.sync_soon(peer, node),
                 Task::DropPartition(partition) => cache.drop_partition(partition, node),
                 Task::Fetch(fetch) => coordinator.fetch(fetch, node),
@@ -118,4 +118,11 @@ impl Replication {
         } = &mut self.node;
         watch.report_expired(key, io, policies, holdings);
     }
+}
+
+fn acknowledge_renewal(position: &Position, seq: u64, node: &mut LocalNode) {
+    let is_delivered = || !node.delivery.is_owed(position, seq);
+    let (io, holdings) = (&mut node.io, &node.holdings);
+    node.renewals
+        .acknowledge(position, seq, is_delivered, io, holdings);
 }

@@ -29,6 +29,8 @@ mod erasure;
 #[cfg(test)]
 mod expiry;
 #[cfg(test)]
+mod forgery;
+#[cfg(test)]
 mod forgetting;
 #[cfg(test)]
 mod full_disk;

@@ -17,7 +17,7 @@ const B: usize = 4;
 const C: usize = 5;
 
 /// Starts three servers and three other members, of which the `mirrors` mirror `shop`.
-fn start(mirrors: &[usize]) -> Sim {
+pub(crate) fn start(mirrors: &[usize]) -> Sim {
     let config = Config {
         anti_entropy_period: secs(5),
         stray_idle: secs(5),
@@ -53,7 +53,7 @@ fn boot(sim: &mut Sim, n: usize) {
 }
 
 /// Moves the three members to sides, of which 0 has the servers, and lets time pass.
-fn place(sim: &mut Sim, sides: [u32; 3], seconds: u64) {
+pub(crate) fn place(sim: &mut Sim, sides: [u32; 3], seconds: u64) {
     sim.side[A..].copy_from_slice(&sides);
     sim.cut();
     sim.connect_all();

@@ -297,7 +297,7 @@ impl Dispatcher {
                 self.listeners.retain(|listener| listener.tell(&published));
             }
             Replicated::DoubtfulKey { key, is_kept } => {
-                tracing::warn!(%key, in_history = is_kept, "after a rollback, a key may count a write twice or lack one: compare it with `meshwork history KEY`");
+                tracing::warn!(%key, in_history = is_kept, "after a rollback, or a deletion that a limited member may have forged, a key may count a write twice or lack one: compare it with `meshwork history KEY`");
             }
             Replicated::Differed { key, peer, is_kept } => {
                 tracing::warn!(%key, %peer, in_history = is_kept, "two replicas had different contents under the same version, and merge them: compare the result with `meshwork history KEY`");

@@ -7,6 +7,7 @@ use crate::cache::Cache;
 use crate::cache::last_copies::CopyStanding;
 use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
+use crate::forgery::is_suspect;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::terms::Terms;
@@ -81,9 +82,27 @@ pub(super) fn end_carrying(
     cache.fetched_kept(key, pending.needed, node);
 }
 
+/// Merges the answers of the replicas into a copy with own writes.
+pub(super) fn complete_copy(pending: &PendingRead, node: &mut LocalNode, cache: &mut Cache) {
+    merge_forged(pending, node);
+    compare_renewed(pending, node);
+    cache.keep_found(&pending.key, &pending.merged, node);
+}
+
+/// Merges a forged answer into the object with the own writes, also on a node without a cache.
+fn merge_forged(PendingRead { key, merged, .. }: &PendingRead, node: &mut LocalNode) {
+    if is_suspect(merged, node.storage.free_dot())
+        && node.policies.had_limited_writers(key)
+        && node.io.store_failure().is_none()
+        && node.storage.entry(&key.position(), &node.io).is_some()
+    {
+        drop(node.merge(key, merged, None));
+    }
+}
+
 /// Merges an answer into a copy with a late renewal. The renewal ends if all replicas have received
 /// it, and the copy then has their states.
-pub(super) fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
+fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
     let position = pending.key.position();
     if !node.renewals.is_late(&position, &node.io) || node.io.store_failure().is_some() {
         return;

@@ -25,7 +25,7 @@ use crate::coordinator::locate::located;
 use crate::coordinator::reads::catch_up::lacks;
 use crate::coordinator::reads::collected::{gone_since, take_out_deleted, with_gone};
 use crate::coordinator::reads::fetches::{
-    compare_copy, compare_renewed, end_carrying, end_mirroring,
+    compare_copy, complete_copy, end_carrying, end_mirroring,
 };
 use crate::coordinator::reads::pending::{Announced, Part, PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
@@ -449,8 +449,7 @@ impl Coordinator {
             }
             ReadPurpose::Fetch(FetchPurpose::Complete) => {
                 if whole {
-                    compare_renewed(&pending, node);
-                    cache.keep_found(&pending.key, &pending.merged, node);
+                    complete_copy(&pending, node, cache);
                 }
                 cache.completed_copy(&pending.key, node);
             }

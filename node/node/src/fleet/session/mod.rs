@@ -261,6 +261,7 @@ impl LeafSession {
             corrections: &self.corrections,
             violations: &violations,
             unproven: Default::default(),
+            claimed: None,
         };
         let mut outcomes = uploader.run(self.ticket).await?;
         let violations = std::mem::take(&mut *violations.lock());

@@ -59,6 +59,8 @@ pub(super) struct Uploader<'a> {
     pub(super) violations: &'a Locked<Vec<(u64, Box<SchemaViolation>)>>,
     /// The numbers of the changes that wait for unreachable replicas.
     pub(super) unproven: Locked<Vec<u64>>,
+    /// The claims of the leaf before this upload, if a majority was reachable.
+    pub(super) claimed: Option<Claims>,
 }
 
 impl Uploader<'_> {
@@ -170,6 +172,7 @@ impl Uploader<'_> {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
+        let claimed = record.claims.clone();
         let false_retry = Box::pin(self.false_retry(&record)).await;
         let delay = self.wait_for_original(&mut record);
         let stop = self.keep_until(transactions, |change| {
@@ -197,6 +200,7 @@ impl Uploader<'_> {
         let level = mesh
             .write_leaf(&self.record, &record, read, self.wait)
             .await?;
+        self.claimed = (level >= Level::Quorum).then_some(claimed);
         // Of two clones that claim a dot at the same time, at least one sees the other.
         let claims: Claims = mesh
             .read_leaf(&self.record)
@@ -376,7 +380,9 @@ impl Uploader<'_> {
             Ok(delta) => delta,
             refused => return Ok(refused),
         };
-
+        if self.is_preempted(change, [object, &delta]).await {
+            return Ok(Err(Refusal::Invalid));
+        }
         if object.version().has_writes_of(delta.version()) {
             return Ok(Ok(delta));
         }

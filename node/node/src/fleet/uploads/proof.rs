@@ -4,9 +4,10 @@
 use meshwork_crdt::internals::own_part;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::internals::update_over_lost;
-use meshwork_leaf_core::{Outcome, Refusal, SentChange, unseen_dots};
+use meshwork_leaf_core::{Claim, Claims, Outcome, Refusal, SentChange, unseen_dots};
 use meshwork_membership::State;
 use meshwork_sync::Level;
+use meshwork_sync::internals::{deleted_by, had_limited_writers};
 
 use super::Uploader;
 use super::merging::{Transactions, header_of};
@@ -65,6 +66,44 @@ impl Uploader<'_> {
         // A restore has lost the writes or the record of their deletion, so the key begins anew.
         self.correct(key, object);
         Ok(own_part(&delta, replica))
+    }
+
+    /// Whether a limited member has voided a change, with a version that names dots which the leaf
+    /// had not sent yet. The change would otherwise pass for a retry.
+    pub(super) async fn is_preempted(
+        &self,
+        change: &SentChange,
+        [object, delta]: [&Object; 2],
+    ) -> bool {
+        let (writer, replica) = (self.upload.writer, self.id.replica(self.upload.writer));
+        let last = object
+            .version()
+            .max_of(replica)
+            .max(object.removed().max_of(replica));
+        let is_unsent = |claims: &Claims| {
+            let named = SentChange {
+                first: last,
+                last,
+                ..change.clone()
+            };
+            claims.judge(writer, &named) == Claim::Free
+        };
+        let is_void = || match delta.has_value() {
+            true => !deleted_by(delta, object).is_empty(),
+            false => {
+                object.version().has_writes_of(delta.version())
+                    && !deleted_by(object, delta).is_empty()
+            }
+        };
+        if last < change.first || !self.claimed.as_ref().is_some_and(is_unsent) || !is_void() {
+            return false;
+        }
+        let key = change.key.clone();
+        let asked = self
+            .hub
+            .mesh
+            .call(move |node, _| had_limited_writers(node.replication(), &key));
+        asked.await == Some(true)
     }
 
     /// Returns the number of changes before the first that has to wait, and its outcome.

@@ -1,0 +1,168 @@
+//! Tests of a limited member with a modified program, which claims dots that others have yet to draw.
+
+use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
+use meshwork_sync::{Expires, Grant, Item, KeyChange, Level, Message, Output, Right, Work};
+
+use crate::claims::{key, siblings};
+use crate::neighbours::{place, start, stored};
+use crate::offline::{self, elements, sum};
+use crate::sim::{Sim, id, replica, secs};
+
+const LAPTOP: usize = 3;
+const FORGER: usize = 5;
+
+fn grant(sim: &mut Sim, right: Right) {
+    let (wall_ms, within) = (sim.wall_ms(0), "shop/".parse().ok());
+    sim.on(0, |core| {
+        core.administer()
+            .limit_member(wall_ms, id(FORGER), Some(&[Grant { right, within }]))
+            .unwrap()
+    });
+    sim.run_for(secs(2));
+}
+
+fn mesh(mirrors: &[usize]) -> Sim {
+    let mut sim = start(mirrors);
+    grant(&mut sim, Right::Write);
+    sim
+}
+
+fn seen(victim: ReplicaId, last: u64) -> Object {
+    let mut dots = CausalContext::new();
+    dots.insert_run(victim, 1..=last);
+    Object::deleted(dots)
+}
+
+/// A deletion of 99 invented elements, which names their dots only as removed.
+fn removed(victim: ReplicaId) -> Object {
+    let apply = |object: &Object, dot, op| {
+        let stamp = Stamp {
+            dot,
+            claim_after: None,
+            hlc: Hlc::default(),
+        };
+        object.apply(&stamp, &op, &Merges::default()).unwrap()
+    };
+    let mut set = Object::new();
+    for n in 1..100 {
+        set.join(&apply(
+            &set,
+            Dot::new(victim, n.into()),
+            Op::Insert(vec![n]),
+        ));
+    }
+    apply(&set, Dot::new(replica(9), 1), Op::Delete)
+}
+
+fn push(sim: &mut Sim, to: usize, name: &str, forged: &Object) {
+    let items = vec![Item {
+        key: key(name),
+        object: forged.encode(),
+    }];
+    sim.deliver(to, id(FORGER), &Message::Push { id: 1, items })
+        .unwrap();
+}
+
+/// Lets the forger's own engine spread a version.
+fn spread(sim: &mut Sim, name: &str, forged: Object) {
+    let change = KeyChange {
+        key: key(name),
+        work: Work::Merge(forged),
+        expires: Expires::Never,
+        level: Level::Local,
+        timeout: secs(2),
+    };
+    sim.write(FORGER, 1, change);
+    sim.run_for(secs(2));
+}
+
+fn write(sim: &mut Sim, n: usize, name: &str, op: Op) -> Dot {
+    offline::write(sim, n, &key(name), op, Level::Local)
+        .unwrap()
+        .dot
+}
+
+fn agreed(sim: &Sim, name: &str) -> Object {
+    let object = stored(sim, 0, name);
+    (1..3).for_each(|n| assert_eq!(stored(sim, n, name), object));
+    object
+}
+
+#[test]
+fn writes_outlast_a_forgery_whether_or_not_their_node_has_it() {
+    for (victim, side) in [(1, 0), (1, 1), (LAPTOP, 0), (LAPTOP, 1)] {
+        let mut sim = mesh(&[]);
+        sim.side[victim] = side;
+        sim.cut();
+        spread(&mut sim, "shop/put", seen(replica(victim), u64::MAX));
+        spread(&mut sim, "shop/sum", seen(replica(victim), 1_000));
+        spread(&mut sim, "shop/set", removed(replica(victim)));
+        grant(&mut sim, Right::Read);
+        for n in 1..=4 {
+            write(&mut sim, victim, "shop/put", Op::Put(vec![n]));
+            write(&mut sim, victim, "shop/sum", Op::Add(1));
+            write(&mut sim, victim, "shop/set", Op::Insert(vec![n]));
+            if n % 2 == 0 {
+                offline::join_again(&mut sim);
+                sim.run_for(secs(15));
+                assert_eq!(
+                    siblings(&agreed(&sim, "shop/put")),
+                    [[n]],
+                    "{victim} {side}"
+                );
+                assert_eq!(sum(&agreed(&sim, "shop/sum")), i128::from(n));
+                assert_eq!(elements(&agreed(&sim, "shop/set")).len(), usize::from(n));
+            }
+        }
+        write(&mut sim, 0, "shop/set", Op::Delete);
+        sim.run_for(secs(15));
+        assert!(
+            !agreed(&sim, "shop/set").has_value(),
+            "a true deletion stays"
+        );
+    }
+}
+
+#[test]
+fn a_forgery_on_one_replica_deletes_no_write_under_any_id() {
+    let (mut sim, mut writer) = (mesh(&[]), replica(1));
+    // An engine accepts only answers with a number that it has used.
+    write(&mut sim, FORGER, "shop/b", Op::Add(1));
+    for n in 0..3 {
+        push(&mut sim, 2, "shop/a", &seen(writer, 1_000));
+        for element in [2 * n, 2 * n + 1] {
+            writer = write(&mut sim, 1, "shop/a", Op::Insert(vec![element])).replica;
+            sim.run_for(secs(15));
+        }
+    }
+    assert_eq!(elements(&agreed(&sim, "shop/a")).len(), 6);
+}
+
+#[test]
+fn a_forging_neighbour_deletes_no_write_and_still_carries_them() {
+    let mut sim = mesh(&[LAPTOP, FORGER]);
+    place(&mut sim, [1, 0, 2], 1);
+    spread(&mut sim, "shop/a", seen(replica(LAPTOP), 1_000));
+    for amount in [1, 10] {
+        write(&mut sim, LAPTOP, "shop/a", Op::Add(amount));
+        place(&mut sim, [1, 0, 1], 10);
+    }
+    place(&mut sim, [1, 0, 0], 30);
+    assert_eq!(sum(&agreed(&sim, "shop/a")), 11);
+}
+
+#[test]
+fn a_claim_that_the_writer_has_passed_offline_is_reported() {
+    let mut sim = mesh(&[]);
+    place(&mut sim, [1, 0, 0], 1);
+    spread(&mut sim, "shop/a", seen(replica(LAPTOP), 1));
+    write(&mut sim, LAPTOP, "shop/a", Op::Put(vec![1]));
+    place(&mut sim, [0; 3], 5);
+    let warning = Output::DoubtfulKey {
+        key: key("shop/a"),
+        is_kept: true,
+    };
+    assert_eq!(sim.outputs_of(LAPTOP, &warning), 1);
+    let kept = crate::history::versions(&mut sim, LAPTOP, "shop/a");
+    assert_eq!(siblings(&kept[0].object().unwrap()), [[1]]);
+}
