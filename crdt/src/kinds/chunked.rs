@@ -6,9 +6,11 @@ use alloc::vec::Vec;
 /// A sorted map in chunks, none of which is empty. A change copies its chunk if that is shared.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkedMap<K, V> {
-    chunks: Vec<Arc<Vec<(K, V)>>>,
+    chunks: Arc<Vec<SharedChunk<K, V>>>,
     len: usize,
 }
+
+type SharedChunk<K, V> = Arc<Vec<(K, V)>>;
 
 /// Longer chunks make a copy cheaper, and the first change after it dearer.
 const CHUNK_LEN_MAX: usize = if cfg!(test) { 4 } else { 512 };
@@ -35,7 +37,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
 
     /// Returns the index of the chunk for a key, and the result of the search in it.
     fn find(&self, key: &K) -> (usize, Result<usize, usize>) {
-        let is_before = |it: &Arc<Vec<(K, V)>>| it.first().is_some_and(|it| it.0 <= *key);
+        let is_before = |it: &SharedChunk<K, V>| it.first().is_some_and(|it| it.0 <= *key);
         let index = self.chunks.partition_point(is_before).saturating_sub(1);
         let chunk = self.chunks.get(index).map_or(&[][..], |it| it);
         (index, chunk.binary_search_by(|it| it.0.cmp(key)))
@@ -51,33 +53,37 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
         // Most entries arrive in their order, and need no search.
         let (index, at) = match self.chunks.last() {
             Some(last) if last.last().is_some_and(|it| it.0 < key) => {
-                (self.chunks.len() - 1, Err(last.len()))
+                // A full chunk is not split, which would leave twice as many.
+                let has_room = last.len() + 1 < CHUNK_LEN_MAX;
+                (self.chunks.len() - usize::from(has_room), Err(last.len()))
             }
             Some(_) | None => self.find(&key),
         };
         let Err(at) = at else { return };
         self.len += 1;
-        let Some(chunk) = self.chunks.get_mut(index).map(Arc::make_mut) else {
-            return self.chunks.push(alloc::vec![(key, value)].into());
+        let chunks = Arc::make_mut(&mut self.chunks);
+        let Some(chunk) = chunks.get_mut(index).map(Arc::make_mut) else {
+            return chunks.push(alloc::vec![(key, value)].into());
         };
         chunk.insert(at, (key, value));
         if chunk.len() >= CHUNK_LEN_MAX {
             let later = chunk.split_off(CHUNK_LEN_MAX / 2);
             chunk.shrink_to_fit();
-            self.chunks.insert(index + 1, later.into());
+            chunks.insert(index + 1, later.into());
         }
     }
 
     /// Changes the value of a key, if there is one, and removes it unless `keep` returns true.
     pub(crate) fn retain_at(&mut self, key: &K, keep: impl FnOnce(&mut V) -> bool) {
         if let (index, Ok(at)) = self.find(key)
-            && let Some(chunk) = self.chunks.get_mut(index).map(Arc::make_mut)
+            && let chunks = Arc::make_mut(&mut self.chunks)
+            && let Some(chunk) = chunks.get_mut(index).map(Arc::make_mut)
             && !chunk.get_mut(at).is_none_or(|it| keep(&mut it.1))
         {
             self.len -= 1;
             chunk.remove(at);
             if chunk.is_empty() {
-                self.chunks.remove(index);
+                chunks.remove(index);
             } else if chunk.len() < chunk.capacity() / 4 {
                 chunk.shrink_to_fit();
             }
@@ -87,7 +93,7 @@ impl<K: Ord + Clone, V: Clone> ChunkedMap<K, V> {
 
 impl<K, V> Default for ChunkedMap<K, V> {
     fn default() -> Self {
-        let chunks = Vec::new();
+        let chunks = Arc::default();
         Self { chunks, len: 0 }
     }
 }

@@ -1,5 +1,6 @@
 //! Ordered lists.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
@@ -19,10 +20,10 @@ use crate::{Contexts, DecodeObject, Dot, DotFun, DotStore, Edit, Hlc, Merges, Op
 /// write wins over a concurrent removal. Elements that one replica inserts in one go stay together.
 ///
 /// The list has one live dot for each element, with about 60 bytes beside the value. Reading sorts
-/// the elements, in `O(n log n)` time. The first insertions and moves on a replica look for the next
-/// element among all others, in `O(n)` time. The replica then keeps an index of the places, with
-/// which each further one takes `O(log n)` time. Copies of a list share their elements and this
-/// index in chunks.
+/// the elements, in `O(n log n)` time. An insertion at either end takes `O(log n)` time. The first
+/// other edit on a replica looks for the next element among all others, in `O(n)` time. The replica
+/// then keeps an index of the places, with which each further edit takes `O(log n)` time. Copies of
+/// a list share their elements and this index in chunks.
 ///
 /// Source: Kleppmann, "Moving elements in list CRDTs" (2020). Places follow Weidner and Kleppmann
 /// (2023). Where we differ: place and value share one cell, which records when each of them last
@@ -32,7 +33,9 @@ pub struct Sequence(
     /// The elements by their ids.
     ChunkedMap<Dot, DotFun<Cell>>,
     /// The index of places, on a replica that inserts and moves elements.
-    Option<Places>,
+    Option<Box<Places>>,
+    /// The least and the greatest place so far, each with its element, which may have left it.
+    Option<Box<[(Place, Dot); 2]>>,
 );
 
 len_of_store!(Sequence, "elements");
@@ -72,7 +75,9 @@ impl Sequence {
     pub fn first(&self) -> Option<(Dot, &[u8])> {
         let first = match &self.1 {
             Some(places) => self.first_of(places.behind(None)),
-            None => self.unsorted().min_by(Element::order),
+            None => self
+                .end(0)
+                .or_else(|| self.unsorted().min_by(Element::order)),
         };
         first.map(|element| (element.id, &*element.value.value))
     }
@@ -82,7 +87,9 @@ impl Sequence {
     pub fn last(&self) -> Option<(Dot, &[u8])> {
         let last = match &self.1 {
             Some(places) => self.first_of(places.backward()),
-            None => self.unsorted().max_by(Element::order),
+            None => self
+                .end(1)
+                .or_else(|| self.unsorted().max_by(Element::order)),
         };
         last.map(|element| (element.id, &*element.value.value))
     }
@@ -179,19 +186,42 @@ impl Sequence {
             .iter()
             .rev()
             .map(|(id, cells)| (new_id(*id), cells.clone()));
-        Self(elements.collect(), None)
+        Self::of_all(elements)
     }
 
     fn of(element: Dot, dot: Dot, cell: Cell) -> Self {
+        Self::of_all([(element, DotFun::of(dot, cell))])
+    }
+
+    fn of_all(elements: impl IntoIterator<Item = (Dot, DotFun<Cell>)>) -> Self {
         let mut list = Self::default();
-        list.0.insert(element, DotFun::of(dot, cell));
+        elements.into_iter().for_each(|it| list.adopt(it.0, it.1));
         list
     }
 
     fn adopt(&mut self, element: Dot, cells: DotFun<Cell>) {
         if !cells.is_empty() {
+            self.widen_ends(element, &cells);
             self.0.insert(element, cells);
         }
+    }
+
+    fn widen_ends(&mut self, element: Dot, cells: &DotFun<Cell>) {
+        for (_, cell) in cells.iter() {
+            let new = (cell.place.clone(), element);
+            match self.2.as_deref_mut() {
+                None => self.2 = Some([new.clone(), new].into()),
+                Some([_, last]) if *last < new => *last = new,
+                Some([first, _]) if new < *first => *first = new,
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Returns the first (0) or the last (1) element, if it has the outermost place so far.
+    fn end(&self, side: usize) -> Option<Element<'_>> {
+        let (place, id) = self.2.as_ref()?.get(side)?;
+        self.element(*id).ok().filter(|it| it.place.place == *place)
     }
 
     /// Changes the cells of an existing element, and removes it with its last cell.
@@ -279,6 +309,13 @@ impl Sequence {
             let next = others.find(|(place, element)| self.place_of(*element) == Some(*place));
             return next.map(|(place, _)| place);
         }
+        match self.end(left.is_some().into()) {
+            Some(last) if left == Some(&last.place.place) => return None,
+            Some(first) if left.is_none() && Some(first.id) != without => {
+                return Some(&first.place.place);
+            }
+            Some(_) | None => {}
+        }
         let others = self.0.iter().filter(|(id, _)| Some(*id) != without);
         let places = others.filter_map(|(_, cells)| place_in(cells));
         places
@@ -289,7 +326,9 @@ impl Sequence {
     /// Returns whether any write has put an element at this place.
     fn is_taken(&self, place: &Place) -> bool {
         let is_here = |cells: &DotFun<Cell>| cells.iter().any(|(_, cell)| cell.place == *place);
+        let is_within = |[first, last]: &[(Place, Dot); 2]| first.0 <= *place && *place <= last.0;
         match &self.1 {
+            _ if !self.2.as_deref().is_some_and(is_within) => false,
             Some(places) => places
                 .at(place)
                 .any(|(_, element)| self.0.get(&element).is_some_and(is_here)),
@@ -316,16 +355,18 @@ impl Sequence {
         }
         // Entries of removed elements stay until they are as many as the others.
         let fits = |places: &Places| is_small && places.len() <= 2 * self.0.len();
-        if self.1.as_ref().is_some_and(fits) {
+        if self.1.as_deref().is_some_and(fits) {
             return;
         }
         self.1 = None;
-        if contexts.is_own_write() && self.len() >= INDEXED_MIN {
+        let ends = self.end(0).zip(self.end(1));
+        let is_at_end = ends.is_some_and(|it| delta.contains(it.0.id) || delta.contains(it.1.id));
+        if contexts.is_own_write() && self.len() >= INDEXED_MIN && !is_at_end {
             let cells = self.0.iter().flat_map(|(id, cells)| {
                 let cells = cells.iter();
                 cells.map(move |(_, cell)| (cell.place.clone(), *id))
             });
-            self.1 = Some(cells.collect());
+            self.1 = Some(Box::new(cells.collect()));
         }
     }
 }
@@ -351,6 +392,7 @@ impl DotStore for Sequence {
         }
         for (id, theirs) in other.0.iter() {
             if self.contains(*id) {
+                self.widen_ends(*id, theirs);
                 self.change(*id, &mut |mine| mine.join(theirs, contexts));
             } else {
                 self.adopt(*id, theirs.kept(&mut |dot| contexts.takes_theirs(dot)));
@@ -402,7 +444,7 @@ impl Wire for Sequence {
                 <Dot as Leaf>::from_bytes(reader.reader.key()?).ok_or(DecodeObject::BadValue)?;
             Ok((id, DotFun::read(reader, depth)?))
         })?;
-        Ok(Self(elements.into_iter().collect(), None))
+        Ok(Self::of_all(elements))
     }
 }
 
@@ -558,7 +600,11 @@ mod tests {
             let mut states = [Causal::<Sequence>::default(), Causal::default()];
             for counter in 1..=80 {
                 let by = stamp(0, counter);
-                let edit = edit(states[0].store(), &by, 3, [None; 2]).unwrap();
+                // Only the last insertion is at neither end, and builds the index.
+                let list = states[0].store();
+                prop_assert!(list.1.is_none());
+                let after = if counter == 80 { list.first() } else { list.last().filter(|_| counter % 2 == 0) };
+                let edit = edit(list, &by, 3, [None, after.map(|it| it.0)]).unwrap();
                 states[0].join_own(&edit.at(&by));
             }
             prop_assert!(states[0].store().1.is_some());
@@ -574,12 +620,19 @@ mod tests {
                 prop_assert_eq!(list.first(), elements.first().copied());
                 prop_assert_eq!(list.last(), elements.last().copied());
                 let ids: Vec<Dot> = elements.iter().map(|(id, _)| *id).collect();
-                let chosen = chosen.map(|index| Some(*index.get(&ids)));
+                let ends = [None, ids.first().copied(), ids.last().copied()];
+                let choices = [ends.repeat(20), ids.into_iter().map(Some).collect()].concat();
+                let chosen = chosen.map(|index| *index.get(&choices));
                 let by = stamp(at, counter);
                 let edited = edit(list, &by, what, chosen);
                 let without_index = list.kept(&mut |_| true);
                 prop_assert_eq!([list.first(), list.last()], [without_index.first(), without_index.last()]);
                 prop_assert_eq!(&edited, &edit(&without_index, &by, what, chosen));
+                // Ends beyond all places leave only the scans.
+                let beyond = Place::from_bytes(&[u8::MAX; 20]).unwrap();
+                let ends = [Place::default(), beyond].map(|it| (it, by.dot));
+                let scanned = Sequence(list.0.clone(), None, Some(ends.into()));
+                prop_assert_eq!(&edited, &edit(&scanned, &by, what, chosen));
                 let delta = edited.unwrap().at(&by);
                 states[own].join_own(&delta);
                 match is_late {
