@@ -531,3 +531,14 @@ fn encode(state: &Causal<DotMap<Kind, Value>>) -> Vec<u8> {
     }
     writer.writer.into_bytes()
 }
+
+/// Returns a delta with some live dots of an object, and with its deadlines. It removes nothing.
+#[must_use]
+pub fn with_only(object: &Object, mut dots: Vec<crate::Dot>) -> Object {
+    if let Some(deadlines) = object.value(Kind::Expiry) {
+        deadlines.visit(&mut |dot| dots.push(dot));
+    }
+    let dots = CausalContext::from_dots(dots);
+    let store = object.0.store().kept(&mut |dot| dots.contains(dot));
+    Object(Causal::new(store, dots, CausalContext::new()))
+}

@@ -62,6 +62,7 @@ fn bundled_readings_are_listed_queried_deleted_and_restored_one_by_one() {
     for mode in ["--dry-run", "--merge"] {
         site.ok(&["restore", &backup, mode]);
         site.ok(&["restore", &backup, &all[599], mode]);
+        site.ok(&["restore", &backup, &all[0], mode]);
         shows(&site, 3..610);
     }
     site.ok(&["undelete", &all[2]]);
@@ -84,9 +85,15 @@ fn each_kind_of_restore_keeps_the_newer_readings_of_a_bundle() {
     for backup in &backups {
         for only in [all[0].as_str(), "readings/air/", ""] {
             site.ok(&["del", &all[0]]);
+            does(&site, format!("restore --merge {backup} {only}").trim());
             shows(&site, 1..6);
             does(&site, format!("restore {backup} {only}").trim());
             shows(&site, 0..6);
+        }
+        let empty = Site::founded("other");
+        for (only, numbers) in [(all[1].as_str(), 1..2), ("readings/air/", 0..3)] {
+            empty.ok(&["restore", backup, only, "--merge"]);
+            shows(&empty, numbers);
         }
     }
 }

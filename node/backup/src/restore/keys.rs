@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
+use meshwork_crdt::internals::with_only;
 use meshwork_crdt::{Hlc, Object, Op};
 use meshwork_node::internals::backup::{BackupRequest, ImportError, ImportedKey, ImportedRecords};
-use meshwork_sync::internals::{BundledEntry, bundled_key, is_bundle};
+use meshwork_sync::internals::{
+    BundledEntry, bundle_values, bundled_entries, bundled_key, is_bundle,
+};
 use meshwork_sync::{Item, Key, Level, MESH_LINKS, is_own};
 use serde_json::Value as Json;
 
@@ -100,6 +103,29 @@ impl<'a> KeyRestore<'a> {
         self.bytes += size_of::<Item>() + state.key.name().len() + state.object.len();
         self.states.push(state);
         self.flush_if_full()
+    }
+
+    /// Adds the selected entries of a bundle. A merge keeps their dots, so that later deletions stay.
+    pub(super) fn add_part_of_bundle(
+        &mut self,
+        state: Item,
+        only: &[Selection],
+    ) -> Result<(), BackupError> {
+        let (bundle, key) = (object_of(&state)?, state.key);
+        if self.mode != RestoreMode::Merge {
+            let line = line_of(&key, &bundle)?;
+            return self.add_values(key, line, only);
+        }
+        let is_selected = |id| bundled_key(&key, id).is_some_and(|it| is_covered(only, &it));
+        let mut entries = bundled_entries(&bundle, is_selected);
+        entries.retain(|it| it.is_shown_at(self.saved_ms));
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let values = bundle_values(&bundle)
+            .filter(|(_, value)| entries.binary_search_by_key(&value.id, |it| it.id).is_ok());
+        let object = with_only(&bundle, values.map(|it| it.0).collect()).encode();
+        self.add_state(Item { key, object })
     }
 
     pub(super) fn add_values(

@@ -370,8 +370,7 @@ impl<'a> Restoring<'a> {
             let is_due = |key: &Key| is_meant(only, key) && !self.claims.contains(key.namespace());
             match entry {
                 SavedEntry::State(state) if is_due(&state.key) && !is_covered(only, &state.key) => {
-                    let line = line_of(&state.key, &object_of(&state)?)?;
-                    self.keys.add_values(state.key, line, only)?;
+                    self.keys.add_part_of_bundle(state, only)?;
                 }
                 SavedEntry::State(state) if is_due(&state.key) => {
                     self.keys.add_state(state)?;
