@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use meshwork_cipher::Cipher;
 use meshwork_leaf_core::{LeafCore, decode, encode};
 use meshwork_sync::Key;
+use meshwork_sync::internals::file_body;
 
 use crate::frames::{frames, seal, unseal};
 use crate::platform::{replace_private, unless_missing};
@@ -56,7 +57,8 @@ impl PartsFile {
             let register = core.replica.get(key).and_then(|it| it.as_register());
             let mut values = register.into_iter().flat_map(|it| it.siblings());
             !core.is_current()
-                || values.any(|it| it.2.windows(hash.len()).any(|it| it == hash))
+                || values
+                    .any(|it| file_body(key, it.2).and_then(<[u8]>::first_chunk) == Some(&*hash))
                 || unless_missing(fs::remove_file(part)).is_err()
         });
         if self.parts.len() < count {

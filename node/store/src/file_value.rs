@@ -9,6 +9,8 @@
 //! nodes, and the value has its address.
 
 use meshwork_crdt::ReplicaId;
+pub use meshwork_sync::internals::sealed_file as sealed;
+use meshwork_sync::internals::{FILE_VERSION as VERSION, file_body};
 use meshwork_sync::{FILE_MARK as MARK, Key};
 use serde::{Deserialize, Serialize};
 
@@ -67,10 +69,6 @@ pub const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of a media type.
 pub(crate) const CONTENT_TYPE_BYTES_MAX: usize = 127;
 
-const VERSION: u8 = 1;
-/// Separates the hash from all other uses of the same function.
-const CONTEXT: &str = "meshwork 2026-12-23 value of a file";
-
 impl FileValue {
     /// Encodes the file for its key.
     pub fn encode(&self, key: &Key) -> Vec<u8> {
@@ -95,11 +93,7 @@ impl FileValue {
 
     /// Returns the file, and the bytes behind its fixed fields: properties and data of later releases.
     fn decode_with_rest<'a>(key: &Key, value: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (version, rest) = value.strip_prefix(&MARK)?.split_first()?;
-        let (found, body) = rest.split_first_chunk::<SEAL_BYTES>()?;
-        if *version != VERSION || *found != seal(key, body) {
-            return None;
-        }
+        let body = file_body(key, value)?;
         let (mut file, rest) = postcard::take_from_bytes::<Self>(body).ok()?;
         let properties = postcard::take_from_bytes(rest).map(|(properties, _)| properties);
         file.properties = properties.unwrap_or_default();
@@ -176,30 +170,6 @@ pub fn is_content_type(text: &str) -> bool {
     text.len() <= CONTENT_TYPE_BYTES_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
 }
 
-/// The number of bytes in the hash of a value.
-const SEAL_BYTES: usize = 16;
-
-/// Returns the value of a key with this body.
-pub fn sealed(key: &Key, body: &[u8]) -> Vec<u8> {
-    [MARK.as_slice(), &[VERSION], &seal(key, body), body].concat()
-}
-
-fn seal(key: &Key, body: &[u8]) -> [u8; SEAL_BYTES] {
-    let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
-    // A namespace has no slash, so the parts cannot be divided in another way.
-    for part in [key.namespace().as_bytes(), b"/", key.name()] {
-        hasher.update(part);
-    }
-    hasher.update(&(key.name().len() as u64).to_le_bytes());
-    hasher.update(body);
-    let hash = hasher.finalize();
-    let (seal, _) = hash
-        .as_bytes()
-        .split_first_chunk()
-        .expect("it has 32 bytes");
-    *seal
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,7 +232,7 @@ mod tests {
         let value = with_one.encode(&key);
         assert_eq!(FileValue::decode(&key, &value), Some(with_one));
         // Earlier releases read the part of the value that they know.
-        let begin = MARK.len() + 1 + SEAL_BYTES;
+        let begin = MARK.len() + 1 + 16;
         assert!(value[begin..].starts_with(&plain.encode(&key)[begin..]));
     }
 
