@@ -6,7 +6,9 @@
 //! listing names each bundle before its entries.
 //!
 //! A bundle is a register with one concurrent value for each entry: the id, the deadline and the
-//! JSON. A value without JSON is the tombstone of an entry.
+//! JSON. A value without JSON is the tombstone of an entry. The id and the deadline consist of six
+//! bytes of time, four bytes of the run, and varints: the number of the reading, twice the counter
+//! of the time (plus 1 with a deadline), and the lifetime if there is a deadline.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
 use core::ops::RangeInclusive;
@@ -41,13 +43,22 @@ pub const BUNDLE_WRITER: ReplicaId = ReplicaId::from_bytes(*b"bundled.");
 pub const BUNDLE_ENTRIES_MAX: usize = 480;
 const BYTES_MAX: usize = 64 << 10;
 const DIGITS: RangeInclusive<usize> = 7..=11;
+/// The deltas that stay beside the base of a bundle if its sensor stops.
+const DELTAS_MAX: u64 = 31;
 const ENDING: &[u8] = b".bundle";
 
 impl<'a> BundledEntry<'a> {
     pub fn decode(written: Hlc, value: &'a [u8]) -> Option<Self> {
-        let ((at, replica, expires_ms), json) = postcard::take_from_bytes(value).ok()?;
-        let at = Hlc::from_bits(u64::from_be_bytes(at));
-        let id = EntryId::new(at, ReplicaId::from_bytes(replica));
+        let (&[a, b, c, d, e, f, w, x, y, z], mut json) = value.split_first_chunk()?;
+        let at_ms = u64::from_be_bytes([0, 0, a, b, c, d, e, f]);
+        let [a, b, c, d] = u32::try_from(take_varint(&mut json)?).ok()?.to_be_bytes();
+        let flagged = take_varint(&mut json)?;
+        let expires_ms = match flagged & 1 {
+            0 => None,
+            _ => Some(at_ms.wrapping_add(take_varint(&mut json)?)),
+        };
+        let at = Hlc::new(at_ms, u16::try_from(flagged >> 1).ok()?);
+        let id = EntryId::new(at, ReplicaId::from_bytes([a, b, c, d, w, x, y, z]));
         Some(Self {
             id,
             expires_ms,
@@ -57,9 +68,15 @@ impl<'a> BundledEntry<'a> {
     }
 
     fn put(&self) -> Op {
-        let at = self.id.at().to_bits().to_be_bytes();
-        let head = (at, entry_origin(self.id).to_bytes(), self.expires_ms);
-        let head = postcard::to_extend(&head, Vec::with_capacity(32 + self.json.len()));
+        let (at, [a, b, c, d, run @ ..]) = (self.id.at(), entry_origin(self.id).to_bytes());
+        let [_, _, time @ ..] = at.wall_ms().to_be_bytes();
+        let flagged = u32::from(at.counter()) * 2 + u32::from(self.expires_ms.is_some());
+        let head = (time, run, u32::from_be_bytes([a, b, c, d]), flagged);
+        let value = Vec::with_capacity(32 + self.json.len());
+        let head = match self.expires_ms {
+            Some(it) => postcard::to_extend(&(head, it.wrapping_sub(at.wall_ms())), value),
+            None => postcard::to_extend(&head, value),
+        };
         let mut value = head.expect("encoding into a growing vector cannot fail");
         value.extend(self.json);
         Op::Put(value)
@@ -88,6 +105,19 @@ impl<'a> BundledEntry<'a> {
         draft.backdate(self.written.wall_ms());
         draft.apply(&Op::Put(self.json.to_vec()))?;
         self.expires_ms.map_or(Ok(()), |it| draft.expire(it))
+    }
+}
+
+/// Each write decodes all values of its bundle, for which serde is too slow.
+fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = *bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f).checked_shl(shift)?;
+        if byte < 0x80 {
+            return Some(number);
+        }
+        shift += 7;
     }
 }
 
@@ -159,9 +189,33 @@ pub fn bundled_entries(
 
 /// Returns the ids without a tombstone in their order, or none if the key is no bundle.
 pub(crate) fn bundled_ids(key: &Key, object: &Object) -> Vec<EntryId> {
-    let entries = is_bundle(key).then(|| bundled_entries(object, |_| true));
-    let live = entries.iter().flatten().filter(|it| !it.json.is_empty());
-    live.map(|it| it.id).collect()
+    let (mut live, mut buried) = (Vec::new(), Vec::new());
+    if is_bundle(key) {
+        bundle_values(object).for_each(|(_, it)| match it.json {
+            [] => buried.push(it.id),
+            _ => live.push(it.id),
+        });
+    }
+    live.sort_unstable();
+    live.dedup();
+    buried.sort_unstable();
+    live.retain(|it| buried.binary_search(it).is_err());
+    live
+}
+
+/// Whether the records of a bundle are to become one, because a delta deletes an entry or may be
+/// its last: at the rate so far, at most one more entry follows.
+pub(crate) fn is_due_for_base(key: &Key, [bundle, delta]: [&Object; 2], records: u64) -> bool {
+    bundle_depth(key.name()).is_some_and(|depth| {
+        let span = 1_u64 << (64 - 4 * (DIGITS.start() + depth));
+        let count = bundle.as_register().map_or(0, |it| it.siblings().count());
+        let is_last = |id: &EntryId| {
+            (span - id.at().to_bits() % span).saturating_mul(count as u64) < 2 * span
+        };
+        records > DELTAS_MAX
+            || count >= BUNDLE_ENTRIES_MAX
+            || bundled_ids(key, delta).last().is_none_or(is_last)
+    })
 }
 
 /// Adds entries or tombstones, and returns the indexes of the others. A known entry is written
@@ -172,35 +226,41 @@ pub fn add_to_bundle<'a>(
 ) -> Result<Vec<(usize, NotBundled)>, ApplyOp> {
     let present = bundled_entries(draft.object(), |_| true);
     let mut bytes: usize = present.iter().map(|it| it.json.len()).sum();
-    let mut known = BTreeMap::from_iter(present.into_iter().map(|it| (it.id, it)));
+    let mut added = BTreeMap::new();
     let (mut puts, mut left) = (Vec::new(), Vec::new());
     for (index, new) in entries.enumerate() {
         let dots = bundle_values(draft.object()).filter(|it| it.1.id == new.id);
         let replaced = || Some(CausalContext::from_dots(dots.map(|it| it.0)));
-        match known.get(&new.id) {
+        let known = present.binary_search_by_key(&new.id, |it| it.id).ok();
+        match known.map_or_else(|| added.get(&new.id), |it| present.get(it)) {
             _ if new.json.is_empty() => puts.push((new.put(), replaced())),
             Some(old) if old.json.is_empty() => {}
             Some(old) if old.json.trim_ascii_end() == new.json.trim_ascii_end() => {
                 puts.push((old.put(), replaced()))
             }
             Some(_) => left.push((index, NotBundled::OtherValue)),
-            None if known.len() >= BUNDLE_ENTRIES_MAX || bytes >= BYTES_MAX => {
+            None if present.len() + added.len() >= BUNDLE_ENTRIES_MAX || bytes >= BYTES_MAX => {
                 left.push((index, NotBundled::Full))
             }
             None => {
                 bytes += new.json.len();
-                known.insert(new.id, new);
+                added.insert(new.id, new);
                 puts.push((new.put(), None));
             }
         }
     }
+    // A look at the changed draft would copy the bundle.
+    let stays = added.values().any(|it| it.expires_ms.is_none());
     for (put, replaced) in &puts {
         match replaced {
             Some(dots) => draft.apply_over(put, dots)?,
             None => draft.apply_beside(put)?,
         };
     }
-    expire_with_last(draft).map(|()| left)
+    if !stays {
+        expire_with_last(draft)?;
+    }
+    Ok(left)
 }
 
 /// Removes values without tombstones. This also works on a full disk.
@@ -221,4 +281,21 @@ fn expire_with_last(draft: &mut Draft<'_>) -> Result<(), ApplyOp> {
         draft.apply(&Op::Expire { at_ms, covers })?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn each_entry_survives_its_encoding(at: u64, origin: [u8; 8], expires_ms: Option<u64>, json: Vec<u8>) {
+            let id = EntryId::new(Hlc::from_bits(at), ReplicaId::from_bytes(origin));
+            let entry = BundledEntry { id, expires_ms, json: &json, written: id.at() };
+            let Op::Put(value) = entry.put() else { unreachable!() };
+            let read = BundledEntry::decode(id.at(), &value).unwrap();
+            assert_eq!((read.id, read.expires_ms, read.json), (id, expires_ms, entry.json));
+            assert!(BundledEntry::decode(id.at(), &json).is_none_or(|it| json.ends_with(it.json)));
+        }
+    }
 }

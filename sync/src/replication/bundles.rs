@@ -32,10 +32,18 @@ impl Replication {
             return;
         }
         let depth = bundle_depth(bundle.name()).and_then(|it| u8::try_from(it).ok());
+        let same = before
+            .iter()
+            .zip(&after)
+            .take_while(|it| it.0 == it.1)
+            .count();
         for (exists, ids, others) in [(0, &before, &after), (1, &after, &before)] {
             let mut digest = [BUNDLED[0]; 32];
             (digest[30], digest[31]) = (depth.unwrap_or_default(), exists);
-            let changed = ids.iter().filter(|it| others.binary_search(it).is_err());
+            let changed = ids
+                .iter()
+                .skip(same)
+                .filter(|it| others.binary_search(it).is_err());
             for key in changed.filter_map(|it| bundled_key(bundle, *it)) {
                 node.watch.report_here(&key, digest, &mut node.io);
                 if !has_all {
@@ -75,6 +83,11 @@ pub fn is_first_reader(Replication { node, .. }: &Replication, bundle: &Key) -> 
     let mut replicas = node.holdings.replicas(&bundle.position()).iter();
     replicas.find(|it| **it == node.io.me || node.io.peers.speaks(**it, Terms::V6))
         == Some(&node.io.me)
+}
+
+/// Whether a listing may name bundles that it lacked at the last call.
+pub fn take_new_bundles(Replication { node, .. }: &mut Replication) -> bool {
+    core::mem::take(&mut node.has_new_bundles) || !node.storage.is_named()
 }
 
 /// Returns the deadline that a key would get now from its namespace.

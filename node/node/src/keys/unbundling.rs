@@ -1,21 +1,19 @@
 //! Moves entries from [bundles](super::bundles) to their own keys: before a write, so that the
 //! history and the rules of keys apply, and for members and linked meshes of release 0.2.0.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use meshwork_crdt::{CausalContext, Hlc};
+use meshwork_crdt::{CausalContext, Hlc, Object};
 use meshwork_sync::internals::{
-    BundledEntry, add_to_bundle, bundle_values, bundled_entries, bundles_around, is_bundle,
-    is_first_reader, remove_from_bundle,
+    BundledEntry, add_to_bundle, bundle_values, bundles_around, is_bundle, is_first_reader,
+    remove_from_bundle, take_new_bundles,
 };
 use meshwork_sync::{
     EntryId, Expires, Key, Level, List, ReadError, StoreFailure, Terms, WorkFunction, WriteError,
 };
 use tokio::time::{sleep, timeout};
 
-use super::bundles::FoundBundle;
 use super::change_of;
 use super::names::Names;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -59,7 +57,7 @@ impl Mesh {
             let bury = WorkFunction::new(move |draft| {
                 add_to_bundle(draft, [tombstone].into_iter()).map(drop)
             });
-            let buried = match self.copy_entry(&bundle, key.clone(), options).await {
+            let buried = match self.copy_entry(key.clone(), entry, options).await {
                 Ok(()) | Err(RequestError::Refused(WriteError::Timeout { .. })) => {
                     self.write_moved(&bundle.key, bury, options).await
                 }
@@ -106,25 +104,30 @@ impl Mesh {
             return (!bundle.found.stale).then_some(());
         }
         let entries = bundle.entries(|_| true).into_iter();
-        let copies = Vec::from_iter(entries.map(|it| self.copy_entry(&bundle, it.0, options)));
+        let copies = Vec::from_iter(entries.map(|it| self.copy_entry(it.0, it.1, options)));
         try_join_all(copies).await.ok()?;
         let copied = bundle.found.object.version().clone();
         let remove = WorkFunction::new(move |draft| remove_from_bundle(draft, &copied));
         self.write_moved(&bundle.key, remove, options).await.ok()
     }
 
-    async fn copy_entry(
-        &self,
-        bundle: &Arc<FoundBundle>,
-        key: Key,
-        options: Options,
-    ) -> MoveResult {
-        let (bundle, id) = (Arc::clone(bundle), EntryId::of_key(&key));
+    async fn copy_entry(&self, key: Key, entry: Object, options: Options) -> MoveResult {
+        let id = EntryId::of_key(&key);
         let copy = WorkFunction::new(move |draft| {
-            let entry = bundled_entries(&bundle.found.object, |it| Some(it) == id).pop();
-            entry
-                .filter(|_| !draft.object().has_value())
-                .map_or(Ok(()), |it| it.write_alone(draft))
+            let (value, expires_ms) = (
+                entry.as_register().and_then(|it| it.siblings().next()),
+                entry.expires_ms(),
+            );
+            match id.zip(value).filter(|_| !draft.object().has_value()) {
+                Some((id, (_, written, json))) => BundledEntry {
+                    id,
+                    expires_ms,
+                    json,
+                    written,
+                }
+                .write_alone(draft),
+                None => Ok(()),
+            }
         });
         self.write_moved(&key, copy, options).await
     }
@@ -145,13 +148,23 @@ impl Mesh {
         let Some(mut members) = self.running.contents.as_ref().map(|it| it.follow_members()) else {
             return std::future::pending().await;
         };
+        let mut is_due = true;
         loop {
             while self.all_read_bundles().await? {
                 members.changed().await.ok()?;
             }
             sleep(NEWS_SPREAD).await;
             // Members that were offline, and restores, may bring further bundles.
-            let minutes = Box::pin(self.unbundle_all()).await.map_or(1, |()| 30);
+            let has_new = self
+                .call(|node, _| take_new_bundles(node.replication_mut()))
+                .await?;
+            let found = match is_due || has_new {
+                true => Box::pin(self.unbundle_all()).await,
+                false => Some(0),
+            };
+            // A listing lacks the bundles that are not durable yet.
+            is_due = has_new || found != Some(0);
+            let minutes = found.map_or(1, |_| 30);
             let upgraded = async {
                 while self.all_read_bundles().await == Some(false)
                     && members.changed().await.is_ok()
@@ -161,9 +174,10 @@ impl Mesh {
         }
     }
 
-    async fn unbundle_all(&self) -> Option<()> {
+    /// Returns the number of bundles that this node had.
+    async fn unbundle_all(&self) -> Option<usize> {
         let options @ Options { level, timeout } = Options::level(Level::Local);
-        let (mut after, mut result) = (None, Some(()));
+        let (mut after, mut result, mut found) = (None, Some(()), 0);
         loop {
             let list = List {
                 prefix: None,
@@ -179,6 +193,7 @@ impl Mesh {
                 let mut names = Names::new(self.clone(), &namespace, "", options).stored();
                 while !is_strong && let Some(key) = names.next().await.ok()? {
                     let asked = key.clone();
+                    found += usize::from(is_bundle(&key));
                     if is_bundle(&key)
                         && !self.all_read_bundles().await?
                         && self
@@ -191,7 +206,7 @@ impl Mesh {
             }
             after = page.next;
             if after.is_none() {
-                return result;
+                return result.map(|()| found);
             }
         }
     }

@@ -11,7 +11,16 @@ use crate::open::open_engine;
 use crate::{EngineKind, Group, Records, Settled, StoreConfig};
 
 const RECORDS: u32 = 40_000;
-const VALUE: [u8; 256] = [7; 256];
+
+/// Returns bytes that a table cannot compress.
+fn noise(seed: &[u8], length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new()
+        .update(seed)
+        .finalize_xof()
+        .fill(&mut bytes);
+    bytes
+}
 
 #[test]
 fn removed_records_give_back_their_disk_at_rest() {
@@ -31,7 +40,13 @@ fn removed_records_give_back_their_disk_at_rest() {
             engine.commit(&group).unwrap();
         }
     };
-    of(&|batch, number| batch.put(Space::Objects, number.to_be_bytes(), VALUE));
+    of(&|batch, number| {
+        batch.put(
+            Space::Objects,
+            number.to_be_bytes(),
+            noise(&number.to_be_bytes(), 256),
+        )
+    });
     of(&|batch, number| {
         if number % 1_000 != 0 {
             batch.delete(Space::Objects, number.to_be_bytes());
@@ -74,10 +89,7 @@ fn a_few_long_records_that_were_removed_give_back_their_disk_after_a_restart_too
     let engine = open();
     for number in 0..40_u8 {
         let mut batch = Batch::default();
-        let photo: Vec<u8> = (0..LONG)
-            .map(|at| (at * at / 7).to_le_bytes()[0] ^ number)
-            .collect();
-        batch.put(Space::Meta, [number], photo);
+        batch.put(Space::Meta, [number], noise(&[number], LONG));
         commit(&*engine, batch);
     }
     let mut batch = Batch::default();
@@ -118,14 +130,7 @@ fn deleted_records_leave_a_disk_without_room_for_the_live_records() {
     let folder = tempfile::tempdir().unwrap();
     let open = || open_engine(folder.path(), &config(EngineKind::Fjall)).unwrap();
     let (engine, files) = (open(), folder.path().join("fjall"));
-    let value = |key: [u8; 2]| {
-        let mut bytes = vec![0; 20_000];
-        blake3::Hasher::new()
-            .update(&key)
-            .finalize_xof()
-            .fill(&mut bytes);
-        bytes
-    };
+    let value = |key: [u8; 2]| noise(&key, 20_000);
     let keys = |table: u8| (0..40_u8).map(move |number| [table, number]);
     // Without any room, each batch becomes a table, and none is merged.
     let write_table = |change: &dyn Fn(&mut Batch)| {

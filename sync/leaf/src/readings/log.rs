@@ -288,7 +288,10 @@ impl ReadingLog {
     ) -> io::Result<(ReadingBatch, u64)> {
         let first = self.segments.range(..=from).next_back();
         let (first, end) = (first.map_or(from, |it| *it.0), self.end_of_segment(from));
-        let readings = frames(store, self.id(first))?.filter_map(|frame| match frame {
+        // A live reading is the last of its segment, so the earlier frames are not decoded.
+        let is_due = |it: &LogFrame| !matches!(it, LogFrame::Reading(it) if it.number < from);
+        let due = Vec::from_iter(frames(store, self.id(first))?.rev().take_while(is_due));
+        let readings = due.into_iter().rev().filter_map(|frame| match frame {
             LogFrame::Reading(mut it) if (from..end).contains(&it.number) => {
                 let times = &self.progress.times;
                 if times.is_estimated(it.number) && it.json.len() < READING_BYTES_MAX {
