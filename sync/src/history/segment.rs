@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::state::{At, PastRecord, weigh};
 use crate::key::Key;
 use crate::records::{self, meta};
+use crate::storage::position_map::rank;
 
 /// The index of a segment. It stays in memory, with eight bytes for each state.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -116,8 +117,11 @@ impl Segment {
         let mut slots: Vec<u16> = if self.is_unsorted {
             self.entries.iter().filter_map(slot).collect()
         } else {
-            let start = self.entries.partition_point(|it| *it < first);
-            self.entries.iter().skip(start).map_while(slot).collect()
+            // A binary search would miss the processor's cache at most of its steps.
+            let (before, _) = self.entries.split_at(rank(first, self.len()));
+            let start = before.iter().rposition(|it| *it < first).unwrap_or(0);
+            let rest = self.entries.iter().skip(start);
+            rest.skip_while(|it| **it < first).map_while(slot).collect()
         };
         slots.dedup();
         slots

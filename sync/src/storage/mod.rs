@@ -31,6 +31,7 @@ pub(crate) mod objects;
 pub(crate) mod packing;
 #[cfg(feature = "planted")]
 pub(crate) mod planted;
+pub(crate) mod position_map;
 pub(crate) mod reservation;
 pub(crate) mod seen;
 mod weighing;
@@ -108,7 +109,8 @@ impl Storage {
     /// Copies the long-lived data if the node is idle after many objects or cached copies have left
     /// the memory. `dropped` is the number of cached copies that were dropped so far.
     pub(crate) fn pack_at_rest(&mut self, dropped: u64, io: &Io) -> bool {
-        let is_due = self.packing.is_due(self.objects.left() + dropped);
+        let left = self.objects.left + dropped;
+        let is_due = self.packing.is_due(left, self.objects.evicted);
         if is_due {
             self.objects.clear_cache(&io.journal);
             self.index.pack();

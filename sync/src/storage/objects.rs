@@ -6,14 +6,13 @@
 //! proportional to its delta, and the cost of a read to the object.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use meshwork_crdt::{Limits, Object, ReplicaId};
 use meshwork_dht::{Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 
-use crate::bundle::{bundled_ids, is_bundle};
+use crate::bundle::is_due_for_base;
 use crate::io::journal::Journal;
 use crate::io::tasks::Applied;
 use crate::key::Key;
@@ -26,6 +25,7 @@ use crate::storage::joined_deltas::JoinedDeltas;
 use crate::storage::lost_bases::{LostBases, MissingBase};
 use crate::storage::names;
 use crate::storage::next_kept::NextKept;
+use crate::storage::position_map::PositionMap;
 use crate::store::{ReadStore, Space, Store, scan_slots};
 
 /// The cache of objects. An entry that is not durable yet is never evicted, because the store does
@@ -34,7 +34,7 @@ use crate::store::{ReadStore, Space, Store, scan_slots};
 pub(crate) struct Objects {
     /// The replica id of this store.
     pub(super) own: ReplicaId,
-    pub(super) entries: BTreeMap<Position, CachedObject>,
+    pub(super) entries: PositionMap<CachedObject>,
     /// Each entry with the number of the use for which it was queued. An entry that was used since
     /// then moves to the end of the queue instead of being evicted.
     pub(super) by_use: VecDeque<(u64, Position)>,
@@ -51,6 +51,8 @@ pub(crate) struct Objects {
     pub(super) buried: Partitions,
     /// The number of entries that have left the cache so far.
     pub(super) left: u64,
+    /// The evicted entries among them, except for files, which a sync does not read again.
+    pub(super) evicted: u64,
     pub(super) lost_bases: LostBases,
 }
 
@@ -87,7 +89,6 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 2 << 10;
 
 /// A base may have this number of deltas, and one more for each [`BYTES_PER_DELTA`] of its size.
 const LOG_RECORDS_MAX: usize = 4_096;
-const BUNDLE_DELTAS_MAX: u64 = 7;
 
 /// The share of each delta in the cost of rewriting a large base.
 pub(crate) const BYTES_PER_DELTA: usize = 256;
@@ -96,7 +97,7 @@ impl Objects {
     pub(crate) const fn new(own: ReplicaId, bytes_max: usize) -> Self {
         Self {
             own,
-            entries: BTreeMap::new(),
+            entries: PositionMap::new(),
             by_use: VecDeque::new(),
             next_use: 0,
             bytes: 0,
@@ -105,6 +106,7 @@ impl Objects {
             absent: None,
             buried: Partitions::new(),
             left: 0,
+            evicted: 0,
             lost_bases: LostBases::new(),
         }
     }
@@ -348,19 +350,14 @@ impl Objects {
         Ok(())
     }
 
-    /// The number of objects that have left the cache so far.
-    pub(crate) const fn left(&self) -> u64 {
-        self.left
-    }
-
     /// Drops all entries that are durable.
     pub(crate) fn clear_cache(&mut self, journal: &Journal) {
         self.entries
-            .retain(|_, entry| !journal.is_durable(entry.batch));
+            .retain(|entry| !journal.is_durable(entry.batch));
         self.bytes = self
             .entries
-            .values()
-            .map(|entry| entry.bytes(self.bytes_max))
+            .range(None, None)
+            .map(|(_, entry)| entry.bytes(self.bytes_max))
             .sum();
         self.drop_old_places();
         self.by_use.shrink_to_fit();
@@ -377,10 +374,8 @@ impl Objects {
         from: Option<Position>,
         to: Option<Position>,
     ) -> impl Iterator<Item = (Position, [u8; 32])> + '_ {
-        let from = from.map_or(Bound::Unbounded, Bound::Excluded);
-        let to = to.map_or(Bound::Unbounded, Bound::Included);
         self.entries
-            .range((from, to))
+            .range(from, to)
             .map(|(position, entry)| (*position, entry.mark.digest))
     }
 
@@ -449,6 +444,7 @@ impl Objects {
                 continue;
             };
             if entry.last_use == use_number && journal.is_durable(entry.batch) {
+                self.evicted += u64::from(!entry.is_file());
                 self.forget(&position);
             } else {
                 passed_over += usize::from(!journal.is_durable(entry.batch));
@@ -491,14 +487,15 @@ impl CachedObject {
     pub(crate) fn bytes(&self, cache_bytes: usize) -> usize {
         let replicas = self.object.version().replicas().len();
         let bytes = self.encoded_bytes() + ENTRY_BYTES + replicas * REPLICA_BYTES;
-        let value = self
-            .object
-            .as_register()
-            .and_then(|register| register.latest());
-        match value.is_some_and(|value| value.starts_with(&FILE_MARK)) {
+        match self.is_file() {
             true => bytes.saturating_mul((cache_bytes / FILES_BYTES_MAX).max(1)),
             false => bytes,
         }
+    }
+
+    fn is_file(&self) -> bool {
+        let value = self.object.as_register().and_then(|it| it.latest());
+        value.is_some_and(|value| value.starts_with(&FILE_MARK))
     }
 
     /// The size of the object on disk, to which the limit on objects applies.
@@ -510,10 +507,7 @@ impl CachedObject {
         // A tombstone replaces the records of the value, which frees their space.
         let small =
             self.next_seq == 0 || self.base_bytes <= WHOLE_BYTES_MAX || !self.object.has_value();
-        // A bundle keeps its last deltas for good, and no value of a deleted entry.
-        let small = small
-            || is_bundle(&self.key)
-                && (self.next_seq > BUNDLE_DELTAS_MAX || bundled_ids(&self.key, delta).is_empty());
+        let small = small || is_due_for_base(&self.key, [&self.object, delta], self.next_seq);
         let delta = if small { Vec::new() } else { delta.encode() };
         let log_bytes = self.log_bytes + delta.len();
         let records_max = LOG_RECORDS_MAX + self.base_bytes / BYTES_PER_DELTA;

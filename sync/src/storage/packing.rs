@@ -11,7 +11,7 @@
 pub(super) struct Packing {
     /// The number at the last check.
     looked_at: u64,
-    /// The number when the remaining data was copied last.
+    /// The number when the remaining data was copied last, without evicted objects.
     packed: u64,
 }
 
@@ -25,12 +25,15 @@ const QUIET_MAX: u64 = 256;
 impl Packing {
     /// Whether the long-lived data is to be copied now: many objects or cached copies have left the
     /// memory, and few are still leaving. `left` is the number of departures so far.
-    pub(super) fn is_due(&mut self, left: u64) -> bool {
+    ///
+    /// The `evicted` among them have freed no memory, because other objects took their place. A
+    /// store that exceeds its cache thus keeps the cache during a pause.
+    pub(super) fn is_due(&mut self, left: u64, evicted: u64) -> bool {
         let is_quiet = left - self.looked_at <= QUIET_MAX;
         self.looked_at = left;
-        let is_due = is_quiet && left - self.packed >= LEFT_MIN;
+        let is_due = is_quiet && left - evicted - self.packed >= LEFT_MIN;
         if is_due {
-            self.packed = left;
+            self.packed = left - evicted;
         }
         is_due
     }

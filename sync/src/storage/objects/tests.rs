@@ -5,6 +5,7 @@ use meshwork_crdt::{Dot, Hlc, Merges, Op, ReplicaId, Stamp};
 use super::*;
 
 use crate::output::Output;
+use crate::storage::packing::Packing;
 use crate::tests::Disk;
 
 impl Disk {
@@ -173,6 +174,24 @@ fn reads_alone_keep_the_cache_within_its_bound() {
         let entry = objects.load(&disk, &journal, &key.position()).unwrap();
         assert!(entry.is_some());
         assert!(objects.bytes <= 5_000 + 1_200, "{}", objects.bytes);
+    }
+}
+
+#[test]
+fn an_idle_node_drops_its_cache_after_removals_but_not_after_evictions() {
+    let (mut objects, journal, mut packing) = (objects(), Journal::new(), Packing::default());
+    for removes in [false, true] {
+        for number in 0..8_000_u32 {
+            let key = Key::new("n", &number.to_be_bytes()).unwrap();
+            objects.insert(key.position(), CachedObject::absent(key.clone()));
+            objects.evict(&journal);
+            if removes {
+                objects.forget(&key.position());
+            }
+        }
+        assert!(objects.left > 5_000);
+        assert!(!packing.is_due(objects.left, objects.evicted), "busy");
+        assert_eq!(packing.is_due(objects.left, objects.evicted), removes);
     }
 }
 
