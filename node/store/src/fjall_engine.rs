@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 use std::time::Duration;
 use std::{io, thread};
 
+use fjall::config::{CompressionPolicy, PartitioningPolicy};
 use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError,
     OwnedWriteBatch, PersistMode,
@@ -21,6 +22,7 @@ use super::committer::KEY_BYTES_MAX;
 use super::engine::{CommitGroup, Engine, EngineLoad, ReadEngine, Settled, catch_panic};
 use super::fjall_brake::{Brake, Due};
 use super::fjall_freed::FreedRecords;
+use super::fjall_lookup::MemtableFilter;
 use super::fjall_memtables::SealedMemtables;
 use super::fjall_prefill::JournalPrefill;
 use super::fjall_reclaim::{RUNS_UNAIDED_MAX, TableSurvey, evacuate, may_add_table};
@@ -51,6 +53,7 @@ pub struct FjallEngine {
 pub(super) struct OpenDatabase {
     background: Background,
     spaces: BTreeMap<Space, Keyspace>,
+    objects_filter: MemtableFilter,
     pub(super) memtables: SealedMemtables,
     pub(super) database: Database,
 }
@@ -214,9 +217,11 @@ impl Engine for FjallEngine {
         }
         let guard = self.read();
         let open = guard.as_ref().ok_or_else(CommitGroup::closed)?;
+        // The filter of the memtable relies on this lock, too.
+        let mut brake = self.brake.lock();
         match catch_panic(|| open.commit(group)) {
             Ok(Ok(())) => {
-                self.brake.lock().committed(open, group);
+                brake.committed(open, group);
                 self.freed.note(group);
                 self.growth.note(&self.folder, group);
                 if let Ok(mut prefill) = self.prefill.try_lock() {
@@ -239,7 +244,11 @@ impl Engine for FjallEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, ReadEngine> {
         let guard = self.read();
         let open = guard.as_ref().ok_or_else(ReadEngine::closed)?;
-        catch_panic(|| open.space(space).get(key))
+        let get = || match space == Space::Objects {
+            true => open.objects_filter.get(open.space(space), key),
+            false => open.space(space).get(key),
+        };
+        catch_panic(get)
             .map_err(|reason| ReadEngine::Failed { reason })?
             .map(|value| value.map(|bytes| bytes.to_vec()))
             .map_err(|error| read_failure(&error))
@@ -417,16 +426,13 @@ impl OpenDatabase {
             .journal_compression(CompressionType::None)
             .manual_journal_persist(true)
             .open()?;
-        let options = || {
-            KeyspaceCreateOptions::default()
-                .max_memtable_size(MEMTABLE_BYTES_MAX)
-                .manual_journal_persist(true)
-        };
-        let keyspace = |space: Space| Ok((space, database.keyspace(space.name(), options)?));
+        let keyspace =
+            |space: Space| Ok((space, database.keyspace(space.name(), keyspace_options)?));
         let spaces: fjall::Result<_> = Space::ALL.into_iter().map(keyspace).collect();
         Ok(Self {
             background,
             spaces: spaces?,
+            objects_filter: MemtableFilter::default(),
             memtables: SealedMemtables::default(),
             database,
         })
@@ -487,6 +493,12 @@ impl OpenDatabase {
     }
 
     fn commit(&self, group: &Group) -> fjall::Result<()> {
+        // A resting engine has no filter, because its evacuations bypass this function.
+        if self.background == Background::Works {
+            let objects = group.changes().filter(|it| it.0 == Space::Objects);
+            self.objects_filter
+                .add(self.space(Space::Objects), objects.map(|it| it.1));
+        }
         let mut batch = self.durable_batch();
         for (space, key, value) in group.changes() {
             match value {
@@ -525,6 +537,19 @@ impl std::fmt::Debug for OpenDatabase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Open").finish_non_exhaustive()
     }
+}
+
+/// The options of a new keyspace, which `fjall` stores with it.
+///
+/// Merged tables have partitioned indexes and filters. A whole index can exceed its shard of the
+/// block cache, of which there are four for each processor, and is then loaded for every read.
+pub(super) fn keyspace_options() -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(MEMTABLE_BYTES_MAX)
+        .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+        .manual_journal_persist(true)
+        .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
+        .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
 }
 
 /// Returns the end of the keys with a prefix. Searching for the next existing key instead would

@@ -39,6 +39,7 @@ mod fjall_creation;
 mod fjall_engine;
 mod fjall_freed;
 mod fjall_journal;
+mod fjall_lookup;
 mod fjall_memtables;
 mod fjall_prefill;
 mod fjall_reclaim;
