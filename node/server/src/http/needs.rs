@@ -58,6 +58,8 @@ impl ApiRoute {
     /// Returns the right that the node itself needs, if it is a limited member.
     pub(super) fn need_of_node(&self, uri: &Uri) -> Result<Need, DoorFailure> {
         match self.right {
+            // Voters would answer a grant for all queues, with which a token gets no list.
+            _ if self.path == "/v1/queues" => self.need(uri),
             // These routes concern the node itself, or the engine checks each of their keys.
             RouteRight::Machine | RouteRight::Everywhere(Right::Read | Right::Write) => Ok(None),
             _ if self.path == "/v1/sync" => Ok(None),
