@@ -186,7 +186,9 @@ fn child_surprises_sled() {
         let (stored, failure) = (0..)
             .find_map(|key| Some((key, engine.commit(&group(key, bytes)).err()?)))
             .unwrap();
-        if bytes < 200_000 {
+        // After a value file has failed, a thread of `sled` cancels the batch in the log. If that
+        // write fails in time, too, `sled` is not stuck, and has to recover as for a short value.
+        if bytes < 200_000 || matches!(failure, CommitGroup::Full) {
             assert!(matches!(failure, CommitGroup::Full), "{failure}");
             engine.rest().unwrap();
         } else {
