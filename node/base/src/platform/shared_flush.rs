@@ -74,7 +74,38 @@ const fn open_disk(_: &Path) -> Option<FlushDisk> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::sync_channel;
+    use std::time::{Duration, Instant};
+
     use super::*;
+
+    #[test]
+    fn a_write_during_a_flush_needs_the_next_flush_and_sees_its_failure() {
+        const PATIENCE: Duration = Duration::from_secs(30);
+        let ((begin, begun), (end, results)) = (sync_channel(2), sync_channel(2));
+        let shared = SharedFlush::with(Box::new(move || {
+            begin.send(()).unwrap();
+            results.recv_timeout(PATIENCE).unwrap()
+        }));
+        let fill_round = || [(); THREADS_MIN].map(|()| Arc::clone(&shared.next.lock()));
+        let waiting = || Arc::strong_count(&shared.next.lock());
+        let is_durable = || shared.flush(|| Err(io::Error::other("file"))).is_ok();
+        std::thread::scope(|scope| {
+            let (_first, early) = (fill_round(), scope.spawn(is_durable));
+            begun.recv_timeout(PATIENCE).unwrap();
+            let (_second, before, began) = (fill_round(), waiting(), Instant::now());
+            let late = scope.spawn(is_durable);
+            while waiting() == before {
+                assert!(began.elapsed() < PATIENCE);
+                std::thread::yield_now();
+            }
+            assert!(!early.is_finished());
+            end.send(Ok(())).unwrap();
+            end.send(Err(io::Error::other("disk"))).unwrap();
+            assert_eq!([early, late].map(|it| it.join().unwrap()), [true, false]);
+            assert_eq!(begun.try_iter().count(), 1);
+        });
+    }
 
     #[test]
     fn waiting_threads_share_one_flush_until_it_fails() {

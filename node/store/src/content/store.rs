@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use data_encoding::HEXLOWER;
 use meshwork_base::internals::SharedFlush;
 use meshwork_base::locked::Locked;
+use meshwork_base::platform::sync_folder;
 use tokio::sync::watch;
 
 use super::disk::{ContentDisk, ContentFile, MachineDisk};
@@ -225,15 +226,14 @@ impl ContentStore {
     /// Whether this node durably has all of a content. This is false while a file is being written
     /// that will refer to it.
     pub fn has_whole(&self, id: ContentId) -> bool {
-        if self.pins.lock().pinned.contains_key(&id) {
-            return false;
-        }
         let open = self.open.lock().get(&id).and_then(Weak::upgrade);
         let is_whole = true;
-        open.map_or_else(
+        let is_stored = open.map_or_else(
             || self.used_at(ListedContent { id, is_whole }).is_some(),
             |open| open.is_whole(),
-        )
+        );
+        // An upload pins its content until the name is durable, so this check comes last.
+        is_stored && !self.pins.lock().pinned.contains_key(&id)
     }
 
     /// Returns the number of bytes that this node has of a content.
@@ -370,6 +370,13 @@ impl ContentStore {
             .upgrade()
             .or_else(open)
             .inspect(|it| *known = Arc::downgrade(it))
+    }
+
+    /// Makes the name of a complete content durable. A simulated disk has no separate step for this.
+    pub(super) fn flush_name(&self, id: ContentId) -> io::Result<()> {
+        let path = self.paths(id).whole;
+        let folder = path.parent().filter(|_| self.shared_flush.is_some());
+        folder.map_or(Ok(()), sync_folder)
     }
 
     /// Lets `move_to` place the file of a complete content. Present users keep the partial file.

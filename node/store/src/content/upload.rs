@@ -284,7 +284,11 @@ impl NewContent {
         let content = self.store.pin(id);
         let known = self.store.find(id)?;
         // A user may upload a file again because the disk has damaged its content.
-        if known.is_none_or(|known| known.verify(0..id.shape().groups()).is_err()) {
+        if let Some(known) = known.filter(|it| it.verify(0..id.shape().groups()).is_ok()) {
+            // The download or the copy that wrote this file may still wait for its flush.
+            known.flush()?;
+            self.store.flush_name(id)?;
+        } else {
             self.append_pages(id.shape(), &tree.above)?;
             let (file, from) = (&*self.data.raw, &self.files.data);
             self.store.take_in(id, |to| match &self.shared_flush {

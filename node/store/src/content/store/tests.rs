@@ -271,6 +271,30 @@ fn a_file_of_the_user_is_copied_into_the_store_and_from_it() {
 }
 
 #[test]
+fn a_duplicate_upload_flushes_the_bytes_of_a_running_download() {
+    let (from, mut to, bytes) = (Disk::new(), Disk::new(), content(50_000));
+    let id = from.upload(&bytes);
+    let source = from.store.find(id).unwrap().unwrap();
+    let fetched = to.store.find_or_create(id).unwrap();
+    fetch(&source, &fetched, 0..id.shape().groups());
+    to.upload(&bytes);
+    to.restart();
+    assert!(to.store.has_whole(id));
+}
+
+#[test]
+#[cfg(unix)]
+fn a_duplicate_upload_fails_unless_the_name_of_its_content_is_flushed() {
+    let (disk, bytes) = (Disk::new(), content(50_000));
+    let id = disk.upload(&bytes);
+    let _open = disk.store.find(id).unwrap();
+    fs::remove_dir_all(disk.store.paths(id).whole.parent().unwrap()).unwrap();
+    let mut new = disk.store.receive(None).unwrap();
+    new.write(&bytes).unwrap();
+    assert!(matches!(new.finish(), Err(StoreContent::Io(_))));
+}
+
+#[test]
 fn a_content_is_copied_while_a_flush_renames_its_file() {
     let (from, to) = (Disk::new(), Disk::new());
     let bytes = content(200_000);
