@@ -15,7 +15,7 @@ pub(crate) struct Ledger {
     /// Rules with fewer names in braces come first, and override later rules for the same account.
     pub(crate) rules: Vec<QuotaRule>,
     /// The accounts by prefix. A project without a rule has an account for its keys alone.
-    pub(super) accounts: BTreeMap<(u128, Vec<u8>), Account>,
+    pub(super) accounts: BTreeMap<Vec<u8>, Account>,
     /// The partitions of this node at the beginning of the last count.
     pub(crate) placed: Partitions,
     /// The number of replicas of a partition.
@@ -170,7 +170,7 @@ impl Ledger {
         column: Column,
         next: impl FnOnce(Weight) -> Weight,
     ) {
-        let account = self.accounts.entry(sort_key(prefix)).or_default();
+        let account = self.accounts.entry(prefix.to_vec()).or_default();
         account.set(column, next(account.sum(column)));
         if matches!(column, Column::Placed | Column::Past)
             && !self.followers.is_empty()
@@ -180,7 +180,7 @@ impl Ledger {
             self.has_work = true;
         }
         if account.sums.is_empty() {
-            self.accounts.remove(&sort_key(prefix));
+            self.accounts.remove(prefix);
         }
     }
 
@@ -188,7 +188,7 @@ impl Ledger {
     pub(crate) fn announce_changes(&mut self) {
         let changed = BTreeSet::from_iter(self.changed.drain(..));
         for prefix in &changed {
-            if let Some(account) = self.accounts.get_mut(&sort_key(prefix)) {
+            if let Some(account) = self.accounts.get_mut(prefix) {
                 account.is_changed = false;
             }
         }
@@ -210,8 +210,7 @@ impl Ledger {
             .accounts
             .iter()
             .filter(|it| it.1.sum(column) != it.1.sum(counted));
-        for (prefix, sum) in Vec::from_iter(differing.map(|it| (it.0.1.clone(), it.1.sum(counted))))
-        {
+        for (prefix, sum) in Vec::from_iter(differing.map(|it| (it.0.clone(), it.1.sum(counted)))) {
             self.update(&prefix, column, |_| sum);
         }
         self.clear(counted);
@@ -219,13 +218,13 @@ impl Ledger {
 
     pub(crate) fn add_follower(&mut self, peer: NodeId) {
         self.followers
-            .insert(peer, self.accounts.keys().map(|it| it.1.clone()).collect());
+            .insert(peer, self.accounts.keys().cloned().collect());
         self.has_work = true;
     }
 
     /// The part of an account that this node holds as a replica.
     pub(crate) fn own_part(&self, prefix: &[u8]) -> Weight {
-        let account = self.accounts.get(&sort_key(prefix));
+        let account = self.accounts.get(prefix);
         account
             .map(|it| it.sum(Column::Placed) + it.sum(Column::Past))
             .unwrap_or_default()
@@ -233,7 +232,7 @@ impl Ledger {
 
     pub(super) fn total(&self, prefix: &[u8]) -> Weight {
         self.accounts
-            .get(&sort_key(prefix))
+            .get(prefix)
             .map(|it| it.total(self.copies))
             .unwrap_or_default()
     }
@@ -242,9 +241,9 @@ impl Ledger {
         &'a self,
         prefix: &'a [u8],
     ) -> impl Iterator<Item = (&'a [u8], Weight)> {
-        let found = self.accounts.range(sort_key(prefix)..);
-        let found = found.take_while(move |it| it.0.1.starts_with(prefix));
-        found.map(|((_, prefix), it)| (prefix.as_slice(), it.total(self.copies)))
+        let found = self.accounts.range(prefix.to_vec()..);
+        let found = found.take_while(move |it| it.0.starts_with(prefix));
+        found.map(|(prefix, it)| (prefix.as_slice(), it.total(self.copies)))
     }
 
     /// The number of projects with a key, if the account is that of an owner.
@@ -253,12 +252,6 @@ impl Ledger {
             |it: &(&[u8], Weight)| it.1.keys > 0 && project_of(account, it.0) == Some(it.0);
         is_home(account).then(|| self.below(account).filter(is_project).count() as u64)
     }
-}
-
-/// Sorts as the prefix does. Its first bytes are inline, so that a search follows few pointers.
-pub(super) fn sort_key(prefix: &[u8]) -> (u128, Vec<u8>) {
-    let head = core::array::from_fn(|at| prefix.get(at).copied().unwrap_or(0));
-    (u128::from_be_bytes(head), prefix.to_vec())
 }
 
 pub(super) fn path_of(key: &Key) -> Vec<u8> {

@@ -10,7 +10,7 @@ use meshwork_membership::Time;
 use crate::key::Key;
 use crate::message::policy::is_own;
 use crate::quota::error::{OverQuota, QuotaKind};
-use crate::quota::ledger::{Column, Ledger, accounts_of, path_of, sort_key};
+use crate::quota::ledger::{Column, Ledger, accounts_of, path_of};
 use crate::quota::rules::{QuotaLimits, project_of};
 use crate::quota::weight::{Weight, signed, unsigned};
 use crate::violation::WriteCheck;
@@ -129,11 +129,8 @@ impl Ledger {
                 used.with_remains(),
                 change.with_remains(),
             )?;
-            // Each project has a key, so fewer keys than the quota need no count.
             if change.keys > 0
-                && limits
-                    .projects
-                    .is_some_and(|max| unsigned(used.keys) >= max)
+                && limits.projects.is_some()
                 && project_of(account, &path).is_some_and(|it| self.total(it).keys <= 0)
             {
                 let projects = signed(self.projects(account).unwrap_or(0));
@@ -249,7 +246,7 @@ impl Ledger {
     pub(crate) fn largest(&self, prefix: &[u8], count: usize, free: u64) -> Vec<AccountUsage> {
         let has_rule = |account: &[u8]| accounts_of(&self.rules, account).any(|it| it == account);
         let mut found = Vec::from_iter(self.below(prefix).filter(|it| has_rule(it.0)));
-        if has_rule(prefix) && !self.accounts.contains_key(&sort_key(prefix)) {
+        if has_rule(prefix) && !self.accounts.contains_key(prefix) {
             found.push((prefix, Weight::default()));
         }
         found.sort_by_key(|it| Reverse(it.1.with_remains()));
