@@ -6,12 +6,15 @@
 use core::ops::Range;
 
 use meshwork_sync::{Key, Prefix};
+use serde::{Deserialize, Serialize};
 
 use crate::command::{Condition, KeyOp, Owner, Transaction};
 
 pub(crate) const QUEUES: &str = "meshwork.queues";
 pub(crate) const SAGAS: &str = "meshwork.sagas";
 pub(crate) const IDS: &str = "meshwork.ids";
+/// The first byte in the record of a pack, which counts jobs and has no payload.
+const PACKED: u8 = 2;
 /// The lane of the sagas that voters run.
 const CALLS: &str = "=calls";
 
@@ -30,14 +33,24 @@ type GuestStep<'a> = (
     u64,
 );
 
-/// The stored actions, without those that change keys with the rights of their runner.
-#[derive(serde::Deserialize)]
-#[expect(dead_code, reason = "only the form is checked")]
+/// The stored actions. The last two change keys with the rights of their runner.
+#[derive(Serialize, Deserialize)]
 enum GuestAction {
     Call(String, String, Vec<(String, String)>),
     Run(Vec<String>),
     Code,
     Ask(String),
+    Decide(Transaction),
+    Write(Vec<(Key, GuestWrite)>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum GuestWrite {
+    Put(Vec<u8>),
+    Add(i64),
+    Insert(Vec<u8>),
+    Remove(Vec<u8>),
+    Delete,
 }
 
 fn parts(name: &[u8]) -> Vec<&str> {
@@ -72,12 +85,67 @@ pub(crate) fn granted_name(records: &Prefix) -> Option<Prefix> {
     })
 }
 
+/// Whether records may include jobs or actions, which a token sees only as a worker.
+pub(crate) fn covers_work(records: &Prefix) -> bool {
+    !matches!(
+        (records.namespace.as_str(), parts(&records.name).as_slice()),
+        (QUEUES, [_, "max"])
+            | (
+                SAGAS,
+                ["open" | "ended" | "over", ..] | ["lane", _, "busy", ..]
+            )
+    )
+}
+
+/// Whether a status needs this listing. Other bounds would allow a search for the names of groups.
+pub(crate) fn lists_status(records: &Prefix, after: Option<&Key>) -> bool {
+    match (records.namespace.as_str(), parts(&records.name).as_slice()) {
+        (QUEUES, [_, "wait" | "later" | "failed", ""]) | (SAGAS, ["begun", ..]) => true,
+        (QUEUES, [_, ""] | [_, "busy", ""]) => after.is_none(),
+        _ => false,
+    }
+}
+
+/// Returns the part of a record that a status shows. A value of an unknown form becomes empty.
+pub(crate) fn redacted(key: &Key, value: &[u8]) -> Option<(Key, Vec<u8>)> {
+    let shown = match (key.namespace(), parts(key.name()).as_slice()) {
+        (QUEUES, [queue, "busy", ..]) => {
+            let key = Key::new(QUEUES, format!("{queue}/busy/").as_bytes()).ok()?;
+            return Some((key, value.to_vec()));
+        }
+        (QUEUES, _) if value.first() == Some(&PACKED) => Some(value.to_vec()),
+        (QUEUES, [_, "failed", _]) => without_group(value),
+        (SAGAS, ["begun", ..]) => without_actions(value),
+        _ => None,
+    };
+    Some((key.clone(), shown.unwrap_or_default()))
+}
+
+fn without_group(job: &[u8]) -> Option<Vec<u8>> {
+    let (mut head, rest) = postcard::take_from_bytes::<(u8, u64, u8, Option<&str>)>(job).ok()?;
+    head.3 = None;
+    Some([postcard::to_allocvec(&head).ok()?.as_slice(), rest].concat())
+}
+
+fn without_actions(begun: &[u8]) -> Option<Vec<u8>> {
+    let (mut saga, input) = postcard::from_bytes::<(GuestSaga<'_>, &str)>(begun).ok()?;
+    saga.2 = None;
+    for step in &mut saga.3 {
+        *step = (step.0, GuestAction::Code, None, Vec::new(), false, 0, 0);
+    }
+    postcard::to_allocvec(&(saga, input)).ok()
+}
+
+fn changes_keys(step: &GuestStep<'_>) -> bool {
+    let mut actions = step.2.iter().chain([&step.1]);
+    actions.any(|it| matches!(it, GuestAction::Decide(_) | GuestAction::Write(_)))
+}
+
 /// Whether a value stays within its saga: it changes no keys, and enters no foreign lane.
 pub(crate) fn is_confined(key: &Key, value: &[u8]) -> bool {
     match (key.namespace(), parts(key.name()).as_slice()) {
-        (SAGAS, &["begun", saga, _]) => {
-            postcard::from_bytes::<GuestSaga<'_>>(value).is_ok_and(|it| (it.0, it.1) == (1, saga))
-        }
+        (SAGAS, &["begun", saga, _]) => postcard::from_bytes::<GuestSaga<'_>>(value)
+            .is_ok_and(|it| (it.0, it.1) == (1, saga) && !it.3.iter().any(changes_keys)),
         (SAGAS, &["open", saga, _]) => {
             postcard::from_bytes::<(u8, &str)>(value).is_ok_and(|it| [saga, CALLS].contains(&it.1))
         }

@@ -13,14 +13,19 @@ use meshwork_membership::NodeId;
 use meshwork_sync::{Grant, Key, Prefix, Right};
 
 use super::command::{Command, KeyOp, Outcome, Refusal, Request, SessionId, Transaction};
-use super::guest_records::{IDS, QUEUES, SAGAS, granted_name, is_confined, reserves_ids};
-use super::message::{Ask, Query, Reply, Turn};
+use super::guest_records::{
+    IDS, QUEUES, SAGAS, covers_work, granted_name, is_confined, lists_status, redacted,
+    reserves_ids,
+};
+use super::message::{Ask, Finding, Query, Reply, Turn};
 use super::request::StrongRequest;
 
 /// The limited members that have sent requests, and their sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Guests {
     members: BTreeSet<NodeId>,
+    /// The grants of each member at its latest listing, until it sends a frame without limits.
+    pub(crate) listers: BTreeMap<NodeId, Vec<Grant>>,
     sessions: BTreeMap<SessionId, NodeId>,
     /// Sessions of other clients that a limited member has listed in a keep-alive, by request. The
     /// reply reports them as ended.
@@ -89,7 +94,7 @@ impl Guests {
         }
     }
 
-    /// Records the owner of a session before the reply to a request is sent.
+    /// Records the owner of a session, and redacts unreadable records, before a reply is sent.
     pub(crate) fn answered(&mut self, (to, id): (NodeId, u64), reply: &mut Reply) {
         if !self.members.contains(&to) {
             return;
@@ -99,6 +104,20 @@ impl Guests {
                 self.sessions.pop_first();
             }
             self.sessions.insert(*session, to);
+        }
+        if let Reply::Finding(Finding::Listed { keys, .. }) = reply
+            && let Some(grants) = self.listers.get(&to)
+        {
+            keys.retain_mut(|(key, found)| {
+                if ![QUEUES, SAGAS].contains(&key.namespace()) || allow(grants, Right::Read, key) {
+                    return true;
+                }
+                let Some(shown) = redacted(key, &found.value) else {
+                    return false;
+                };
+                (*key, found.value) = shown;
+                true
+            });
         }
         let strange = self.strange.remove(&(to, id));
         if let Reply::Ended(ended) = reply {
@@ -118,11 +137,23 @@ fn allow(grants: &[Grant], right: Right, key: &Key) -> bool {
 }
 
 fn allow_all(grants: &[Grant], right: Right, keys: Option<&Prefix>) -> bool {
+    let by_name = match keys.is_some_and(covers_work) {
+        true => Right::Write,
+        false => right,
+    };
     is_granted(grants, right, keys)
-        || keys
-            .and_then(granted_name)
-            .is_some_and(|it| is_granted(grants, right, Some(&it)))
+        || keys.is_some_and(|it| is_granted_by_name(grants, by_name, it))
         || right == Right::Read && keys.is_some_and(|it| it.namespace == IDS)
+}
+
+fn is_granted_by_name(grants: &[Grant], right: Right, records: &Prefix) -> bool {
+    granted_name(records).is_some_and(|it| is_granted(grants, right, Some(&it)))
+}
+
+/// Whether a query lists granted records, which [`Guests::answered`] redacts.
+fn may_count(query: &Query, grants: &[Grant]) -> bool {
+    matches!(query, Query::List { prefix, after, .. }
+        if lists_status(prefix, after.as_ref()) && is_granted_by_name(grants, Right::Read, prefix))
 }
 
 fn is_granted(grants: &[Grant], right: Right, keys: Option<&Prefix>) -> bool {
@@ -187,7 +218,8 @@ impl Ask {
             Self::Command(
                 Command::Expire { .. } | Command::GiveUp { .. } | Command::Skip { .. },
             ) => false,
-            Self::Read(query) | Self::Stale(query) => may_read(query, grants),
+            Self::Read(query) => may_read(query, grants) || may_count(query, grants),
+            Self::Stale(query) => may_read(query, grants),
             Self::KeepAlive(_) | Self::Confirm(_) => true,
             Self::Turn { lock, .. } => allow(grants, Right::Write, lock),
             Self::Changes { prefix, .. } => allow_all(grants, Right::Read, Some(prefix)),
@@ -203,7 +235,8 @@ impl StrongRequest {
     #[must_use]
     pub fn is_within(&self, grants: &[Grant]) -> bool {
         match self {
-            Self::Read(query) | Self::Stale(query) => may_read(query, grants),
+            Self::Read(query) => may_read(query, grants) || may_count(query, grants),
+            Self::Stale(query) => may_read(query, grants),
             Self::Do(request) | Self::In(_, request) => may_do(request, grants),
             Self::Open { .. } => may_open(grants),
             Self::Turn(_, lock) => allow(grants, Right::Write, lock),
@@ -323,6 +356,52 @@ mod tests {
                 may,
                 "{name} {value:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_reader_gets_only_the_status_of_queues_and_sagas() {
+        let saga = |action| format!("\x01\x01o\0\x01\x01s{action}\0\0\0\0\0\x02{{}}");
+        let [call, decide, code] = ["\0\x03GET\x01u\x01\x01h\x01v", "\x04\0\0\0", "\x02"].map(saga);
+        let (max, revision) = (9, crate::Revision(1));
+        let listed = |name: &str, value: &str| {
+            let value = value.into();
+            let keys = vec![(key(name), crate::command::Found { value, revision })];
+            Reply::Finding(Finding::Listed { revision, keys })
+        };
+        for (part, name, value, shown) in [
+            ("queues/o/wait/", "1", "\x01", ""),
+            ("queues/o/later/", "1/1", "\x01", ""),
+            ("queues/o/wait/", "1", "\x02", "\x02"),
+            ("queues/o/busy/", "=g", "\x01", "\x01"),
+            ("queues/o/failed/", "1", "\x01\0\0\x01\x01gp", "\x01\0\0\0p"),
+            ("sagas/begun/o/", "1", call.as_str(), code.as_str()),
+            ("sagas/begun/o/", "1", decide.as_str(), code.as_str()),
+        ] {
+            for right in [Right::Read, Right::Write] {
+                let names = ["queues/o", "sagas/o"].map(|it| Prefix::parse(it).ok());
+                let grants = names.map(|within| Grant { right, within });
+                let (name, may) = (format!("meshwork.{part}{name}"), right == Right::Write);
+                assert_eq!(may_read(&Query::Get(vec![key(&name)]), &grants), may);
+                let list = |part: &str| {
+                    let (prefix, after) = (format!("meshwork.{part}").parse().unwrap(), None);
+                    Query::List { prefix, after, max }
+                };
+                assert!(Ask::Read(list(part)).is_within(&grants));
+                assert_eq!(Ask::Stale(list(part)).is_within(&grants), may);
+                for hidden in ["queues/o/busy/=g", "sagas/lane/o/due/"] {
+                    assert_eq!(Ask::Read(list(hidden)).is_within(&grants), may);
+                }
+                let (mut guests, mut reply) = (Guests::default(), listed(&name, value));
+                guests.members.insert(GUEST);
+                guests.listers.insert(GUEST, grants.into());
+                guests.answered((GUEST, 1), &mut reply);
+                let expected = match may {
+                    true => listed(&name, value),
+                    false => listed(name.trim_end_matches("=g"), shown),
+                };
+                assert_eq!(reply, expected, "{name}");
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use crate::mesh::{Mesh, Options, RequestError};
 
 /// A write of a transaction to an ordinary key. The order of the variants is part of the stored
 /// format.
+// Voters read this form in `sync/strong/src/guest_records.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyWrite {
     Put(#[serde(with = "serde_bytes")] Vec<u8>),

@@ -18,7 +18,8 @@ use super::status::{EndedRun, OpenRun, SagaState, SagaStatus};
 use crate::mesh::{Mesh, RequestError};
 use crate::strong::records::{absent, change_if, decode, encode, put, unchanged};
 use crate::strong::{
-    Branch, KeyOp, Lease, Owner, Revision, StrongError, StrongFailure, StrongNamespace, Transaction,
+    Branch, Found, KeyOp, Lease, Owner, Revision, StrongError, StrongFailure, StrongNamespace,
+    Transaction, unexpected,
 };
 
 /// All sagas of the mesh.
@@ -248,10 +249,10 @@ impl Sagas {
     /// [`SagaError`].
     pub async fn show(&self, saga: &SagaId) -> Result<SagaStatus, SagaError> {
         let missing = || SagaError::NoSaga { saga: saga.clone() };
-        let keys = [saga.begun_key(), saga.open_key(), saga.ended_key()];
-        let [begun, open, ended] = self.strong.read([&keys[0], &keys[1], &keys[2]]).await?;
-        let begun = begun.and_then(|found| decode::<BegunSaga>(&found.value));
-        let begun = begun.ok_or_else(missing)?;
+        let [begun, open, ended] = self.records_of(saga).await?;
+        // An unreadable saga is not missing, because a missing transaction counts as aborted.
+        let begun =
+            decode::<BegunSaga>(&begun.ok_or_else(missing)?.value).ok_or_else(unexpected)?;
         if let Some(open) = open {
             let since = open.revision;
             let open = decode::<OpenSaga>(&open.value).ok_or_else(missing)?;
@@ -267,6 +268,19 @@ impl Sagas {
             &progress,
             ended.revision,
         ))
+    }
+
+    /// Reads the `begun`, `open` and `ended` records of a saga.
+    async fn records_of(&self, saga: &SagaId) -> Result<[Option<Found>; 3], StrongFailure> {
+        let (begun, open, ended) = (saga.begun_key(), saga.open_key(), saga.ended_key());
+        if self.covers_all(Right::Read).await {
+            return self.strong.read([&begun, &open, &ended]).await;
+        }
+        // A reader gets the definition only in a listing, where voters remove its actions.
+        let page = self.strong.page(&format!("begun/{saga}"), None, 1).await?;
+        let begun = page.into_iter().find(|it| it.0 == begun).map(|it| it.1);
+        let [open, ended] = self.strong.read([&open, &ended]).await?;
+        Ok([begun, open, ended])
     }
 
     /// Waits for a change after the revision `seen`, and returns the new status of the saga.

@@ -7,7 +7,7 @@ use meshwork_sync::Grant;
 
 use super::{RejectStrong, Strong};
 use crate::guests::GuestQuestion;
-use crate::message::{Message, SleepMessage};
+use crate::message::{Ask, Message, Query, SleepMessage};
 
 impl Strong {
     /// Handles a frame from a member that has only these grants.
@@ -33,6 +33,9 @@ impl Strong {
             if !ask.is_within(grants) {
                 taken = Err(RejectStrong::NotAllowed);
                 continue;
+            }
+            if matches!(ask, Ask::Read(Query::List { .. })) {
+                self.guests.listers.insert(from, grants.to_vec());
             }
             // A limited member must not be able to end sessions of others.
             let ask = ask.without_progress();

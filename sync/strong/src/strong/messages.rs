@@ -47,6 +47,7 @@ impl Strong {
         from: NodeId,
         frame: &[u8],
     ) -> Result<(), RejectStrong> {
+        self.guests.listers.remove(&from);
         let mut taken = Ok(());
         for message in Message::decode(frame)? {
             taken = taken.and(self.handle_message(now, from, message));
