@@ -39,7 +39,7 @@ pub(crate) struct Audit {
     asked: BTreeMap<(Partition, NodeId), Time>,
     unchecked: Partitions,
     keys: u64,
-    differing: BTreeSet<Key>,
+    pub(crate) differing: BTreeSet<Key>,
     step_at: Option<Time>,
     /// The time and the partition of the last audit in the background.
     last: (Time, Option<Partition>),
@@ -216,7 +216,7 @@ impl Audit {
 
     fn report(&mut self, key: &Key, peer: NodeId, node: &mut LocalNode) {
         node.io.counts.divergent_keys += 1;
-        if self.differing.len() < NAMED_MAX {
+        if self.differing.len() < NAMED_MAX && !node.policies.is_erased(key) {
             self.differing.insert(key.clone());
         }
         let is_kept = node.keep_whole(key);

@@ -34,6 +34,13 @@ impl LateRenewals {
         io.output(loss);
     }
 
+    /// Removes the names of erased keys with the open batch.
+    pub(crate) fn erase(&mut self, is_erased: impl Fn(&Key) -> bool, io: &mut Io) {
+        if self.0.extract_if(.., |it| is_erased(&it.1)).count() > 0 {
+            io.put_meta(meta::LATE_RENEWALS.to_vec(), records::encode(&self.0));
+        }
+    }
+
     pub(crate) fn recent(&self, day_ms: u64) -> impl Iterator<Item = &Key> {
         let recent = self
             .0

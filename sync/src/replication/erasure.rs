@@ -150,10 +150,30 @@ impl Replication {
                 self.cache.drop_orphan(record, &mut self.node.io.journal);
             }
         }
+        if walk.place == PLACES.len() {
+            self.erase_reports();
+        }
         if page.is_empty() || !keys.is_empty() {
             walk.batch = self.node.io.journal.latest();
         }
         Ok(())
+    }
+
+    /// Removes the names of erased keys from the reports for the operator.
+    fn erase_reports(&mut self) {
+        let (io, policies) = (&mut self.node.io, &self.node.policies);
+        let is_erased = |key: &Key| policies.is_erased(key);
+        self.node.late_renewals.erase(is_erased, io);
+        self.audit.differing.retain(|it| !is_erased(it));
+        if let Some(rollback) = &mut self.rollback {
+            let named = &mut rollback.report.named;
+            if named.extract_if(.., |it| is_erased(it)).count() > 0 {
+                rollback.record(io);
+            }
+        } else if matches!(io.store().get(Space::Meta, meta::ROLLBACK), Ok(Some(_))) {
+            // The record is void, because the store has drawn a new id.
+            io.delete_meta(meta::ROLLBACK.to_vec());
+        }
     }
 
     /// Erases a key again if a change of it was merged.

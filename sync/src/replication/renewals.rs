@@ -16,7 +16,7 @@ pub fn late_renewals(engine: &Replication) -> Vec<Key> {
 
 /// Reports a renewal that the target of a link could not keep whole. Each comparison finds it again.
 pub fn note_late_renewal(engine: &mut Replication, key: Key) {
-    if !late_renewals(engine).contains(&key) {
+    if !engine.node.policies.is_erased(&key) && !late_renewals(engine).contains(&key) {
         let node = &mut engine.node;
         let is_kept = node.keep_whole(&key);
         node.late_renewals

@@ -281,7 +281,7 @@ impl Replication {
         if (is_unsure || moved.as_ref().is_some_and(|it| !it.1)) && !report.named.contains(&key) {
             node.doubt_key(key.clone());
             rollback.report.doubtful_keys += 1;
-            if rollback.report.named.len() < NAMED_MAX {
+            if rollback.report.named.len() < NAMED_MAX && !node.policies.is_erased(&key) {
                 rollback.report.named.push(key.clone());
             }
         }

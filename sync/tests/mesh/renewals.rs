@@ -6,7 +6,8 @@ use std::time::Duration;
 use meshwork_crdt::{Object, Op};
 use meshwork_sync::internals::late_renewals;
 use meshwork_sync::{
-    Config, Expires, HistoryOf, KeyChange, Level, Lifetime, Output, Space, Work, WorkFunction,
+    Config, Expires, HistoryOf, KeyChange, Level, Lifetime, Output, Space, Store, Work,
+    WorkFunction,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -173,6 +174,13 @@ fn the_writer_is_told_of_parts_that_cannot_return() {
         writer.start(0);
         assert!(kept(writer, 0, "a/a").contains(&whole));
         writer.on(0, |core| assert_eq!(late_renewals(core), [key("a/a")]));
+        let erased = meshwork_sync::ErasureState::Erased;
+        writer.on(0, |core| {
+            core.administer().set_erasure("a/", erased).unwrap()
+        });
+        writer.run_for(secs(5));
+        let record = writer.nodes[0].disk.get(Space::Meta, b"late-renewals");
+        assert!(!record.unwrap().unwrap().contains(&b'a'));
     }
 }
 

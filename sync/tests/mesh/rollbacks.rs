@@ -210,6 +210,15 @@ fn run(seed: u64, plant: fn(&mut Sim)) {
     });
     assert!(snapshot != Snapshot::Stopped || report.named.is_empty());
     assert!((0..4).all(|n| (shop.sim.core(n).writer() == replica(n)) == (n != shop.seller)));
+    if !report.named.is_empty() {
+        let (n, erased) = (shop.seller, meshwork_sync::ErasureState::Erased);
+        shop.sim.on(n, |core| {
+            core.administer().set_erasure("shop/", erased).unwrap()
+        });
+        shop.sim.run_for(secs(10));
+        shop.restart();
+        assert!(shop.sim.core(n).rollback().unwrap().named.is_empty());
+    }
 }
 
 /// `MESHWORK_ROLLBACK_SEEDS=1000` runs more seeds.
