@@ -87,8 +87,9 @@ pub use wire::{Bound, DecodeObject, Limits};
 pub mod internals {
     pub use crate::divergence::repair;
     pub use crate::fork::{Fork, replaced_sums};
+    pub use crate::kinds::document::PACK_MAGIC;
     pub use crate::kinds::expiry::RENEWAL_WAIT_MS;
-    pub use crate::object::with_only;
+    pub use crate::object::{live_dots, with_only};
     pub use crate::own_part::own_part;
     #[cfg(feature = "records")]
     pub use crate::record::inspect::{
@@ -98,4 +99,6 @@ pub mod internals {
         MissedParts, Overtaking, begin_after_expiry, deadlines, expire_unseen, expired_object,
         has_rights, is_renewable, missed_parts, write_parts,
     };
+    #[cfg(feature = "document")]
+    pub use crate::text::waiting::{absent_changes, has_any_change, waiting_edits};
 }

@@ -532,6 +532,14 @@ fn encode(state: &Causal<DotMap<Kind, Value>>) -> Vec<u8> {
     writer.writer.into_bytes()
 }
 
+/// Returns the dots of the values and deadlines of an object.
+#[must_use]
+pub fn live_dots(object: &Object) -> CausalContext {
+    let mut dots = Vec::new();
+    object.0.store().visit(&mut |dot| dots.push(dot));
+    CausalContext::from_dots(dots)
+}
+
 /// Returns a delta with some live dots of an object, and with its deadlines. It removes nothing.
 #[must_use]
 pub fn with_only(object: &Object, mut dots: Vec<crate::Dot>) -> Object {

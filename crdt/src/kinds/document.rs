@@ -20,6 +20,9 @@ use crate::{CausalContext, Dot, DotFun, Edit, Merges, Op, ReplicaId, Stamp};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document(DotFun<Vec<u8>>);
 
+/// The first bytes of a pack: a chunk that contains and replaces earlier chunks of its writer.
+pub const PACK_MAGIC: &[u8] = b"mwp1";
+
 len_of_store!(Document, "chunks");
 shape_of_store!(Document);
 wire_of_store!(Document);

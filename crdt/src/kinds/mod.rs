@@ -9,7 +9,7 @@ mod bounded;
 mod chunked;
 mod counter;
 mod custom;
-mod document;
+pub(crate) mod document;
 pub(crate) mod expiry;
 mod extreme;
 mod fenced;

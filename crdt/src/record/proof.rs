@@ -3,11 +3,10 @@
 //! Members check the version and the removed dots of an untrusted delta, but not its manifest. If an
 //! update inherited a claim to have seen future writes, it would hide all concurrent ones.
 
-use alloc::vec::Vec;
-
 use super::manifest::Manifest;
 use super::read::RecordState;
-use crate::{CausalContext, Dot, DotStore, Object};
+use crate::object::live_dots;
+use crate::{CausalContext, Dot, Object};
 
 /// Continued sums and receipts have counters from here on, which prove no earlier dot.
 const WRITES_END: u64 = 1 << 39;
@@ -44,9 +43,7 @@ impl RecordState<'_> {
 
     /// Replaces the last seen dot of each other writer again, as the proof for a replica behind a gap.
     pub(super) fn prove_seen(&self, object: &Object, next: Dot, replaces: &mut CausalContext) {
-        let mut live = Vec::new();
-        object.0.store().visit(&mut |dot| live.push(dot));
-        let live = CausalContext::from_dots(live);
+        let live = live_dots(object);
         for replica in self.seen.replicas().filter(|it| *it != next.replica) {
             let last = Dot::new(replica, self.seen.max_of(replica));
             let is_known = object.version().contains(last) || object.removed().contains(last);

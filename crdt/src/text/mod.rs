@@ -37,6 +37,8 @@ mod runs;
 mod shown;
 #[cfg(feature = "document")]
 mod synced;
+#[cfg(feature = "document")]
+pub(crate) mod waiting;
 
 #[cfg(feature = "document")]
 pub use editor::{ActorSeed, Text, UnknownHead};

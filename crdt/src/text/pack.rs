@@ -16,11 +16,10 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use sha2::{Digest, Sha256};
 
+use crate::kinds::document::PACK_MAGIC;
 use crate::text::chunk::{self, CHANGE, MAGIC, leb128, unsigned};
 use crate::{CausalContext, Dot, Op};
 
-/// The first bytes of a pack. All other chunks start with automerge's [`MAGIC`].
-const PACK: [u8; 4] = *b"mwp1";
 /// Minimum number of small chunks for a new pack.
 const CHUNKS_MIN: usize = 128;
 /// Maximum size of a chunk that is packed. Larger ones are full packs or parts of long texts.
@@ -57,7 +56,7 @@ fn due<'a>(own: impl Iterator<Item = (Dot, &'a [u8])>, commit: &[u8]) -> Vec<(Do
         }
         room -= bytes;
         selected.push((dot, chunk));
-        match chunk.starts_with(&PACK) {
+        match chunk.starts_with(PACK_MAGIC) {
             true => pack_bytes += bytes,
             false => (chunks, chunk_bytes) = (chunks + 1, chunk_bytes + bytes),
         }
@@ -95,7 +94,7 @@ pub(crate) fn write<'a>(
 /// Packs changes. Returns `None` if readers would refuse to unpack the result, because it expands
 /// too much.
 fn pack(mut changes: &[u8]) -> Option<Vec<u8>> {
-    let mut pack = DeflateEncoder::new(PACK.to_vec(), Compression::default());
+    let mut pack = DeflateEncoder::new(PACK_MAGIC.to_vec(), Compression::default());
     let mut packed = BTreeSet::new();
     let mut last: Option<[u8; HASH_BYTES]> = None;
     while !changes.is_empty() {
@@ -130,7 +129,7 @@ fn pack(mut changes: &[u8]) -> Option<Vec<u8>> {
 /// The result is `None` if a pack does not have the format of [`pack`], or expands beyond its
 /// limit.
 pub(crate) fn unpack(chunk: &[u8]) -> Option<alloc::borrow::Cow<'_, [u8]>> {
-    let Some(deflated) = chunk.strip_prefix(&PACK) else {
+    let Some(deflated) = chunk.strip_prefix(PACK_MAGIC) else {
         return Some(chunk.into());
     };
     let inflated = inflate(deflated)?;
@@ -182,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_pack_that_inflates_without_end_is_refused() {
-        let mut bomb = DeflateEncoder::new(PACK.to_vec(), Compression::best());
+        let mut bomb = DeflateEncoder::new(PACK_MAGIC.to_vec(), Compression::best());
         for _ in 0..200 {
             bomb.write_all(&[0; 1 << 20]).unwrap();
         }
@@ -196,7 +195,7 @@ mod tests {
     fn damaged_packs_are_refused() {
         assert_eq!(unpack(b"mwp1 this is no deflated text"), None);
         let claims = |bytes: &[u8]| {
-            let mut pack = DeflateEncoder::new(PACK.to_vec(), Compression::default());
+            let mut pack = DeflateEncoder::new(PACK_MAGIC.to_vec(), Compression::default());
             pack.write_all(bytes).unwrap();
             pack.finish().unwrap()
         };

@@ -21,7 +21,7 @@ pub(crate) struct Ready<C> {
     is_reranked: bool,
     /// The old and new dots of applied changes that a rollback may have moved to another replica id.
     pub(crate) moved: Vec<[Dot; 2]>,
-    waiting: Vec<C>,
+    pub(super) waiting: Vec<C>,
     /// Own changes that are not in `known` and `places` yet. They are added only when needed,
     /// which is never the case in a text that only its own store edits.
     own: Vec<((ActorId, u64), ChangeHash)>,
@@ -133,6 +133,12 @@ impl<C> Default for Ready<C> {
 impl<C: Receivable> Ready<C> {
     pub(crate) fn waiting_len(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Returns the dependencies that have not arrived.
+    pub(super) fn absent(&self) -> BTreeSet<[u8; 32]> {
+        let deps = self.waiting.iter().flat_map(C::deps);
+        deps.filter(|it| !self.has(it)).map(|it| it.0).collect()
     }
 
     /// Returns whether a change is applied or waiting.

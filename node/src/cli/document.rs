@@ -193,6 +193,11 @@ fn read(door: &NodeClient, key: &Key, reach: &Reach) -> Result<WithJson<Document
     if answer.stale {
         key::note_stale(door);
     }
+    if answer.json.get("waiting_edits").is_some() {
+        output::note(
+            "# some edits are not shown, because they build on absent changes: read the document with --json, and find their text in `waiting_edits`",
+        );
+    }
     Ok(answer)
 }
 

@@ -1,7 +1,7 @@
 //! The effects of a delta on an object, by which the history decides to keep the object.
 
-use meshwork_crdt::internals::deadlines;
-use meshwork_crdt::{CausalContext, DotStore, Kind, Object};
+use meshwork_crdt::internals::{PACK_MAGIC, deadlines, live_dots};
+use meshwork_crdt::{CausalContext, DotStore, Object};
 
 use crate::storage::next_kept::is_replaced;
 
@@ -30,7 +30,7 @@ pub(super) fn supersedes(object: &Object, delta: &Object) -> bool {
 /// Whether `delta` removes or replaces a part of a value. An insertion does not visit the object.
 pub(super) fn removes(object: &Object, delta: &Object) -> bool {
     let mut dead = object.version().common(&dead_dots(delta));
-    dead.subtract(&live_dots(object.as_expiry()));
+    dead.subtract(&expiry_dots(object.as_expiry()));
     let mut is_lost = false;
     for value in object.values().filter(|_| !dead.is_empty()) {
         value.visit(&mut |dot| is_lost |= dead.contains(dot));
@@ -40,7 +40,7 @@ pub(super) fn removes(object: &Object, delta: &Object) -> bool {
 
 /// Whether `delta` begins a document anew. A pack also replaces chunks, but keeps their changes.
 pub(super) fn restarts(object: &Object, delta: &Object) -> bool {
-    let is_pack = |(_, chunk): (_, &[u8])| chunk.starts_with(b"mwp1");
+    let is_pack = |(_, chunk): (_, &[u8])| chunk.starts_with(PACK_MAGIC);
     delta
         .as_document()
         .is_some_and(|it| !it.chunks().any(is_pack))
@@ -53,7 +53,7 @@ pub(super) fn restarts(object: &Object, delta: &Object) -> bool {
 pub(crate) fn may_miss_renewal(object: &Object, delta: &Object) -> bool {
     let is_informed = || {
         object.version().is_disjoint(delta.version())
-            && dead_dots(delta).is_superset(&live_dots(&deadlines(object)))
+            && dead_dots(delta).is_superset(&expiry_dots(deadlines(object).as_ref()))
             && object.expires_ms().is_some()
     };
     let mut unseen = delta.version().clone();
@@ -67,17 +67,17 @@ pub(super) fn has_parts(object: &Object) -> bool {
     !object.shown_values().all(is_replaced)
 }
 
-fn live_dots<'a>(stores: impl IntoIterator<Item = &'a (impl DotStore + 'a)>) -> CausalContext {
-    let mut dots = Vec::new();
-    stores
-        .into_iter()
-        .for_each(|it| it.visit(&mut |dot| dots.push(dot)));
-    CausalContext::from_dots(dots)
+fn expiry_dots(expiry: Option<&impl DotStore>) -> CausalContext {
+    let mut dots = CausalContext::new();
+    if let Some(expiry) = expiry {
+        expiry.visit(&mut |dot| dots.insert(dot));
+    }
+    dots
 }
 
 fn dead_dots(delta: &Object) -> CausalContext {
     let mut dead = delta.version().clone();
-    dead.subtract(&live_dots(delta.values().chain(delta.value(Kind::Expiry))));
+    dead.subtract(&live_dots(delta));
     dead.join(delta.removed());
     dead
 }

@@ -3,16 +3,19 @@
 //! Such an edit stays in the key, but is readable only with the old changes. A node that finds it
 //! writes these again from the history, as a browser replica does for its own edits.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
-use meshwork_crdt::{
-    ActorSeed, CausalContext, Dot, Draft, Hlc, Merges, Object, Op, ReplicaId, Stamp, Text,
-};
+use meshwork_crdt::internals::{absent_changes, has_any_change};
+use meshwork_crdt::{ActorSeed, CausalContext, Draft, Op, Text};
 use meshwork_membership::State;
 use meshwork_sync::{Expires, Key, Right};
+use tokio::time::{Instant, sleep};
 
-use crate::mesh::serving::member_may;
+use crate::mesh::serving::{member_may, user_of};
 use crate::mesh::{Mesh, Options};
 
 /// The number of earlier values that are tried.
@@ -20,6 +23,52 @@ const VERSIONS_MAX: usize = 8;
 const WRITE_BYTES_MAX: usize = 8 << 20;
 /// The number of reads after a fresh start. Their pauses double from 1 s, and add up to 36 hours.
 const READS: u32 = 17;
+const TEXTS_MAX: usize = 4_096;
+
+/// The texts that a single task reads after their fresh starts.
+#[derive(Default)]
+struct FreshTexts {
+    /// The keys of each user, with the time of the next read and the number of past reads.
+    users: BTreeMap<String, VecDeque<(Key, Instant, u32)>>,
+    has_task: bool,
+}
+
+impl FreshTexts {
+    /// Adds a text. Beyond the limit, the user with the most texts loses its oldest.
+    fn add(&mut self, user: &str, key: Key, now: Instant) {
+        let own = self.users.entry(user.to_owned()).or_default();
+        own.retain(|it| it.0 != key);
+        own.push_back((key, now + Duration::from_secs(1), 0));
+        if self.users.values().map(VecDeque::len).sum::<usize>() > TEXTS_MAX
+            && let Some(most) = self.users.values_mut().max_by_key(|it| it.len())
+        {
+            most.pop_front();
+            most.shrink_to(2 * most.len());
+            self.users.retain(|_, texts| !texts.is_empty());
+        }
+    }
+
+    /// Returns at most one due text of each user, or `None` if the task has to end.
+    fn take_turn(&mut self, now: Instant) -> Option<Vec<Key>> {
+        self.has_task = !self.users.is_empty();
+        let mut due = Vec::new();
+        self.users.retain(|_, texts| {
+            let first = texts
+                .iter_mut()
+                .filter(|it| it.1 <= now)
+                .min_by_key(|it| it.1);
+            if let Some((key, at, reads)) = first {
+                *reads += 1;
+                *at = now + Duration::from_secs(1 << *reads);
+                due.push(key.clone());
+                texts.retain(|it| it.2 < READS);
+                texts.shrink_to(2 * texts.len());
+            }
+            !texts.is_empty()
+        });
+        self.has_task.then_some(due)
+    }
+}
 
 /// Returns the reason why a fresh start could hide an edit of another member.
 pub async fn risk_of_late_edits(mesh: &Mesh, key: Key) -> Option<&'static str> {
@@ -37,11 +86,24 @@ pub async fn risk_of_late_edits(mesh: &Mesh, key: Key) -> Option<&'static str> {
 
 /// Looks for late edits in the background, so that replicas and watches show them, too.
 pub fn expect_late_edits(mesh: &Mesh, key: Key) {
+    let shared = mesh.running.extensions.get::<Locked<FreshTexts>>("");
+    let mut texts = shared.lock();
+    texts.add(user_of(mesh).unwrap_or_default(), key, Instant::now());
+    if std::mem::replace(&mut texts.has_task, true) {
+        return;
+    }
+    drop(texts);
     let weak = mesh.downgrade();
+    let turn = move || shared.lock().take_turn(Instant::now());
     tokio::spawn(async move {
-        for round in 0..READS {
-            tokio::time::sleep(Duration::from_secs(1 << round)).await;
-            Box::pin(restore_late_edits(&weak.upgrade()?, &key)).await;
+        while let Some(due) = turn() {
+            if due.is_empty() {
+                sleep(Duration::from_secs(1)).await;
+                drop(weak.upgrade()?);
+            }
+            for key in due {
+                Box::pin(restore_late_edits(&weak.upgrade()?, &key)).await;
+            }
         }
         Some(())
     });
@@ -55,9 +117,12 @@ pub async fn restore_late_edits(mesh: &Mesh, key: &Key) -> Option<()> {
         .await
         .ok()?
         .object;
-    let waiting = waiting_with(present.clone(), Vec::new())
-        .await
-        .filter(|it| *it > 0)?;
+    let seed = ActorSeed::new(mesh.replica(), 0);
+    let absent = blocking(move || {
+        let text = Text::open(present.as_document()?, present.version(), seed);
+        Some(absent_changes(&text)).filter(|it| !it.is_empty())
+    });
+    let absent = Arc::new(absent.await.ok()??);
     let page = mesh.history(key, None, options.timeout).await.ok()?;
     // The values before a deletion stay deleted.
     for version in page
@@ -68,12 +133,20 @@ pub async fn restore_late_edits(mesh: &Mesh, key: &Key) -> Option<()> {
     {
         let past = mesh.past_version(key, version.id, options.timeout).await;
         let past = past.ok()??.object()?;
-        let chunks = Vec::from_iter(past.as_document()?.chunks().map(|it| it.1.to_vec()));
-        // Only an editor of the old text knows the hashes of its changes.
-        if waiting_with(present.clone(), chunks.clone()).await? >= waiting {
+        let absent = Arc::clone(&absent);
+        let chunks = blocking(move || {
+            // Only an editor of the old text knows the hashes of its changes.
+            let old = past
+                .as_document()
+                .filter(|it| has_any_change(it, &absent))?;
+            Some(Vec::from_iter(
+                old.chunks().map(|it| Op::Chunk(it.1.to_vec())),
+            ))
+        });
+        let Some(chunks) = chunks.await.ok()? else {
             continue;
-        }
-        for ops in Draft::divide(chunks.into_iter().map(Op::Chunk).collect(), WRITE_BYTES_MAX) {
+        };
+        for ops in Draft::divide(chunks, WRITE_BYTES_MAX) {
             let write = move |draft: &mut Draft<'_>| match draft.object().as_document().is_some() {
                 true => ops.iter().try_for_each(|op| draft.apply(op).map(drop)),
                 false => Ok(()),
@@ -86,20 +159,33 @@ pub async fn restore_late_edits(mesh: &Mesh, key: &Key) -> Option<()> {
     None
 }
 
-/// Counts the changes that would wait for their dependencies if a text had further chunks.
-async fn waiting_with(mut object: Object, chunks: Vec<Vec<u8>>) -> Option<usize> {
-    let count = move || {
-        let (reader, merges) = (ReplicaId::from_bytes([0; 8]), Merges::default());
-        for (chunk, counter) in chunks.into_iter().zip(1..) {
-            let stamp = Stamp {
-                dot: Dot::new(reader, counter),
-                claim_after: None,
-                hlc: Hlc::default(),
-            };
-            object.join(&object.apply(&stamp, &Op::Chunk(chunk), &merges).ok()?);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_greedy_user_takes_neither_the_place_nor_the_turn_of_another() {
+        let (mut texts, now) = (FreshTexts::default(), Instant::now());
+        let key = |number: usize| Key::parse(&format!("a/{number}")).unwrap();
+        let many = (1..TEXTS_MAX).map(|it| (key(it), now, READS - 1));
+        texts.users.insert("ann".into(), many.collect());
+        for (user, number) in [("bob", 0), ("bob", 0), ("ann", TEXTS_MAX)] {
+            texts.add(user, key(number), now);
         }
-        let seed = ActorSeed::new(reader, 0);
-        Some(Text::open(object.as_document()?, object.version(), seed).waiting_len())
-    };
-    blocking(count).await.ok()?
+        assert!(
+            texts
+                .users
+                .values()
+                .map(VecDeque::len)
+                .eq([TEXTS_MAX - 1, 1])
+        );
+        let mut days = (1..99).map(|it| now + Duration::from_hours(24 * it));
+        assert_eq!(
+            texts.take_turn(days.next().unwrap()),
+            Some(vec![key(2), key(0)])
+        );
+        texts.users.remove("ann");
+        assert_eq!(days.map_while(|it| texts.take_turn(it)).count(), 16);
+        assert!(!texts.has_task);
+    }
 }

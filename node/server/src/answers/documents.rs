@@ -26,6 +26,22 @@ pub struct DocumentAnswer {
     pub stale: bool,
 }
 
+/// A document, with the edits that it cannot show.
+#[derive(Debug, Serialize)]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "DocumentAnswer")
+)]
+pub(crate) struct DocumentReport {
+    #[serde(flatten)]
+    pub(crate) document: DocumentAnswer,
+    /// The inserted text of edits that build on absent changes, for each editor in the order of
+    /// typing. Those changes are on their way, or were deleted. Absent if no edit waits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) waiting_edits: Vec<String>,
+}
+
 /// The value at a path in a document.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
+use meshwork_crdt::internals::waiting_edits;
 use meshwork_crdt::{ActorSeed, CausalContext, Draft, EditText, Kind, Limits, Object, Op, Text};
 use meshwork_node::internals::values::{
     HeldText, TextState, contents, expect_late_edits, hold_text, restore_late_edits,
@@ -21,7 +22,7 @@ use super::marks::{self, Marking};
 use super::patch::{DocumentPatch, value_at};
 use super::request::{KeyRequest, Part};
 use super::{DoorFailure, Json, Whole, text};
-use crate::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField};
+use crate::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField, DocumentReport};
 use crate::failure::FailureClass;
 
 /// An edit of a document.
@@ -71,8 +72,13 @@ struct Splice {
 
 pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
     let Some(path) = asked.path.clone() else {
-        let (answer, stale) = look_at(&asked, answer).await?;
-        return Ok(Json(DocumentAnswer { stale, ..answer }).into_response());
+        let report = |text: &mut Text| DocumentReport {
+            document: answer(text),
+            waiting_edits: waiting_edits(text),
+        };
+        let (mut report, stale) = look_at(&asked, report).await?;
+        report.document.stale = stale;
+        return Ok(Json(report).into_response());
     };
     let field = move |text: &mut Text| value_at(text.contents(), &path);
     let (value, stale) = look_at(&asked, field).await?;

@@ -383,6 +383,48 @@ async fn a_fresh_start_drops_removed_names_and_keeps_late_edits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fresh_start_without_history_reports_late_edits_or_is_refused() {
+    use meshwork_crdt::{ActorSeed, Limits, Object, ReplicaId, Text};
+
+    let home = Home::open().await;
+    let (path, fresh) = ("/v1/docs/a/note", r#"{"fresh_start":true}"#);
+    home.put("/v1/namespaces/a", r#"{"history_ms":0}"#).await;
+    home.change(path, r#"{"splices":[{"at":0,"insert":"old"}]}"#)
+        .await;
+    let old = home.post("/v1/docs/a/note/missing", "").await.body;
+    let old = Object::decode(&old, &Limits::DEFAULT).unwrap();
+    let seed = ActorSeed::new(ReplicaId::from_bytes([7; 8]), 1);
+    let mut text = Text::open(old.as_document().unwrap(), old.version(), seed);
+    home.change(path, fresh).await;
+    assert!(home.read(path).await["waiting_edits"].is_null());
+    for typed in ["too ", "late"] {
+        text.push_str(typed).unwrap();
+        home.change("/v1/docs/a/note/chunks", text.commit().unwrap())
+            .await;
+    }
+    assert_eq!(home.read(path).await["waiting_edits"], json!(["too late"]));
+    assert_eq!(home.post(path, fresh).await.refusal(), "409 no_text");
+    let mixed = r#"{"fresh_start":true,"splices":[]}"#;
+    assert_eq!(home.post(path, mixed).await.refusal(), "400 bad_json");
+    // A field makes automerge open the document.
+    home.send("PATCH", path, r#"{"done":1}"#).await.good();
+    assert_eq!(home.read(path).await["waiting_edits"], json!(["too late"]));
+
+    let refuses = async |reason: &str| {
+        let answer = home.post(path, fresh).await;
+        answer.status == 503 && answer.json().to_string().contains(reason)
+    };
+    let other = home.joined().await;
+    until("no history is needed", async || refuses("--history").await).await;
+    other.close().await;
+    until("no member is missed", async || {
+        refuses("an unreachable member").await
+    })
+    .await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tickets_end_with_their_token() {
     let home = Home::open().await;
     let apps = open(&home);

@@ -5,9 +5,9 @@ use std::ops::{Range, RangeInclusive};
 
 use futures::future::join_all;
 use meshwork_crdt::internals::{
-    MissedParts, Overtaking, RENEWAL_WAIT_MS, is_renewable, missed_parts,
+    MissedParts, Overtaking, RENEWAL_WAIT_MS, is_renewable, live_dots, missed_parts,
 };
-use meshwork_crdt::{DotStore, HybridClock, Kind, Object};
+use meshwork_crdt::{HybridClock, Object};
 use meshwork_leaf_core::internals::RenewedState;
 use meshwork_leaf_core::{Denial, Outcome, Refusal, SentChange};
 use meshwork_sync::internals::{
@@ -341,11 +341,7 @@ fn is_swept(
     {
         return false;
     }
-    let mut is_gone = !writes.is_empty();
-    for value in object.values().chain(object.value(Kind::Expiry)) {
-        value.visit(&mut |dot| is_gone &= !writes.contains(dot));
-    }
-    is_gone
+    !writes.is_empty() && writes.is_disjoint(&live_dots(object))
 }
 
 fn by_key(changes: &[SentChange]) -> Vec<(&Key, Vec<&SentChange>)> {

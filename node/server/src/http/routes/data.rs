@@ -15,7 +15,7 @@ use super::routes;
 #[cfg(test)]
 use crate::answers::Done;
 #[cfg(test)]
-use crate::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField};
+use crate::answers::documents::{DocumentEdited, DocumentField, DocumentReport};
 #[cfg(test)]
 use crate::answers::files::{FileWritten, FilesPage, UploadState};
 #[cfg(test)]
@@ -195,7 +195,7 @@ routes! {
     /// 404 `no_field`: the document has no field at `path`.
     GET "/v1/docs/{namespace}/{name}" => documents::get, Docs, Key(Read), About::default()
         .query::<KeyQuery>().without(&["merge", "create", "seen", "raw", "expires_ms"]).session()
-        .answer::<DocumentAnswer>("The document, or the value at `path`.").or::<DocumentField>()
+        .answer::<DocumentReport>("The document, or the value at `path`.").or::<DocumentField>()
         .fails(&[404, 409, 504]);
 
     /// Change fields of a document
