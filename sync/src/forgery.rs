@@ -4,8 +4,8 @@
 //! versions from true ones. The store that owns the dots can. It writes such a key under an *alias*:
 //! a replica id for this key alone, with the counters of the store.
 
-use meshwork_crdt::internals::Fork;
-use meshwork_crdt::{CausalContext, Dot, DotStore, Kind, Object, Receipt, ReplicaId};
+use meshwork_crdt::internals::{Fork, live_dots};
+use meshwork_crdt::{CausalContext, Dot, Object, Receipt, ReplicaId};
 
 use crate::key::Key;
 
@@ -54,15 +54,6 @@ pub(crate) fn unclaimed(key: &Key, object: &Object, free: Dot) -> Dot {
         ]);
     }
     dot
-}
-
-/// Returns the dots of the values and deadlines of an object.
-pub(crate) fn live_dots(object: &Object) -> CausalContext {
-    let mut dots = Vec::new();
-    for value in object.values().chain(object.value(Kind::Expiry)) {
-        value.visit(&mut |dot| dots.push(dot));
-    }
-    CausalContext::from_dots(dots)
 }
 
 /// Returns the live dots of `object` that a join with `other` deletes.

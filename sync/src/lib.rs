@@ -183,6 +183,12 @@ pub mod internals {
         engine.policies().had_limited_writers(key)
     }
 
+    /// Whether a limited member of this or a linked mesh may have written a key.
+    #[must_use]
+    pub fn may_be_forged(engine: &crate::Replication, key: &crate::Key) -> bool {
+        engine.policies().may_be_forged(key)
+    }
+
     /// Merges two states of a record.
     pub fn merge_policy(known: &mut crate::Policy, other: crate::Policy) {
         known.merge(other);

@@ -432,7 +432,7 @@ impl LocalNode {
     /// Sends the own writes again that a [forged](crate::forgery) delta deletes, and adds them to it.
     fn rescue(&mut self, key: &Key, delta: &Object) -> Option<Object> {
         let free = Some(self.storage.free_dot()).filter(|it| is_suspect(delta, *it))?;
-        (self.policies.had_limited_writers(key) && !self.policies.is_erased(key)).then_some(())?;
+        (self.policies.may_be_forged(key) && !self.policies.is_erased(key)).then_some(())?;
         let entry = self.storage.entry(&key.position(), &self.io)?;
         let mut writes = rescued(key, [&entry.object, delta], free)?;
         self.doubt_key(key.clone());
@@ -565,7 +565,10 @@ impl LocalNode {
             true => Supersession::LateExpiry,
             false => Supersession::Ordinary,
         };
-        let is_kept = (is_replica || is_late)
+        // No replica may ever see the undelivered values that a peer deletes.
+        let is_last_copy =
+            || written.is_none() && self.delivery.holds(&position) && policies.may_be_forged(key);
+        let is_kept = (is_replica || is_late || is_last_copy())
             && !policies.history(namespace).is_zero()
             && self.history.keep_superseded(key, delta, cause, io, storage);
         // Without a mark, a removal is an expiry only after the wait, or if an earlier release made it.

@@ -1,9 +1,10 @@
-//! Own writes that a replica had deleted before their arrival, perhaps by a [forgery](crate::forgery).
+//! Writes that a replica had deleted before their arrival, perhaps by a [forgery](crate::forgery).
 
+use meshwork_crdt::internals::live_dots;
 use meshwork_dht::Position;
 
 use crate::cache::Cache;
-use crate::forgery::{is_alias, live_dots};
+use crate::forgery::is_alias;
 use crate::key::Key;
 use crate::local_node::LocalNode;
 
@@ -17,9 +18,23 @@ fn with_own_write(position: &Position, node: &mut LocalNode) -> Option<Key> {
     has_own.then(|| entry.key.clone())
 }
 
+/// Warns of an own write. Carriers and links also deliver writes that are simply outdated.
 pub(crate) fn doubt_covered(position: &Position, node: &mut LocalNode) {
-    if let Some(key) = with_own_write(position, node) {
-        node.doubt_key(key);
+    match with_own_write(position, node).filter(|it| node.policies.had_limited_writers(it)) {
+        Some(key) => node.doubt_key(key),
+        None => keep_covered(position, node),
+    }
+}
+
+/// Keeps the state of a copy in the history. A replica does so when it merges the deletion.
+pub(crate) fn keep_covered(position: &Position, node: &mut LocalNode) {
+    if !node.holdings.is_replica(position.partition())
+        && let Some(key) = node
+            .storage
+            .entry(position, &node.io)
+            .map(|it| it.key.clone())
+    {
+        node.keep_whole(&key);
     }
 }
 

@@ -132,7 +132,7 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
     let is_covered = node.storage.cached(&position).is_some_and(|it| {
         let known = [it.object.version(), it.object.removed()];
         known.iter().any(|it| !it.is_disjoint(delta.version()))
-            && node.policies.had_limited_writers(&item.key)
+            && node.policies.may_be_forged(&item.key)
             && !deleted_by(&delta, &it.object).is_empty()
     });
     let applied = node

@@ -332,7 +332,7 @@ fn first_stamp(
     node: &mut LocalNode,
 ) -> Stamp {
     let mut dot = node.storage.free_dot();
-    if claims(object, dot) && node.policies.had_limited_writers(key) {
+    if claims(object, dot) && node.policies.may_be_forged(key) {
         dot = unclaimed(key, object, dot);
         // A partial copy may lack writes of the alias, which a claim would delete.
         let last = object.version().max_of(dot.replica);

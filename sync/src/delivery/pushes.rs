@@ -437,8 +437,10 @@ impl Delivery {
         });
         for position in BTreeSet::from_iter(positions) {
             // A value that another replica has acknowledged may well have been overwritten since.
-            if self.outbox.waiting_at(position).map(|it| it.votes).max() == Some(0) {
-                io.add_task(Task::DoubtCovered(position));
+            match self.outbox.waiting_at(position).map(|it| it.votes).max() {
+                Some(0) => io.add_task(Task::DoubtCovered(position)),
+                None => io.add_task(Task::KeepCovered(position)),
+                Some(_) => {}
             }
             io.add_task(Task::FetchCovered(position));
         }

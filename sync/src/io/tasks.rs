@@ -57,6 +57,8 @@ pub(crate) enum Task {
     Expired(Position, u64),
     /// Warn that a write was deleted before any replica had acknowledged it.
     DoubtCovered(Position),
+    /// Keep such a write in the history without a warning, because its hint counts no votes.
+    KeepCovered(Position),
     /// Fetch the version that has deleted a write before its arrival, because it may be forged.
     FetchCovered(Position),
     /// A replica has acknowledged this delta of the outbox.

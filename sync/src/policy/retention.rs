@@ -79,6 +79,11 @@ impl Policies {
         self.namespaces.named(LIST_RECORD).next().is_some()
     }
 
+    /// Whether a key may have a [forged](crate::forgery) version, also from a linked mesh.
+    pub(crate) fn may_be_forged(&self, key: &Key) -> bool {
+        self.keeps_all_tombstones(key.namespace()) || self.had_limited_writers(key)
+    }
+
     /// Whether a limited member may ever have written a key. Grants that were replaced or collected
     /// are unknown, so they count for all keys.
     pub(crate) fn had_limited_writers(&self, key: &Key) -> bool {

@@ -3,7 +3,7 @@
 use meshwork_crdt::Object;
 use meshwork_dht::Position;
 
-use crate::cache::covered::doubt_covered;
+use crate::cache::covered::{doubt_covered, keep_covered};
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::records;
@@ -67,6 +67,7 @@ impl Replication {
                     anti_entropy.serve_on(peer, session, refused, node);
                 }
                 Task::DoubtCovered(position) => doubt_covered(&position, node),
+                Task::KeepCovered(position) => keep_covered(&position, node),
                 Task::FetchCovered(position) => cache.fetch_covered(&position, node),
                 Task::SyncSoon(peer) => anti_entropy.sync_soon(peer, node),
                 Task::DropPartition(partition) => cache.drop_partition(partition, node),

@@ -65,14 +65,18 @@ fn push(sim: &mut Sim, to: usize, name: &str, forged: &Object) {
 
 /// Lets the forger's own engine spread a version.
 fn spread(sim: &mut Sim, name: &str, forged: Object) {
+    merge_at(sim, FORGER, name, forged);
+}
+
+fn merge_at(sim: &mut Sim, n: usize, name: &str, object: Object) {
     let change = KeyChange {
         key: key(name),
-        work: Work::Merge(forged),
+        work: Work::Merge(object),
         expires: Expires::Never,
         level: Level::Local,
         timeout: secs(2),
     };
-    sim.write(FORGER, 1, change);
+    sim.write(n, 1, change);
     sim.run_for(secs(2));
 }
 
@@ -149,6 +153,47 @@ fn a_forging_neighbour_deletes_no_write_and_still_carries_them() {
     }
     place(&mut sim, [1, 0, 0], 30);
     assert_eq!(sum(&agreed(&sim, "shop/a")), 11);
+}
+
+#[test]
+fn a_member_keeps_the_write_of_its_leaf_that_no_replica_ever_shows() {
+    for (mirrors, meets_forger) in [
+        (&[][..], false),
+        (&[LAPTOP], false),
+        (&[LAPTOP, FORGER], true),
+    ] {
+        let (mut sim, dot) = (mesh(mirrors), Dot::new(replica(9), 1));
+        sim.on(0, |core| core.administer().admit_leaves("shop"));
+        sim.run_for(secs(2));
+        place(&mut sim, [1, 0, 0], 1);
+        spread(&mut sim, "shop/a", seen(dot.replica, 99));
+        let stamp = Stamp {
+            dot,
+            claim_after: None,
+            hlc: Hlc::default(),
+        };
+        let delta = Object::new().apply(&stamp, &Op::Put(vec![1]), &Merges::default());
+        merge_at(&mut sim, LAPTOP, "shop/a", delta.unwrap());
+        if meets_forger {
+            place(&mut sim, [1, 0, 1], 10);
+        }
+        place(&mut sim, [0; 3], 5);
+        assert!(!agreed(&sim, "shop/a").has_value());
+        let kept = crate::history::versions(&mut sim, LAPTOP, "shop/a");
+        let kept = kept.first().map(|it| siblings(&it.object().unwrap()));
+        assert_eq!(kept, Some(vec![vec![1]]), "{mirrors:?}");
+    }
+}
+
+#[test]
+fn a_forgery_from_a_linked_mesh_deletes_no_write() {
+    let mut sim = start(&[]);
+    sim.on(0, |core| core.administer().recall_deleted("shop"));
+    sim.run_for(secs(2));
+    merge_at(&mut sim, 0, "shop/a", seen(replica(1), u64::MAX));
+    write(&mut sim, 1, "shop/a", Op::Put(vec![1]));
+    sim.run_for(secs(2));
+    assert_eq!(siblings(&agreed(&sim, "shop/a")), [[1]]);
 }
 
 #[test]

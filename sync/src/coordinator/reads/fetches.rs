@@ -92,7 +92,7 @@ pub(super) fn complete_copy(pending: &PendingRead, node: &mut LocalNode, cache: 
 /// Merges a forged answer into the object with the own writes, also on a node without a cache.
 fn merge_forged(PendingRead { key, merged, .. }: &PendingRead, node: &mut LocalNode) {
     if is_suspect(merged, node.storage.free_dot())
-        && node.policies.had_limited_writers(key)
+        && node.policies.may_be_forged(key)
         && node.io.store_failure().is_none()
         && node.storage.entry(&key.position(), &node.io).is_some()
     {
