@@ -84,6 +84,11 @@ pub fn leaf_sends(bytes: &[u8]) {
                 (Claims::default(), LeafId::default().replica(upload.writer));
             for change in &upload.changes {
                 claims.claim(upload.writer, change);
+                if let Some(tags) = &upload.tags {
+                    let mut writers = meshwork_leaf_core::internals::Writers(&mut claims);
+                    writers.examine(upload.writer, change, tags);
+                    writers.record_tags(upload.writer, std::slice::from_ref(change), tags);
+                }
                 if let Ok(delta) = change.checked(replica)
                     && unseen_dots(&delta, &Object::new(), replica) == 0
                 {

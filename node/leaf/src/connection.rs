@@ -240,12 +240,12 @@ fn next_request(state: &mut State, now_ms: u64) -> Result<Option<Vec<u8>>, Broke
         // On a full disk, the readings have to leave without it.
         drop(state.append(vec![check_in]));
     }
-    let (report, random) = (state.report(), random()?);
+    let report = state.report();
     let State { core, device, .. } = state;
     Ok(match core.poll_message(now_ms)? {
-        Some(request) => Some(encode(&(&request, device.guard.trail_of(&request, random)))),
+        Some(request) => Some(encode(&request)),
         None => device
-            .poll_message(core, now_ms, report, random)
+            .poll_message(core, now_ms, report)
             .map(|it| encode_marked(&it)),
     })
 }
@@ -254,11 +254,11 @@ fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<
     let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
     let State { core, device, .. } = state;
     if let Some(message) = decode_marked(&message) {
-        return Ok(device.handle_message(core, clocks, from, message)?);
+        return Ok(device.handle_message(clocks, from, message)?);
     }
     let (guard, readings) = (&mut device.guard, &mut device.readings);
     let handled = if let Some(notice) = CopyNotice::decode(&message) {
-        guard.handle_notice(core, readings, notice, random()?);
+        guard.handle_notice(readings, notice);
         Ok(())
     } else {
         let message = decode(&message).ok_or(LinkEnd::Malformed)?;

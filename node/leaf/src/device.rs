@@ -1,6 +1,6 @@
 //! The parts of a leaf beside its replica: readings, downloads, terms, and the report to operators.
 
-use meshwork_leaf_core::internals::{CopyGuard, Trail};
+use meshwork_leaf_core::internals::CopyGuard;
 use meshwork_leaf_core::{
     DeviceClocks, DeviceReport, FilePiece, FileRange, FromDevice, LeafCore, LinkEnd, NoFile,
     Readings, ToDevice,
@@ -23,13 +23,9 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) fn new(
-        readings: Readings<SegmentFiles>,
-        terms: TermsFile,
-        guard: CopyGuard,
-    ) -> Self {
+    pub(crate) fn new(readings: Readings<SegmentFiles>, terms: TermsFile) -> Self {
         Self {
-            guard,
+            guard: CopyGuard::default(),
             readings,
             terms,
             wanted: None,
@@ -47,7 +43,6 @@ impl Device {
 
     pub(crate) fn handle_message(
         &mut self,
-        core: &LeafCore,
         clocks: DeviceClocks,
         from: Serving,
         message: ToDevice,
@@ -55,13 +50,12 @@ impl Device {
         match message {
             ToDevice::Terms(terms) => {
                 self.readings.handle_terms(clocks, terms.day_ms);
-                self.guard.handle_terms(core, &terms);
+                self.guard.handle_terms(&terms);
                 self.terms.known.learn(terms, from);
                 // On a full disk, the terms apply until the next start, and are then sent again.
                 drop(self.terms.save());
             }
             ToDevice::Stored(outcome) => {
-                self.guard.handle_stored();
                 self.readings.handle_outcome(clocks.now_ms, outcome)?;
             }
             ToDevice::Piece(answer) => {
@@ -79,22 +73,19 @@ impl Device {
         core: &LeafCore,
         now_ms: u64,
         report: DeviceReport,
-        random: [u8; 4],
-    ) -> Option<(FromDevice, Option<Trail>)> {
+    ) -> Option<FromDevice> {
         self.readings.is_connected().then_some(())?;
         // Each batch has the number of waiting readings.
         let news = |it: DeviceReport| (it.limits, it.readings_dropped);
         if news(report) != news(self.reported) {
             self.reported = report;
-            return Some((FromDevice::Report(report), None));
+            return Some(FromDevice::Report(report));
         }
         if self.asked.is_none() && self.wanted.is_some() {
             self.asked.clone_from(&self.wanted);
-            return Some((FromDevice::ReadFile(self.wanted.clone()?), None));
+            return Some(FromDevice::ReadFile(self.wanted.clone()?));
         }
-        let (batch, trail) = self
-            .guard
-            .poll_batch(core, &mut self.readings, now_ms, random)?;
-        Some((FromDevice::Readings(batch), Some(trail)))
+        let batch = self.guard.poll_batch(core, &mut self.readings, now_ms);
+        batch.map(FromDevice::Readings)
     }
 }

@@ -7,7 +7,6 @@ use std::{fs, io, thread};
 
 use meshwork_cipher::Cipher;
 use meshwork_crdt::Merges;
-use meshwork_leaf_core::internals::CopyGuard;
 use meshwork_leaf_core::{
     Denial, Labels, LeafCore, NAME_LABEL, Readings, Record, Replica, ReplicaSetup, WhenFull, bind,
     needs_name, printable,
@@ -215,10 +214,9 @@ impl LeafOptions {
         // On a full disk, the members send the terms again.
         drop(terms.save());
         let readings = self.open_readings(&store.folder).map_err(failed)?;
-        let guard = CopyGuard::new(random().map_err(failed)?);
         let mut state = State {
             core: LeafCore::new(replica),
-            device: Device::new(readings, terms, guard),
+            device: Device::new(readings, terms),
             header,
             store: Some(store),
             opened: uptime(),

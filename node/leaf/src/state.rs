@@ -7,12 +7,14 @@ use std::thread::ThreadId;
 use std::time::{Duration, SystemTime};
 
 use meshwork_crdt::Op;
+use meshwork_leaf_core::internals::tagged;
 use meshwork_leaf_core::{
     Denial, DeviceClocks, DeviceReport, ID_PLACEHOLDER, KEYS_MAX, LeafCore, LeafLimit, NAME_LABEL,
     QueuedChange, Record, RejectChange, fill, prefixes_of, segment,
 };
 use meshwork_sync::{Key, Right};
 
+use crate::channel::random;
 use crate::device::Device;
 use crate::error::LeafError;
 use crate::parts::PartsFile;
@@ -243,6 +245,8 @@ impl State {
     pub(crate) fn append(&mut self, records: Vec<Record>) -> Result<(), LeafError> {
         self.save()?;
         let store = self.store.as_mut().ok_or(LeafError::Closed)?;
+        let tag = random().map_err(|it| LeafError::Io(store.folder.clone(), it))?;
+        let records = tagged(records, u32::from_le_bytes(tag));
         store
             .append(&records)
             .map_err(|it| LeafError::Io(store.folder.clone(), it))?;

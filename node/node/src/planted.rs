@@ -40,7 +40,9 @@ pub enum NodeBug {
     /// A member does not tell the others which keys a transaction writes.
     LeafManifestUnpublished,
     /// A member takes a resumed snapshot of a leaf for its original.
-    LeafTrailIgnored,
+    LeafTagIgnored,
+    /// The same for its readings.
+    LeafReadingTagIgnored,
     /// A member accepts a copy of a leaf without waiting for the connected original.
     LeafCloneAdmitted,
     /// A member takes a retired writer of a leaf for a new one.

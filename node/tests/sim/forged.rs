@@ -65,6 +65,7 @@ impl BareLeaf {
             is_held: false,
         }];
         let upload = Upload {
+            tags: None,
             writer: 1,
             is_doubted: false,
             waiting: 1,

@@ -36,7 +36,8 @@ fn the_planted_bugs_of_leaves_are_found() {
         NodeBug::LeafSettledEarly,
         NodeBug::LeafTransactionSplit,
         NodeBug::LeafManifestUnpublished,
-        NodeBug::LeafTrailIgnored,
+        NodeBug::LeafTagIgnored,
+        NodeBug::LeafReadingTagIgnored,
         NodeBug::LeafCloneAdmitted,
         NodeBug::LeafWriterForgotten,
     ] {

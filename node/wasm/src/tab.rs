@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use meshwork_crdt::{ApplyOp, Merges, Object};
-use meshwork_leaf_core::internals::is_unexpired;
+use meshwork_leaf_core::internals::{TAG_BIT, is_unexpired, tag_record};
 use meshwork_leaf_core::{
     DeviceClocks, LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, RejectChange,
     Replica, ReplicaSetup, StagedTransaction, decode, encode,
@@ -27,7 +27,7 @@ pub(crate) struct Tab {
 }
 
 const QUEUE_BYTES_MAX: usize = 128 << 20;
-/// A browser has no trail, and may write before it notices that its connection is broken.
+/// A browser may write before it notices that its connection is broken.
 const RUN_PAUSE_MS: u64 = 10_000;
 
 pub(crate) fn call(
@@ -97,7 +97,7 @@ impl Tab {
                 staged
                     .end(replica)
                     .iter()
-                    .for_each(|it| out.extend(encode(it)));
+                    .for_each(|it| push_change(out, it, arguments));
             }
             "hash" => out.extend(self.hasher.update(payload).finalize().as_bytes()),
             "foreign" => return Ok(self.core.next_foreign_change().json()),
@@ -198,7 +198,7 @@ impl Tab {
                 Ok(change) => {
                     reverting.get_or_insert(self.core.replica.reserve(&change));
                     let number = change.number().json();
-                    out.extend(encode(&Record::Queued(change)));
+                    push_change(out, &Record::Queued(change), arguments);
                     number
                 }
                 Err(failure) => failure.json(),
@@ -281,7 +281,7 @@ impl Tab {
             }
             Record::Refused(change) => Some(refused(change, &self.core.replica)),
             Record::Saved(number) => Some(object(&[("saved", number.json())])),
-            Record::Dismissed(number) => Some(object(&[("dismissed", number.json())])),
+            Record::Dismissed(number @ ..TAG_BIT) => Some(object(&[("dismissed", number.json())])),
             _ => None,
         });
     }
@@ -323,6 +323,14 @@ impl Tab {
                 list(self.core.oversized().iter().map(Json::json)),
             ),
         ])
+    }
+}
+
+/// Encodes a new change, with the tag that the caller has drawn.
+fn push_change(out: &mut Vec<u8>, change: &Record, arguments: &Arguments<'_>) {
+    out.extend(encode(change));
+    if let Ok(Ok(tag)) = arguments.get::<Vec<u8>>("tag").map(TryInto::try_into) {
+        out.extend(encode(&tag_record(u32::from_le_bytes(tag))));
     }
 }
 

@@ -9,7 +9,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::copies::TrailEnds;
+use crate::copies::{CounterTag, RetryVerdict, UploadTags, thin};
 use crate::message::{SentChange, appended};
 
 /// The writers of a leaf, the oldest first.
@@ -17,19 +17,17 @@ use crate::message::{SentChange, appended};
 #[serde(from = "StoredClaims", into = "StoredClaims")]
 pub struct Claims(Vec<Writer>);
 
-/// The ranks follow the writers, because release 0.2.0 has none.
+/// The ranks and tags follow the writers, because release 0.2.0 has none.
 #[derive(Serialize, Deserialize)]
 struct StoredClaims(
     Vec<Writer>,
     #[serde(deserialize_with = "appended")] Vec<u64>,
+    #[serde(deserialize_with = "appended")] Vec<Vec<CounterTag>>,
 );
 
 /// The operations of a member on the list of writers.
 #[derive(Debug)]
 pub struct Writers<'a>(pub &'a mut Claims);
-
-/// A run needs its trail for as long as it has claims.
-pub type UploadTrails = TrailEnds<{ RUNS_MAX + 1 }>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Writer {
@@ -42,6 +40,8 @@ struct Writer {
     /// The latest runs, by their last counters.
     runs: Vec<Run>,
     is_clone: bool,
+    #[serde(skip)]
+    tags: Vec<CounterTag>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl Claims {
             rank,
             last,
             runs,
-            is_clone: false,
+            ..Writer::default()
         }]));
     }
 
@@ -149,7 +149,36 @@ impl Writers<'_> {
     pub fn add(&mut self, writer: u64, last: u64) {
         self.0.add(writer, last, Vec::new());
         let old = self.0.0.iter_mut().skip(1).rev().skip(DETAILED_MAX);
-        old.for_each(|it| it.runs.clear());
+        old.for_each(|it| (it.runs, it.tags) = Default::default());
+    }
+
+    /// Returns the last counter that a writer has claimed.
+    pub fn last_of(&self, writer: u64) -> u64 {
+        self.0
+            .0
+            .iter()
+            .find(|it| it.id == writer)
+            .map_or(0, |it| it.last)
+    }
+
+    /// Examines a change that [`Claims::judge`] takes for a retry.
+    pub fn examine(&self, writer: u64, change: &SentChange, tags: &UploadTags) -> RetryVerdict {
+        let writer = self
+            .0
+            .0
+            .iter()
+            .find(|it| it.id == writer && !change.is_held);
+        writer.map_or(RetryVerdict::Same, |it| tags.verdict(change, &it.tags))
+    }
+
+    /// Records the tags of claimed changes.
+    pub fn record_tags(&mut self, writer: u64, changes: &[SentChange], tags: &UploadTags) {
+        if let Some(writer) = self.0.0.iter_mut().find(|it| it.id == writer) {
+            let tags = changes
+                .iter()
+                .filter_map(|it| tags.since(it)?.first().copied());
+            writer.add_tags(tags.collect());
+        }
     }
 
     /// Returns the writer that has to make room for another one. The first stays, as most images have it.
@@ -178,7 +207,11 @@ impl Writers<'_> {
 }
 
 impl From<StoredClaims> for Claims {
-    fn from(StoredClaims(mut writers, ranks): StoredClaims) -> Self {
+    fn from(StoredClaims(mut writers, ranks, tags): StoredClaims) -> Self {
+        writers
+            .iter_mut()
+            .zip(tags)
+            .for_each(|(writer, tags)| writer.tags = tags);
         for (index, writer) in writers.iter_mut().enumerate() {
             writer.rank = ranks.get(index).copied().unwrap_or(index as u64);
         }
@@ -189,7 +222,8 @@ impl From<StoredClaims> for Claims {
 impl From<Claims> for StoredClaims {
     fn from(Claims(writers): Claims) -> Self {
         let ranks = writers.iter().map(|it| it.rank).collect();
-        Self(writers, ranks)
+        let tags = writers.iter().map(|it| it.tags.clone()).collect();
+        Self(writers, ranks, tags)
     }
 }
 
@@ -210,6 +244,16 @@ impl Writer {
         // One further run stays, and marks the horizon.
         self.runs
             .drain(..self.runs.len().saturating_sub(RUNS_MAX + 1));
+        self.add_tags(other.tags);
+    }
+
+    fn add_tags(&mut self, tags: Vec<CounterTag>) {
+        if !tags.is_empty() {
+            self.tags.extend(tags);
+            thin(&mut self.tags, |last| {
+                self.runs.iter().any(|it| it.last == last)
+            });
+        }
     }
 
     /// The last counter that a dropped run may have claimed. Up to it, a remaining run may only look

@@ -6,6 +6,7 @@
 
 use core::mem::replace;
 
+use meshwork_crdt::internals::PACK_MAGIC;
 use meshwork_crdt::{CausalContext, Document, Hlc, Object, Op, ReplicaId};
 use meshwork_sync::Key;
 
@@ -21,8 +22,6 @@ struct DeletedDocument {
     is_refused: bool,
 }
 
-/// The first bytes of a chunk that contains the earlier chunks of its writer, and replaces them.
-const PACK: &[u8] = b"mwp1";
 /// The first pack of a document follows at least this many chunks of its writer.
 const PACKED_MIN: u64 = 128;
 
@@ -53,7 +52,7 @@ impl Replica {
         let (mut brought, mut packs) = (CausalContext::new(), CausalContext::new());
         for (dot, chunk) in delta.as_document().iter().flat_map(|it| it.chunks()) {
             brought.insert(dot);
-            if chunk.starts_with(PACK) && !shown.version().contains(dot) {
+            if chunk.starts_with(PACK_MAGIC) && !shown.version().contains(dot) {
                 packs.insert(dot);
             }
         }
@@ -130,7 +129,7 @@ impl Replica {
         let refused = change.refused(reason);
         // As after any refusal, a change without content claims the number.
         (change.operations, change.last) = (Vec::new(), change.first);
-        self.record(Record::Queued(change));
+        self.record_derived(change);
         self.record(Record::Refused(refused));
     }
 
@@ -141,7 +140,7 @@ impl Replica {
         }
         for chunk in history {
             let change = self.prepare(key.clone(), vec![chunk.clone()], Hlc::default())?;
-            self.record(Record::Queued(change));
+            self.record_derived(change);
         }
         Ok(())
     }

@@ -121,7 +121,13 @@ impl Replica {
         let first = follows.then_some(previous.first)?;
         let later = self.queue.remove(&number)?;
         self.bytes -= later.weight();
-        self.queue.get_mut(&first).map(|it| it.last = later.last)
+        let united = self.queue.get_mut(&first)?;
+        united.last = later.last;
+        united.tags = united
+            .tags
+            .zip(later.tags)
+            .map(|(own, later)| [own[0], later[1]]);
+        Some(())
     }
 
     /// Keeps the changes up to a number from being folded, because they may have been sent.

@@ -78,10 +78,12 @@ pub use updates::{update_of, wrap_update};
 #[doc(hidden)]
 pub mod internals {
     pub use crate::checks::update_over_lost;
-    pub use crate::claims::{UploadTrails, Writers};
-    pub use crate::copies::{CopyGuard, CopyNotice, RECHECK_MS, Trail, TrailEnds};
+    pub use crate::claims::Writers;
+    pub use crate::copies::{
+        CopyGuard, CopyNotice, RECHECK_MS, RetryVerdict, TAG_BIT, UploadTags, tag_record, tagged,
+    };
     pub use crate::deadlines::is_unexpired;
     pub use crate::message::{appended, encode_short};
-    pub use crate::readings::{BatchTrails, ESTIMATE_MARK, segment_bytes};
+    pub use crate::readings::{ESTIMATE_MARK, ReadingTags, segment_bytes};
     pub use crate::renewals::RenewedState;
 }

@@ -6,6 +6,7 @@ use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
 use meshwork_sync::{Grant, Key};
 
 use crate::claims::UPLOAD_RUNS_MAX;
+use crate::copies::RECHECK_MS;
 use crate::deadlines::DeadlineScan;
 use crate::device::LeafLimit;
 use crate::identity::{derive, may_write};
@@ -31,6 +32,10 @@ pub struct LeafCore {
     pub(crate) run_reviewed_ms: Option<u64>,
     /// The last change of an upload without an answer.
     unanswered: u64,
+    /// Whether this program has delivered a change. Only a copy of its memory can then use its dots.
+    has_delivered: bool,
+    /// The last change that was sent again, because no tag had proven it.
+    unproven: u64,
     /// The time for which the leaf stays with a member that reaches too few replicas.
     patience_ms: u64,
     oversized: BTreeSet<Key>,
@@ -48,6 +53,8 @@ struct Link {
     has_uploaded: bool,
     /// The last change that this member has answered.
     answered: u64,
+    /// The last counter from before this connection. No copy has the later changes.
+    offline_upto: u64,
     upload_at_ms: u64,
     /// When the last comparison began.
     compared_at_ms: Option<u64>,
@@ -117,6 +124,8 @@ impl LeafCore {
             deadlines: DeadlineScan::default(),
             run_reviewed_ms: None,
             unanswered: 0,
+            has_delivered: false,
+            unproven: 0,
             patience_ms: PATIENCE_MS_MIN,
             oversized: BTreeSet::new(),
         }
@@ -280,7 +289,9 @@ impl LeafCore {
     }
 
     fn welcome(&mut self, now_ms: u64, welcome: Welcome) {
-        self.run_reviewed_ms.take_if(|_| !self.link.is_welcome);
+        if !self.link.is_welcome {
+            (self.run_reviewed_ms, self.link.offline_upto) = (None, self.replica.last);
+        }
         (self.link.is_welcome, self.link.has_majority) = (true, welcome.has_majority);
         self.offset_ms = Some(welcome.wall_ms.wrapping_sub(now_ms));
         let latest_ms = welcome.wall_ms.saturating_add(AHEAD_MS_MAX);
@@ -437,6 +448,7 @@ impl LeafCore {
                 continue;
             };
             let is_first_attempt = self.is_first_attempt(change);
+            let may_be_shared = self.has_delivered && number <= self.link.offline_upto;
             match outcome {
                 Outcome::Saved => {
                     // A retry changes nothing, so no update follows it, although the key may be deleted by now.
@@ -445,6 +457,7 @@ impl LeafCore {
                     }
                     self.replica.record(Record::Saved(number));
                     self.link.settled.note_saved(now_ms);
+                    self.has_delivered |= is_first_attempt;
                 }
                 Outcome::Held => {
                     if !change.is_held {
@@ -452,8 +465,17 @@ impl LeafCore {
                     }
                     self.degrade(now_ms);
                 }
+                // Another tab may have just delivered the change, together with many later ones.
+                Outcome::Refused(Refusal::CopiedStore) if self.unproven != number => {
+                    (self.unproven, self.link.upload_at_ms) = (number, now_ms + RECHECK_MS);
+                    break;
+                }
+                Outcome::Refused(Refusal::CopiedStore) => {
+                    self.replica.leave_run(number, self.link.offline_upto);
+                    break;
+                }
                 Outcome::Refused(reason) => self.refuse(number, reason, outcomes),
-                Outcome::Ambiguous if !is_first_attempt => {
+                Outcome::Ambiguous if !is_first_attempt || may_be_shared => {
                     self.replica.record(Record::Doubted(change.writer));
                     self.refuse(number, Refusal::CopiedStore, outcomes);
                 }
@@ -484,23 +506,6 @@ impl LeafCore {
         self.link.upload_at_ms <= by_ms && self.unsent().next().is_some_and(|it| it.first <= number)
     }
 
-    /// Begins another run and gives up the writer, because a copy of this program has used both.
-    /// The copy may have sent the changes up to `shared_upto`, so these are refused.
-    pub(crate) fn leave_run(&mut self, shared_upto: u64, run: [u8; 16]) {
-        let shared = core::mem::replace(&mut self.replica.setup.run, run);
-        let mut doubtful = Vec::new();
-        let queue = self.replica.queue.values_mut();
-        for change in queue.filter(|it| it.run == shared && !it.is_held) {
-            change.run = run;
-            doubtful.extend((change.earliest() <= shared_upto).then_some(change.first));
-        }
-        for number in doubtful {
-            self.refuse(number, Refusal::CopiedStore, &BTreeMap::new());
-        }
-        self.replica.apply(Record::Doubted(self.replica.writer));
-        self.replica.unsaved.needs_snapshot = true;
-    }
-
     fn is_first_attempt(&self, change: &QueuedChange) -> bool {
         change.run == self.replica.setup.run && change.first > self.unanswered
     }
@@ -521,7 +526,9 @@ impl LeafCore {
                 outcomes.get(&change.first),
                 Some(Outcome::Saved | Outcome::Held)
             );
-            refused.is_uncertain |= is_merged || !self.is_first_attempt(change);
+            refused.is_uncertain |= is_merged
+                || reason == Refusal::CopiedStore && change.first <= self.link.offline_upto
+                || !self.is_first_attempt(change);
             Record::Refused(refused)
         });
         for record in refused.chain([Record::Saved(number)]).collect::<Vec<_>>() {
@@ -661,6 +668,7 @@ impl LeafCore {
             writer,
             is_doubted: self.replica.doubted == Some(writer),
             waiting: self.replica.waiting().count() as u64,
+            tags: self.replica.tags_of(&changes),
             changes,
         }))
     }

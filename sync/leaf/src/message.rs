@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use crate::copies::UploadTags;
 use crate::summary::{Summary, version_id};
 
 pub const MESSAGE_BYTES_MAX: usize = 2 << 20;
@@ -57,6 +58,9 @@ pub struct Upload {
     /// The number of changes that no member has, including those in this upload.
     pub waiting: u64,
     pub changes: Vec<SentChange>,
+    /// Release 0.2.0 sends none.
+    #[serde(deserialize_with = "appended")]
+    pub tags: Option<UploadTags>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

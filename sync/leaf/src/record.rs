@@ -35,6 +35,7 @@ pub enum Record {
     Saved(u64),
     /// Rolls a change back. It stays in the queue without a delta, so that its dots are claimed.
     Refused(RefusedChange),
+    /// Drops a refused change, or tags the preceding change.
     Dismissed(u64),
     /// The confirmed objects have all changes up to this position of a member.
     Position(Vec<u8>),
@@ -56,6 +57,9 @@ pub struct QueuedChange {
     /// The first change that this run has seen folded into this one.
     #[serde(skip)]
     pub(crate) folded_from: Option<u64>,
+    /// The tags of its first and its last counter, which follow it as records.
+    #[serde(skip)]
+    pub(crate) tags: Option<[u32; 2]>,
 }
 
 /// A change that was rolled back.
@@ -115,12 +119,18 @@ impl QueuedChange {
         longest.max(Some(self.delta.encode().len())) <= Some(CHANGE_BYTES_MAX)
     }
 
+    /// Returns random bytes that only the copies with this change have in common.
+    pub(crate) fn origin(&self) -> [u8; 16] {
+        let tag = self.tags.map_or(0, |it| it[0]);
+        (u128::from_le_bytes(self.run) ^ u128::from(tag)).to_le_bytes()
+    }
+
     /// Returns the writer that begins with this change. All copies of a store choose the same one,
     /// so that their common changes get the same dots again.
     pub(crate) fn next_writer(&self) -> u64 {
         let parts: [&[u8]; 3] = [
             &self.writer.to_le_bytes(),
-            &self.run,
+            &self.origin(),
             &self.first.to_le_bytes(),
         ];
         u64::from_le_bytes(derive("meshwork 2026 leaf writer", &parts))

@@ -65,7 +65,7 @@ impl Replica {
             return;
         };
         let LeafIdentity { secret, id } = self.identity;
-        let secret = derive("meshwork 2026 cloned leaf", &[&secret, &change.run]);
+        let secret = derive("meshwork 2026 cloned leaf", &[&secret, &change.origin()]);
         while let Some((&held, _)) = self.queue.range(..first).next() {
             self.apply(Record::Saved(held));
         }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use meshwork_crdt::{ApplyOp, Dot, Draft, Hlc, Merges, Object, Op, Requeued, Stamp};
 use meshwork_sync::{Grant, Key, Prefix};
 
+use crate::copies::TAG_BIT;
 use crate::entry::Entry;
 use crate::identity::{LeafId, LeafIdentity, may_write, prefixes_of};
 use crate::message::CHANGE_BYTES_MAX;
@@ -271,6 +272,7 @@ impl Replica {
             hlc,
             is_held: false,
             folded_from: None,
+            tags: None,
         }
     }
 
@@ -400,6 +402,7 @@ impl Replica {
             },
             Record::Saved(number) => self.confirm(number),
             Record::Refused(refused) => self.roll_back(refused),
+            Record::Dismissed(tag @ TAG_BIT..) => drop(self.apply_tag(tag)),
             Record::Dismissed(number) => {
                 let refused = self.refused.remove(&number);
                 self.bytes -= refused.map_or(0, |it| weight(&it.key, &it.operations));
@@ -562,7 +565,7 @@ impl Replica {
             .chain((self.given_up > 0).then_some(Record::Held(self.given_up)))
             .chain(self.position.clone().map(Record::Position))
             .chain(self.refused.values().cloned().map(Record::Refused))
-            .chain(self.queue.values().cloned().map(Record::Queued))
+            .chain(self.queue.values().flat_map(QueuedChange::records))
             .chain(self.refused_headers())
             .chain([Record::Writer {
                 writer: self.writer,

@@ -8,6 +8,7 @@ use core::ops::RangeInclusive;
 use meshwork_sync::{Right, settled_register};
 
 use crate::claims::UNKNOWN_RUN;
+use crate::copies::UploadTags;
 use crate::message::{SentChange, Upload};
 use crate::replica::Replica;
 
@@ -79,6 +80,7 @@ impl Replica {
             is_doubted: false,
             waiting: self.waiting().count() as u64,
             changes: vec![change],
+            tags: Some(UploadTags::default()),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_leaf_core::internals::{BatchTrails, CopyNotice, appended};
+use meshwork_leaf_core::internals::{CopyNotice, ReadingTags, appended};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange,
     LeafId, NoFile, Outcome, ReadingBatch, Refusal, Revocations, RunPositions, ToDevice, Usage,
@@ -34,9 +34,9 @@ pub(super) struct DeviceRecord {
     pub(super) report: DeviceReport,
     /// Readings have a rate and a quota of their own, so that a backlog delays no change of state.
     usage: Usage,
-    pub(super) positions: RunPositions,
+    positions: RunPositions,
     #[serde(deserialize_with = "appended")]
-    trails: BatchTrails,
+    tags: ReadingTags,
     #[serde(deserialize_with = "appended")]
     announced: Announcements,
 }
@@ -91,24 +91,30 @@ impl DeviceRecord {
             .flat_map(|it| it.siblings());
         let mut records: Vec<Self> = siblings.filter_map(|(.., it)| decode(it)).collect();
         records.sort_by_key(|it| it.contact_ms);
-        let merged = records.into_iter().reduce(|mut earlier, later| {
+        let merged = records.into_iter().reduce(|mut earlier, mut later| {
+            earlier.tags.yield_to(&earlier.positions, &later.positions);
+            later.tags.yield_to(&later.positions, &earlier.positions);
             earlier.positions.join(later.positions);
-            earlier.trails.join(later.trails);
+            earlier.tags.join(&later.tags);
             earlier.announced.join(later.announced);
             let Self {
                 positions,
-                trails,
+                tags,
                 announced,
                 ..
             } = earlier;
             Self {
                 positions,
-                trails,
+                tags,
                 announced,
                 ..later
             }
         });
         merged.unwrap_or_default()
+    }
+
+    pub(super) fn into_notice(self) -> CopyNotice {
+        CopyNotice::Delivered(self.positions, self.tags)
     }
 
     /// Returns the unconfirmed readings of a batch, with their announced times.
@@ -175,11 +181,13 @@ impl Appender<'_> {
         }
         let mesh = &self.hub.mesh;
         let (mut record, read, pause_ms) = Box::pin(self.announce(batch)).await?;
-        if !self
-            .copies
-            .lock()
-            .continues(&mut record.trails, CopyNotice::SharedReadings)
+        if planted(NodeBug::LeafBatchDoubled) {
+            record.positions = RunPositions::default();
+        }
+        if !record.tags.prove_batch(&record.positions, batch)
+            && !planted(NodeBug::LeafReadingTagIgnored)
         {
+            self.copies.lock().send(record.into_notice());
             return Ok(Outcome::Later { wait_ms: 0 });
         }
         if let Some(wait_ms) = pause_ms {
@@ -188,9 +196,6 @@ impl Appender<'_> {
         let bytes = batch.values().map(|it| it.len().max(CHARGED_BYTES_MIN));
         if let Err(wait_ms) = record.usage.take(self.allowance, self.wall_ms, bytes.sum()) {
             return Ok(Outcome::Later { wait_ms });
-        }
-        if planted(NodeBug::LeafBatchDoubled) {
-            record.positions = RunPositions::default();
         }
         let readings = record.new_readings(batch);
         let outcome = Box::pin(
@@ -206,6 +211,7 @@ impl Appender<'_> {
         // A position before the majority would turn away the readings of a member that is then lost.
         if outcome == Outcome::Saved && batch.is_next {
             record.positions.confirm(batch);
+            batch.tags.iter().for_each(|it| record.tags.join(it));
             record.announced.confirm(&readings);
             self.copies.lock().has_caught_up |= batch.waiting == 0;
         }

@@ -9,7 +9,7 @@ use meshwork_crdt::{Hlc, Op, ReplicaId};
 use meshwork_leaf_core::{Denial, Outcome, Refusal, encode};
 use meshwork_sync::internals::{
     BUNDLE_ENTRIES_MAX, BundledEntry, NotBundled, add_to_bundle, bundle_span, bundles_around,
-    deadline_of_new, may_bundle,
+    deadline_of_new, entry_origin, may_bundle,
 };
 use meshwork_sync::{EntryId, Expires, Key, Level, WorkFunction, WriteError};
 use serde_json::json;
@@ -228,6 +228,8 @@ impl ReadingWriter {
 
 fn named_by_value((id, json): NewReading) -> NewReading {
     let hash = blake3::hash(&encode(&(id, json.trim_ascii_end())));
-    let replica = hash.as_bytes().first_chunk().copied().unwrap_or_default();
+    // The first half is the number, which orders the readings of one millisecond.
+    let ([a, b, c, d, ..], [e, f, g, h, ..]) = (entry_origin(id).to_bytes(), *hash.as_bytes());
+    let replica = [a, b, c, d, e, f, g, h];
     (EntryId::new(id.at(), ReplicaId::from_bytes(replica)), json)
 }

@@ -1,7 +1,6 @@
 //! The keys in which the mesh records leaves and the uses of tickets.
 
 use meshwork_crdt::{CausalContext, Object, Op};
-use meshwork_leaf_core::internals::{UploadTrails, appended};
 use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
 use meshwork_sync::{Expires, Key, Level, StoreFailure, WorkFunction, WriteError};
@@ -40,8 +39,6 @@ pub(super) struct LeafRecord {
     pub(super) waiting: u64,
     pub(super) usage: Usage,
     pub(super) claims: Claims,
-    #[serde(deserialize_with = "appended")]
-    pub(super) trails: UploadTrails,
 }
 
 pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
@@ -75,10 +72,8 @@ impl LeafRecord {
         records.sort_by_key(|it| it.contact_ms);
         records.into_iter().reduce(|mut earlier, later| {
             earlier.claims.join(later.claims);
-            earlier.trails.join(later.trails);
             Self {
                 claims: earlier.claims,
-                trails: earlier.trails,
                 link: later.link.or(earlier.link),
                 ..later
             }

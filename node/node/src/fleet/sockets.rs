@@ -10,7 +10,6 @@ use meshwork_base::admission::Keypair;
 use meshwork_base::platform::{descriptor_limit, memory_bytes};
 use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
 use meshwork_leaf::packing::pack;
-use meshwork_leaf_core::internals::{Trail, appended};
 use meshwork_leaf_core::{
     Denial, FromDevice, Greeting, Hello, LeafId, ToDevice, ToLeaf, ToMember, decode, decode_marked,
     encode, encode_marked,
@@ -32,17 +31,6 @@ struct LeafServer {
     arriving: Semaphore,
     /// Permits for the bytes of messages in transit, of all leaves together.
     bytes: Semaphore,
-}
-
-/// A request, and the trail that a device may send behind it.
-#[derive(serde::Deserialize)]
-struct Trailed<T>(T, #[serde(deserialize_with = "appended")] Option<Trail>);
-
-impl<T> Trailed<T> {
-    fn open(self, session: &LeafSession) -> T {
-        self.1.into_iter().for_each(|it| session.handle_trail(it));
-        self.0
-    }
 }
 
 /// The answer for a piece of a file, while the member reads it.
@@ -260,15 +248,13 @@ async fn handle(
     piece: &mut Option<FileRead>,
     message: Vec<u8>,
 ) -> Result<Duration, Denial> {
-    let request = decode_marked(&message).map(|it: Trailed<_>| it.open(session));
-    match request {
+    match decode_marked(&message) {
         Some(FromDevice::Readings(batch)) => session.handle_readings(batch).await?,
         Some(FromDevice::Report(report)) => session.handle_report(report).await?,
         Some(FromDevice::ReadFile(_)) if piece.is_some() => return Err(Denial::Malformed),
         Some(FromDevice::ReadFile(range)) => *piece = Some(Box::pin(session.read_file(range))),
         None => {
-            let message: Trailed<_> = decode(&message).ok_or(Denial::Malformed)?;
-            let message = message.open(session);
+            let message = decode(&message).ok_or(Denial::Malformed)?;
             let reads_many = matches!(message, ToMember::Compare(_) | ToMember::Resume(_));
             let begun = Instant::now();
             session.handle_message(message).await?;

@@ -3,7 +3,7 @@
 // The transactions of a tab take turns. Tabs hold no lock, which a frozen one would keep: a
 // transaction checks its reads when it is appended to the log, and runs again if they are outdated.
 
-import { entryOfListed, recordOf } from './core.js';
+import { entryOfListed, randomBytes, recordOf } from './core.js';
 import { textOf } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { isSameJson } from './paths.js';
@@ -234,7 +234,7 @@ export function stageTransaction({ core, rules }, writes, request) {
       staged.answer.push(answer);
     }
   } finally {
-    staged.bytes = core.call('end').bytes;
+    staged.bytes = core.call('end', { tag: randomBytes(4) }).bytes;
   }
   return staged;
 }
@@ -246,6 +246,6 @@ export function stageTransaction({ core, rules }, writes, request) {
 export function stageSingly({ core, rules, refusals, facts }, writes, request) {
   const changes = writes.map(request);
   const misfits = writes.map(({ change, replaces }) => refusals.withdrawal(replaces) ?? rules.refusal(change.key, change.content));
-  const { answer, bytes } = core.call('prepare', { changes: changes.filter((_, at) => !misfits[at]), sent: facts.sent });
+  const { answer, bytes } = core.call('prepare', { changes: changes.filter((_, at) => !misfits[at]), sent: facts.sent, tag: randomBytes(4) });
   return { changes, answer: misfits.map(misfit => misfit ?? answer.shift()), bytes };
 }

@@ -229,6 +229,7 @@ impl BenchLeaf {
                 .prepare(key, vec![Op::Add(1)], Default::default())
                 .ok()?;
             replica.apply(Record::Queued(change));
+            replica.apply(meshwork_leaf_core::internals::tag_record(self.added));
             self.added += 1;
         }
         replica.take_unsaved();

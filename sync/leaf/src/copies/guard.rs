@@ -1,34 +1,28 @@
 //! The part of a device that shows its position to members, and acts on their verdicts.
 
-use core::mem::{replace, take};
+use core::mem::take;
 
 use meshwork_crdt::Hlc;
 use meshwork_sync::{Key, Right, SchemaViolation};
 use serde::{Deserialize, Serialize};
 
-use super::trail::Trail;
 use crate::device::DeviceTerms;
-use crate::identity::{LeafId, derive};
+use crate::identity::LeafId;
 use crate::link::{LeafCore, LinkEnd};
-use crate::message::{Outcome, ToLeaf, ToMember, decode, encode};
-use crate::readings::{ReadingBatch, Readings, RunPositions, SegmentStore};
+use crate::message::{Outcome, ToLeaf, decode, encode};
+use crate::readings::{ReadingBatch, ReadingTags, Readings, RunPositions, SegmentStore};
 use crate::record::Record;
 use crate::replay::renamed;
 
-/// Stands between the connection of a device and its two cores. Each `random` argument must be
-/// drawn for its call, because a snapshot also copies the state of a generator.
+/// Stands between the connection of a device and its two cores.
 #[derive(Clone, Debug, Default)]
 pub struct CopyGuard {
     /// The id that the store had before it became a new leaf in this run.
     pub original: Option<LeafId>,
-    uploads: Trail,
-    batches: Trail,
-    has_connected: bool,
-    /// The last counter from before the present connection.
-    offline_upto: Option<u64>,
+    /// Whether a connection with terms is open. It is `None` before the first.
+    is_connected: Option<bool>,
     check_in: CheckIn,
     is_named: bool,
-    delivered: RunPositions,
     violations: Vec<(u64, Box<SchemaViolation>)>,
 }
 
@@ -42,17 +36,14 @@ enum CheckIn {
     Queued(u64),
 }
 
-/// A message to a device that has sent a [`Trail`]. The order of the variants is the format.
+/// A message to a device that has sent tags. The order of the variants is the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyNotice {
     /// Another copy has connected, so this one has to show that it is running.
     CheckIn,
-    /// Another copy has sent changes in the present run.
-    SharedChanges,
-    /// Another copy has sent readings in the present run.
-    SharedReadings,
-    /// The readings that the mesh has from the original. It precedes [`Outcome::Cloned`].
-    Delivered(RunPositions),
+    /// The readings that the mesh has. It precedes [`Outcome::Cloned`], and the delay of a batch that
+    /// repeats numbers without a proof.
+    Delivered(RunPositions, ReadingTags),
     /// The rules that changes of the present upload break, by their numbers.
     Violations(Vec<(u64, Box<SchemaViolation>)>),
 }
@@ -73,54 +64,29 @@ impl CopyNotice {
 }
 
 impl CopyGuard {
-    pub fn new(random: [u8; 4]) -> Self {
-        Self {
-            uploads: Trail::begin(random),
-            batches: Trail::begin(random),
-            ..Self::default()
-        }
-    }
-
     /// Plans a check-in. Terms begin each connection, and are repeated once an hour.
-    pub fn handle_terms(&mut self, core: &LeafCore, terms: &DeviceTerms) {
+    pub fn handle_terms(&mut self, terms: &DeviceTerms) {
         self.is_named = !terms.labels.is_empty();
         // A broken connection is the only sign of a resumed snapshot.
-        if replace(&mut self.has_connected, true) && self.offline_upto.is_none() {
+        if self.is_connected.replace(true) == Some(false) {
             self.check_in = CheckIn::Due;
         } else if self.check_in == CheckIn::Done {
             self.check_in = CheckIn::BeforeReadings;
         }
-        self.offline_upto.get_or_insert(core.replica.last);
     }
 
-    pub const fn handle_disconnected(&mut self) {
-        (self.offline_upto, self.check_in) = (None, CheckIn::Done);
-    }
-
-    /// Handles the answer to a batch.
-    pub fn handle_stored(&mut self) {
-        self.batches.keep_last(1);
+    pub fn handle_disconnected(&mut self) {
+        (self.is_connected, self.check_in) = (self.is_connected.and(Some(false)), CheckIn::Done);
     }
 
     pub fn handle_notice(
         &mut self,
-        core: &mut LeafCore,
         readings: &mut Readings<impl SegmentStore>,
         notice: CopyNotice,
-        random: [u8; 16],
     ) {
-        let trail = Trail::begin(derive("meshwork 2026 trail", &[&random]));
         match notice {
             CopyNotice::CheckIn => self.check_in = CheckIn::Due,
-            CopyNotice::SharedChanges => {
-                core.leave_run(self.offline_upto.unwrap_or(u64::MAX), random);
-                (self.uploads, self.check_in) = (trail, CheckIn::Due);
-            }
-            CopyNotice::SharedReadings => {
-                readings.leave_run(random);
-                self.batches = trail;
-            }
-            CopyNotice::Delivered(positions) => self.delivered = positions,
+            CopyNotice::Delivered(positions, tags) => readings.handle_delivered(&positions, &tags),
             CopyNotice::Violations(violations) => self.violations = violations,
         }
     }
@@ -137,7 +103,6 @@ impl CopyGuard {
         let mut violations = Vec::new();
         if let ToLeaf::Outcomes(outcomes) = &mut message {
             violations = take(&mut self.violations);
-            self.uploads.keep_last(1);
             // Only under the old id do members recognize the readings that both copies have, and
             // accept the writes that a comparison shows to be lost.
             let is_comparing = core.has_majority() && !core.is_current();
@@ -157,7 +122,7 @@ impl CopyGuard {
         }
         if handled == Err(LinkEnd::NewIdentity) {
             self.original = Some(id);
-            readings.leave_original(&take(&mut self.delivered), id, core.replica.identity.id);
+            readings.leave_original(id, core.replica.identity.id);
         }
         handled
     }
@@ -192,19 +157,13 @@ impl CopyGuard {
         Some(Record::Queued(change))
     }
 
-    /// Returns the trail to send behind a request of the core.
-    pub fn trail_of(&mut self, request: &ToMember, random: [u8; 4]) -> Option<Trail> {
-        matches!(request, ToMember::Upload(_)).then(|| self.uploads.advance(random))
-    }
-
     /// Returns the next batch. The device's own logs wait for the answer to its check-in.
     pub fn poll_batch(
         &mut self,
         core: &LeafCore,
         readings: &mut Readings<impl SegmentStore>,
         now_ms: u64,
-        random: [u8; 4],
-    ) -> Option<(ReadingBatch, Trail)> {
+    ) -> Option<ReadingBatch> {
         if let CheckIn::Queued(number) = self.check_in
             && !core.awaits_answer(number, now_ms + RECHECK_MS)
         {
@@ -212,6 +171,6 @@ impl CopyGuard {
         }
         let is_open = !core.is_connected() || matches!(self.check_in, CheckIn::Queued(_));
         readings.pause(|it| is_open && self.is_own(it, core.replica.identity.id));
-        Some((readings.poll_batch(now_ms)?, self.batches.advance(random)))
+        readings.poll_batch(now_ms)
     }
 }

@@ -1,14 +1,17 @@
-//! Begins a new run wherever a snapshot of memory may have been resumed.
-//!
-//! The changes of the copy are then no retries, even if it never shows a trail. Members record few
-//! runs, so a run ends only with an empty queue.
+//! The runs of a program that may have been resumed from a snapshot of its memory.
+
+use std::collections::BTreeMap;
 
 use crate::identity::derive;
 use crate::link::LeafCore;
+use crate::message::Refusal;
 use crate::readings::DeviceClocks;
+use crate::record::Record;
+use crate::replica::Replica;
 
 impl LeafCore {
-    /// Precedes a write. Begins a run if a connection has begun or ended, or after such a pause.
+    /// Precedes a write. Begins a run if a connection has begun or ended, or after such a pause,
+    /// because members record runs for longer than tags. A run ends only with an empty queue.
     pub fn review_run(&mut self, DeviceClocks { now_ms, wall_ms }: DeviceClocks, pause_ms: u64) {
         if self.replica.queue.is_empty() {
             let last_ms = self.run_reviewed_ms.replace(now_ms);
@@ -17,6 +20,35 @@ impl LeafCore {
                 let clocks = [now_ms, wall_ms].map(u64::to_le_bytes);
                 *run = derive("meshwork 2026 next run", &[&*run, clocks.as_flattened()]);
             }
+        }
+    }
+}
+
+impl Replica {
+    /// Forks at a change of a run that a copy has continued. The copy may have sent the changes of
+    /// this run, so these are refused as uncertain, except for own ones after `offline_upto`.
+    pub(crate) fn leave_run(&mut self, first: u64, offline_upto: u64) {
+        let (mut run, mut uncertain) = (None, BTreeMap::new());
+        for (&number, change) in self.queue.range(first..) {
+            let is_new = change.run == self.setup.run && number > offline_upto;
+            if is_new || *run.get_or_insert(change.run) != change.run {
+                break;
+            }
+            // Later edits of a document cannot be made again without this one.
+            let failed = match change.delta.as_document() {
+                _ if change.operations.is_empty() || uncertain.contains_key(&number) => Vec::new(),
+                Some(_) => self.dependents(number),
+                None => vec![change],
+            };
+            for change in failed {
+                uncertain.insert(change.first, change.refused(Refusal::CopiedStore));
+            }
+        }
+        uncertain.keys().for_each(|it| self.empty(*it));
+        self.fork(first, self.identity.id);
+        for refused in uncertain.into_values() {
+            self.changed.insert(refused.key.clone());
+            self.apply(Record::Refused(refused));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use meshwork_crdt::{Hlc, Merges, Object, Op, RecordUpdate};
 use meshwork_sync::{Grant, Key, Right};
 
+use crate::internals::{RetryVerdict, Writers, tag_record};
 use crate::*;
 
 #[derive(Default)]
@@ -74,13 +75,26 @@ impl Hub {
         };
         self.bytes += encode(&upload).len();
         let (replica, mut outcomes) = (leaf.replica.identity.id.replica(upload.writer), Vec::new());
+        let tags = upload.tags.unwrap();
         for change in &upload.changes {
+            let verdict = Writers(&mut self.claims).examine(upload.writer, change, &tags);
             match self.claims.judge(upload.writer, change) {
                 Claim::Foreign => return Some([outcomes, vec![Outcome::Forked]].concat()),
+                Claim::Own if verdict == RetryVerdict::Other => {
+                    return Some([outcomes, vec![Outcome::Forked]].concat());
+                }
+                Claim::Own if verdict != RetryVerdict::Same => {
+                    return Some([outcomes, vec![Outcome::Refused(Refusal::CopiedStore)]].concat());
+                }
                 Claim::Free | Claim::Own => {}
                 Claim::Ambiguous | Claim::Cloned => panic!("{change:?} has no owner"),
             }
             self.claims.claim(upload.writer, change);
+            Writers(&mut self.claims).record_tags(
+                upload.writer,
+                core::slice::from_ref(change),
+                &tags,
+            );
             if !change.delta.is_empty() {
                 self.objects
                     .entry(change.key.clone())
@@ -114,7 +128,7 @@ impl Hub {
 }
 
 #[test]
-fn a_snapshot_of_memory_keeps_its_change_without_a_trail() {
+fn a_snapshot_of_memory_keeps_its_change_by_a_new_run() {
     let add = |leaf: &mut LeafCore, now_ms, amount| {
         leaf.review_run(DeviceClocks { now_ms, wall_ms: 0 }, 100);
         write(leaf, "sum", 0, Op::Add(amount));
@@ -136,6 +150,71 @@ fn a_snapshot_of_memory_keeps_its_change_without_a_trail() {
         let sum = hub.objects.get(&key("sum")).and_then(Object::as_counter);
         assert_eq!(sum.unwrap().value(), 1_111);
     }
+}
+
+fn add_tagged(leaf: &mut LeafCore, amount: u32, times: u32) {
+    for time in 0..times {
+        write(leaf, "sum", 0, Op::Add(amount.into()));
+        leaf.replica.record(tag_record(amount + time));
+    }
+}
+
+#[test]
+fn a_copy_that_continues_a_run_delivers_each_change_or_keeps_it_as_uncertain() {
+    for (ahead, alone, is_exact) in [
+        (1, 1, true),
+        (20, 2, true),
+        (3, 9, true),
+        (200, 2, false),
+        (200, 300, false),
+    ] {
+        for restarts in [false, true] {
+            let (mut original, mut hub) = (open(1, []), Hub::default());
+            add_tagged(&mut original, 1, 5);
+            hub.sync(&mut original);
+            add_tagged(&mut original, 10, 1);
+            let mut copy = original.clone();
+            add_tagged(&mut original, 100, ahead);
+            hub.sync(&mut original);
+            add_tagged(&mut copy, 100_000, alone);
+            if restarts {
+                copy = open(2, copy.replica.snapshot());
+                add_tagged(&mut copy, 50, 1);
+            }
+            while let Some(outcomes) = hub.take(&mut copy) {
+                copy.handle_message(0, ToLeaf::Outcomes(outcomes)).unwrap();
+            }
+            let sum = hub.objects[&key("sum")].as_counter().unwrap().value();
+            let uncertain = copy.replica.refused().filter(|it| it.is_uncertain).count();
+            let kept = if is_exact { (alone, 0) } else { (0, alone + 1) };
+            let expected = 15 + 100 * ahead + 100_000 * kept.0 + 50 * u32::from(restarts);
+            assert_eq!((sum, uncertain), (expected.into(), kept.1 as usize));
+        }
+    }
+}
+
+#[test]
+fn a_store_proves_its_retries_with_few_tags_however_many_confirmations_it_has_lost() {
+    let (mut leaf, mut hub) = (open(1, []), Hub::default());
+    leaf.replica.setup.queue_bytes_max = usize::MAX;
+    add_tagged(&mut leaf, 1, 77);
+    hub.sync(&mut leaf);
+    add_tagged(&mut leaf, 1_000, 2_000);
+    for uploads in 1..=8 {
+        let mut restarted = open(2, leaf.replica.snapshot());
+        for _ in 0..uploads {
+            let outcomes = hub.take(&mut restarted).unwrap();
+            assert!(outcomes.iter().all(|it| *it == Outcome::Saved));
+            restarted
+                .handle_message(0, ToLeaf::Outcomes(outcomes))
+                .unwrap();
+        }
+        assert!(encode(&hub.claims).len() < 320);
+    }
+    assert_eq!(
+        hub.objects[&key("sum")].as_counter().unwrap().value(),
+        2_000_077
+    );
 }
 
 #[test]

@@ -5,6 +5,8 @@ use meshwork_sync::{EntryId, Key};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use super::copies::ReadingTags;
+
 pub const READING_BYTES_MAX: usize = 64 << 10;
 /// Follows the JSON of a reading with an estimated time. It is white space, so earlier releases,
 /// backups and links carry it along.
@@ -14,11 +16,8 @@ const READINGS_MAX: usize = 512;
 /// A batch ends after this size. A change of state waits for one batch at most.
 const BATCH_BYTES: usize = 32 << 10;
 /// The number of recorded runs of a leaf. A batch spans fewer, so that it can be repeated.
-const POSITIONS_MAX: usize = 64;
+pub(super) const POSITIONS_MAX: usize = 64;
 const RUNS_MAX: usize = POSITIONS_MAX / 2;
-
-/// A run needs its trail for as long as it has positions.
-pub type BatchTrails = crate::copies::TrailEnds<POSITIONS_MAX>;
 
 /// The random number of one log during one run of a program.
 pub(super) type RunId = [u8; 8];
@@ -34,6 +33,9 @@ pub struct ReadingBatch {
     /// The number of readings of the device that wait behind this batch.
     pub waiting: u64,
     runs: Vec<RunReadings>,
+    /// Release 0.2.0 sends none.
+    #[serde(deserialize_with = "crate::message::appended")]
+    pub tags: Option<ReadingTags>,
 }
 
 /// Readings with consecutive numbers, each with the milliseconds since its predecessor.
@@ -101,6 +103,14 @@ impl ReadingBatch {
             && self.values().all(|it| it.len() <= READING_BYTES_MAX)
     }
 
+    pub(super) fn repeated_runs(&self, positions: &RunPositions) -> impl Iterator<Item = RunId> {
+        let repeated = self
+            .runs
+            .iter()
+            .filter(|it| it.first < positions.of(it.run));
+        repeated.map(|it| it.run)
+    }
+
     /// Returns the readings behind the positions, with the ids of their entries.
     pub fn entries_after<'a>(
         &'a self,
@@ -128,14 +138,12 @@ fn entry_id([a, b, c, d, ..]: RunId, number: u64, at_ms: u64) -> EntryId {
 }
 
 impl RunPositions {
-    fn of(&self, run: RunId) -> u64 {
-        self.0.iter().find(|it| it.0 == run).map_or(0, |it| it.1)
+    pub(super) fn runs(&self) -> impl Iterator<Item = RunId> {
+        self.0.iter().map(|it| it.0)
     }
 
-    /// Returns the number up to which a majority has the first run of a batch, if it has any of it.
-    pub(super) fn end_in(&self, batch: &ReadingBatch) -> Option<u64> {
-        let part = batch.runs.first()?;
-        Some(self.of(part.run).min(part.end())).filter(|it| *it > part.first)
+    pub(super) fn of(&self, run: RunId) -> u64 {
+        self.0.iter().find(|it| it.0 == run).map_or(0, |it| it.1)
     }
 
     /// Records that a majority has a batch, and all readings before it.

@@ -1,10 +1,89 @@
 //! The readings of a store that is, or may be, a [copy](crate::copies).
+//!
+//! The *tag* of a reading is a hash of its run up to it. A position counts only for a store that has
+//! the tagged reading. Any other store sends its readings again, and equal ones get equal ids.
 
 use meshwork_sync::Key;
+use serde::{Deserialize, Serialize};
 
-use super::{Durability, Readings, RunPositions, SegmentStore, run_of};
+use super::batch::{POSITIONS_MAX, RunId};
+use super::{Durability, ReadingBatch, Readings, RunPositions, SegmentStore};
 use crate::identity::LeafId;
 use crate::replay::renamed;
+
+pub(super) type ReadingTag = [u8; 6];
+
+/// Tags of a batch, or of all confirmed batches. The order of the fields is the format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadingTags {
+    /// The last reading of each run, by the second half of its id.
+    ends: Vec<([u8; 4], ReadingTag)>,
+    /// The latest readings with provisional times, to which a copy may give other ids.
+    provisional: Vec<ReadingTag>,
+}
+
+const PROVISIONAL_MAX: usize = 64;
+
+impl ReadingTags {
+    pub(super) fn note_end(&mut self, [.., a, b, c, d]: RunId, tag: ReadingTag) {
+        self.set_end(([a, b, c, d], tag));
+    }
+
+    fn set_end(&mut self, end: ([u8; 4], ReadingTag)) {
+        self.ends.retain(|it| it.0 != end.0);
+        self.ends.push(end);
+        self.ends
+            .drain(..self.ends.len().saturating_sub(POSITIONS_MAX));
+    }
+
+    pub(super) fn note_provisional(&mut self, tag: ReadingTag) {
+        let tags = &mut self.provisional;
+        tags.extend((!tags.contains(&tag)).then_some(tag));
+        tags.drain(..tags.len().saturating_sub(PROVISIONAL_MAX));
+    }
+
+    /// Adds the tags of a later batch or record.
+    pub fn join(&mut self, later: &Self) {
+        later
+            .ends
+            .iter()
+            .take(POSITIONS_MAX)
+            .for_each(|it| self.set_end(*it));
+        later
+            .provisional
+            .iter()
+            .take(PROVISIONAL_MAX)
+            .for_each(|it| self.note_provisional(*it));
+    }
+
+    /// Drops the ends of the runs in which a concurrent record is further.
+    pub fn yield_to(&mut self, own: &RunPositions, other: &RunPositions) {
+        for run in other.runs().filter(|it| own.of(*it) < other.of(*it)) {
+            self.ends.retain(|it| !run.ends_with(&it.0));
+        }
+    }
+
+    fn end_of(&self, run: RunId) -> Option<ReadingTag> {
+        Some(self.ends.iter().find(|it| run.ends_with(&it.0))?.1)
+    }
+
+    /// Whether a reading before the position of its run was confirmed. Release 0.2.0 has no tags.
+    pub(super) fn prove(&self, run: RunId, tag: Option<ReadingTag>) -> bool {
+        let both = self.end_of(run).zip(tag);
+        both.is_none_or(|(end, tag)| end == tag || self.provisional.contains(&tag))
+    }
+
+    /// Whether all readings of a batch that the positions cover are the confirmed ones.
+    pub fn prove_batch(&self, positions: &RunPositions, batch: &ReadingBatch) -> bool {
+        let mut repeated = batch.repeated_runs(positions);
+        repeated.all(|run| {
+            let ends = self
+                .end_of(run)
+                .zip(batch.tags.as_ref().and_then(|it| it.end_of(run)));
+            ends.is_none_or(|(confirmed, sent)| confirmed == sent)
+        })
+    }
+}
 
 impl<S: SegmentStore> Readings<S> {
     /// Keeps the chosen logs from sending, and releases the others.
@@ -24,24 +103,16 @@ impl<S: SegmentStore> Readings<S> {
             && open.any(|(log, _)| log.held < log.inherited && is_chosen(&log.progress.stream))
     }
 
-    /// Begins another run, because a copy of this program has used the same numbers.
-    pub(crate) fn leave_run(&mut self, seed: [u8; 16]) {
-        self.seed = seed;
+    /// Drops the readings that the mesh has, and leaves the runs that a copy has continued.
+    pub(crate) fn handle_delivered(&mut self, positions: &RunPositions, tags: &ReadingTags) {
         for (log, _) in &mut self.logs {
-            log.leave_run(run_of(&seed, log.place));
-            log.save(&mut self.store, Durability::Flushed);
+            log.skip_delivered(&mut self.store, positions, tags);
         }
     }
 
-    /// Moves the logs of a clone to its new id, without the readings that the original has delivered.
-    pub(crate) fn leave_original(&mut self, delivered: &RunPositions, from: LeafId, to: LeafId) {
+    /// Moves the logs of a clone to its new id.
+    pub(crate) fn leave_original(&mut self, from: LeafId, to: LeafId) {
         for (log, _) in &mut self.logs {
-            while log.progress.confirmed < log.inherited
-                && let Ok((batch, _)) = log.batch(&mut self.store, log.progress.confirmed)
-                && let Some(end) = delivered.end_in(&batch)
-            {
-                log.confirm(&mut self.store, end);
-            }
             if let Some(stream) = renamed(&log.progress.stream, from, to) {
                 log.progress.stream = stream;
                 log.save(&mut self.store, Durability::Flushed);

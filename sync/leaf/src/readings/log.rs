@@ -10,8 +10,10 @@ use meshwork_sync::Key;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::batch::{ESTIMATE_MARK, READING_BYTES_MAX, ReadingBatch, RunId};
+use super::batch::{ESTIMATE_MARK, READING_BYTES_MAX, ReadingBatch, RunId, RunPositions};
+use super::copies::{ReadingTag, ReadingTags};
 use super::times::{ClockNote, Times};
+use crate::identity::derive;
 use crate::message::{decode, encode};
 
 /// The place of a log among those of its leaf, and the number of the first reading in a segment.
@@ -63,6 +65,16 @@ struct Reading {
     json: ByteBuf,
     #[serde(deserialize_with = "crate::message::appended")]
     clock: ClockNote,
+    /// A hash of the run up to this reading. Release 0.2.0 leaves zeros.
+    #[serde(deserialize_with = "crate::message::appended")]
+    chain: [u8; 4],
+}
+
+impl Reading {
+    fn tag(&self) -> Option<ReadingTag> {
+        let ([a, b, c, d], [e, f, ..]) = (self.chain, self.number.to_le_bytes());
+        (self.chain != [0; 4]).then_some([a, b, c, d, e, f])
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -90,6 +102,7 @@ struct SharedRun {
 pub(super) struct ReadingLog {
     pub(super) place: u8,
     run: RunId,
+    chain: [u8; 4],
     /// The run with which the log was opened, and the end of its readings at that time.
     pub(super) first_run: RunId,
     pub(super) inherited: u64,
@@ -119,6 +132,7 @@ impl ReadingLog {
         Self {
             place,
             run,
+            chain: [0; 4],
             first_run: run,
             inherited: 0,
             progress: Progress {
@@ -182,18 +196,62 @@ impl ReadingLog {
                     true => times.note_provisional(reading.number, reading.at_ms, reading.clock),
                     false => times.note_final(reading.number, reading.at_ms),
                 }
-                self.next = reading.number + 1;
+                (self.next, self.chain) = (reading.number + 1, reading.chain);
             }
         }
     }
 
-    /// Continues as another run. The clocks of a resumed program have paused, so its times are marked.
-    pub(super) fn leave_run(&mut self, next: RunId) {
-        let (run, end) = (core::mem::replace(&mut self.run, next), self.next);
-        let ([a, b, c, d, ..], [.., e, f, g, h]) = (run, next);
-        let sent_as = [a, b, c, d, e, f, g, h];
+    fn sent_as(&self, run: RunId) -> RunId {
+        let shared = self.progress.shared.iter().find(|it| it.run == run);
+        shared.map_or(run, |it| it.sent_as)
+    }
+
+    /// Confirms the readings that the tags prove, and leaves the runs of the others before a position.
+    pub(super) fn skip_delivered(
+        &mut self,
+        store: &mut impl SegmentStore,
+        positions: &RunPositions,
+        tags: &ReadingTags,
+    ) {
+        let (mut proven, mut unproven) = (self.progress.confirmed, BTreeMap::new());
+        let mut is_covered = false;
+        for &first in self.segments.keys() {
+            if first > self.held && !is_covered {
+                break;
+            }
+            for frame in frames(store, self.id(first)).into_iter().flatten() {
+                let LogFrame::Reading(it) = frame else {
+                    continue;
+                };
+                let run = self.sent_as(it.run);
+                is_covered = (proven..positions.of(run)).contains(&it.number);
+                if is_covered && tags.prove(run, it.tag()) {
+                    (proven, unproven) = (it.number + 1, BTreeMap::new());
+                } else if is_covered {
+                    unproven.insert(it.run, it.tag().unwrap_or_default());
+                }
+            }
+        }
+        if proven > self.progress.confirmed {
+            self.confirm(store, proven);
+        }
+        for (run, tag) in unproven {
+            self.leave_run(run, tag);
+            self.save(store, Durability::Flushed);
+        }
+    }
+
+    /// Sends a run under another id. The clocks of a resumed program have paused, so its times are marked.
+    fn leave_run(&mut self, run: RunId, tag: ReadingTag) {
+        let parts: [&[u8]; 2] = [&self.sent_as(run), &tag];
+        let ([a, b, c, d, ..], [e, f, g, h]) = (run, derive("meshwork 2026 shared run", &parts));
+        let (sent_as, end) = ([a, b, c, d, e, f, g, h], self.next);
+        self.progress.shared.retain(|it| it.run != run);
         self.progress.shared.push(SharedRun { run, sent_as, end });
-        self.progress.times.mark(self.progress.confirmed..end);
+        if run == self.run {
+            self.run = derive("meshwork 2026 next run", &parts);
+            self.progress.times.mark(self.progress.confirmed..end);
+        }
     }
 
     /// The number of readings that no member has.
@@ -263,6 +321,10 @@ impl ReadingLog {
             is_provisional: clock.is_some(),
             json: ByteBuf::from(json),
             clock: clock.unwrap_or_default(),
+            chain: derive(
+                "meshwork 2026 reading",
+                &[&self.run, &self.chain, &at_ms.to_le_bytes(), json],
+            ),
         });
         let block = |log: &Self| log.last_segment().map(|it| it.1 / BLOCK_BYTES);
         let before = block(self);
@@ -291,6 +353,7 @@ impl ReadingLog {
         // A live reading is the last of its segment, so the earlier frames are not decoded.
         let is_due = |it: &LogFrame| !matches!(it, LogFrame::Reading(it) if it.number < from);
         let due = Vec::from_iter(frames(store, self.id(first))?.rev().take_while(is_due));
+        let mut tagged = Vec::new();
         let readings = due.into_iter().rev().filter_map(|frame| match frame {
             LogFrame::Reading(mut it) if (from..end).contains(&it.number) => {
                 let times = &self.progress.times;
@@ -298,23 +361,22 @@ impl ReadingLog {
                     it.json.push(ESTIMATE_MARK);
                 }
                 let at_ms = times.corrected(it.number, it.at_ms);
-                let shared = self
-                    .progress
-                    .shared
-                    .iter()
-                    .find(|shared| shared.run == it.run);
-                Some((
-                    shared.map_or(it.run, |it| it.sent_as),
-                    it.number,
-                    at_ms,
-                    it.json,
-                ))
+                let run = self.sent_as(it.run);
+                tagged.extend(it.tag().map(|tag| (it.number, run, tag, it.is_provisional)));
+                Some((run, it.number, at_ms, it.json))
             }
             LogFrame::Reading(_) | LogFrame::Progress(_) => None,
         });
         let mut batch = ReadingBatch::default();
         (batch.log, batch.is_next) = (self.place, from == self.progress.confirmed);
         let end = batch.fill(readings).unwrap_or(end);
+        let tags = batch.tags.insert(ReadingTags::default());
+        for (_, run, tag, is_provisional) in tagged.into_iter().take_while(|it| it.0 < end) {
+            tags.note_end(run, tag);
+            if is_provisional {
+                tags.note_provisional(tag);
+            }
+        }
         Ok((batch, end))
     }
 

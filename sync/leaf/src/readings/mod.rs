@@ -21,9 +21,8 @@ use std::io;
 
 use meshwork_sync::Key;
 
-pub use self::batch::{
-    BatchTrails, ESTIMATE_MARK, LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions,
-};
+pub use self::batch::{ESTIMATE_MARK, LOGS_MAX, READING_BYTES_MAX, ReadingBatch, RunPositions};
+pub use self::copies::ReadingTags;
 use self::log::ReadingLog;
 pub use self::log::{Durability, SegmentId, SegmentStore};
 pub use self::times::DeviceClocks;

@@ -14,6 +14,7 @@ struct Rig {
     written: u64,
     entries: BTreeMap<EntryId, u64>,
     positions: RunPositions,
+    tags: ReadingTags,
     /// The true time of each reading, and the readings that have arrived with a mark.
     taken_ms: Vec<u64>,
     estimated: Vec<u64>,
@@ -31,6 +32,7 @@ impl Rig {
             written: 0,
             entries: BTreeMap::new(),
             positions: RunPositions::default(),
+            tags: ReadingTags::default(),
             taken_ms: Vec::new(),
             estimated: Vec::new(),
         }
@@ -72,6 +74,13 @@ impl Rig {
             bytes += encode(&batch).len();
             let batch: ReadingBatch = decode(&encode(&batch)).unwrap();
             assert!(batch.is_sound());
+            if !self.tags.prove_batch(&self.positions, &batch) {
+                self.readings.handle_delivered(&self.positions, &self.tags);
+                self.readings
+                    .handle_outcome(0, Outcome::Later { wait_ms: 0 })
+                    .unwrap();
+                continue;
+            }
             for (id, json) in batch.entries_after(&self.positions) {
                 let value = serde_json::from_slice(json).unwrap();
                 self.estimated
@@ -81,6 +90,7 @@ impl Rig {
             let Some(outcome) = outcome else { break };
             if outcome == Outcome::Saved && batch.is_next {
                 self.positions.confirm(&batch);
+                self.tags.join(batch.tags.as_ref().unwrap());
             }
             let now_ms = self.clocks.now_ms;
             self.readings.handle_outcome(now_ms, outcome).unwrap();
@@ -119,6 +129,33 @@ impl Rig {
 
 const LARGE: (u64, WhenFull) = (1 << 30, WhenFull::Refuse);
 const SAVED: Option<Outcome> = Some(Outcome::Saved);
+
+#[test]
+fn a_snapshot_with_memory_delivers_each_reading_once_also_after_a_restart() {
+    for (ahead, alone, restarts) in [
+        (1, 1, true),
+        (900, 5, true),
+        (5, 900, true),
+        (900, 700, false),
+    ] {
+        let mut rig = Rig::new((1 << 20, WhenFull::Refuse));
+        rig.append("a/b", 3);
+        rig.sync(Some(Outcome::Saved));
+        rig.append("a/b", 2);
+        let copy = rig.readings.clone();
+        rig.append("a/b", ahead);
+        rig.sync(Some(Outcome::Saved));
+        rig.readings = copy;
+        rig.append("a/b", alone);
+        if restarts {
+            rig.restart(rig.true_ms);
+        }
+        rig.sync(Some(Outcome::Saved));
+        rig.append("a/b", 1);
+        rig.sync(Some(Outcome::Saved));
+        assert!(rig.entries.into_values().eq(1..=rig.written));
+    }
+}
 
 #[test]
 fn a_backlog_travels_densely_and_frees_its_space() {

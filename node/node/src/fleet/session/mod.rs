@@ -12,7 +12,7 @@ use futures::{StreamExt, stream};
 use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_leaf_core::internals::{CopyNotice, Trail, encode_short};
+use meshwork_leaf_core::internals::{CopyNotice, encode_short};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId,
     MESSAGE_BYTES_MAX, NoFile, OBJECT_BYTES_MAX, Outcome, ReadingBatch, Refusal, Summary, ToDevice,
@@ -62,7 +62,7 @@ pub struct LeafSession {
     pub writer: SchemaWriter,
     /// The rules that the last upload of a browser has broken. Send them before its outcomes.
     pub violations: Vec<SchemaViolation>,
-    /// Whether a browser can decode the refusals for quotas and schemas. A device can if it sends trails.
+    /// Whether a browser can decode the refusals for quotas and schemas. A device can if it sends tags.
     pub knows_quotas: bool,
     past: VisiblePast,
     /// The comparison on which the positions for a browser build.
@@ -185,11 +185,6 @@ impl LeafSession {
         Ok(())
     }
 
-    /// Takes the trail that a device has sent with its next upload or batch.
-    pub fn handle_trail(&self, trail: Trail) {
-        self.copies.lock().trail = Some(trail);
-    }
-
     pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
         // A leaf has one request open at most. The answers to further ones would pile up.
         if self.delays_answers() {
@@ -241,7 +236,8 @@ impl LeafSession {
         let violations = Locked::default();
         let mut writer = self.hub.mesh.writing_as(self.writer.clone());
         writer.user.clone_from(&self.user);
-        let is_recent = self.knows_quotas || self.copies.lock().trail.is_some();
+        let is_recent = self.knows_quotas || upload.tags.is_some();
+        self.copies.lock().reads_notices = self.device.is_some() && upload.tags.is_some();
         let uploader = Uploader {
             sends_states: is_recent,
             writer,
@@ -261,7 +257,7 @@ impl LeafSession {
             corrections: &self.corrections,
             violations: &violations,
             unproven: Default::default(),
-            claimed: None,
+            claimed: 0,
         };
         let mut outcomes = uploader.run(self.ticket).await?;
         let violations = std::mem::take(&mut *violations.lock());
@@ -275,9 +271,7 @@ impl LeafSession {
         if outcomes.last() == Some(&Outcome::Cloned) {
             tracing::debug!(leaf = %self.id, "two copies of a leaf are running, and one becomes a new leaf");
             let (device, _) = self.hub.mesh.read_device(&self.device_key()).await?;
-            self.copies
-                .lock()
-                .send(CopyNotice::Delivered(device.positions));
+            self.copies.lock().send(device.into_notice());
         }
         // The leaf then stays connected, and sends its held changes after a later heartbeat.
         if is_gateway && outcomes.contains(&Outcome::Held) {
@@ -307,6 +301,7 @@ impl LeafSession {
     pub async fn handle_readings(&mut self, batch: ReadingBatch) -> Result<(), Denial> {
         let stream = self.device.as_mut().and_then(|it| it.stream_of(&batch));
         let stream = stream.ok_or(Denial::Malformed)?;
+        self.copies.lock().reads_notices = batch.tags.is_some();
         let hub = Arc::clone(&self.hub);
         let _uploading = Arc::clone(&self.uploading).lock_owned().await;
         let _turn = hub.turns.acquire().await;

@@ -11,6 +11,7 @@ use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::internals::{MissedParts, expired_object, is_renewable, write_parts};
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
+use meshwork_leaf_core::internals::{RetryVerdict, Writers};
 use meshwork_leaf_core::{
     Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal,
     SentChange, Update, Upload, may_write, transactions_in, unseen_dots, version_id,
@@ -23,6 +24,7 @@ use meshwork_sync::{
 };
 
 pub(super) use self::copies::CopyLink;
+use self::copies::usable;
 use self::merging::{CheckedKey, Transactions, header_of};
 use super::feeds::LeafHub;
 use super::quotas::ReplicaQuota;
@@ -59,8 +61,8 @@ pub(super) struct Uploader<'a> {
     pub(super) violations: &'a Locked<Vec<(u64, Box<SchemaViolation>)>>,
     /// The numbers of the changes that wait for unreachable replicas.
     pub(super) unproven: Locked<Vec<u64>>,
-    /// The claims of the leaf before this upload, if a majority was reachable.
-    pub(super) claimed: Option<Claims>,
+    /// The last counter that the writer had claimed before this upload.
+    pub(super) claimed: u64,
 }
 
 impl Uploader<'_> {
@@ -117,6 +119,7 @@ impl Uploader<'_> {
                 Outcome::Saved | Outcome::Held => &counts.merged,
                 // This is mostly a request for the state.
                 Outcome::Refused(Refusal::Expired) => return,
+                Outcome::Refused(Refusal::CopiedStore) => &counts.forked,
                 Outcome::Refused(_) => &counts.refused,
                 Outcome::Later { .. } => &counts.throttled,
                 Outcome::Forked | Outcome::Ambiguous | Outcome::Cloned => &counts.forked,
@@ -172,8 +175,8 @@ impl Uploader<'_> {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
-        let claimed = record.claims.clone();
-        let false_retry = Box::pin(self.false_retry(&record)).await;
+        self.claimed = Writers(&mut record.claims).last_of(writer);
+        let tags = self.upload.tags.take().unwrap_or_default();
         let delay = self.wait_for_original(&mut record);
         let stop = self.keep_until(transactions, |change| {
             delay.map_or(Ok(()), Err)?;
@@ -181,8 +184,9 @@ impl Uploader<'_> {
             if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
                 return Err(Outcome::Forked);
             }
-            let is_shared = is_doubted && claim != Claim::Own || false_retry == Some(change.first);
-            usable(if is_shared { Claim::Ambiguous } else { claim })?;
+            let is_shared = is_doubted && claim != Claim::Own;
+            let verdict = Writers(&mut record.claims).examine(writer, change, &tags);
+            usable(if is_shared { Claim::Ambiguous } else { claim }, verdict)?;
             // A retry is cheap, but not free, because a leaf could fill claimed dots later.
             let bytes = (change.delta.len() + change.key.name().len())
                 / if claim == Claim::Own { 4 } else { 1 };
@@ -195,24 +199,29 @@ impl Uploader<'_> {
             record.claims.claim(writer, change);
             Ok(())
         });
+        Writers(&mut record.claims).record_tags(writer, &self.upload.changes, &tags);
         record.waiting = waiting
             .saturating_sub(self.upload.changes.iter().filter(|it| !it.is_held).count() as u64);
         let level = mesh
             .write_leaf(&self.record, &record, read, self.wait)
             .await?;
-        self.claimed = (level >= Level::Quorum).then_some(claimed);
         // Of two clones that claim a dot at the same time, at least one sees the other.
-        let claims: Claims = mesh
+        let mut claims: Claims = mesh
             .read_leaf(&self.record)
             .await?
             .0
             .unwrap_or(record)
             .claims;
-        Ok((
-            self.keep_until(transactions, |change| usable(claims.judge(writer, change)))
-                .or(stop),
-            level,
-        ))
+        let raced = self.keep_until(transactions, |change| {
+            // Another tab may have displaced the tags that have just proven the change.
+            let verdict = Some(Writers(&mut claims).examine(writer, change, &tags));
+            let verdict = verdict.filter(|it| *it != RetryVerdict::Unproven);
+            usable(
+                claims.judge(writer, change),
+                verdict.unwrap_or(RetryVerdict::Same),
+            )
+        });
+        Ok((raced.or(stop), level))
     }
 
     fn keep_until(
@@ -454,15 +463,5 @@ impl Uploader<'_> {
                 .map_err(unwritten)?;
         }
         Ok(())
-    }
-}
-
-fn usable(claim: Claim) -> Result<(), Outcome> {
-    match claim {
-        Claim::Free | Claim::Own => Ok(()),
-        _ if planted(NodeBug::LeafDotReused) => Ok(()),
-        Claim::Foreign => Err(Outcome::Forked),
-        Claim::Ambiguous => Err(Outcome::Ambiguous),
-        Claim::Cloned => Err(Outcome::Cloned),
     }
 }

@@ -4,10 +4,10 @@
 use meshwork_crdt::internals::own_part;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::internals::update_over_lost;
-use meshwork_leaf_core::{Claim, Claims, Outcome, Refusal, SentChange, unseen_dots};
+use meshwork_leaf_core::{Outcome, Refusal, SentChange, unseen_dots};
 use meshwork_membership::State;
 use meshwork_sync::Level;
-use meshwork_sync::internals::{deleted_by, had_limited_writers};
+use meshwork_sync::internals::{deleted_by, may_be_forged};
 
 use super::Uploader;
 use super::merging::{Transactions, header_of};
@@ -75,19 +75,11 @@ impl Uploader<'_> {
         change: &SentChange,
         [object, delta]: [&Object; 2],
     ) -> bool {
-        let (writer, replica) = (self.upload.writer, self.id.replica(self.upload.writer));
+        let replica = self.id.replica(self.upload.writer);
         let last = object
             .version()
             .max_of(replica)
             .max(object.removed().max_of(replica));
-        let is_unsent = |claims: &Claims| {
-            let named = SentChange {
-                first: last,
-                last,
-                ..change.clone()
-            };
-            claims.judge(writer, &named) == Claim::Free
-        };
         let is_void = || match delta.has_value() {
             true => !deleted_by(delta, object).is_empty(),
             false => {
@@ -95,14 +87,14 @@ impl Uploader<'_> {
                     && !deleted_by(object, delta).is_empty()
             }
         };
-        if last < change.first || !self.claimed.as_ref().is_some_and(is_unsent) || !is_void() {
+        if last < change.first || last <= self.claimed || change.is_held || !is_void() {
             return false;
         }
         let key = change.key.clone();
         let asked = self
             .hub
             .mesh
-            .call(move |node, _| had_limited_writers(node.replication(), &key));
+            .call(move |node, _| may_be_forged(node.replication(), &key));
         asked.await == Some(true)
     }
 

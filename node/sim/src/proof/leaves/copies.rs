@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::link::SimLeaf;
 use super::readings::READINGS;
-use super::{DIGITS, HONEST, LeafBook, LeafDevice, SECOND, key};
+use super::{HONEST, LeafBook, LeafDevice, SECOND, key};
 use crate::violation::Violation;
 
 fn own_log(leaf: &SimLeaf) -> Key {
@@ -55,26 +55,32 @@ impl LeafBook {
             }
             device = copy;
         }
-        Box::pin(self.resume_without_trail()).await
+        for (number, ahead) in [(41, 3), (42, 40)] {
+            Box::pin(self.resume_alone(number, ahead)).await?;
+        }
+        Ok(())
     }
 
-    /// A copy without a trail adds to the same counter as its original, under the same dot.
-    async fn resume_without_trail(&self) -> Result<(), Violation> {
-        let mut device = self.new_device(41, HONEST);
+    /// A copy writes alone, under the dots that its original has since overwritten, and may restart.
+    async fn resume_alone(&self, number: u64, ahead: u32) -> Result<(), Violation> {
+        let mut device = self.new_device(number, HONEST);
+        self.append(&mut device);
         self.settle(from_mut(&mut device)).await?;
+        self.add(&mut device);
+        self.append(&mut device);
         let mut copy = self.clone_of(&mut device);
-        copy.leaf.core = device.leaf.core.clone();
-        copy.leaf.disconnect();
-        let first = self.written.get().next_multiple_of(DIGITS);
-        for (count, device) in [(first, &mut device), (first + 2, &mut copy)] {
-            self.written.set(count);
-            self.add(device);
+        copy.leaf.resume(&device.leaf);
+        for (count, device) in [(2, &mut copy), (ahead, &mut device)] {
+            for _ in 0..count {
+                self.add(device);
+                self.append(device);
+            }
             if device.leaf.rng.random() {
                 device.leaf.crash();
             }
-            self.settle(from_mut(device)).await?;
         }
-        Ok(())
+        self.settle(from_mut(&mut device)).await?;
+        self.settle(from_mut(&mut copy)).await
     }
 
     /// Three copies of a card append at one member. Each must get a log of its own, and the reading

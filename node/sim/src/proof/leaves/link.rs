@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meshwork_crdt::{Merges, Op};
-use meshwork_leaf_core::internals::CopyGuard;
+use meshwork_leaf_core::internals::{CopyGuard, tagged};
 use meshwork_leaf_core::{
     DeviceClocks, Greeting, Hello, LeafCore, LeafId, MemorySegments, QueuedChange, Readings,
     Record, Replica, ReplicaSetup, ToDevice, WhenFull, decode, encode,
@@ -75,7 +75,7 @@ impl SimLeaf {
             core: open(&log, &mut rng),
             readings: open_readings(MemorySegments::default(), &mut rng),
             name: String::new(),
-            guard: CopyGuard::new(rng.random()),
+            guard: CopyGuard::default(),
             member: 0,
             preferred: None,
             ahead_ms: 0,
@@ -98,7 +98,7 @@ impl SimLeaf {
     pub(super) fn crash(&mut self) {
         (self.core, self.session) = (open(&self.log, &mut self.rng), None);
         self.readings = open_readings(std::mem::take(&mut self.readings.store), &mut self.rng);
-        self.guard = CopyGuard::new(self.rng.random());
+        self.guard = CopyGuard::default();
         let errors = [
             0,
             0,
@@ -142,9 +142,15 @@ impl SimLeaf {
     /// Makes a durable change by a clock that shows any time.
     pub(super) fn write(&mut self, world: &World, key: Key, operation: Op) -> Option<()> {
         let change = self.prepare(world, key, operation)?;
-        self.core.replica.record(Record::Queued(change));
-        self.save();
+        self.append(vec![Record::Queued(change)]);
         Some(())
+    }
+
+    pub(super) fn append(&mut self, changes: Vec<Record>) {
+        for record in tagged(changes, self.rng.random()) {
+            self.core.replica.record(record);
+        }
+        self.save();
     }
 
     pub(super) fn prepare(
@@ -193,14 +199,11 @@ impl SimLeaf {
         for _ in 0..4 {
             self.receive(world)?;
             if let Some(check_in) = self.guard.poll_check_in(&self.core, &self.readings) {
-                self.core.replica.record(check_in);
-                self.save();
+                self.append(vec![check_in]);
             }
             self.send_readings(world).await?;
             let session = self.session.as_mut()?;
             if let Some(request) = self.core.poll_message(world.true_ms()).ok()? {
-                let trail = self.guard.trail_of(&request, self.rng.random());
-                trail.into_iter().for_each(|it| session.handle_trail(it));
                 let bytes = damaged(encode(&request), self.garbage, &mut self.rng);
                 session.handle_message(decode(&bytes)?).await.ok()?;
             } else if session.news().now_or_never().is_some() {
@@ -215,12 +218,7 @@ impl SimLeaf {
         let session = self.session.as_mut()?;
         while let Some(notice) = session.poll_notice() {
             (!self.rng.random_bool(self.loss)).then_some(())?;
-            self.guard.handle_notice(
-                &mut self.core,
-                &mut self.readings,
-                notice,
-                self.rng.random(),
-            );
+            self.guard.handle_notice(&mut self.readings, notice);
         }
         while let Some(message) = session.poll_device_message() {
             (!self.rng.random_bool(self.loss)).then_some(())?;
@@ -228,10 +226,9 @@ impl SimLeaf {
                 ToDevice::Terms(terms) => {
                     self.was_misled |= terms.day_ms.abs_diff(clocks.now_ms) > 600_000;
                     self.readings.handle_terms(clocks, terms.day_ms);
-                    self.guard.handle_terms(&self.core, &terms);
+                    self.guard.handle_terms(&terms);
                 }
                 ToDevice::Stored(it) => {
-                    self.guard.handle_stored();
                     self.readings.handle_outcome(clocks.now_ms, it).ok()?;
                 }
                 ToDevice::Piece(_) => return None,
@@ -251,13 +248,11 @@ impl SimLeaf {
     }
 
     async fn send_readings(&mut self, world: &World) -> Option<()> {
-        let (session, random) = (self.session.as_mut()?, self.rng.random());
+        let session = self.session.as_mut()?;
         let next = self
             .guard
-            .poll_batch(&self.core, &mut self.readings, world.true_ms(), random);
-        if let Some((batch, trail)) = next {
-            session.handle_trail(trail);
-
+            .poll_batch(&self.core, &mut self.readings, world.true_ms());
+        if let Some(batch) = next {
             let bytes = damaged(encode(&batch), self.garbage, &mut self.rng);
             session.handle_readings(decode(&bytes)?).await.ok()?;
         }

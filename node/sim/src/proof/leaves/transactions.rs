@@ -37,10 +37,7 @@ impl SimLeaf {
         });
         let numbers: Option<Vec<u64>> = numbers.collect();
         let (records, numbers) = (staged.end(&mut self.core.replica), numbers?);
-        records
-            .into_iter()
-            .for_each(|it| self.core.replica.record(it));
-        self.save();
+        self.append(records);
         Some(numbers)
     }
 }
