@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshwork::admission::{CertificateRequest, Credential, KeyPurpose, Keypair, MAY_ADMIT};
 use meshwork::setup::{self, SetupOptions};
-use meshwork::{MemberRole, Mesh, Ticket};
+use meshwork::{MemberRole, Mesh, NamespaceSetting, Ticket};
 use tempfile::TempDir;
 
 use crate::members::{Member, join, join_by, mesh_of, options, settle, start, stop, until};
@@ -80,11 +80,18 @@ async fn a_device_first_starts_after_generations_of_issuers_were_removed() {
             devices.push((enrol(ticket.unwrap(), &name).await, name));
         }
         let name = format!("n{generation}");
+        // This setting travels with the enrolments of the devices, after the member list.
+        let setting = [NamespaceSetting::Together(true)];
+        server.mesh.set_namespace(&name, &setting).await.unwrap();
         let next = join(&server.mesh, &name).await;
         sees(&server.mesh, &name).await;
-        until("the successor has the member list", || async {
-            !next.mesh.status().await.unwrap().seeks_members
-        })
+        until(
+            "the successor has the member list and the records",
+            || async {
+                !next.mesh.status().await.unwrap().seeks_members
+                    && next.mesh.policy(&name).await == server.mesh.policy(&name).await
+            },
+        )
         .await;
         server.mesh.stop().await;
         next.mesh.shut_out_member(server.mesh.id()).await.unwrap();

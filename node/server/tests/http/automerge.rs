@@ -68,8 +68,9 @@ impl Client {
 
     /// Returns the next message, or `None` if the server closes the connection.
     async fn hear(&mut self) -> Option<Said> {
+        let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
-            let heard = tokio::time::timeout(PATIENCE, self.socket.next()).await;
+            let heard = tokio::time::timeout_at(deadline, self.socket.next()).await;
             match heard.unwrap()? {
                 Ok(Message::Binary(bytes)) => {
                     let said: Cbor = ciborium::from_reader(&*bytes).unwrap();
@@ -134,7 +135,15 @@ impl Client {
     pub(crate) async fn cannot_write(&mut self) {
         self.until(|doc| !doc.get_heads().is_empty()).await;
         self.edit().await;
-        self.hear_type("error").await;
+        // After a false positive of its Bloom filter, the node first has to ask for the change.
+        loop {
+            let said = self.hear().await.expect("no error");
+            match said["type"].as_text() {
+                Some("error") => return,
+                Some("sync") => drop(self.receive(&said).await),
+                _ => {}
+            }
+        }
     }
 
     pub(crate) async fn is_refused(&mut self) {
