@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use meshwork_crdt::Op;
 use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, RetryVerdict, Writers};
-use meshwork_leaf_core::{Claim, Denial, Outcome, Refusal};
+use meshwork_leaf_core::{Claim, Claims, Denial, Outcome, Refusal, SentChange};
 use meshwork_sync::Key;
 
 use super::Uploader;
 use crate::fleet::quotas::ReplicaQuota;
-use crate::fleet::records::{LeafRecord, RETIRED, key_of, unavailable, unwritten};
+use crate::fleet::records::{LeafRecord, NAMESPACE, RETIRED, key_of, unavailable, unwritten};
 use crate::planted::{NodeBug, planted};
 
 /// The state of a session that concerns copies.
@@ -90,11 +90,30 @@ impl Uploader<'_> {
         )
     }
 
-    /// Delays the first change of a new writer while another connected copy may check in.
+    /// Whether a program only checks in, for the first time since its start. Its store may be the
+    /// copy of a running one, which has claimed nothing since.
+    fn is_first_check_in(&self, claims: &Claims) -> bool {
+        let judge = |change: &SentChange| claims.judge(self.upload.writer, change);
+        self.upload.changes.last().is_some_and(|it| {
+            let (first, last) = (self.claimed, self.claimed);
+            it.key.namespace() == NAMESPACE
+                && judge(it) == Claim::Free
+                && judge(&SentChange {
+                    first,
+                    last,
+                    ..it.clone()
+                }) == Claim::Foreign
+        })
+    }
+
+    /// Delays a first check-in, or the first change of a new writer, while
+    /// another connected copy may check in.
     pub(super) fn wait_for_original(&self, record: &mut LeafRecord) -> Option<Outcome> {
         let (writer, link) = (self.upload.writer, &mut *self.copies.lock());
+        let is_new = Writers(&mut record.claims).is_untried(writer)
+            || self.is_first_check_in(&record.claims);
         // Each tab of a browser has a session.
-        (self.quota.is_none() && Writers(&mut record.claims).is_untried(writer)).then_some(())?;
+        (self.quota.is_none() && is_new).then_some(())?;
         let others = self.hub.other_sessions(self.id, self.link.2);
         link.asked.take_if(|it| it.0 != writer);
         let (_, asked_ms) = *link.asked.get_or_insert_with(|| {

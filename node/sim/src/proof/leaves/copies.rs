@@ -99,7 +99,9 @@ impl LeafBook {
         card.leaf.disconnect();
         let mut sensors = Vec::new();
         for _ in 0..3 {
-            let leaf = &mut sensors.push_mut(self.clone_of(&mut card)).leaf;
+            // The last copy is that of a running sensor, which checks in only when it is asked.
+            let copy = self.clone_of(sensors.get_mut(1).unwrap_or(&mut card));
+            let leaf = &mut sensors.push_mut(copy).leaf;
             (leaf.preferred, leaf.loss) = (Some(card.leaf.member), 0.0);
             sensors
                 .iter_mut()
