@@ -296,6 +296,11 @@ fn set(folder: &Path, args: &NamespaceSetArgs) -> Result<(), Failure> {
     let body = Json::Object(body).to_string();
     let door = NodeClient::open(folder)?;
     door.send::<Done>(Method::PUT, settings_path(&args.name), body.as_bytes())?;
+    if args.expires.is_some() && check_namespace(&door, &args.name).is_ok() {
+        output::note(
+            "# existing keys and readings keep their deadlines: this lifetime applies to later writes",
+        );
+    }
     Ok(())
 }
 
