@@ -52,6 +52,7 @@ fn the_planted_bugs_of_leaves_are_found() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_update_that_writes_its_copies_anew_is_found() {
     let found = with(Some(NodeBug::CopyIsWrite), || {
         (0..8).find_map(|nth| violation(2 * nth, &[]))

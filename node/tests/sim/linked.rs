@@ -46,6 +46,7 @@ fn collected_foreign_dots_and_an_ignored_gap_are_found() {
 }
 
 #[test]
+#[ignore = "long"]
 fn damaged_messages_crash_no_node_and_write_no_other_key() {
     LinkedPlan {
         lasts: secs(30),

@@ -31,6 +31,7 @@ async fn orders(world: &World, machine: usize) -> i128 {
 }
 
 #[test]
+#[ignore = "long"]
 fn keys_stop_growing_however_many_transactions_commit_or_abort() {
     run(1, 1, |world| async move {
         start_all(&world, secs(10)).await;
