@@ -10,8 +10,9 @@ use std::time::Duration;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_crdt::internals::{absent_changes, has_any_change};
-use meshwork_crdt::{ActorSeed, CausalContext, Draft, Op, Text};
+use meshwork_crdt::{ActorSeed, CausalContext, Document, DotStore, Draft, Op, Text};
 use meshwork_membership::State;
+use meshwork_protocol::StoreOwner;
 use meshwork_sync::{Expires, Key, Right};
 use tokio::time::{Instant, sleep};
 
@@ -118,9 +119,24 @@ pub async fn restore_late_edits(mesh: &Mesh, key: &Key) -> Option<()> {
         .ok()?
         .object;
     let seed = ActorSeed::new(mesh.replica(), 0);
+    // Leaves decide on their own edits, and leave them hidden after their own deletions.
+    let mut members = Vec::from_iter(present.version().replicas());
+    let members = mesh.call(move |node, _| {
+        members.retain(|it| {
+            matches!(
+                node.owner_of(*it),
+                StoreOwner::Myself | StoreOwner::Member(_)
+            )
+        });
+        members
+    });
+    let members = members.await?;
     let absent = blocking(move || {
-        let text = Text::open(present.as_document()?, present.version(), seed);
-        Some(absent_changes(&text)).filter(|it| !it.is_empty())
+        let absent = |it: &Document| absent_changes(&Text::open(it, present.version(), seed));
+        let document = present.as_document()?;
+        let all = Some(absent(document)).filter(|it| !it.is_empty())?;
+        let of_members = absent(&document.kept(&mut |dot| members.contains(&dot.replica)));
+        Some(&all & &of_members).filter(|it| !it.is_empty())
     });
     let absent = Arc::new(absent.await.ok()??);
     let page = mesh.history(key, None, options.timeout).await.ok()?;
