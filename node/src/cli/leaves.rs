@@ -131,7 +131,7 @@ struct RevokeLeafArgs {
 #[command(group(ArgGroup::new("terms").required(true).multiple(true)), after_help = "\
 --write, --read and --append replace all rights, so name those that stay as well. Leaves drop the \
 keys that they may no longer read, and roll back the changes that they may no longer write. Readings \
-without a right wait on the leaves.
+that are stored wait for their right, and new ones are refused.
 
 Examples:
   meshwork leaves limit 3fa85f64 --write 'fleet/{id}/' --read config/ --read prices/
