@@ -85,7 +85,7 @@ pub use wire::{Bound, DecodeObject, Limits};
 /// Items for the other crates of Meshwork. They may change in any release.
 #[doc(hidden)]
 pub mod internals {
-    pub use crate::divergence::repair;
+    pub use crate::divergence::{repair, repair_before_join};
     pub use crate::fork::{Fork, replaced_sums};
     pub use crate::kinds::document::PACK_MAGIC;
     pub use crate::kinds::expiry::RENEWAL_WAIT_MS;

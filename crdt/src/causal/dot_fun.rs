@@ -101,6 +101,10 @@ impl<V: Clone + Ord + Debug> DotStore for DotFun<V> {
         }
     }
 
+    fn has_entries_of(&self, part: &Self) -> bool {
+        part.0.iter().all(|(dot, it)| self.0.get(dot) == Some(it))
+    }
+
     fn visit(&self, visitor: &mut dyn FnMut(Dot)) {
         self.0.iter().for_each(|(dot, _)| visitor(*dot));
     }

@@ -155,6 +155,11 @@ impl<K: Clone + Ord + Debug, S: DotStore> DotStore for DotMap<K, S> {
         }
     }
 
+    fn has_entries_of(&self, part: &Self) -> bool {
+        let mut entries = part.0.iter();
+        entries.all(|(key, inner)| self.0.get(key).is_some_and(|it| it.has_entries_of(inner)))
+    }
+
     fn visit(&self, visitor: &mut dyn FnMut(Dot)) {
         self.0.iter().for_each(|(_, store)| store.visit(visitor));
     }

@@ -41,6 +41,12 @@ pub trait DotStore: Clone + PartialEq + Debug {
     /// Returns whether no dot is live.
     fn is_empty(&self) -> bool;
 
+    /// Returns `true` only if this store has all entries of `part`. It does not visit the other
+    /// entries, and may return `false` if it would have to.
+    fn has_entries_of(&self, part: &Self) -> bool {
+        self == part
+    }
+
     /// Calls `show` with the receipt that a removal must record for each live sum. Most stores have
     /// no sums.
     fn show_sums(&self, _show: &mut dyn FnMut(&Receipt)) {}

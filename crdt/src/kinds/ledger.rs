@@ -137,6 +137,10 @@ impl<V: Tally + Clone + Ord + Debug> DotStore for Ledger<V> {
         self.entries.join(&other.entries, contexts);
     }
 
+    fn has_entries_of(&self, part: &Self) -> bool {
+        self.entries.has_entries_of(&part.entries)
+    }
+
     fn visit(&self, visitor: &mut dyn FnMut(Dot)) {
         self.entries.visit(visitor);
     }

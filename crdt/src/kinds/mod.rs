@@ -61,6 +61,10 @@ macro_rules! shape_of_store {
                 self.0.join(&other.0, contexts);
             }
 
+            fn has_entries_of(&self, part: &Self) -> bool {
+                self.0.has_entries_of(&part.0)
+            }
+
             fn visit(&self, visitor: &mut dyn FnMut($crate::Dot)) {
                 self.0.visit(visitor);
             }

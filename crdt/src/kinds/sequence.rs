@@ -408,6 +408,12 @@ impl DotStore for Sequence {
         }
     }
 
+    fn has_entries_of(&self, part: &Self) -> bool {
+        part.0
+            .iter()
+            .all(|(id, cells)| self.0.get(id) == Some(cells))
+    }
+
     fn visit(&self, visitor: &mut dyn FnMut(Dot)) {
         self.0.iter().for_each(|(_, cells)| cells.visit(visitor));
     }

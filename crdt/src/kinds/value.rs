@@ -141,6 +141,13 @@ macro_rules! values {
                 }
             }
 
+            fn has_entries_of(&self, part: &Self) -> bool {
+                match (self, part) {
+                    $((Self::$kind(mine), Self::$kind(part)) => mine.has_entries_of(part),)+
+                    _ => self == part,
+                }
+            }
+
             fn visit(&self, visitor: &mut dyn FnMut(Dot)) {
                 for_store!(self, store => store.visit(visitor));
             }
