@@ -75,29 +75,19 @@ const DETAILED_MAX: usize = 8;
 const WRITERS_MAX: usize = 128;
 
 impl Claims {
+    fn writer(&self, id: u64) -> Option<&Writer> {
+        self.0.iter().find(|it| it.id == id)
+    }
+
     pub fn has_writer(&self, writer: u64) -> bool {
-        self.0.iter().any(|it| it.id == writer)
+        self.writer(writer).is_some()
     }
 
     pub fn judge(&self, writer: u64, change: &SentChange) -> Claim {
-        let Some(writer) = self.0.iter().find(|it| it.id == writer) else {
-            return Claim::Free;
-        };
-        let runs = || {
-            writer
-                .runs
-                .iter()
-                .filter(|it| it.first <= change.last && change.first <= it.last)
-        };
-        let is_own = runs().any(|it| it.id == change.run);
-        match (is_own, runs().any(|it| it.id != change.run)) {
-            _ if change.is_held => Claim::Own,
-            _ if writer.horizon().is_some_and(|it| change.first <= it) => Claim::Ambiguous,
-            (true, false) => Claim::Own,
-            (false, true) => Claim::Foreign,
-            _ if change.first <= writer.last => Claim::Ambiguous,
-            _ if writer.is_clone => Claim::Cloned,
-            _ => Claim::Free,
+        match self.writer(writer) {
+            None => Claim::Free,
+            Some(_) if change.is_held => Claim::Own,
+            Some(writer) => writer.judge(change),
         }
     }
 
@@ -118,11 +108,7 @@ impl Claims {
 
     fn add(&mut self, id: u64, last: u64, runs: Vec<Run>) {
         let next = self.0.last().map_or(0, |it| it.rank.saturating_add(1));
-        let rank = self
-            .0
-            .iter()
-            .find(|it| it.id == id)
-            .map_or(next, |it| it.rank);
+        let rank = self.writer(id).map_or(next, |it| it.rank);
         self.join(Self(vec![Writer {
             id,
             rank,
@@ -154,21 +140,31 @@ impl Writers<'_> {
 
     /// Returns the last counter that a writer has claimed.
     pub fn last_of(&self, writer: u64) -> u64 {
-        self.0
-            .0
-            .iter()
-            .find(|it| it.id == writer)
-            .map_or(0, |it| it.last)
+        self.0.writer(writer).map_or(0, |it| it.last)
     }
 
     /// Examines a change that [`Claims::judge`] takes for a retry.
     pub fn examine(&self, writer: u64, change: &SentChange, tags: &UploadTags) -> RetryVerdict {
-        let writer = self
-            .0
-            .0
-            .iter()
-            .find(|it| it.id == writer && !change.is_held);
-        writer.map_or(RetryVerdict::Same, |it| tags.verdict(change, &it.tags))
+        let Some(writer) = self.0.writer(writer).filter(|_| change.run != UNKNOWN_RUN) else {
+            return RetryVerdict::Same;
+        };
+        let verdict = tags.verdict(change, &writer.tags);
+        if !change.is_held {
+            return verdict;
+        }
+        // A member without a majority has merged the change, so the leaf must not make it again.
+        // Its proof may have left the queue or the record, which matters only in an outdated store.
+        if matches!(verdict, RetryVerdict::Other | RetryVerdict::Parted)
+            || writer.owners(change).any(|it| it != change.run)
+        {
+            RetryVerdict::Parted
+        } else if tags.next_counter().is_none_or(|it| it > writer.last) {
+            RetryVerdict::Same
+        } else if writer.judge(change) == Claim::Ambiguous {
+            RetryVerdict::Unproven
+        } else {
+            verdict
+        }
     }
 
     /// Records the tags of claimed changes.
@@ -228,6 +224,24 @@ impl From<Claims> for StoredClaims {
 }
 
 impl Writer {
+    /// Returns the recorded runs that have claimed any dot of a change.
+    fn owners(&self, change: &SentChange) -> impl Iterator<Item = u64> {
+        let overlaps = |it: &&Run| it.first <= change.last && change.first <= it.last;
+        self.runs.iter().filter(overlaps).map(|it| it.id)
+    }
+
+    fn judge(&self, change: &SentChange) -> Claim {
+        let is_own = self.owners(change).any(|it| it == change.run);
+        match (is_own, self.owners(change).any(|it| it != change.run)) {
+            _ if self.horizon().is_some_and(|it| change.first <= it) => Claim::Ambiguous,
+            (true, false) => Claim::Own,
+            (false, true) => Claim::Foreign,
+            _ if change.first <= self.last => Claim::Ambiguous,
+            _ if self.is_clone => Claim::Cloned,
+            _ => Claim::Free,
+        }
+    }
+
     fn join(&mut self, other: Self) {
         self.rank = self.rank.max(other.rank);
         self.last = self.last.max(other.last);

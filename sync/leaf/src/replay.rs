@@ -97,7 +97,7 @@ impl Replica {
             let seen = self.seen_by(&change, &mut seen);
             if change.first >= first {
                 let before = author.replica(change.writer);
-                change.writer = writer;
+                (change.writer, change.is_held) = (writer, false);
                 let last = written.get(&change.key).copied();
                 let folded_after = change.claim_after.map(|it| it.max(first - 1));
                 self.choose_dots(&mut change, seen, last);

@@ -21,9 +21,14 @@ pub(crate) struct CounterTag {
     tag: [u8; 4],
 }
 
-/// The tags of each run in an upload, in the order of their counters.
+/// The evidence in an upload that its store is no copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UploadTags(Vec<(u64, Vec<CounterTag>)>);
+pub struct UploadTags {
+    /// The tags of each run, in the order of their counters.
+    runs: Vec<(u64, Vec<CounterTag>)>,
+    /// The last counter of the store, or 0 if it is unknown.
+    last: u64,
+}
 
 /// The evidence on a change whose run has claimed its dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +96,7 @@ impl Replica {
     /// Returns the tags of an upload, and those that prove it from the rest of its last run.
     pub(crate) fn tags_of(&self, sent: &[SentChange]) -> Option<UploadTags> {
         let (mut tags, end) = (UploadTags::default(), sent.last()?);
+        tags.last = self.last;
         for change in sent {
             tags.push(change.run, self.queue.get(&change.first)?);
         }
@@ -128,16 +134,21 @@ impl UploadTags {
             earlier: (change.last - change.first) * u64::from(!change.operations.is_empty()),
             tag: tag.to_le_bytes(),
         };
-        match self.0.last_mut().filter(|it| it.0 == run) {
+        match self.runs.last_mut().filter(|it| it.0 == run) {
             Some((_, tags)) if tags.last() == Some(&tag) => {}
             Some((_, tags)) => tags.push(tag),
-            None => self.0.push((run, vec![tag])),
+            None => self.runs.push((run, vec![tag])),
         }
+    }
+
+    /// Returns the first counter that the store has not drawn.
+    pub fn next_counter(&self) -> Option<u64> {
+        self.last.checked_add(1).filter(|_| self.last > 0)
     }
 
     /// Returns the tag of a change, followed by the later tags of its run.
     pub(crate) fn since(&self, change: &SentChange) -> Option<&[CounterTag]> {
-        let mut runs = self.0.iter().take(crate::claims::RUNS_MAX);
+        let mut runs = self.runs.iter().take(crate::claims::RUNS_MAX);
         let (_, tags) = runs.find(|it| it.0 == change.run)?;
         tags.get(tags.binary_search_by_key(&change.last, |it| it.last).ok()?..)
     }

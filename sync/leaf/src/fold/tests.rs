@@ -13,6 +13,7 @@ struct Hub {
     claims: Claims,
     objects: BTreeMap<Key, Object>,
     bytes: usize,
+    is_alone: bool,
 }
 
 pub(crate) fn grants() -> Vec<Grant> {
@@ -66,7 +67,7 @@ impl Hub {
             grants: grants(),
             addresses: Vec::new(),
             wall_ms: 1_000_000,
-            has_majority: true,
+            has_majority: !self.is_alone,
         };
         leaf.handle_disconnected();
         leaf.handle_message(0, ToLeaf::Welcome(welcome)).unwrap();
@@ -101,15 +102,23 @@ impl Hub {
                     .or_default()
                     .join(&change.checked(replica).unwrap());
             }
-            outcomes.push(Outcome::Saved);
+            outcomes.push(if self.is_alone {
+                Outcome::Held
+            } else {
+                Outcome::Saved
+            });
         }
         Some(outcomes)
     }
 
-    fn sync(&mut self, leaf: &mut LeafCore) {
+    fn take_all(&mut self, leaf: &mut LeafCore) {
         while let Some(outcomes) = self.take(leaf) {
             leaf.handle_message(0, ToLeaf::Outcomes(outcomes)).unwrap();
         }
+    }
+
+    fn sync(&mut self, leaf: &mut LeafCore) {
+        self.take_all(leaf);
         assert_eq!((leaf.replica.queue.len(), leaf.replica.bytes), (0, 0));
     }
 
@@ -181,14 +190,51 @@ fn a_copy_that_continues_a_run_delivers_each_change_or_keeps_it_as_uncertain() {
                 copy = open(2, copy.replica.snapshot());
                 add_tagged(&mut copy, 50, 1);
             }
-            while let Some(outcomes) = hub.take(&mut copy) {
-                copy.handle_message(0, ToLeaf::Outcomes(outcomes)).unwrap();
-            }
+            hub.take_all(&mut copy);
             let sum = hub.objects[&key("sum")].as_counter().unwrap().value();
             let uncertain = copy.replica.refused().filter(|it| it.is_uncertain).count();
             let kept = if is_exact { (alone, 0) } else { (0, alone + 1) };
             let expected = 15 + 100 * ahead + 100_000 * kept.0 + 50 * u32::from(restarts);
             assert_eq!((sum, uncertain), (expected.into(), kept.1 as usize));
+        }
+    }
+}
+
+#[test]
+fn held_changes_become_uncertain_only_if_a_copy_has_used_their_dots_beyond_the_split() {
+    for (ahead, held) in [(0, 3), (0, 70), (1, 1), (2, 9), (9, 2), (70, 2)] {
+        for (restarts, is_joined) in [(false, false), (false, true), (true, false), (true, true)] {
+            let (mut original, mut hub) = (open(1, []), Hub::default());
+            add_tagged(&mut original, 1, 5);
+            hub.sync(&mut original);
+            let mut copy = original.clone();
+            let mut alone = Hub {
+                claims: hub.claims.clone(),
+                is_alone: true,
+                ..Hub::default()
+            };
+            for (hub, leaf, amounts) in [
+                (&mut hub, &mut original, 100..100 + ahead),
+                (&mut alone, &mut copy, 200..200 + held),
+            ] {
+                for amount in amounts {
+                    if restarts {
+                        *leaf = open(amount.into(), leaf.replica.snapshot());
+                    }
+                    add_tagged(leaf, amount, 1);
+                    hub.take_all(leaf);
+                }
+            }
+            if is_joined {
+                hub.claims.join(alone.claims);
+            }
+            copy = open(2, copy.replica.snapshot());
+            write(&mut copy, "later", 0, put(1));
+            hub.take_all(&mut copy);
+            let uncertain = copy.replica.refused().filter(|it| it.is_uncertain).count();
+            let expected = if ahead > 0 { held as usize } else { 0 };
+            assert_eq!(uncertain, expected, "{ahead} {restarts} {is_joined}");
+            assert_eq!(hub.values("later"), ["1"]);
         }
     }
 }
