@@ -110,15 +110,9 @@ impl<'a> BundledEntry<'a> {
 
 /// Each write decodes all values of its bundle, for which serde is too slow.
 fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let (mut number, mut shift) = (0, 0);
-    loop {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f).checked_shl(shift)?;
-        if byte < 0x80 {
-            return Some(number);
-        }
-        shift += 7;
-    }
+    let (number, rest) = postcard::take_from_bytes(bytes).ok()?;
+    *bytes = rest;
+    Some(number)
 }
 
 /// Splits a name into the part up to its last `/@`, the hexadecimal digits behind it, and the rest.

@@ -4,7 +4,7 @@
 //! versions from true ones. The store that owns the dots can. It writes such a key under an *alias*:
 //! a replica id for this key alone, with the counters of the store.
 
-use meshwork_crdt::internals::{Fork, live_dots};
+use meshwork_crdt::internals::{Fork, live_dots, repair_before_join};
 use meshwork_crdt::{CausalContext, Dot, Object, Receipt, ReplicaId};
 
 use crate::key::Key;
@@ -22,7 +22,8 @@ fn alias(parts: &[&[u8]]) -> ReplicaId {
 }
 
 /// Whether an object names `free` or a later dot of its replica: as seen, as removed, or in a receipt.
-pub(crate) fn claims(object: &Object, free: Dot) -> bool {
+#[must_use]
+pub fn claims(object: &Object, free: Dot) -> bool {
     let receipts = Receipt::sum_of(free).replica;
     [object.version(), object.removed()].iter().any(|it| {
         let sum = Receipt::sum_of(Dot::new(receipts, it.max_of(receipts)));
@@ -57,8 +58,7 @@ pub(crate) fn unclaimed(key: &Key, object: &Object, free: Dot) -> Dot {
 }
 
 /// Returns the live dots of `object` that a join with `other` deletes.
-#[must_use]
-pub fn deleted_by(object: &Object, other: &Object) -> CausalContext {
+pub(crate) fn deleted_by(object: &Object, other: &Object) -> CausalContext {
     let mut dots = object.version().common(other.version());
     dots.join(&object.version().common(other.removed()));
     if !dots.is_empty() {
@@ -66,6 +66,14 @@ pub fn deleted_by(object: &Object, other: &Object) -> CausalContext {
         dots.subtract(&live_dots(other));
     }
     dots
+}
+
+/// Whether an object with the dots of a delta has its values, and none that the delta removes.
+#[must_use]
+pub fn shows_effect(object: &Object, delta: &Object) -> bool {
+    deleted_by(delta, object).is_empty()
+        && deleted_by(object, delta).is_empty()
+        && repair_before_join(object, delta).is_none()
 }
 
 /// Returns the writes of a store that a forged delta deletes, under a new id.

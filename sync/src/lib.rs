@@ -154,7 +154,7 @@ pub mod internals {
     pub use crate::delivery::status::SecondCopy;
     pub use crate::entry_id::entry_origin;
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
-    pub use crate::forgery::deleted_by;
+    pub use crate::forgery::{claims as claims_dot, shows_effect};
     pub use crate::planted::NeighbourBug;
     pub use crate::policy::mesh_keys::{
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
@@ -173,7 +173,9 @@ pub mod internals {
         poll_usage_counted, quota_rules, weigh_change,
     };
     pub use crate::replication::renewals::{late_renewals, note_late_renewal};
-    pub use crate::replication::rollback::{hear_archive, hear_saved_dot, is_durable};
+    pub use crate::replication::rollback::{
+        hear_archive, hear_saved_dot, is_durable, note_reused_dots,
+    };
     pub use crate::store::memory::MemoryStore;
     pub use crate::violation::{WriteCheck, violation};
 

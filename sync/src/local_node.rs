@@ -17,7 +17,7 @@ use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
 use crate::entry_id::EntryId;
 use crate::forgery::{is_suspect, rescued};
-use crate::history::effects::may_miss_renewal;
+use crate::history::effects::{covers, may_miss_renewal};
 use crate::history::keeping::{History, Supersession};
 use crate::history::late_renewals::LateRenewals;
 use crate::history::renewals::{Renewals, deadline_of_parts};
@@ -62,6 +62,8 @@ pub(crate) struct LocalNode {
     pub(crate) history: History,
     pub(crate) renewals: Renewals,
     pub(crate) late_renewals: LateRenewals,
+    /// The keys that had different contents under the same dots.
+    pub(crate) differing: BTreeSet<Key>,
     pub(crate) witnesses: Witnesses,
     /// Whether a bundle has changed since the last search for bundles.
     pub(crate) has_new_bundles: bool,
@@ -423,23 +425,36 @@ impl LocalNode {
         written: Option<u64>,
     ) -> Result<Applied, Option<StoreFailure>> {
         let before = self.stored_entries(key);
-        let rescued = written.is_none().then(|| self.rescue(key, delta)).flatten();
-        let applied = self.merge_object(key, rescued.as_ref().unwrap_or(delta), written)?;
+        let rescued = written
+            .is_none()
+            .then(|| self.rescue(key, delta).or_else(|| self.repair(key, delta)))
+            .flatten();
+        let completed = rescued.map(|mut writes| {
+            self.forward_object(key, &writes);
+            writes.join(delta);
+            writes
+        });
+        let applied = self.merge_object(key, completed.as_ref().unwrap_or(delta), written)?;
         self.note_stored_entries(key, before, written);
         Ok(applied)
     }
 
-    /// Sends the own writes again that a [forged](crate::forgery) delta deletes, and adds them to it.
+    /// Returns the own writes that a [forged](crate::forgery) delta deletes, under new dots.
     fn rescue(&mut self, key: &Key, delta: &Object) -> Option<Object> {
         let free = Some(self.storage.free_dot()).filter(|it| is_suspect(delta, *it))?;
         (self.policies.may_be_forged(key) && !self.policies.is_erased(key)).then_some(())?;
         let entry = self.storage.entry(&key.position(), &self.io)?;
-        let mut writes = rescued(key, [&entry.object, delta], free)?;
+        let writes = rescued(key, [&entry.object, delta], free)?;
         self.doubt_key(key.clone());
-        let (key, object) = (key.clone(), writes.encode());
-        self.forward(Item { key, object });
-        writes.join(delta);
         Some(writes)
+    }
+
+    /// Queues writes for the other replicas.
+    pub(crate) fn forward_object(&mut self, key: &Key, writes: &Object) {
+        for part in writes.split(self.io.config.value_bytes_max) {
+            let (key, object) = (key.clone(), part.encode());
+            self.forward(Item { key, object });
+        }
     }
 
     /// Keeps the state of a key in the history, and warns that it may have lost a write.
@@ -499,8 +514,7 @@ impl LocalNode {
             self.has_new_bundles |= is_bundle(key);
             // The crash has also undone the entry in the outbox, so other replicas may lack the put.
             if written.is_none() && storage.covers_lost_put(delta.version()) {
-                let (key, object) = (key.clone(), delta.encode());
-                self.forward(Item { key, object });
+                self.forward_object(key, delta);
             }
             if let Some(before) = claim {
                 self.check_claim(key, before);
@@ -561,8 +575,16 @@ impl LocalNode {
             || written.is_none()
                 && (is_pending || is_linked)
                 && storage.entry(&position, io).is_some_and(is_hit);
-        let cause = match is_late {
-            true => Supersession::LateExpiry,
+        // A copied leaf and a forger name dots in their versions that they have never seen.
+        let is_covered = |it: &CachedObject| {
+            !it.object.version().is_disjoint(delta.version())
+                && (policies.has_leaves(namespace) || policies.may_be_forged(key))
+                && covers(&it.object, delta)
+        };
+        let is_doubtful =
+            is_late || written.is_none() && storage.entry(&position, io).is_some_and(is_covered);
+        let cause = match is_doubtful {
+            true => Supersession::Doubtful,
             false => Supersession::Ordinary,
         };
         // No replica may ever see the undelivered values that a peer deletes.
@@ -654,6 +676,7 @@ impl LocalNode {
             history: History::restore(io.store())?,
             renewals: Renewals::restore(io.store())?,
             late_renewals: LateRenewals::restore(io.store()),
+            differing: BTreeSet::new(),
             witnesses: Witnesses::restore(io.store())?,
             storage,
             io,

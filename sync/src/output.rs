@@ -129,7 +129,7 @@ pub enum Output {
     Differed {
         /// The key.
         key: Key,
-        /// The other replica.
+        /// The other replica, or this node if an arriving delta has shown the difference.
         peer: NodeId,
         /// Whether the history of this node has kept its own state.
         is_kept: bool,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_leaf_core::{LeafId, Outcome, Refusal, SentChange, ToLeaf, ToMember, Upload};
+use meshwork_leaf_core::{
+    LeafId, Outcome, Refusal, SentChange, ToLeaf, ToMember, Upload, decode, encode,
+};
 use meshwork_node::internals::backup::{RestoreMode, import_states};
 use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota};
 use meshwork_sync::{Grant, Item, Key, Level, Right, settled_register};
@@ -14,6 +16,7 @@ use crate::{at, run, secs, start_all};
 /// A leaf that writes its messages by hand.
 struct BareLeaf {
     session: LeafSession,
+    writer: u64,
     replica: ReplicaId,
     counter: u64,
 }
@@ -32,6 +35,7 @@ impl BareLeaf {
         let session = LeafSession::open_with_grants(hub, id, grants, quota);
         Self {
             session: session.await.unwrap(),
+            writer: 1,
             replica: id.replica(1),
             counter: 0,
         }
@@ -65,8 +69,9 @@ impl BareLeaf {
             is_held: false,
         }];
         let upload = Upload {
-            tags: None,
-            writer: 1,
+            // They have no run, but the last counter.
+            tags: decode(&encode(&(0_u8, self.counter))),
+            writer: self.writer,
             is_doubted: false,
             waiting: 1,
             changes,
@@ -199,14 +204,34 @@ fn a_forged_tombstone_of_a_limited_member_hides_no_write_of_a_leaf() {
             at(Level::All, &world, 1, "a").register(str::from_utf8(later.name()).unwrap());
         assert_eq!(register.latest().await.unwrap(), Some(b"1".into()));
 
-        // In the forged key itself, the leaf learns that its change is void, also on a retry.
-        let counter = ann.counter;
-        let mut ann = BareLeaf::open(&hub, 2, "b/").await;
-        for _ in 0..2 {
-            ann.counter = counter;
-            let outcome = ann.change(&forged, &Object::new(), &put()).await;
-            assert_eq!(outcome, Outcome::Refused(Refusal::Invalid));
+        // In the forged key itself, each attempt learns that the change is void. The leaf may make
+        // it again only if its dot is unclaimed, and the forgery names a later one.
+        let (mut ann, refused) = (
+            BareLeaf::open(&hub, 2, "b/").await,
+            Outcome::Refused(Refusal::Invalid),
+        );
+        for (last, expected) in [(8, refused), (0, refused), (1, Outcome::Forked)] {
+            for _ in 0..2 {
+                ann.counter = last;
+                assert_eq!(ann.change(&forged, &Object::new(), &put()).await, expected);
+            }
         }
+
+        // Only a majority knows all claims.
+        world.split(&[&[0], &[1, 2]]);
+        world.sleep(secs(60)).await;
+        assert_eq!(ann.change(&forged, &Object::new(), &put()).await, refused);
+        world.heal();
+        world.sleep(secs(120)).await;
+
+        (ann.writer, ann.replica) = (2, LeafId::of_secret(&[2; 32]).replica(2));
+        assert_eq!(
+            ann.change(&forged, &Object::new(), &put()).await,
+            Outcome::Saved
+        );
+        let register =
+            at(Level::All, &world, 1, "b").register(str::from_utf8(forged.name()).unwrap());
+        assert_eq!(register.latest().await.unwrap(), Some(b"1".into()));
     });
 }
 

@@ -1,15 +1,17 @@
 //! The audit: replicas compare the contents of equal versions, which a sync takes for equal.
 //!
 //! They differ only if dots were used twice, as after a rollback that no witness has seen. A node
-//! audits one partition a minute, or all of them on request.
+//! audits one partition a minute, or all of them on request. It also checks each arriving delta.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_crdt::internals::repair;
+use meshwork_crdt::Object;
+use meshwork_crdt::internals::{repair, repair_before_join};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::{NodeId, Time};
 
+use crate::bundle::is_bundle;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
@@ -17,6 +19,7 @@ use crate::message::Item;
 use crate::message::audit::{AuditStep, Fingerprint};
 use crate::output::Output;
 use crate::terms::Terms;
+use crate::{EntryId, is_own};
 
 /// The state of the latest requested audit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +42,6 @@ pub(crate) struct Audit {
     asked: BTreeMap<(Partition, NodeId), Time>,
     unchecked: Partitions,
     keys: u64,
-    pub(crate) differing: BTreeSet<Key>,
     step_at: Option<Time>,
     /// The time and the partition of the last audit in the background.
     last: (Time, Option<Partition>),
@@ -52,13 +54,13 @@ const PAUSE: Duration = Duration::from_millis(1);
 const NAMED_MAX: usize = 100;
 
 impl Audit {
-    pub(crate) fn progress(&self) -> AuditProgress {
+    pub(crate) fn progress(&self, node: &LocalNode) -> AuditProgress {
         let asked: Partitions = self.asked.keys().map(|it| it.0).collect();
         AuditProgress {
             partitions_left: self.waiting.len() + asked.len(),
             keys: self.keys,
             partitions_unchecked: self.unchecked.len(),
-            differing: self.differing.clone(),
+            differing: node.differing.clone(),
         }
     }
 
@@ -70,6 +72,7 @@ impl Audit {
                 last: self.last,
                 ..Self::default()
             };
+            node.differing.clear();
             self.step(node);
         }
     }
@@ -181,7 +184,7 @@ impl Audit {
                             key: entry.key.clone(),
                             object: entry.object.encode(),
                         };
-                        self.report(&item.key, from, node);
+                        node.report_difference(&item.key, from);
                         if item.bytes() <= node.io.config.value_bytes_max
                             && !node.io.journal.is_stuck()
                         {
@@ -200,31 +203,47 @@ impl Audit {
                 (own.digest() == theirs.digest() && *own != theirs && !node.io.journal.is_full())
                     .then_some(())?;
                 node.io.check_room(2 * object.len()).ok()?;
-                self.report(&key, from, node);
+                node.report_difference(&key, from);
                 let delta = repair([&own, &theirs]);
                 node.merge(&key, &delta, None).ok()?;
-                for part in delta.split(node.io.config.value_bytes_max) {
-                    node.forward(Item {
-                        key: key.clone(),
-                        object: part.encode(),
-                    });
-                }
+                node.forward_object(&key, &delta);
             }
         }
         Some(())
     }
+}
 
-    fn report(&mut self, key: &Key, peer: NodeId, node: &mut LocalNode) {
-        node.io.counts.divergent_keys += 1;
-        if self.differing.len() < NAMED_MAX && !node.policies.is_erased(key) {
-            self.differing.insert(key.clone());
-        }
-        let is_kept = node.keep_whole(key);
-        node.io.output(Output::Differed {
-            key: key.clone(),
-            peer,
-            is_kept,
-        });
+impl LocalNode {
+    /// Counts a key with reused dots. Returns whether `doctor` names it from now on.
+    pub(crate) fn note_differing(&mut self, key: &Key) -> bool {
+        self.io.counts.divergent_keys += 1;
+        self.differing.len() < NAMED_MAX
+            && !self.policies.is_erased(key)
+            && self.differing.insert(key.clone())
+    }
+
+    /// Keeps the state of a key in the history before its repair, and reports the key.
+    pub(crate) fn report_difference(&mut self, key: &Key, peer: NodeId) {
+        self.note_differing(key);
+        let (is_kept, key) = (self.keep_whole(key), key.clone());
+        self.io.output(Output::Differed { key, peer, is_kept });
+    }
+
+    /// Returns the values for which a delta and this replica have used the same dots, under new ones.
+    pub(crate) fn repair(&mut self, key: &Key, delta: &Object) -> Option<Object> {
+        let (position, namespace) = (key.position(), key.namespace());
+        let object = &self.storage.entry(&position, &self.io)?.object;
+        (!object.version().is_disjoint(delta.version())).then_some(())?;
+        // Nodes derive the dots of such keys, and rely on the join to choose one value.
+        let is_derived = is_own(namespace)
+            || is_bundle(key)
+            || EntryId::of_key(key).is_some()
+            || self.policies.has_claims(namespace);
+        let is_replica = self.holdings.is_replica(position.partition());
+        (is_replica && !is_derived && !self.policies.is_erased(key)).then_some(())?;
+        let writes = repair_before_join(object, delta)?;
+        self.report_difference(key, self.io.me);
+        Some(writes)
     }
 }
 

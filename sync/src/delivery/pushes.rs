@@ -357,7 +357,7 @@ impl Delivery {
         {
             self.compare_clocks(from, seqs, refused, io, storage);
         }
-        self.note_covered(&push.purpose, refused, io);
+        self.note_covered(&push, refused, io, holdings);
         let deleted = refused.iter().filter(|(_, why)| *why == Refusal::Deleted);
         let deleted = deleted.count();
         let refused = refused.iter().copied().filter(|(at, _)| at & TAKEN == 0);
@@ -421,19 +421,28 @@ impl Delivery {
     }
 
     /// Has the keys examined in which a delivered value was deleted before its arrival.
-    fn note_covered(&self, purpose: &PushPurpose, answer: &[(u32, Refusal)], io: &mut Io) {
+    fn note_covered(
+        &self,
+        push: &Push,
+        answer: &[(u32, Refusal)],
+        io: &mut Io,
+        holdings: &Holdings,
+    ) {
         let covered = answer
             .iter()
             .filter(|(at, why)| at & TAKEN != 0 && *why == Refusal::NotAllowed);
         let positions = covered.filter_map(|(at, _)| {
             let at = (at & !TAKEN) as usize;
-            if let PushPurpose::Owed(hints) = purpose {
-                return Some(hints.get(at)?.0);
+            match &push.purpose {
+                PushPurpose::Deliver(seqs) => self.outbox.position_of(*seqs.get(at)?),
+                PushPurpose::Owed(hints) => Some(hints.get(at)?.0),
+                // A replica gets the deletion in the same sync, but a handoff only drops its copy.
+                PushPurpose::Repair(_) | PushPurpose::Serve(_) => {
+                    Some(push.keys.get(at)?.position())
+                        .filter(|it| !holdings.is_replica(it.partition()))
+                }
+                PushPurpose::Forward(..) | PushPurpose::Probe | PushPurpose::ReadRepair => None,
             }
-            let PushPurpose::Deliver(seqs) = purpose else {
-                return None;
-            };
-            self.outbox.position_of(*seqs.get(at)?)
         });
         for position in BTreeSet::from_iter(positions) {
             // A value that another replica has acknowledged may well have been overwritten since.

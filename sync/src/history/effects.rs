@@ -29,7 +29,16 @@ pub(super) fn supersedes(object: &Object, delta: &Object) -> bool {
 
 /// Whether `delta` removes or replaces a part of a value. An insertion does not visit the object.
 pub(super) fn removes(object: &Object, delta: &Object) -> bool {
-    let mut dead = object.version().common(&dead_dots(delta));
+    has_value_among(object, &dead_dots(delta))
+}
+
+/// Whether the version of `delta` removes a value. A single write lists such dots separately.
+pub(crate) fn covers(object: &Object, delta: &Object) -> bool {
+    has_value_among(object, &covered_dots(delta))
+}
+
+fn has_value_among(object: &Object, dots: &CausalContext) -> bool {
+    let mut dead = object.version().common(dots);
     dead.subtract(&expiry_dots(object.as_expiry()));
     let mut is_lost = false;
     for value in object.values().filter(|_| !dead.is_empty()) {
@@ -75,9 +84,14 @@ fn expiry_dots(expiry: Option<&impl DotStore>) -> CausalContext {
     dots
 }
 
-fn dead_dots(delta: &Object) -> CausalContext {
+fn covered_dots(delta: &Object) -> CausalContext {
     let mut dead = delta.version().clone();
     dead.subtract(&live_dots(delta));
+    dead
+}
+
+fn dead_dots(delta: &Object) -> CausalContext {
+    let mut dead = covered_dots(delta);
     dead.join(delta.removed());
     dead
 }

@@ -71,8 +71,9 @@ pub(crate) struct History {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Supersession {
     Ordinary,
-    /// The change may be an expiry that has missed a renewal. It has the pace of a deletion.
-    LateExpiry,
+    /// The change may remove values that its writer never saw, as an expiry does that has missed a
+    /// renewal. It has the pace of a deletion.
+    Doubtful,
     /// The state is about to be merged with one that has used the same dots. No pace applies.
     Repair,
 }
@@ -217,7 +218,7 @@ impl History {
         io: &mut Io,
         storage: &mut Storage,
     ) -> bool {
-        let (position, is_late) = (key.position(), cause == Supersession::LateExpiry);
+        let (position, is_doubtful) = (key.position(), cause == Supersession::Doubtful);
         let minute = u32::try_from(io.now.0 / MINUTE_US).unwrap_or(u32::MAX);
         let Some(entry) = storage
             .entry(&position, io)
@@ -240,7 +241,7 @@ impl History {
         let misses = || may_miss_renewal(object, delta);
         // Each delta of a long backlog may bring a deadline that has passed.
         let is_late_expiry = next.is_outdated(object, day_ms) && misses()
-            || (is_late || next.has_passed_deadline(day_ms) && misses())
+            || (is_doubtful || next.has_passed_deadline(day_ms) && misses())
                 && !io.is_expired(object)
                 && next.take_late_expiry(minute);
         let is_due = next.is_due(minute, pace) && supersedes(object, delta);

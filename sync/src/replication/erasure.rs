@@ -164,7 +164,7 @@ impl Replication {
         let (io, policies) = (&mut self.node.io, &self.node.policies);
         let is_erased = |key: &Key| policies.is_erased(key);
         self.node.late_renewals.erase(is_erased, io);
-        self.audit.differing.retain(|it| !is_erased(it));
+        self.node.differing.retain(|it| !is_erased(it));
         if let Some(rollback) = &mut self.rollback {
             let named = &mut rollback.report.named;
             if named.extract_if(.., |it| is_erased(it)).count() > 0 {

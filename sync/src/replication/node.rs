@@ -32,7 +32,7 @@ impl Replication {
     /// The state of that comparison.
     #[must_use]
     pub fn audit(&self) -> crate::anti_entropy::audit::AuditProgress {
-        self.audit.progress()
+        self.audit.progress(&self.node)
     }
 
     /// Prepares an orderly stop.

@@ -299,3 +299,9 @@ impl Replication {
         Ok(())
     }
 }
+
+/// Reports a key that two copies of a leaf have written under the same dots. Returns whether the
+/// report is new.
+pub fn note_reused_dots(engine: &mut Replication, key: &crate::Key) -> bool {
+    !engine.node.differing.contains(key) && engine.node.note_differing(key)
+}

@@ -1,10 +1,10 @@
 //! Tests of a limited member with a modified program, which claims dots that others have yet to draw.
 
 use meshwork_crdt::{CausalContext, Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
-use meshwork_sync::{Expires, Grant, Item, KeyChange, Level, Message, Output, Right, Work};
+use meshwork_sync::{Config, Expires, Grant, Item, KeyChange, Level, Message, Output, Right, Work};
 
 use crate::claims::{key, siblings};
-use crate::neighbours::{place, start, stored};
+use crate::neighbours::{place, start, start_with, stored};
 use crate::offline::{self, elements, sum};
 use crate::sim::{Sim, id, replica, secs};
 
@@ -33,16 +33,17 @@ fn seen(victim: ReplicaId, last: u64) -> Object {
     Object::deleted(dots)
 }
 
+fn apply(object: &Object, dot: Dot, op: Op) -> Object {
+    let stamp = Stamp {
+        dot,
+        claim_after: None,
+        hlc: Hlc::default(),
+    };
+    object.apply(&stamp, &op, &Merges::default()).unwrap()
+}
+
 /// A deletion of 99 invented elements, which names their dots only as removed.
 fn removed(victim: ReplicaId) -> Object {
-    let apply = |object: &Object, dot, op| {
-        let stamp = Stamp {
-            dot,
-            claim_after: None,
-            hlc: Hlc::default(),
-        };
-        object.apply(&stamp, &op, &Merges::default()).unwrap()
-    };
     let mut set = Object::new();
     for n in 1..100 {
         set.join(&apply(
@@ -157,31 +158,44 @@ fn a_forging_neighbour_deletes_no_write_and_still_carries_them() {
 
 #[test]
 fn a_member_keeps_the_write_of_its_leaf_that_no_replica_ever_shows() {
-    for (mirrors, meets_forger) in [
-        (&[][..], false),
-        (&[LAPTOP], false),
-        (&[LAPTOP, FORGER], true),
+    // The short outboxes replace the delta by a hint for its key, or for its partition.
+    for (mirrors, meets_forger, outbox_entries_max) in [
+        (&[][..], false, 999),
+        (&[LAPTOP], false, 999),
+        (&[LAPTOP, FORGER], true, 999),
+        (&[], false, 16),
+        (&[], false, 1),
     ] {
-        let (mut sim, dot) = (mesh(mirrors), Dot::new(replica(9), 1));
+        let config = Config {
+            outbox_entries_max,
+            ..Config::default()
+        };
+        let (mut sim, dot) = (start_with(mirrors, config), Dot::new(replica(9), 1));
+        grant(&mut sim, Right::Write);
         sim.on(0, |core| core.administer().admit_leaves("shop"));
         sim.run_for(secs(2));
         place(&mut sim, [1, 0, 0], 1);
         spread(&mut sim, "shop/a", seen(dot.replica, 99));
-        let stamp = Stamp {
-            dot,
-            claim_after: None,
-            hlc: Hlc::default(),
-        };
-        let delta = Object::new().apply(&stamp, &Op::Put(vec![1]), &Merges::default());
-        merge_at(&mut sim, LAPTOP, "shop/a", delta.unwrap());
+        merge_at(
+            &mut sim,
+            LAPTOP,
+            "shop/a",
+            apply(&Object::new(), dot, Op::Put(vec![1])),
+        );
+        write(&mut sim, LAPTOP, "shop/b", Op::Add(1));
+        sim.run_for(secs(2));
         if meets_forger {
             place(&mut sim, [1, 0, 1], 10);
         }
-        place(&mut sim, [0; 3], 5);
+        place(&mut sim, [0; 3], 30);
         assert!(!agreed(&sim, "shop/a").has_value());
         let kept = crate::history::versions(&mut sim, LAPTOP, "shop/a");
         let kept = kept.first().map(|it| siblings(&it.object().unwrap()));
-        assert_eq!(kept, Some(vec![vec![1]]), "{mirrors:?}");
+        assert_eq!(
+            kept,
+            Some(vec![vec![1]]),
+            "{mirrors:?} {outbox_entries_max}"
+        );
     }
 }
 
@@ -210,4 +224,17 @@ fn a_claim_that_the_writer_has_passed_offline_is_reported() {
     assert_eq!(sim.outputs_of(LAPTOP, &warning), 1);
     let kept = crate::history::versions(&mut sim, LAPTOP, "shop/a");
     assert_eq!(siblings(&kept[0].object().unwrap()), [[1]]);
+}
+
+#[test]
+fn another_value_under_the_dot_of_a_write_does_not_replace_it() {
+    let mut sim = mesh(&[]);
+    let dot = write(&mut sim, 1, "shop/a", Op::Insert(vec![1]));
+    sim.run_for(secs(2));
+    spread(
+        &mut sim,
+        "shop/a",
+        apply(&Object::new(), dot, Op::Insert(vec![2])),
+    );
+    assert_eq!(elements(&agreed(&sim, "shop/a")), [vec![1], vec![2]].into());
 }

@@ -18,10 +18,14 @@ const C: usize = 5;
 
 /// Starts three servers and three other members, of which the `mirrors` mirror `shop`.
 pub(crate) fn start(mirrors: &[usize]) -> Sim {
+    start_with(mirrors, Config::default())
+}
+
+pub(crate) fn start_with(mirrors: &[usize], config: Config) -> Sim {
     let config = Config {
         anti_entropy_period: secs(5),
         stray_idle: secs(5),
-        ..Config::default()
+        ..config
     };
     let mut sim = Sim::new(1, 6, config);
     (sim.latency_us, sim.disk_us_max) = ((200, 1_000), 2_000);

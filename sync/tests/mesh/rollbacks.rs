@@ -399,7 +399,7 @@ fn a_rolled_back_replica_counts_towards_no_quorum_until_it_has_caught_up() {
 
 #[test]
 fn the_audit_repairs_and_names_equal_versions_with_different_contents() {
-    for is_requested in [true, false] {
+    for (is_requested, has_deltas) in [(true, false), (false, false), (false, true)] {
         let mut sim = crate::claims::mesh(3);
         let disk = sim.nodes[1].disk.snapshot();
         for history in [1, 2] {
@@ -413,7 +413,7 @@ fn the_audit_repairs_and_names_equal_versions_with_different_contents() {
             ] {
                 offline::write(&mut sim, 1, &key(name), op, Level::Local).unwrap();
             }
-            if history == 2 {
+            if history == 2 && !has_deltas {
                 // The deltas are lost, so only the versions meet.
                 sim.crash(1);
                 let mut batch = meshwork_sync::Batch::default();
@@ -428,13 +428,17 @@ fn the_audit_repairs_and_names_equal_versions_with_different_contents() {
             sim.connect_all();
             sim.run_for(secs(3));
         }
-        assert_ne!(stored(&sim, 0, "shop/tags"), stored(&sim, 1, "shop/tags"));
+        // A replica that receives a delta repairs the key at once.
+        assert_eq!(
+            stored(&sim, 0, "shop/tags") == stored(&sim, 1, "shop/tags"),
+            has_deltas
+        );
         let now = sim.now;
         (0..3)
             .filter(|_| is_requested)
             .for_each(|n| sim.on(n, |core| core.begin_audit(now)));
         sim.run_for(secs(if is_requested { 2 } else { 300 }));
-        let audit = sim.core(1).audit();
+        let audit = sim.core(usize::from(!has_deltas)).audit();
         assert_eq!((audit.partitions_left, audit.partitions_unchecked), (0, 0));
         assert_eq!(audit.differing, [key("shop/sold"), key("shop/tags")].into());
         for n in 0..3 {

@@ -125,7 +125,7 @@ impl Mesh {
             found.advice.push(format!("the last `meshwork doctor --deep` could not compare {} partitions with all replicas. Repeat it when these are online, complete, and run 0.3.0 or later", audit.partitions_unchecked));
         }
         for key in audit.differing {
-            found.advice.push(format!("the replicas of {key} had different contents under the same version. The repair keeps the values of both, but the sums of only one: compare it with `meshwork history {}`, and write it again if this advice returns", shell_word(&key)));
+            found.advice.push(format!("{key} had different contents under the same version, as after writes by two copies of one machine. It may lack a value or a sum of either copy: compare it with `meshwork history {}`, and write it again if this advice returns", shell_word(&key)));
         }
         let problems = self.availability().await?.problems;
         found

@@ -235,7 +235,12 @@ impl Appender<'_> {
         let (mesh, has_caught_up) = (&self.hub.mesh, self.copies.lock().has_caught_up);
         let (mut record, mut read) = mesh.read_device(&self.record).await?;
         let is_known = batch.entries_after(&record.positions).next().is_none();
-        if has_caught_up || is_known || mesh.best_level(&self.record).await != Level::Quorum {
+        let is_unproven = !record.tags.prove_batch(&record.positions, batch);
+        if has_caught_up
+            || is_known
+            || is_unproven
+            || mesh.best_level(&self.record).await != Level::Quorum
+        {
             return Ok((record, read, None));
         }
         let own = xxhash_rust::xxh3::xxh3_64(&encode(&(mesh.id(), self.wall_ms, batch)));

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use meshwork_crdt::Op;
-use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, RetryVerdict, Writers};
-use meshwork_leaf_core::{Claim, Claims, Denial, Outcome, Refusal, SentChange};
+use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, RetryVerdict, UploadTags, Writers};
+use meshwork_leaf_core::{Claim, Claims, Denial, Outcome, Refusal, SentChange, may_write};
 use meshwork_sync::Key;
+use meshwork_sync::internals::note_reused_dots;
 
 use super::Uploader;
 use crate::fleet::quotas::ReplicaQuota;
@@ -81,6 +82,29 @@ impl Uploader<'_> {
         // A retired writer may have used any counter.
         writers.add(writer, if is_retired { u64::MAX } else { 0 });
         Ok(None)
+    }
+
+    /// Names the keys of the held changes, from the first that another copy may have contested.
+    pub(super) async fn report_reused(&self, claims: &mut Claims, tags: &UploadTags) {
+        let (writers, mut is_contested) = (Writers(claims), false);
+        for change in self.upload.changes.iter().filter(|it| it.is_held) {
+            is_contested |= match writers.examine(self.upload.writer, change, tags) {
+                RetryVerdict::Same => false,
+                // The store of a browser also looks outdated while another tab uploads.
+                RetryVerdict::Unproven => self.quota.is_none(),
+                RetryVerdict::Other | RetryVerdict::Parted => true,
+            };
+            if is_contested && may_write(&self.grants, self.id, &change.key) {
+                let key = change.key.clone();
+                let noted = self
+                    .hub
+                    .mesh
+                    .call(move |node, _| note_reused_dots(node.replication_mut(), &key));
+                if noted.await == Some(true) {
+                    tracing::warn!(key = %change.key, leaf = %self.id, "a copy of a leaf has written a key during a split, and may have replaced writes of its original: compare it with `meshwork history KEY`, and with the refused changes of the leaf");
+                }
+            }
+        }
     }
 
     fn retired_key(&self, writer: u64) -> Key {

@@ -344,7 +344,7 @@ fn is_swept(
     !writes.is_empty() && writes.is_disjoint(&live_dots(object))
 }
 
-fn by_key(changes: &[SentChange]) -> Vec<(&Key, Vec<&SentChange>)> {
+pub(super) fn by_key(changes: &[SentChange]) -> Vec<(&Key, Vec<&SentChange>)> {
     let mut by_key: BTreeMap<&Key, Vec<&SentChange>> = BTreeMap::new();
     for change in changes.iter().filter(|it| !it.delta.is_empty()) {
         by_key.entry(&change.key).or_default().push(change);

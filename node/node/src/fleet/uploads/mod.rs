@@ -1,6 +1,7 @@
 //! The changes of a leaf: the member claims their dots, checks them, and merges them.
 
 mod copies;
+mod forgeries;
 mod merging;
 mod proof;
 
@@ -178,6 +179,8 @@ impl Uploader<'_> {
         self.claimed = Writers(&mut record.claims).last_of(writer);
         let tags = self.upload.tags.take().unwrap_or_default();
         let delay = self.wait_for_original(&mut record);
+        let void = Box::pin(self.find_void(&tags, record.usage)).await;
+        self.report_reused(&mut record.claims, &tags).await;
         let stop = self.keep_until(transactions, |change| {
             delay.map_or(Ok(()), Err)?;
             let claim = record.claims.judge(writer, change);
@@ -196,6 +199,8 @@ impl Uploader<'_> {
                 let taken = record.usage.take(allowance, contact_ms, bytes);
                 taken.map_err(|wait_ms| Outcome::Later { wait_ms })?;
             }
+            void.filter(|it| it.0 == change.first)
+                .map_or(Ok(()), |it| Err(it.1))?;
             record.claims.claim(writer, change);
             Ok(())
         });
@@ -236,14 +241,8 @@ impl Uploader<'_> {
         Some(outcome)
     }
 
-    /// Checks the changes of one key, and joins them up to the first that is refused. Also returns
-    /// the present object.
-    async fn check_key<'a>(
-        &self,
-        key: &'a Key,
-        changes: &[&SentChange],
-    ) -> Result<(CheckedKey<'a>, Object), Denial> {
-        let (mut merged, mut refusal) = (Object::new(), None);
+    /// Returns the object that the changes of a key meet, and whether any copy was reachable.
+    async fn read_present(&self, key: &Key, changes: &[&SentChange]) -> (Object, bool) {
         let found = self.hub.mesh.read_any(key, CausalContext::new()).await;
         let (is_read, mut object) = (found.is_ok(), found.unwrap_or_default());
         if let Some(first) = changes
@@ -252,10 +251,25 @@ impl Uploader<'_> {
         {
             object = self.delete_if_expired(first).await.unwrap_or_default();
         }
+        (object, is_read)
+    }
+
+    /// Checks the changes of one key, and joins them up to the first that is refused. Also returns
+    /// the present object.
+    async fn check_key<'a>(
+        &self,
+        key: &'a Key,
+        changes: &[&SentChange],
+    ) -> Result<(CheckedKey<'a>, Object), Denial> {
+        let (mut merged, mut refusal) = (Object::new(), None);
+        let (mut object, is_read) = self.read_present(key, changes).await;
+        // The forgery may have arrived since the claim.
+        let void = self.first_void(key, changes, &object).await;
         let replica = self.id.replica(self.upload.writer);
         let (mut outcomes, mut repeated) = (Vec::new(), Object::new());
         for change in changes {
             match self.check(change, &mut object).await? {
+                _ if void == Some(change.first) => refusal = refusal.or(Some(Refusal::Invalid)),
                 Ok(delta) if object.version().has_writes_of(delta.version()) => {
                     repeated.join(&delta)
                 }
@@ -389,9 +403,7 @@ impl Uploader<'_> {
             Ok(delta) => delta,
             refused => return Ok(refused),
         };
-        if self.is_preempted(change, [object, &delta]).await {
-            return Ok(Err(Refusal::Invalid));
-        }
+
         if object.version().has_writes_of(delta.version()) {
             return Ok(Ok(delta));
         }

@@ -7,7 +7,6 @@ use meshwork_leaf_core::internals::update_over_lost;
 use meshwork_leaf_core::{Outcome, Refusal, SentChange, unseen_dots};
 use meshwork_membership::State;
 use meshwork_sync::Level;
-use meshwork_sync::internals::{deleted_by, may_be_forged};
 
 use super::Uploader;
 use super::merging::{Transactions, header_of};
@@ -66,36 +65,6 @@ impl Uploader<'_> {
         // A restore has lost the writes or the record of their deletion, so the key begins anew.
         self.correct(key, object);
         Ok(own_part(&delta, replica))
-    }
-
-    /// Whether a limited member has voided a change, with a version that names dots which the leaf
-    /// had not sent yet. The change would otherwise pass for a retry.
-    pub(super) async fn is_preempted(
-        &self,
-        change: &SentChange,
-        [object, delta]: [&Object; 2],
-    ) -> bool {
-        let replica = self.id.replica(self.upload.writer);
-        let last = object
-            .version()
-            .max_of(replica)
-            .max(object.removed().max_of(replica));
-        let is_void = || match delta.has_value() {
-            true => !deleted_by(delta, object).is_empty(),
-            false => {
-                object.version().has_writes_of(delta.version())
-                    && !deleted_by(object, delta).is_empty()
-            }
-        };
-        if last < change.first || last <= self.claimed || change.is_held || !is_void() {
-            return false;
-        }
-        let key = change.key.clone();
-        let asked = self
-            .hub
-            .mesh
-            .call(move |node, _| may_be_forged(node.replication(), &key));
-        asked.await == Some(true)
     }
 
     /// Returns the number of changes before the first that has to wait, and its outcome.
