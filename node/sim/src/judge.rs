@@ -35,7 +35,9 @@ impl Inner {
                 self.promise(machine, &asked.key, asked.level, written);
                 self.judge_dot(machine, asked.key, written);
             }
-        } else if let Output::Replication(Replicated::Differed { key, .. }) = output {
+        } else if let Output::Replication(Replicated::Differed { key, .. }) = output
+            && !crate::proof::has_reused_dots(key)
+        {
             self.violate(Violation::ContentsDiffer {
                 machine,
                 key: key.clone(),

@@ -32,6 +32,7 @@ pub use bulk::{BulkJob, BulkWork};
 pub use fault::Fault;
 #[cfg(feature = "planted")]
 pub use hunt::{Caught, Hunt, hunt};
+pub(crate) use leaves::has_reused_dots;
 pub use linked::LinkedPlan;
 pub use run::{Keep, Outcome, Plan};
 pub use schedule::{FaultKind, Planned, UnknownFault, schedule};

@@ -149,7 +149,7 @@ impl LeafBook {
     }
 }
 
-fn elements_of(object: Option<&Object>) -> Vec<u8> {
+pub(super) fn elements_of(object: Option<&Object>) -> Vec<u8> {
     let elements = object
         .and_then(Object::as_set)
         .into_iter()

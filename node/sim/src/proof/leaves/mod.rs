@@ -2,7 +2,7 @@
 //!
 //! Each change adds another power of 4 to a counter, so a digit of the sum counts its effects. During
 //! the faults of the mesh, leaves crash, lose answers and lose rights, and one sends garbage.
-//! Afterwards their stores are also restored and cloned, which members detect only with a majority.
+//! Afterwards their stores are also restored and cloned.
 
 mod collection;
 mod copies;
@@ -11,6 +11,7 @@ mod link;
 mod names;
 mod readings;
 mod records;
+mod split_copies;
 mod transactions;
 mod visibility;
 
@@ -34,6 +35,7 @@ use self::link::{LeafHubs, SECRET, SimLeaf};
 use self::names::{NAMED, Namesakes, named_grants};
 use self::readings::{AppendedReadings, READINGS, stream};
 use self::records::{RECORDS, RecordWrites};
+pub(crate) use self::split_copies::has_reused_dots;
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
 
@@ -192,6 +194,7 @@ impl LeafRun {
         }
         Box::pin(book.check_collection()).await?;
         Box::pin(book.check_visibility()).await?;
+        Box::pin(book.check_copies_across_split()).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
 }
