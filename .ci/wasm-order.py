@@ -33,8 +33,8 @@ def bodies_of(wasm: bytes) -> list[bytes]:
 
 
 def places_of(bodies: list[bytes]) -> list[int]:
-    """Repeatedly takes the function that shares the most rare 6-grams with the latest ones."""
-    grams = [{body[at : at + 6] for at in range(len(body))} for body in bodies]
+    """Repeatedly takes the function that shares the most rare 5-grams with the latest ones."""
+    grams = [{body[at : at + 5] for at in range(len(body))} for body in bodies]
     users = defaultdict(list)
     for index, own in enumerate(grams):
         for gram in own:
@@ -45,7 +45,7 @@ def places_of(bodies: list[bytes]) -> list[int]:
         best = max(left, key=lambda it: scores[it] // (len(grams[it]) + 20))
         left.remove(best)
         places[best] = place
-        scores[:] = [it * 2000 // (2000 + len(bodies[best])) for it in scores]
+        scores[:] = [it * 4000 // (4000 + len(bodies[best])) for it in scores]
         for sharing in (users[gram] for gram in grams[best] if len(users[gram]) < 100):
             for other in sharing:
                 scores[other] += 10**6 // len(sharing)
