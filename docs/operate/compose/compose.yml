@@ -5,7 +5,7 @@
 name: meshwork
 
 x-node: &node
-  image: meshwork:${MESHWORK_VERSION:-0.3.0-dev}
+  image: meshwork:${MESHWORK_VERSION:-0.4.0-dev}
   restart: on-failure
 
 services:
