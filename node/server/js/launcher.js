@@ -2,7 +2,7 @@
 // The command `meshwork` of the npm package: runs the program from the package for this platform.
 
 import { spawn } from 'node:child_process';
-import { chmodSync, readFileSync, statSync } from 'node:fs';
+import { chmodSync, closeSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { constants } from 'node:os';
 import { isatty } from 'node:tty';
@@ -55,9 +55,21 @@ function forward(signal) {
   forwardedAt = performance.now();
   child.kill(signal);
 }
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', isWindows ? 'SIGBREAK' : 'SIGQUIT']) process.on(signal, forward);
+for (const signal of ['SIGINT', 'SIGTERM', isWindows ? 'SIGBREAK' : 'SIGQUIT']) process.on(signal, forward);
 
-const child = spawn(program, words, { stdio: 'inherit', detached: !sharesTerminal });
+// Node.js resets the SIGHUP that `nohup` ignores, before any script runs. The only remaining sign
+// of `nohup` is that neither output is a terminal.
+const ignoresHangup = !isWindows && ![1, 2].some(isatty);
+let hasHungUp = false;
+process.on('SIGHUP', ignoresHangup ? () => { hasHungUp = true; } : forward);
+// At its exit, Node.js restores the modes of an open input, and crashes if that terminal is gone.
+if (ignoresHangup) process.on('exit', () => closeSync(0));
+
+// The `nohup` of macOS leaves the terminal as input, so the program stays in this process group and
+// has to ignore the signal itself. `spawn` cannot arrange that, but a shell can.
+const child = ignoresHangup && sharesTerminal
+  ? spawn('/bin/sh', ['-c', 'trap "" HUP; exec "$0" "$@"', program, ...words], { stdio: 'inherit' })
+  : spawn(program, words, { stdio: 'inherit', detached: !sharesTerminal });
 child.on('error', error => fail(error.message, 'the file must be executable, and Linux needs glibc, which Alpine lacks'));
 
 // If the launcher is killed, this pipe closes and the shell kills the program. Windows does so itself.
@@ -67,7 +79,12 @@ const watchdog = isWindows || !child.pid ? undefined
 // npx forwards SIGTERM only to its shell, and dash exits without passing it on.
 if (process.env.npm_lifecycle_event === 'npx' && /^\W?meshwork\W?$/.test(process.env.npm_lifecycle_script ?? '')) {
   const parent = process.ppid;
-  setInterval(() => { if (process.ppid !== parent && forwardedAt < 0) forward('SIGTERM'); }, 500);
+  const followParent = () => {
+    if (process.ppid !== parent && forwardedAt < 0 && !hasHungUp) forward('SIGTERM');
+  };
+
+  // A hangup ends npx even under `nohup`. `setImmediate` lets the handler of that signal run first.
+  setInterval(() => setImmediate(followParent), 500);
 }
 
 child.on('exit', (code, signal) => {
