@@ -41,13 +41,27 @@ jobs:
           git cat-file -e "$MESHWORK_CI_BASE^{commit}" 2>/dev/null || unset MESHWORK_CI_BASE
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "MESHWORK_DATA=$RUNNER_TEMP" .ci/run ${ALL:+"$ALL"}
 
+  upgrade:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The test builds the previous release from the history.
+          fetch-depth: 0
+      - run: rustup toolchain install 1.95 --profile default --no-self-update && rustup default 1.95
+      - name: Make room for two builds
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - run: .ci/run --long upgrade
+
   native:
     strategy:
       fail-fast: false
       matrix:
         machine: [windows-latest, macos-latest, macos-15-intel, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
-    timeout-minutes: 240
+    timeout-minutes: 360
     env:
       PROGRAM: target/release/meshwork${{ startsWith(matrix.machine, 'windows') && '.exe' || '' }}
       CARGO_PROFILE_RELEASE_STRIP: symbols
@@ -83,18 +97,27 @@ jobs:
           name: ${{ runner.os == 'macOS' && 'download' || 'program' }}-${{ matrix.machine }}
           path: target/packages
           if-no-files-found: error
+      # The bash of macOS is too old to load .ci/checks.
+      - name: List the tests that are too long for this job
+        run: |
+          sed -n 's/^longest_tests=(\(.*\))$/\1/p' .ci/checks | tr ' ' '\n' | sed 's/^/--skip=/' >target/skips
+          test -s target/skips
+          # The job `upgrade` runs this test, which needs the previous release.
+          echo --skip=rolling_upgrade:: >>target/skips
       - if: runner.os != 'Windows'
         run: |
           cargo test --locked --no-fail-fast --workspace
-          cargo test --locked --no-fail-fast --workspace --tests -- --ignored \
-            --skip={every_planted_bug_is_found,files::planted::,further_seeds_lose_nothing}
+          # Only the tests of the README have to fit into the 256 open files of macOS.
+          [ "$RUNNER_OS" != macOS ] || ulimit -Sn 10240
+          xargs <target/skips cargo test --locked --no-fail-fast --workspace --tests -- --ignored
       # `--lib` would build the unit tests of five cores optimized. The targets `*_units` have them.
       - if: runner.os == 'Windows'
         run: >-
+          xargs <target/skips
           cargo test --locked --no-fail-fast --workspace --exclude meshwork-c --exclude meshwork-python
           --exclude=meshwork-{crdt,membership,dht,sync,folder}
           --lib --bins --test '*_units' --test mesh --test http --test sim --test simulated
-          -- --include-ignored --skip={every_planted_bug_is_found,files::planted::,further_seeds_lose_nothing}
+          -- --include-ignored
 
   packages:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
@@ -159,13 +182,15 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag' && github.event_name == 'push'
-    needs: [check, installed]
+    needs: [check, upgrade, installed]
     runs-on: ubuntu-24.04
     # crates.io accepts five new crates, and then one in ten minutes.
     timeout-minutes: 360
+    # npm trusts this environment and the name of this file: see `.ci/publish --trust`.
     environment: release
     permissions:
       contents: write
+      id-token: write
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v6
@@ -173,14 +198,16 @@ jobs:
           name: release
           path: target/packages
       - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
-      - run: pipx install twine==7.0.0
+      # Trusted publishing needs Node.js 22.14 and npm 11.5.1. .ci/publish-test uses the same npm.
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - run: npm install --global npm@11.19.1 && pipx install twine==7.0.0
       - env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
           TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
           GH_TOKEN: ${{ github.token }}
         run: |
-          : "${CARGO_REGISTRY_TOKEN:?}" "${NPM_TOKEN:?}" "${TWINE_PASSWORD:?}"
-          registry=$(npm config get registry)
-          echo "${registry#https:}:_authToken=\${NPM_TOKEN}" >>~/.npmrc
+          : "${CARGO_REGISTRY_TOKEN:?}" "${TWINE_PASSWORD:?}"
           .ci/publish target/packages "$GITHUB_REF_NAME"
