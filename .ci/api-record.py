@@ -1,6 +1,7 @@
 """Records the documented API of a release. Run it as `.ci/api --record COMMIT`.
 
-The folder .ci/released/COMMIT gets the assertions that the other records lack.
+The folder .ci/released/COMMIT gets the assertions that the other records lack. It covers only the
+items that the crates for applications export, so that the inner layers stay free to change.
 
 A line of the record has three columns, separated by tabs: the name of an assertion, the features
 that it needs, and Rust code that compiles as long as the assertion holds.
@@ -25,6 +26,17 @@ RECORD = Path(".ci/released")
 TARGET = Path(os.environ["CARGO_TARGET_DIR"])
 PROGRAM = TARGET / "api/program"
 FORMAT_VERSION = 57
+# The crates that the manual tells applications to depend on. An item of another crate is recorded
+# only if one of these exports it, and only under that path.
+FOR_APPLICATIONS = {
+    "meshwork",
+    "meshwork-backup",
+    "meshwork-crdt",
+    "meshwork-laws",
+    "meshwork-leaf",
+    "meshwork-node",
+    "meshwork-sim",
+}
 # These features add no public item, and their dependencies take long to build.
 WITHOUT_ITEMS = {"meshwork.jemalloc", "meshwork-node.schemas", "meshwork-protocol.schemas", "meshwork-strong.schemas"}
 # `doc(hidden)` is inherited like a feature. Assertions that need it are not recorded.
@@ -153,6 +165,11 @@ class Crate:
                 yield export
                 if item.kind == "module":
                     modules.append(export)
+
+    def promised(self) -> Iterator[tuple[str, Item, Features]]:
+        """Yields the public paths that applications may use. An inner layer has none."""
+        if self.package in FOR_APPLICATIONS:
+            yield from self.exports()
 
 
 def members(module: Item) -> dict[tuple[str, bool], tuple[Item, Features]]:
@@ -473,14 +490,14 @@ def impl_lines(crate: Crate) -> Iterator[Line]:
                 traits.setdefault(writer.line(f"{name} (traits)", writer.implements("@")), []).append(bound)
         except Unnameable as missing:
             # Private types and traits are no part of the API.
-            if trait and writer.inferred(block.inner["for"]) != "_" and "meshwork" not in str(missing):
+            if trait and "meshwork" not in str(missing) and writer.inferred(block.inner["for"]) != "_":
                 print(f"not recorded: an implementation of {trait['path']}, which needs {missing}")
     for line, bounds in traits.items():
         yield Line(line.name, line.needs, line.code.replace("@", " + ".join(sorted(bounds))), False)
 
 
 def crate_lines(crate: Crate) -> Iterator[Line]:
-    for path, item, needs in crate.exports():
+    for path, item, needs in crate.promised():
         writer, code = Writer(item), f"use {path};"
         writer.needs |= needs
         if path == item.path:
@@ -599,7 +616,7 @@ def main(revision: str) -> None:
 
     defined: dict[tuple[str, ...], Item] = {}
     crates = [Crate(package, defined) for package in packages]
-    exports = [(crate, *export) for crate in crates for export in crate.exports()]
+    exports = [(crate, *export) for crate in crates for export in crate.promised()]
     # An item is named by its own crate, unless only another crate documents it.
     for crate, path, item, needs in sorted(exports, key=lambda export: export[0] is not export[2].crate):
         if not item.path and HIDDEN not in needs:
@@ -621,6 +638,10 @@ def main(revision: str) -> None:
         for name in sorted(wrong):
             print(f"not recorded: {name}, {failed[name]}")
         record = {package: [line for line in lines if line.name not in wrong] for package, lines in record.items()}
+
+    for package, lines in record.items():
+        if not lines:
+            (folder / f"{package}.txt").unlink()
     print(f"Recorded {sum(map(len, record.values()))} assertions in {folder}.")
 
 
