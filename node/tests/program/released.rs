@@ -26,8 +26,7 @@ struct Released {
     root: tempfile::TempDir,
 }
 
-fn unpack(archive: &str) -> Released {
-    let has_tombstones = !archive.starts_with("2a263308");
+pub(crate) fn extract(archive: &str) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
@@ -39,6 +38,11 @@ fn unpack(archive: &str) -> Released {
         .arg(root.path())
         .status();
     assert!(unpacked.unwrap().success());
+    root
+}
+
+/// Moves a data folder of an extracted archive to a new site.
+pub(crate) fn site_of(root: &tempfile::TempDir, name: &str) -> Site {
     // Tokens and the history expire, so the nodes run an hour after the archive was made.
     let made = fs::metadata(root.path().join("expected.txt"))
         .unwrap()
@@ -49,13 +53,19 @@ fn unpack(archive: &str) -> Released {
         .unwrap_or_default()
         .as_secs()
         .saturating_sub(3_600);
-    let site = |name: &str| {
-        let mut site = Site::empty();
-        site.variables = vec![("MESHWORK_TEST_SECONDS_BACK", back.to_string())];
-        fs::rename(root.path().join(name), site.folder()).unwrap();
-        site
-    };
-    let (a, mut b) = (site("a"), site("b"));
+
+    let mut site = Site::empty();
+    site.variables = vec![("MESHWORK_TEST_SECONDS_BACK", back.to_string())];
+    fs::rename(root.path().join(name), site.folder()).unwrap();
+    site
+}
+
+fn unpack(archive: &str) -> Released {
+    let has_tombstones = !archive.starts_with("2a263308");
+    let root = extract(archive);
+    let a = site_of(&root, "a");
+    let mut b = site_of(&root, "b");
+
     let key = root.path().join("b.key");
     if key.exists() {
         b.variables
@@ -78,7 +88,7 @@ fn unpack(archive: &str) -> Released {
 
 /// Makes an unpacked folder pass for the one on which its node was stopped. The marker has to name
 /// the present files, in the format of 0.1.0.
-fn stayed_here(folder: &Path) {
+pub(crate) fn stayed_here(folder: &Path) {
     let marker = folder.join("marker");
     let bytes = fs::read(&marker).unwrap();
     let (generation, _): (u64, _) = postcard::take_from_bytes(&bytes).unwrap();
@@ -94,7 +104,7 @@ fn stayed_here(folder: &Path) {
 }
 
 /// Lets the system choose the ports if the test has no network of its own.
-fn any_ports(folder: &Path) {
+pub(crate) fn any_ports(folder: &Path) {
     let settings = folder.join("settings.toml");
     let text = fs::read_to_string(&settings).unwrap();
     let lines = text.lines().map(|line| match line.split_once(" = ") {
@@ -265,14 +275,49 @@ fn opens_with_files_and_views(archive: &str) -> Released {
 }
 
 /// Opens a folder that also has a delta log, an erased prefix, a link token and tickets for leaves.
-fn opens_with_deltas_and_tickets(archive: &str) {
-    let Released { a, .. } = &opens_with_files_and_views(archive);
+fn opens_with_deltas_and_tickets(archive: &str) -> Released {
+    let released = opens_with_files_and_views(archive);
+    let a = &released.a;
+
     a.ok(&["set", "rm", "k/long", "element-30-1", "--level", "local"]);
     assert_eq!(a.ok(&["get", "k/long"]).lines().count(), 298);
     a.shows(&["erase", "--list"], "gone/");
     a.refuses(&["put", "gone/x", "again"], 6, "erased");
     a.shows(&["token", "list"], "link notes/");
     a.shows(&["invite", "--list"], "fleet/{id}/");
+    released
+}
+
+/// Opens a folder that also has a schema, a quota, a second mesh key and a history log.
+fn opens_with_rules_and_history(archive: &str) {
+    let released = opens_with_deltas_and_tickets(archive);
+    let a = &released.a;
+    has_rules_and_second_key(a, &released);
+
+    // Overwritten values are in the log, and deleted values in records of their own.
+    a.ok(&["undelete", "notes/n49", "--replace"]);
+    assert_eq!(a.ok(&["get", "notes/n49"]), "value 49");
+    a.ok(&["undelete", "past/x"]);
+    assert_eq!(a.ok(&["get", "past/x"]), "first");
+}
+
+fn has_rules_and_second_key(site: &Site, released: &Released) {
+    site.refuses(&["update", "shop/tea", r#"{"price":-1}"#], 6, "minimum");
+    site.ok(&["update", "shop/tea", r#"{"price":4}"#, "--level", "local"]);
+
+    let quota = &site.json(&["quota", "list", "--json"])["quotas"][0];
+    assert_eq!(quota["prefix"], "users/{sub}/");
+    assert_eq!(quota["bytes"], 1 << 30);
+    site.until_shown(&["usage"], "users/ann/");
+
+    let first = released.a.folder().join("mesh.key");
+    let second = released.root.path().join("second.key");
+    site.refuses(
+        &["mesh-key", "check", first.to_str().unwrap()],
+        6,
+        "revoked",
+    );
+    site.shows(&["mesh-key", "check", second.to_str().unwrap()], "is valid");
 }
 
 fn accepts_readings(a: &Site, root: &tempfile::TempDir) {
@@ -287,6 +332,47 @@ fn accepts_readings(a: &Site, root: &tempfile::TempDir) {
     assert_eq!(logged(a, "readings/till/air"), [7]);
 }
 
+fn restores_whole(released: &Released, backup: &str, mesh_key: &Path) -> Site {
+    let path = |name| released.root.path().join(name).display().to_string();
+    let key = mesh_key.to_str().unwrap();
+    let site = Site::with(&["init", "--restore", &path(backup), "--mesh-key", key]);
+    site.until_led();
+
+    // Both hold the replicated state, so that a merge adds nothing twice.
+    site.ok(&["restore", &path("backup.json.gz"), "--merge"]);
+
+    // The backlog was written after the backups.
+    let mut expected = released.expected.clone();
+    expected.retain(|(key, _)| key != "late/l20");
+    shows_values(&site, &expected);
+
+    shows_files_and_views(&site, &released.root);
+    site.shows(&["erase", "--list"], "gone/");
+    site.shows(&["saga", "show", "order/7"], "Ship it?");
+    accepts_readings(&site, &released.root);
+    site
+}
+
+#[test]
+#[ignore = "long"]
+fn a_folder_of_0_3_0_opens_whole() {
+    opens_with_rules_and_history("0.3.0-fjall.tar.gz");
+    #[cfg(feature = "sled")]
+    opens_with_rules_and_history("0.3.0-sled.tar.gz");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_archive_and_the_backup_of_0_3_0_restore_the_mesh() {
+    let released = unpack("0.3.0-fjall.tar.gz");
+    let key = released.root.path().join("second.key");
+
+    for backup in ["archive", "backup.json.gz"] {
+        let site = restores_whole(&released, backup, &key);
+        has_rules_and_second_key(&site, &released);
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn a_folder_of_0_2_0_opens_whole() {
@@ -298,20 +384,11 @@ fn a_folder_of_0_2_0_opens_whole() {
 #[test]
 #[ignore = "long"]
 fn the_archive_and_the_backup_of_0_2_0_restore_the_mesh() {
-    let mut released = unpack("0.2.0-fjall.tar.gz");
-    released.expected.retain(|(key, _)| key != "late/l20");
-    let path = |name| released.root.path().join(name).display().to_string();
-    let key = released.a.folder().join("mesh.key").display().to_string();
-    for backup in ["archive", "backup.json.gz"].map(path) {
-        let site = Site::with(&["init", "--restore", &backup, "--mesh-key", &key]);
-        site.until_led();
-        // Both hold the replicated state, so that a merge adds nothing twice.
-        site.ok(&["restore", &path("backup.json.gz"), "--merge"]);
-        shows_values(&site, &released.expected);
-        shows_files_and_views(&site, &released.root);
-        site.shows(&["erase", "--list"], "gone/");
-        site.shows(&["saga", "show", "order/7"], "Ship it?");
-        accepts_readings(&site, &released.root);
+    let released = unpack("0.2.0-fjall.tar.gz");
+    let key = released.a.folder().join("mesh.key");
+
+    for backup in ["archive", "backup.json.gz"] {
+        restores_whole(&released, backup, &key);
     }
 }
 
