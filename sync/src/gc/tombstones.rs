@@ -137,6 +137,23 @@ struct Round {
     last: Option<Position>,
 }
 
+/// The periods of anti-entropy for which a round waits for connected peers. A partition with a
+/// refused key never completes its sync, and must not stop the collection in other partitions.
+const PATIENCE_PERIODS: u32 = 10;
+
+impl Round {
+    /// Whether this round may still end. A round needs two syncs with each replica, which can take
+    /// several periods on a slow line. A new round would discard them, and never end either.
+    fn is_under_way(&self, node: &LocalNode) -> bool {
+        let mut awaited = self.waiting.iter().filter(|(_, due)| !due.is_empty());
+        let reaches_all = awaited.all(|(peer, _)| node.io.peers.links.contains_key(peer));
+        let periods = if reaches_all { PATIENCE_PERIODS } else { 1 };
+
+        let patience = node.io.config.anti_entropy_period.saturating_mul(periods);
+        !self.graves.is_empty() && node.io.now < self.began + patience
+    }
+}
+
 impl Tombstones {
     /// Finds the partitions in which an earlier run has left tombstones.
     pub(crate) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
@@ -247,9 +264,7 @@ impl Tombstones {
                 return;
             }
         }
-        let round = &self.round;
-        let patience = node.io.config.anti_entropy_period;
-        if round.graves.is_empty() || round.began + patience <= node.io.now {
+        if !self.round.is_under_way(node) {
             self.begin_collection(node);
         }
     }

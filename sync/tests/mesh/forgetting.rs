@@ -106,6 +106,21 @@ fn keys_that_were_deleted_leave_nothing_once_all_replicas_know() {
     }
 }
 
+#[test]
+fn tombstones_are_collected_although_a_round_takes_several_periods() {
+    let mut sim = start(3);
+    put(&mut sim, 0, "a/1");
+    sim.run_for(secs(3));
+
+    // The two syncs of a round take at least 7 s, and a period has 5 s.
+    sim.latency_us = (1_800_000, 2_000_000);
+    delete(&mut sim, 0, "a/1");
+    sim.run_for(secs(300));
+    for n in 0..3 {
+        assert_eq!(records(&sim, n), (0, 0), "node {n}");
+    }
+}
+
 /// The tombstone of a key that was written on a node without a replica remains until this node has
 /// handed off its copies. It must not delay the collection of others.
 #[test]
