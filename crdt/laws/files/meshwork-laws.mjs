@@ -307,6 +307,18 @@ const DateOfHistory = new Proxy(Date, {
 Reflect.set(Date.prototype, "constructor", DateOfHistory);
 Reflect.set(globalThis, "Date", DateOfHistory);
 
+// Rust in WebAssembly prints the message of a panic, and then throws only "unreachable".
+let printedPanic = "";
+console.error = new Proxy(console.error, {
+  apply(print, owner, given) {
+    const [text] = given;
+    if (running && typeof text === "string" && text.startsWith("panicked at ")) {
+      [printedPanic] = text.split("\n\nStack:");
+    }
+    return Reflect.apply(print, owner, given);
+  },
+});
+
 /** @param {Adapter} adapter @param {NodeJS.ReadableStream} input @param {NodeJS.WritableStream} output */
 async function answerLines(adapter, input, output) {
   /** @type {any[]} */
@@ -315,6 +327,7 @@ async function answerLines(adapter, input, output) {
   /** @type {Picker["conditions"]} */
   let conditions = [];
   for await (const line of createInterface({ input })) {
+    printedPanic = "";
     const pick = (running = new Picker(JSON.parse(line), send));
     const answer = await call(adapter, replicas, pick).catch((error) => ({ error: describe(error) }));
     // The kit applies a write on records, and then opens the replica with the result.
@@ -384,7 +397,7 @@ async function problemOf(test, ifFalse) {
 /** @param {any} error */
 function describe(error) {
   const frames = String(error?.stack).split("\n").filter((it) => /^ +at /.test(it) && !it.includes(import.meta.url));
-  return [String(error), ...frames.slice(0, 3)].join("\n");
+  return [String(error), ...(printedPanic ? [printedPanic] : frames.slice(0, 3))].join("\n");
 }
 
 /** @param {object} object @param {(value: any) => any} map */

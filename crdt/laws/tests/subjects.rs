@@ -211,6 +211,31 @@ fn each_planted_bug_of_live_objects_is_reported_with_the_hazards_that_it_needs()
 }
 
 #[test]
+fn different_panics_have_their_own_reports_and_different_data_does_not() {
+    let count = |add: fn(&mut Items, &mut Picker) -> Option<()>| {
+        let subject = Merging::new(Items::new(), |a, b| a | b).write("add", add);
+        let failures = check(&subject, 0, 400).failures;
+        failures.iter().filter(|it| it.variant_of.is_none()).count()
+    };
+
+    let by_message = count(|_, pick| {
+        let part = pick.of(["left_index", "right_index"])?;
+        panic!("the tree of this document has lost its {part}");
+    });
+    let by_place = count(|_, pick| {
+        let choice = pick.of(0..2)?;
+        assert_ne!(choice, 0);
+        assert_ne!(choice, 1);
+        None
+    });
+    let by_data = count(|_, pick| {
+        let item = pick.of(["green tea", "a pint of milk"])?;
+        panic!("can't add {item:?} at {} as {}", item.len(), pick.tag());
+    });
+    assert_eq!([by_message, by_place, by_data], [2, 2, 1]);
+}
+
+#[test]
 fn a_declared_delivery_is_kept() {
     for (bug, delivery) in [
         (Bug::DropsEarly, Delivery::Causal),

@@ -58,22 +58,6 @@ impl fmt::Display for Law {
     }
 }
 
-impl Violation {
-    /// Whether both break one law. Messages of the subject must also agree, apart from their data.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
-        let has_message = matches!(self.law, Law::Invariant | Law::NoError);
-        self.law == other.law && (!has_message || self.words().eq(other.words()))
-    }
-
-    fn words(&self) -> impl Iterator<Item = &str> {
-        let message = self.detail.split_once(": ").map_or("", |it| it.1);
-        let words = message.lines().take(1).flat_map(str::split_whitespace);
-        words
-            .filter(|it| it.chars().all(char::is_alphabetic))
-            .take(6)
-    }
-}
-
 /// Describes two different reads.
 pub(crate) fn contrast([first, second]: [String; 2], values: [&Value; 2]) -> String {
     let (place, [one, other]) = difference(values, 200);

@@ -16,6 +16,7 @@ mod report;
 mod run;
 mod search;
 mod shrink;
+mod signature;
 mod tags;
 mod target;
 

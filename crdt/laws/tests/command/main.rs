@@ -280,6 +280,29 @@ fn a_crash_and_a_hang_are_shrunk_and_hide_no_other_bug() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn printed_panics_are_told_apart_after_a_trap_and_after_a_crash() {
+    let Some(project) = Project::needing("node") else {
+        return;
+    };
+    for ending in ["throw new Error('unreachable')", "process.exit(101)"] {
+        let operation = format!(
+            "move: (_, pick) => {{
+              console.error(`panicked at src/tree.rs:1:1:\\nno ${{pick.of(['parent', 'child'])}}`);
+              {ending};
+            }}, remove:"
+        );
+        project.write(
+            "bad.mjs",
+            project.read("cart.mjs").replace("remove:", &operation),
+        );
+
+        let report = project.expect("check --histories 30 -- node bad.mjs", 1, "no parent");
+        assert!(report.contains("no child"), "{report}");
+    }
+}
+
 /// Starts a further process, answers the greeting, and receives the next request.
 const BEGIN: &str = "sleep 600 >&- & echo $! >pid; read -r line; echo {}; read -r line";
 

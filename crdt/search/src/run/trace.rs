@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::history::{FORMAT, Hazards, History, MessageId, Step};
 use crate::law::{Law, Violation};
 use crate::protocol::{AdapterFault, Input};
+use crate::signature::Signature;
 
 #[derive(Clone, Default)]
 pub(crate) struct Trace {
@@ -94,7 +95,9 @@ impl Trace {
     pub(crate) fn fails_like(&self, other: &Self) -> bool {
         self.violation()
             .zip(other.violation())
-            .is_some_and(|(one, other)| one.is_like(other))
+            .is_some_and(|(one, other)| {
+                one.law == other.law && Signature::of(one) == Signature::of(other)
+            })
     }
 
     /// Returns the index of the first step at which two runs of one history differ.
