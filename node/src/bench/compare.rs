@@ -17,7 +17,6 @@ use crate::cli::exit::Failure;
 use crate::cli::output;
 use crate::demo::stage::{Stage, interrupted};
 use meshwork::internals::platform::cpu_seconds;
-use meshwork::internals::platform::raise_descriptor_limit;
 
 /// The measured keys, products and loads.
 pub(super) struct Comparison<'a> {
@@ -34,8 +33,6 @@ pub(super) type Rounds = BTreeMap<(What, Way), Vec<Round>>;
 
 impl Comparison<'_> {
     pub(super) fn run(&self) -> Result<BenchReport, Failure> {
-        // Some clients have a connection of their own.
-        raise_descriptor_limit();
         let folder = measured_folder(self.load.folder.as_deref())?;
         let mut report = BenchReport::default();
         let runtime = Runtime::new()?;

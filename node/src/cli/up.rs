@@ -143,7 +143,6 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     if args.stop_at_eof {
         stop_at_eof()?;
     }
-    platform::raise_descriptor_limit();
     // The views of an encrypted folder are in memory.
     let for_views = key
         .as_ref()

@@ -29,7 +29,7 @@ pub(crate) fn run() -> ExitCode {
     if !args::COMMIT.is_empty() {
         meshwork_server::internals::COMMIT.get_or_init(|| args::COMMIT);
     }
-    let carried_out = match parse() {
+    let carried_out = match parse().inspect(|cli| raise_limits(&cli.command)) {
         Ok(cli) => carry_out(&cli).map_err(|mut failure| {
             let dir = cli.dir.as_deref().filter(|_| !is_folder_set());
             if let (Some(hint), Some(dir)) = (&mut failure.hint, dir) {
@@ -45,6 +45,17 @@ pub(crate) fn run() -> ExitCode {
             output::failure(&failure);
             failure.exit.into()
         }
+    }
+}
+
+/// Raises the limit of open files for a command that runs a node or opens its store. The other
+/// commands keep it, because a user's program would inherit it, and `select` fails beyond 1,024.
+fn raise_limits(command: &Command) {
+    use Command::{Bench, Demo, Dev, Init, Join, Restore, Store, Up};
+
+    if let Up(_) | Dev(_) | Demo(_) | Bench(_) | Init(_) | Join(_) | Restore(_) | Store(_) = command
+    {
+        meshwork::internals::platform::raise_descriptor_limit();
     }
 }
 

@@ -48,6 +48,7 @@ mod members;
 mod mesh_key;
 mod namespaces;
 mod odd_names;
+mod open_files;
 mod privacy;
 mod query;
 mod readings;

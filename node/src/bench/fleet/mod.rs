@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use meshwork::internals::doors::answers::node::InviteAnswer;
-use meshwork::internals::platform::{
-    cpu_seconds, descriptor_limit, raise_descriptor_limit, resident_bytes,
-};
+use meshwork::internals::platform::{cpu_seconds, descriptor_limit, resident_bytes};
 use meshwork_sync::Level;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -72,7 +70,6 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const BROADCASTS: u32 = 15;
 
 pub(super) fn run(args: &FleetArgs) -> Result<(), Failure> {
-    raise_descriptor_limit();
     let needed = args
         .leaves
         .iter()

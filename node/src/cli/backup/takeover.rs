@@ -7,7 +7,6 @@ use clap::Args;
 use meshwork::NodeId;
 use meshwork_backup::internals::plan_of;
 use meshwork_backup::{BackupSource, Drill, MeshRestore, RestoreReport};
-use meshwork_base::platform;
 use meshwork_base::wall_clock::now_ms;
 use meshwork_protocol::internals::SavedMember;
 use serde_json::{Value as Json, json};
@@ -45,7 +44,6 @@ impl TakeoverArgs {
         source: &Path,
         key_file: &Path,
     ) -> Result<MeshRestore, Failure> {
-        platform::raise_descriptor_limit();
         Ok(MeshRestore::plan(
             self.source.open(source, folder)?,
             key_file,
@@ -60,7 +58,6 @@ pub(super) fn drill(
     backup: BackupSource,
     args: &RestoreKeysArgs,
 ) -> Result<(), Failure> {
-    platform::raise_descriptor_limit();
     for entry in std::fs::read_dir(std::env::temp_dir())
         .into_iter()
         .flatten()
