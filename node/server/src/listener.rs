@@ -60,10 +60,21 @@ mod tests {
 
     #[tokio::test]
     async fn clients_that_connect_at_once_need_not_wait_for_the_server() {
-        let (listener, address) = bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let connect = || std::net::TcpStream::connect_timeout(&address, Duration::from_millis(500));
-        let clients: Result<Vec<_>, _> = (0..500).map(|_| connect()).collect();
-        assert_eq!(clients.unwrap().len(), 500);
-        drop(listener);
+        meshwork_base::platform::raise_descriptor_limit();
+        let waiting_clients = |address| {
+            let connect =
+                |_| std::net::TcpStream::connect_timeout(&address, Duration::from_millis(500));
+            let clients: Vec<_> = (0..500).map(connect).map_while(Result::ok).collect();
+            clients.len()
+        };
+
+        // The system caps each backlog, at 128 on macOS. This listener reveals the cap.
+        let greediest = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        SockRef::from(&greediest).listen(i32::MAX).unwrap();
+        let possible = waiting_clients(greediest.local_addr().unwrap());
+        assert!(possible >= 128, "{possible}");
+
+        let (_listener, address) = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        assert_eq!(waiting_clients(address), possible);
     }
 }

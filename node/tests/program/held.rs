@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::site::{Site, eventually, is_running, kill};
+use crate::site::{SETSID, Site, eventually, is_running, kill};
 
 const HUP: u32 = 1;
 const QUIT: u32 = 3;
@@ -18,7 +18,7 @@ fn family(site: &Site, name: &str) -> (String, PathBuf) {
     let script = format!(
         "sleep 600 & echo $! >> {shown}
          (trap '' TERM; echo $(exec sh -c 'echo $PPID') >> {shown}; while :; do sleep 1; done) &
-         (setsid sh -c 'echo $$ >> {shown}; exec sleep 600' &)
+         ({SETSID} sh -c 'echo $$ >> {shown}; exec sleep 600' &)
          echo $$ >> {shown}; while :; do sleep 0.1; done"
     );
     (script, pids)
@@ -137,7 +137,7 @@ fn a_keeper_that_is_killed_takes_the_command_with_it() {
 fn what_a_command_leaves_behind_ends_with_the_lock_and_its_exit_code_stays() {
     let site = Site::voter();
     let pids = site.root.path().join("left");
-    let script = format!("setsid sleep 600 & echo $! > {}; exit 7", pids.display());
+    let script = format!("{SETSID} sleep 600 & echo $! > {}; exit 7", pids.display());
     let mut holder = holds(&site, "lock", "jobs/a", &script);
     assert_eq!(holder.wait().unwrap().code(), Some(7));
     let pid = fs::read_to_string(pids).unwrap();

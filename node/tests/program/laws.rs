@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::site::{eventually, is_running};
+use crate::site::{SETSID, eventually, is_running};
 
 #[test]
 fn a_failed_or_killed_check_leaves_not_even_a_daemon() {
@@ -11,7 +11,7 @@ fn a_failed_or_killed_check_leaves_not_even_a_daemon() {
         let folder = tempfile::tempdir().unwrap();
         let mut check = Command::new(env!("CARGO_BIN_EXE_meshwork"))
             .args(["laws", "check", "--timeout", "5m", "--", "sh", "-c"])
-            .arg(format!("setsid sleep 600 & echo $! >pid; {end}"))
+            .arg(format!("{SETSID} sleep 600 & echo $! >pid; {end}"))
             .current_dir(&folder)
             .spawn()
             .unwrap();

@@ -14,6 +14,9 @@ use serde_json::Value as Json;
 /// The time limit for each step of a test. A test that succeeds does not wait for it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Runs its arguments in a new session, like the program `setsid`, which macOS lacks.
+pub(crate) const SETSID: &str = "perl -MPOSIX -e 'setsid; exec @ARGV'";
+
 /// Options with which a node listens on loopback, at free ports.
 pub(crate) const LOCAL: [&str; 4] = ["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"];
 

@@ -10,6 +10,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -71,23 +72,35 @@ impl Project {
     }
 
     fn run(&self, line: &str, code: i32, text: &str) -> String {
-        let output = self
-            .shell(&format!("timeout 300 {line} 2>&1"))
-            .output()
+        let mut child = self
+            .shell(&format!("exec {line} >printed 2>&1"))
+            .spawn()
             .unwrap();
-        let printed = String::from_utf8(output.stdout).unwrap();
+        if !within(Duration::from_mins(5), || {
+            child.try_wait().unwrap().is_some()
+        }) {
+            child.kill().unwrap();
+        }
+
+        let status = child.wait().unwrap();
+        let printed = self.read("printed");
         assert!(
-            output.status.code() == Some(code) && printed.contains(text),
-            "{line}: {}\n{printed}",
-            output.status
+            status.code() == Some(code) && printed.contains(text),
+            "{line}: {status}\n{printed}"
         );
         printed
     }
 
     /// Waits until the process in the file `pid` has ended.
     fn await_end(&self) {
-        let path = format!("/proc/{}/stat", self.read("pid").trim());
-        eventually(|| fs::read_to_string(&path).map_or(true, |it| it.contains(") Z ")));
+        eventually(|| {
+            let state = self.shell("ps -o stat= -p $(cat pid)").output().unwrap();
+            state
+                .stdout
+                .trim_ascii()
+                .first()
+                .is_none_or(|it| *it == b'Z')
+        });
     }
 
     fn expect(&self, arguments: &str, code: i32, text: &str) -> String {
@@ -101,8 +114,18 @@ impl Project {
 
 #[track_caller]
 fn eventually(is_done: impl Fn() -> bool) {
-    let mut pauses = (0..3_000).map(|_| std::thread::sleep(std::time::Duration::from_millis(20)));
-    assert!(pauses.any(|()| is_done()));
+    assert!(within(Duration::from_mins(1), is_done));
+}
+
+fn within(time: Duration, mut is_done: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + time;
+    while !is_done() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    true
 }
 
 /// Returns the code blocks of a page that are in this language.

@@ -223,6 +223,8 @@ async fn strangers_hear_what_this_is_if_they_ask_and_are_dropped_in_time() {
 
 #[tokio::test]
 async fn a_crowd_of_slow_strangers_keeps_no_member_out() {
+    // This process holds both ends of each connection.
+    meshwork_base::platform::raise_descriptor_limit();
     let mut home = start(config(1, 1)).await;
     let at = home.addr;
     let mut crowd = Vec::new();

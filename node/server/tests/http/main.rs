@@ -142,6 +142,9 @@ impl Home {
         merges: Merges,
         change: impl FnOnce(&mut HttpConfig),
     ) -> Self {
+        // Like the program, because a node derives its number of connections from this limit.
+        meshwork_base::platform::raise_descriptor_limit();
+
         let settings = Settings {
             store: StoreEngine::Memory,
             // Content stays on its node, unless a test is about other members.
