@@ -15,6 +15,7 @@ pub mod admin {
     };
     pub use crate::admin::link_rates::link_rates;
     pub use crate::admin::mesh_keys::{certify_mesh_key, confirm_mesh_key, mesh_keys};
+    pub use crate::admin::old_members::EnforcedSetting;
     pub use crate::admin::renewals::describe_late_renewals;
     pub use crate::admin::rollback::{audit_progress, begin_audit, describe_rollback};
     pub use crate::admin::zones::{plan_failover, remove_zones, zone_backlogs, zone_risks};

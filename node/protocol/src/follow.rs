@@ -113,3 +113,11 @@ fn condition(member: &Member) -> MemberCondition {
         State::Alive | State::Suspect => MemberCondition::Up,
     }
 }
+
+/// Returns the names of the members that do not speak a version of the protocol.
+pub fn members_before(node: &Node, version: u16) -> Vec<String> {
+    node.present_members()
+        .filter(|it| spoken_version(&it.meta) < version)
+        .map(|it| it.meta.name.clone())
+        .collect()
+}

@@ -1,6 +1,7 @@
 //! The parts of this layer that only higher layers use. They may change in any release.
 
 pub use crate::erasures::ErasureDelay;
+pub use crate::follow::members_before;
 pub use crate::mesh_keys::{
     ReplaceMeshKey, ValidMeshKey, adopt_mesh_key, confirm_mesh_key, enrol_mesh_key, mesh_keys,
 };

@@ -93,6 +93,9 @@ pub(crate) fn run(folder: &Path, command: &QuotaCommand) -> Result<(), Failure> 
     if matches!(command, QuotaCommand::List { json: true }) {
         return output::json(&list);
     }
+    for warning in &list.warnings {
+        output::note(format_args!("warning: {}", output::one_line(warning)));
+    }
     if list.quotas.is_empty() {
         output::note("The mesh has no quotas.");
         return Ok(());

@@ -22,6 +22,7 @@ mod linked;
 mod long_life;
 mod neighbours;
 mod offline;
+mod old_members;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;

@@ -14,6 +14,7 @@ use meshwork_sync::{RefusedKey, Refuser};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::old_members::advise_on_old_members;
 use super::renewals::describe_late_renewals;
 use super::rollback::{audit_progress, describe_rollback};
 use crate::mesh::Mesh;
@@ -119,7 +120,7 @@ impl Mesh {
         found.advice.extend(describe_rollback(self).await);
         found.advice.extend(describe_late_renewals(self).await);
         found.advice.extend(advise_on_uploads(self));
-        found.advice.extend(self.advise_on_schemas().await);
+        found.advice.extend(advise_on_old_members(self).await);
         let audit = audit_progress(self).await?;
         if audit.partitions_unchecked > 0 {
             found.advice.push(format!("the last `meshwork doctor --deep` could not compare {} partitions with all replicas. Repeat it when these are online, complete, and run 0.3.0 or later", audit.partitions_unchecked));

@@ -7,6 +7,7 @@ pub(crate) mod link_rates;
 pub(crate) mod mesh_keys;
 pub(crate) mod namespace_settings;
 pub(crate) mod neighbours;
+pub(crate) mod old_members;
 mod prefix_mirrors;
 pub(crate) mod renewals;
 pub(crate) mod roles;

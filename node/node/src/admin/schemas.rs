@@ -6,8 +6,9 @@ use futures::{StreamExt, stream};
 use meshwork_crdt::CausalContext;
 use meshwork_schema::{InvalidSchema, Schema};
 use meshwork_sync::internals::store_schema;
-use meshwork_sync::{Key, List, Prefix, ReadError, SchemaViolation, SetNamespace, Terms, is_own};
+use meshwork_sync::{Key, List, Prefix, ReadError, SchemaViolation, SetNamespace, is_own};
 
+use super::old_members::EnforcedSetting;
 use crate::driver::schemas::MeshSchema;
 use crate::mesh::schemas::violation_of;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -86,7 +87,7 @@ impl Mesh {
         let mut warnings = Vec::from_iter(schema.unchecked().map(|it| {
             format!("{it} is not checked: use `pattern`, `x-immutable` or `x-role` for a rule")
         }));
-        warnings.extend(self.advise_on_schemas().await);
+        warnings.extend(EnforcedSetting::SCHEMAS.warning(self).await);
         Ok(warnings)
     }
 
@@ -160,15 +161,6 @@ impl Mesh {
                 .extend(verdict.and_then(Result::err).map(|it| *it));
         }
         Ok(page)
-    }
-
-    pub(super) async fn advise_on_schemas(&self) -> Option<String> {
-        self.schemas().first()?;
-        let common = self
-            .call(|node, _| node.replication().common_terms())
-            .await?;
-        let advice = "members before release 0.3.0 accept writes that break a schema: upgrade them. `meshwork status --json` shows the releases";
-        (!common.speaks(Terms::V6)).then(|| advice.into())
     }
 
     async fn store_schema(

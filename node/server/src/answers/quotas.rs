@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct QuotaList {
     /// The quotas. An earlier quota overrides later quotas for the same prefix.
     pub quotas: Vec<QuotaAnswer>,
+    /// Warnings of members that are too old to enforce the quotas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The limits for each prefix that matches a pattern.

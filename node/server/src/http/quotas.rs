@@ -1,5 +1,6 @@
 //! `/v1/quotas` and `/v1/usage`: the quotas on stored data.
 
+use meshwork_node::internals::admin::EnforcedSetting;
 use meshwork_node::internals::quotas::{await_usage, largest_accounts, quota_rules, set_quota};
 use meshwork_sync::internals::{QuotaLimits, QuotaRule};
 use meshwork_sync::{OverQuota, QuotaKind};
@@ -42,6 +43,12 @@ pub(super) async fn list(door: Door) -> JsonResult<QuotaList> {
     let rules = quota_rules(&door.mesh)
         .await
         .ok_or_else(DoorFailure::stopped)?;
+
+    let mut warnings = Vec::new();
+    if !rules.is_empty() {
+        warnings.extend(EnforcedSetting::QUOTAS.warning(&door.mesh).await);
+    }
+
     let quotas = rules.into_iter().map(|rule| QuotaAnswer {
         prefix: rule.pattern,
         bytes: rule.limits.bytes,
@@ -51,6 +58,7 @@ pub(super) async fn list(door: Door) -> JsonResult<QuotaList> {
     });
     Ok(Json(QuotaList {
         quotas: quotas.collect(),
+        warnings,
     }))
 }
 
