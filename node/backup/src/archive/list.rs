@@ -30,7 +30,7 @@ pub struct SavedSpan {
 
 /// Lists an archive, the oldest first. `folder` is a data folder with the credentials of a bucket.
 pub fn list_archive(name: &str, folder: Option<&Path>) -> Result<Vec<SavedSpan>, BackupError> {
-    let archive = Archive::new(name, folder)?;
+    let archive = Archive::readable(name, folder)?;
     if archive.names(OWNER)?.is_empty() {
         return Err(
             BackupError::new(FailureKind::NotFound, format!("{name} is not an archive"))

@@ -43,6 +43,17 @@ impl Archive {
         })
     }
 
+    /// Opens an archive for reading, unless this release would misread its objects.
+    pub(super) fn readable(name: &str, folder: Option<&Path>) -> Result<Self, BackupError> {
+        let archive = Self::new(name, folder)?;
+        if archive.names(OWNER)?.iter().all(|it| has_known_format(it)) {
+            return Ok(archive);
+        }
+
+        let refusal = BackupError::new(FailureKind::Refused, format!("{name} {LATER_FORMAT}"));
+        Err(refusal.hint("read it with the release that wrote it"))
+    }
+
     /// Creates the archive of a mesh, unless it exists.
     pub(super) fn create(&self, node: &BackupNode) -> Result<(), BackupError> {
         if self.names(OWNER)?.is_empty() {
@@ -110,7 +121,7 @@ impl Archive {
             self.refusal(match owners.iter().find(|owner| **owner != own) {
                 None if owners.is_empty() => VANISHED,
                 None => return Ok(()),
-                Some(owner) if !owner.starts_with("1-") => "has the format of a later release",
+                Some(owner) if !has_known_format(owner) => LATER_FORMAT,
                 Some(owner) if !owner.contains(mesh) => "is the archive of another mesh",
                 Some(owner) if owner.ends_with("-plain") => {
                     "is not encrypted, and cannot take encrypted backups"
@@ -122,9 +133,9 @@ impl Archive {
 
     fn owner(&self, mesh: &str) -> String {
         match self.recipients.is_empty() {
-            true => format!("1-{mesh}-plain"),
+            true => format!("{ARCHIVE_VERSION}-{mesh}-plain"),
             false => format!(
-                "1-{mesh}-{:016x}",
+                "{ARCHIVE_VERSION}-{mesh}-{:016x}",
                 short_hash(self.recipients.canonical().as_bytes())
             ),
         }
@@ -226,6 +237,10 @@ pub(super) fn short_hash(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 
+fn has_known_format(owner: &str) -> bool {
+    owner.starts_with(&format!("{ARCHIVE_VERSION}-"))
+}
+
 /// Identifies the mesh without revealing its id.
 fn mesh_of(node: &BackupNode) -> Result<String, BackupError> {
     Ok(format!("{:016x}", short_hash(&source::records(node)?.mesh)))
@@ -274,6 +289,10 @@ fn expand(mut bytes: Vec<u8>) -> Result<Vec<u8>, BackupError> {
         )),
     }
 }
+
+/// The name of the object in the folder `owner` begins with this number.
+pub(super) const ARCHIVE_VERSION: u32 = 1;
+const LATER_FORMAT: &str = "has the format of a later release";
 
 /// The last byte states the form of the bytes before it.
 const STORED: u8 = 0;

@@ -56,7 +56,7 @@ struct SpoolRange {
 impl ArchiveReader {
     pub(super) fn new(name: &str, options: &SourceOptions) -> Result<Self, BackupError> {
         Ok(Self {
-            archive: Archive::new(name, options.folder.as_deref())?,
+            archive: Archive::readable(name, options.folder.as_deref())?,
             identities: options.identities.clone(),
             is_partial: options.partial,
             spool: tempfile::tempfile()?,

@@ -97,9 +97,9 @@ fn check_shape(
         None => Err(refused(
             "is damaged: the version in its first line is not an integer",
         )),
-        Some(_) => Err(refused(
-            "was written by a later release: restore it with that release",
-        )),
+        Some(version) => Err(refused(&format!(
+            "was written by a later release, in format {version}: restore it with that release"
+        ))),
     }
 }
 

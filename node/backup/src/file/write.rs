@@ -14,7 +14,9 @@ use crate::error::BackupError;
 
 /// The name and version of the format, in the first line.
 pub(super) const FORMAT: &str = "backup";
-pub(super) const VERSION: u64 = 1;
+/// Version 2 has frames and bundles, which release 0.2.0 would take for edited lines, and count
+/// twice. Release 0.3.0 wrote both under version 1, so the reader accepts them in either version.
+pub(super) const VERSION: u64 = 2;
 
 /// A backup that is being written.
 pub(super) struct NewFile<'a> {

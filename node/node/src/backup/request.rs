@@ -39,10 +39,15 @@ pub enum BackupRequest {
     ExpectContents(Vec<ContentId>),
 }
 
-/// The first byte of each encoding.
-const VERSION: u8 = 1;
+/// The first byte of stored parts, of answers, and of the requests that saving needs.
+pub(crate) const VERSION: u8 = 1;
 
-/// Encodes a request, an answer or a part of a backup.
+/// The first byte of the requests that only a restore sends. It also stands for the form of their
+/// answers. Releases 0.2.0 and 0.3.0 both send 1, but expect different answers, so a node serves
+/// neither.
+const RESTORE_VERSION: u8 = 2;
+
+/// Encodes an answer or a part of a backup.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, vec![VERSION]).expect("encoding into a growing vector cannot fail")
 }
@@ -54,6 +59,44 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 }
 
 impl BackupRequest {
+    /// Encodes the request for a node in another process.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        postcard::to_extend(self, vec![self.version()])
+            .expect("encoding into a growing vector cannot fail")
+    }
+
+    /// Decodes a request, unless its sender would misread the answer.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (version, body) = bytes.split_first()?;
+        let request: Self = postcard::from_bytes(body).ok()?;
+        (request.version() == *version).then_some(request)
+    }
+
+    /// Saving has a number of its own, so that a running backup survives the upgrade of its node.
+    const fn version(&self) -> u8 {
+        match self {
+            Self::ExportRecords
+            | Self::ExportStates(_)
+            | Self::ExportChanges(_)
+            | Self::Testify(_)
+            | Self::NoteSaved(_) => VERSION,
+            Self::ImportRecords(..)
+            | Self::ImportStates(..)
+            | Self::ImportSeen(_)
+            | Self::MissingContents(_)
+            | Self::KeepOnlyDocument(_)
+            | Self::TakeTurn(_)
+            | Self::EndTurn(_)
+            | Self::ReadState(_)
+            | Self::ReserveClaims(_)
+            | Self::Claim(..)
+            | Self::SetNamespace(..)
+            | Self::ExpectContents(_) => RESTORE_VERSION,
+        }
+    }
+
     /// Carries out the request, and returns the encoded result.
     pub async fn answer(self, mesh: &Mesh) -> ExportResult<Vec<u8>> {
         let allowed = mesh.check_unlimited().await;

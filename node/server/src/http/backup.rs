@@ -8,7 +8,7 @@ use axum::http::{Uri, header};
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
 use futures::StreamExt;
-use meshwork_node::internals::backup::{BackupRequest, begin_content, decode, finish_content};
+use meshwork_node::internals::backup::{BackupRequest, begin_content, finish_content};
 use meshwork_store::content::ContentId;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -32,8 +32,12 @@ pub(super) struct SavedContentQuery {
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn call(door: Door, Whole(body): Whole) -> Result<Vec<u8>, DoorFailure> {
-    let message = "the program and the node have different releases: restart the node";
-    let request: BackupRequest = decode(&body).ok_or(DoorFailure::bad("bad_body", message))?;
+    let message = concat!(
+        "the node runs release ",
+        env!("CARGO_PKG_VERSION"),
+        ", and the program another one: use the node's program, or restart the node with this one"
+    );
+    let request = BackupRequest::from_bytes(&body).ok_or(DoorFailure::bad("bad_body", message))?;
     Ok(request.answer(&door.mesh.without_session()).await?)
 }
 

@@ -14,7 +14,7 @@ use meshwork_backup::internals::{BackupTransport, over_transport};
 use meshwork_backup::{BackupError, BackupNode, FailureKind, RestoreMode};
 use meshwork_base::locked::Locked;
 use meshwork_crdt::Op;
-use meshwork_node::internals::backup::{ArchiveProgress, BackupRequest, encode};
+use meshwork_node::internals::backup::{ArchiveProgress, BackupRequest};
 use meshwork_node::internals::strong::MergedStrong;
 use meshwork_node::internals::values::Question;
 use meshwork_store::content::ContentId;
@@ -71,7 +71,7 @@ impl BackupTransport for HttpTransport {
 
     fn call(&self, request: BackupRequest) -> Result<Vec<u8>, BackupError> {
         let path = ApiPath::from("backup/state").patient(PATIENCE);
-        match self.client().post_bytes(path, &encode(&request)) {
+        match self.client().post_bytes(path, &request.to_bytes()) {
             Err(failure) if failure.exit == Exit::NotFound => Ok(Vec::new()),
             answer => Ok(answer?),
         }
