@@ -118,6 +118,9 @@ pub enum DecodeRemembered {
 const REMEMBERED_VERSION: u8 = 1;
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(remembered_members, REMEMBERED_VERSION, [Remembered]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -292,4 +292,21 @@ mod tests {
             assert!(BundledEntry::decode(id.at(), &json).is_none_or(|it| json.ends_with(it.json)));
         }
     }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let entry = BundledEntry {
+            id: EntryId::new(Hlc::new(1_000, 2), ReplicaId::from_bytes(*b"abcdefgh")),
+            expires_ms: Some(5_000),
+            json: b"21.5",
+            written: Hlc::default(),
+        };
+        let Op::Put(value) = entry.put() else {
+            panic!("a bundle is a register")
+        };
+        meshwork_test_formats::Sample::new("bundles", crate::records::RECORD_VERSION)
+            .bytes("entry", &value)
+            .bytes("ending", ENDING)
+            .check();
+    }
 }

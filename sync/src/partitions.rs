@@ -122,6 +122,13 @@ impl From<&BTreeSet<Partition>> for PartitionSet {
 const HALF: u16 = 1 << 12;
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    partition_sets,
+    crate::records::RECORD_VERSION,
+    [PartitionSet]
+);
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 

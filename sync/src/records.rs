@@ -12,7 +12,7 @@ use crate::key::Key;
 
 /// The version of all records below. A new layout needs a new version and a conversion from this
 /// one.
-const RECORD_VERSION: u8 = 1;
+pub(crate) const RECORD_VERSION: u8 = 1;
 
 /// The first record of an object, with its complete state at the time of a write.
 #[derive(Debug, Serialize, Deserialize)]
@@ -187,3 +187,10 @@ pub(crate) mod meta {
     /// The latest rollback, with the replica id of the writes since then.
     pub(crate) const ROLLBACK: &[u8] = b"rollback";
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    store_records,
+    RECORD_VERSION,
+    [BaseRecord, LogRecord, OutboxRecord, HintRecord]
+);

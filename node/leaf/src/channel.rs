@@ -313,3 +313,18 @@ impl Dh for EphemeralKey {
         agree().ok_or(snow::Error::Dh)
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    leaf_messages,
+    PROTOCOL.trim_start_matches("meshwork-leaf."),
+    [
+        Certified,
+        meshwork_leaf_core::Hello,
+        meshwork_leaf_core::ToMember,
+        meshwork_leaf_core::ToLeaf,
+        meshwork_leaf_core::Greeting,
+        meshwork_leaf_core::FromDevice,
+        meshwork_leaf_core::ToDevice
+    ]
+);

@@ -303,6 +303,15 @@ impl Store {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    leaf_stores,
+    String::from_utf8_lossy(FORMAT)
+        .replace("meshwork leaf", "")
+        .trim(),
+    [Header, meshwork_leaf_core::Record, crate::terms::KnownTerms]
+);
+
+#[cfg(test)]
 mod tests {
     #[test]
     fn an_inherited_file_does_not_keep_the_folder_locked() {

@@ -422,6 +422,26 @@ fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeFrame> {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    connections,
+    VERSION,
+    [
+        FlowReport,
+        Welcome,
+        Whereabouts,
+        JoinMessage,
+        Result<JoinGrant, RefuseTicket>,
+        InviteRecord
+    ]
+);
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(gossip, VERSION, [meshwork_membership::Message]);
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(replication, VERSION, [meshwork_sync::Message]);
+
+#[cfg(test)]
 mod tests {
     use meshwork_base::admission::{CertificateRequest, Keypair};
     use meshwork_membership::NodeId;
@@ -541,5 +561,19 @@ mod tests {
                 prop_assert_eq!(header.encode(), encoded);
             }
         }
+    }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let hello = Hello {
+            version_min: 1,
+            version_max: 3,
+            instance: 9,
+            credential: credential(),
+        };
+        meshwork_test_formats::Sample::new("handshakes", VERSION)
+            .bytes("hello", &hello.encode())
+            .bytes("refusal", &Reply::Refused(RefuseReason::Busy).encode())
+            .check();
     }
 }

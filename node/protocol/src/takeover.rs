@@ -292,3 +292,6 @@ impl Node {
         }
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(takeovers, meshwork_sync::Terms::NEWEST.version, [Takeover]);

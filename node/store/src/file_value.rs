@@ -277,4 +277,15 @@ mod tests {
         let wrong = file(FileBody::Stored(id)).encode(&key);
         assert_eq!(FileValue::decode(&key, &wrong), None);
     }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let key = Key::parse("photos/a.png").unwrap();
+        let value = file(FileBody::Inline(b"png".to_vec())).encode(&key);
+        meshwork_test_formats::Sample::new("files", VERSION)
+            .bytes("sealed", &value)
+            .of::<FileValue>()
+            .of::<FileProperty>()
+            .check();
+    }
 }

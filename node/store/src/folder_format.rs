@@ -30,6 +30,10 @@ pub(crate) type KeyId = u64;
 
 pub(crate) const FORMAT_FILE: &str = "format";
 
+/// Every release refuses a folder with an unknown number before it opens the store. A folder needs
+/// the next number before it receives any data that the previous release would misread.
+pub(crate) const FOLDER_VERSION: u32 = 1;
+
 impl FolderFormat {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let text = str::from_utf8(bytes).ok()?;
@@ -58,18 +62,13 @@ impl FolderFormat {
 
 impl fmt::Display for FolderFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "meshwork data {FOLDER_VERSION}")?;
         match self {
-            Self::Plain => writeln!(f, "meshwork data 1"),
-            Self::Encrypting(id) => {
-                writeln!(f, "meshwork data 1, being encrypted with key {id:016x}")
-            }
-            Self::Encrypted(id) => writeln!(f, "meshwork data 1, encrypted with key {id:016x}"),
-            Self::Rekeying { old, new } => {
-                writeln!(f, "meshwork data 1, replacing key {old:016x} by {new:016x}")
-            }
-            Self::Decrypting(id) => {
-                writeln!(f, "meshwork data 1, being decrypted with key {id:016x}")
-            }
+            Self::Plain => writeln!(f),
+            Self::Encrypting(id) => writeln!(f, ", being encrypted with key {id:016x}"),
+            Self::Encrypted(id) => writeln!(f, ", encrypted with key {id:016x}"),
+            Self::Rekeying { old, new } => writeln!(f, ", replacing key {old:016x} by {new:016x}"),
+            Self::Decrypting(id) => writeln!(f, ", being decrypted with key {id:016x}"),
         }
     }
 }

@@ -206,3 +206,6 @@ fn machine() -> Option<u64> {
 pub(super) const MARKER: &str = "marker";
 pub(super) const STORE: &str = "store";
 const WITNESS: &str = "witness";
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(markers, crate::folder_format::FOLDER_VERSION, [Marker]);

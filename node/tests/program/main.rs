@@ -30,6 +30,7 @@ mod folder_neighbours;
 mod folder_recovery;
 mod folder_users;
 mod footprint;
+mod formats;
 mod full_disk;
 mod gateways;
 mod gathered;

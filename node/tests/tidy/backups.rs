@@ -1,6 +1,9 @@
-//! Each kind of stored state declares its part of a backup.
+//! Each kind of stored state declares its part of a backup, and its effect on a downgrade.
+
+use std::collections::BTreeSet;
 
 use meshwork_sync::Space;
+use meshwork_test_formats::Sample;
 
 use crate::house::sources;
 use crate::{LAYERS, read, root};
@@ -11,8 +14,8 @@ fn constants(code: &str) -> impl Iterator<Item = String> {
     lines.filter_map(|line| Some(line.split('"').nth(1)?.to_owned()))
 }
 
-#[test]
-fn each_kind_of_stored_state_has_a_row_in_the_parts_of_a_backup() {
+/// The spaces and records of the store, the mesh's own namespaces, and the files of a data folder.
+fn kinds_of_stored_state() -> Vec<String> {
     let mut kinds = Vec::from(Space::ALL.map(|space| space.name().to_owned()));
     kinds.extend(constants(&read("sync/src/records.rs")));
     for (folder, _) in LAYERS {
@@ -30,6 +33,32 @@ fn each_kind_of_stored_state_has_a_row_in_the_parts_of_a_backup() {
         kinds.extend(cell.split('`').skip(1).step_by(2).map(str::to_owned));
     }
     assert!(kinds.len() > 60, "the kinds are not found any more");
+    kinds
+}
+
+/// Kinds that were added under the present number of the data folder, each with the reason why the
+/// previous release gives right answers without it.
+const SAFE_TO_IGNORE: &[(&str, &str)] = &[];
+
+#[test]
+fn a_new_kind_of_stored_state_is_safe_to_ignore_or_raises_the_number_of_the_data_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    meshwork_store::DataDir::open(folder.path()).unwrap();
+    let format = std::fs::read_to_string(folder.path().join("format")).unwrap();
+    let number = format.split_whitespace().last().unwrap();
+
+    let mut sample = Sample::new("data_folders", number);
+    for kind in BTreeSet::from_iter(kinds_of_stored_state()) {
+        if SAFE_TO_IGNORE.iter().all(|it| it.0 != kind) {
+            sample = sample.text("kind", &kind);
+        }
+    }
+    sample.check();
+}
+
+#[test]
+fn each_kind_of_stored_state_has_a_row_in_the_parts_of_a_backup() {
+    let mut kinds = kinds_of_stored_state();
     let page = read("docs/backups.md");
     let (_, declared) = page.split_once("## The parts of a backup").unwrap();
     kinds.retain(|kind| !declared.contains(&format!("`{kind}`")));

@@ -486,3 +486,10 @@ pub(crate) fn slot_bytes(name: &SlotName, slot: &Slot) -> usize {
 fn value_bytes(slot: &Slot) -> usize {
     slot.vote.as_ref().map_or(0, |vote| vote.value.len())
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    claim_records,
+    crate::message::RECORD_VERSION,
+    [crate::message::Slot, crate::epoch::Epoch, StorePast]
+);

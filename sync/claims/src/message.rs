@@ -148,7 +148,7 @@ pub struct RejectClaims;
 
 /// The first byte of frames. Those of replication are below 0x80, and the strong group uses 0x81.
 pub(crate) const FRAME_VERSION: u8 = 0xc1;
-const RECORD_VERSION: u8 = 1;
+pub(crate) const RECORD_VERSION: u8 = 1;
 const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a frame belongs to claims.
@@ -247,3 +247,10 @@ impl Message {
         }
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    claim_messages,
+    meshwork_sync::Terms::NEWEST.version,
+    [Message]
+);

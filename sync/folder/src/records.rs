@@ -180,6 +180,9 @@ impl FolderRecord {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(synced_folders, VERSION, [FolderRecord]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::{Content, FileFacts, FileForm};

@@ -593,3 +593,10 @@ pub(crate) fn outlined_bytes(entry: &CachedObject) -> usize {
 fn may_outline(entry: &CachedObject) -> bool {
     entry.encoded_bytes() > SHORT_BYTES && has_parts(&entry.object)
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    history_records,
+    crate::records::RECORD_VERSION,
+    [AgedRecord, PastRecord]
+);

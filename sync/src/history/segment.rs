@@ -204,3 +204,10 @@ impl<'a> LoggedState<'a> {
         })
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    history_log,
+    crate::records::RECORD_VERSION,
+    [Segment, LoggedState<'_>]
+);

@@ -70,3 +70,6 @@ impl SeenRecord {
             .is_some_and(|partition| partitions.contains(partition))
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(seen_writes, crate::records::RECORD_VERSION, [SeenRecord]);

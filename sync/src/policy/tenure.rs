@@ -41,3 +41,6 @@ impl Policy {
         records::decode(self.said(Self::ENROLMENT)?).ok()
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(enrolments, crate::records::RECORD_VERSION, [Enrolment]);

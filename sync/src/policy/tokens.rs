@@ -247,6 +247,13 @@ impl Policy {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    tokens,
+    crate::records::RECORD_VERSION,
+    [Policy, TokenRecord]
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

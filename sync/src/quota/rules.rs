@@ -99,6 +99,9 @@ pub(super) fn project_of<'a>(account: &[u8], path: &'a [u8]) -> Option<&'a [u8]>
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(quotas, crate::records::RECORD_VERSION, [QuotaLimits]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

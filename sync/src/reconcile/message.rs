@@ -191,6 +191,9 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Bounded<T, MAX
 const VERSION: u8 = 1;
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(reconciliation, VERSION, [Request, Reply]);
+
+#[cfg(test)]
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;

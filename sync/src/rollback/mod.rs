@@ -71,3 +71,6 @@ impl RollbackRecord {
         }
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(rollbacks, crate::records::RECORD_VERSION, [RollbackRecord]);

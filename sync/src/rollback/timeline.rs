@@ -225,3 +225,10 @@ fn hashed<const N: usize>(value: &impl Serialize) -> [u8; N] {
         .fill(&mut bytes);
     bytes
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    timelines,
+    crate::records::RECORD_VERSION,
+    [TimelineRecord, Milestone]
+);

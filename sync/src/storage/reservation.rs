@@ -318,3 +318,10 @@ impl Reservations {
         });
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    reservations,
+    crate::records::RECORD_VERSION,
+    [ReservationsRecord]
+);

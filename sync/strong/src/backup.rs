@@ -201,3 +201,10 @@ fn take<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
     *rest = left;
     Some(value)
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    strong_backups,
+    VERSION,
+    [GroupId, Revision, Token, (Key, Found)]
+);

@@ -441,3 +441,10 @@ impl Message {
         Ok(messages)
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    strong_messages,
+    meshwork_sync::Terms::NEWEST.version,
+    [Message]
+);

@@ -368,3 +368,19 @@ pub(crate) fn unreadable(error: ReadStore) -> OpenGroup {
 pub(crate) fn damaged(key: &[u8]) -> OpenGroup {
     OpenGroup::Damaged(format!("record {}", key.escape_ascii()))
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    strong_records,
+    RECORD_VERSION,
+    [
+        Head,
+        Hard,
+        Base,
+        Config,
+        SnapshotHead,
+        Aside,
+        LogEntry,
+        crate::command::Command
+    ]
+);

@@ -608,3 +608,6 @@ impl State {
         }
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(strong_snapshots, RECOVERED_VERSION, [KeptState]);

@@ -602,3 +602,6 @@ const DAY: Duration = Duration::from_hours(24);
 /// A restore needs a request for each log segment since the snapshot.
 const LOG_SEGMENTS_MAX: u64 = 2_000;
 const UPLOADS_MAX: usize = 100_000;
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(archive_logs, super::objects::ARCHIVE_VERSION, [LogSegment]);

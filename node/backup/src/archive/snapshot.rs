@@ -342,3 +342,16 @@ const SEGMENT_BYTES: usize = 2 << 20;
 const SMALL_BYTES: usize = 64 << 10;
 const SCRUBBED_MAX: usize = 32;
 const SCRUBBED_BYTES_MAX: usize = 8 << 20;
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    archive_snapshots,
+    super::objects::ARCHIVE_VERSION,
+    [
+        SnapshotManifest,
+        SnapshotHead,
+        SegmentIndex,
+        meshwork_sync::Item,
+        meshwork_node::internals::backup::MeshRecords
+    ]
+);

@@ -256,3 +256,10 @@ pub(super) const FOLDER: &str = "archives";
 /// A follower looks for a question once a second.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const COPY: &str = "archive_of_another_copy";
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    archive_witnesses,
+    super::objects::ARCHIVE_VERSION,
+    [WriterPosition]
+);

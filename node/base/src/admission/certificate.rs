@@ -564,6 +564,9 @@ const DOMAIN: &[u8] = b"meshwork certificate\0";
 const VERSION: u8 = 1;
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(certificates, VERSION, [Credential]);
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 

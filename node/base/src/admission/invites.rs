@@ -439,6 +439,9 @@ const KNOWN_AFTER_S: u64 = 24 * 3_600;
 const SHARED_FOR_MAX_S: u64 = 60 * 24 * 3_600;
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(invites, TOLD_VERSION, [InviteRecord]);
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 

@@ -537,4 +537,16 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let named = Ticket {
+            names: vec!["cloud.example:7117".parse().unwrap()],
+            ..ticket()
+        };
+        meshwork_test_formats::Sample::new("tickets", VERSION_EPHEMERAL)
+            .text("plain", &ticket().to_string())
+            .text("named", &named.to_string())
+            .check();
+    }
 }

@@ -143,3 +143,37 @@ impl BackupRequest {
         answer.ok_or(RequestError::Stopped)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meshwork_test_formats::pin_format;
+
+    use super::*;
+    use crate::internals::backup::{
+        ChangePage, ImportedKey, ImportedRecords, RestoreTurn, StatePage, StorePosition,
+    };
+
+    pin_format!(
+        backup_exports,
+        VERSION,
+        [MeshRecords, StatePage, ChangePage, StorePosition]
+    );
+    pin_format!(
+        backup_imports,
+        RESTORE_VERSION,
+        [BackupRequest, ImportedRecords, Result<ImportedKey, ImportError>, RestoreTurn]
+    );
+
+    #[test]
+    fn another_release_saves_but_does_not_restore() {
+        // Releases 0.2.0 and 0.3.0 pass each request through `encode` and `decode`.
+        let export = BackupRequest::ExportRecords;
+        assert!(BackupRequest::from_bytes(&encode(&export)).is_some());
+        assert!(decode::<BackupRequest>(&export.to_bytes()).is_some());
+
+        let import = BackupRequest::ImportStates(Vec::new(), RestoreMode::GoBack);
+        assert!(BackupRequest::from_bytes(&import.to_bytes()).is_some());
+        assert!(BackupRequest::from_bytes(&encode(&import)).is_none());
+        assert!(decode::<BackupRequest>(&import.to_bytes()).is_none());
+    }
+}

@@ -504,4 +504,14 @@ mod tests {
             assert_eq!(ContentUse::decode(unknown), ContentUse::Unknown);
         }
     }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let id = ReferenceId::new(ReplicaId::from_bytes([3; 8]), 9);
+        let file = Key::parse("photos/a.png").unwrap();
+        meshwork_test_formats::Sample::new("references", PAST)
+            .bytes("present", &ContentUse::present(&file, id).encode())
+            .bytes("past", &ContentUse::past(&file, id, 7).encode())
+            .check();
+    }
 }

@@ -332,3 +332,10 @@ impl Mesh {
         })
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    fleet_devices,
+    meshwork_sync::Terms::NEWEST.version,
+    [DeviceRecord]
+);

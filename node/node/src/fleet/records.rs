@@ -120,3 +120,10 @@ impl Mesh {
 
 /// The revocation of a ticket that also revokes its leaves. A lower one only ends its use.
 pub(super) const WITH_LEAVES: u8 = 2;
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    fleet_leaves,
+    meshwork_sync::Terms::NEWEST.version,
+    [LeafRecord]
+);

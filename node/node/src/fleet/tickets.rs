@@ -677,3 +677,10 @@ pub async fn bind_ticket(
 pub(super) const fn admit(command: AdmitCommand) -> Command {
     Command::OfDriver(DriverCommand::Admit(command))
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    fleet_tickets,
+    meshwork_sync::Terms::NEWEST.version,
+    [TicketRecord]
+);

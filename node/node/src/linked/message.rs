@@ -230,3 +230,10 @@ pub(super) fn toggle(sums: &mut [Fingerprint], position: u64, print: Fingerprint
         *sum = (u64::from_le_bytes(*sum) ^ u64::from_le_bytes(print)).to_le_bytes();
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    linked_meshes,
+    crate::backup::request::VERSION,
+    [LinkRequest, LinkedChanges, BucketSums, LinkedStates]
+);

@@ -333,6 +333,9 @@ fn now_min() -> u64 {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(session_tokens, FORMAT, [SessionRecord]);
+
+#[cfg(test)]
 mod tests {
     use meshwork_crdt::Dot;
 

@@ -172,6 +172,13 @@ impl MessageReader {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    queries,
+    meshwork_sync::Terms::NEWEST.version,
+    [AskedQuery, SentAnswer]
+);
+
+#[cfg(test)]
 mod tests {
     use std::time::Duration;
 

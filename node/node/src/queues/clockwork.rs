@@ -166,6 +166,9 @@ impl Occurrence {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(schedules, crate::strong::records::VERSION, [ScheduleRecord]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

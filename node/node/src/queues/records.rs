@@ -230,6 +230,16 @@ fn key(queue: &str, part: QueuePart, place: &str) -> Result<Key, InvalidKey> {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    jobs,
+    crate::strong::records::VERSION,
+    [JobRecord, JobHolder]
+);
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(job_packs, PACKED, [PackRecord]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::strong::records::encode;

@@ -230,6 +230,13 @@ fn key(name: &str) -> Key {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    sagas,
+    crate::strong::records::VERSION,
+    [BegunSaga, OpenSaga, NeededSteps, SagaHolder, EndedSaga]
+);
+
+#[cfg(test)]
 mod tests {
     use serde_json::json;
 

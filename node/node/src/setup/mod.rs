@@ -639,6 +639,9 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(member_files, RECORD_VERSION, [Record]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -344,6 +344,9 @@ fn key(namespace: &str, name: &str) -> Key {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(once_results, crate::strong::records::VERSION, [OnceEntry]);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

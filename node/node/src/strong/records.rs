@@ -12,7 +12,7 @@ use super::{
 use crate::mesh::RequestError;
 
 /// The first byte of each record. A release leaves records of an unknown version alone.
-const VERSION: u8 = 1;
+pub const VERSION: u8 = 1;
 
 #[doc(hidden)]
 pub fn encode(record: &impl Serialize) -> Vec<u8> {

@@ -204,6 +204,13 @@ fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MalformedContent
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    content_transfers,
+    meshwork_sync::Terms::NEWEST.version,
+    [ContentRequest, ContentAnswer<'_>]
+);
+
+#[cfg(test)]
 mod tests {
     use meshwork_store::file_value::ReferenceId;
     use proptest::prelude::*;

@@ -59,4 +59,16 @@ mod tests {
             assert_eq!(content_of(wrong.as_bytes()), None);
         }
     }
+
+    #[test]
+    fn the_bytes_change_only_with_their_number() {
+        let text = text_of(&Content {
+            hash: [171; 32],
+            bytes: 7,
+        });
+        let number = text.split_whitespace().nth(2).unwrap();
+        meshwork_test_formats::Sample::new("placeholders", number)
+            .text("placeholder", &text)
+            .check();
+    }
 }

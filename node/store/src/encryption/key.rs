@@ -301,6 +301,13 @@ impl KeyDerivation {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    data_keys,
+    crate::folder_format::FOLDER_VERSION,
+    [WrappedKey]
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

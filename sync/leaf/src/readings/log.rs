@@ -466,3 +466,7 @@ fn frames(
 ) -> io::Result<impl DoubleEndedIterator<Item = LogFrame> + 'static> {
     Ok(store.read(id)?.into_iter().filter_map(|it| decode(&it)))
 }
+
+// A log has no number of its own, and follows that of its leaf's store.
+#[cfg(test)]
+meshwork_test_formats::pin_format!(leaf_readings, 1, [LogFrame, Progress, SharedRun]);

@@ -385,6 +385,13 @@ pub(super) struct HandoffQueue {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    cached_copies,
+    crate::records::RECORD_VERSION,
+    [Resting, CopyRecord]
+);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::records;

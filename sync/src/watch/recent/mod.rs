@@ -341,6 +341,13 @@ impl Recent {
 }
 
 #[cfg(test)]
+meshwork_test_formats::pin_format!(
+    recent_changes,
+    crate::records::RECORD_VERSION,
+    [RecentRecord]
+);
+
+#[cfg(test)]
 mod tests {
     use super::changes::CHANGE_BYTES;
     use super::*;

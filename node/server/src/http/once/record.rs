@@ -288,3 +288,10 @@ fn others(
     }
     (given, begun)
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    idempotent_requests,
+    meshwork_node::internals::strong::records::VERSION,
+    [RecordEntry]
+);
