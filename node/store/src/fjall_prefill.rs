@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn filling_is_bounded_and_changes_no_byte() {
         // In the last case, the estimated hole has data, as on a file system with compression.
-        for (length, second) in [(4 << 20, 0), (10_000, 0), (4 << 20, 60_000)] {
+        // A journal has 64 MiB, and APFS keeps only holes of about this size.
+        for (length, second) in [(64 << 20, 0), (10_000, 0), (64 << 20, 60_000)] {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("0.jnl");
             let file = File::create(&path).unwrap();

@@ -33,7 +33,10 @@ fn patterns_ignore_the_same_paths_as_in_git() {
         asked.extend(PATHS.split('|').map(|path| format!("{at}/{path}\0")));
     }
     fs::write(root.join("asked"), asked).unwrap();
+
+    // `git init` enables this setting on a disk that ignores case, as on macOS.
     let mut git = Command::new("git");
+    git.args(["-c", "core.ignoreCase=false"]);
     git.args("-c core.excludesFile= check-ignore --no-index --stdin -z".split(' '));
     git.current_dir(&root)
         .stdin(File::open(root.join("asked")).unwrap());

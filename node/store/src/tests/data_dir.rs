@@ -118,6 +118,10 @@ fn a_folder_restored_in_place_is_copied() {
     }
 }
 
+/// Links each file into a backup folder, because `cp -l` is missing on some Macs.
+const LINK_FILES: &str = r#"umask 077; cd "$F"
+    find . -type d -exec mkdir -p "$F.links/{}" \; -o -exec ln {} "$F.links/{}" \;"#;
+
 fn shell(script: &str, folder: &Path) {
     let ran = Command::new("sh")
         .args(["-ec", script])
@@ -138,7 +142,7 @@ fn what_tidies_or_backs_up_a_folder_makes_no_copy_of_it() {
         "chmod -R go-rwx \"$F\"",
         "touch -a \"$F\"/*",
         "touch \"$F\"/*",
-        "cp -al \"$F\" \"$F.links\"",
+        LINK_FILES,
         "tar -cf \"$F.tar\" -C \"$F\" .",
         "mkdir \"$F.x\"; mv \"$F\"/* \"$F.x\"; rmdir \"$F\"; mv \"$F.x\" \"$F\"",
     ] {
@@ -154,7 +158,7 @@ fn a_backup_by_hard_links_that_is_put_to_use_is_copied() {
     let folder = folder.path().join("data");
     let node = Node::new();
     node.start(&folder);
-    shell("cp -al \"$F\" \"$F.links\"", &folder);
+    shell(LINK_FILES, &folder);
     let links = folder.with_extension("links");
     assert_eq!(node.start(&links), Origin::Copied(CopySign::OtherFolder));
 }
