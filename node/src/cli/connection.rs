@@ -77,7 +77,7 @@ impl Transport for Line {
             return Ok(());
         }
         let timeout = timeout.for_write();
-        self.stream.set_write_timeout(patience(&timeout))?;
+        unless_reset(self.stream.set_write_timeout(patience(&timeout)))?;
         let output = self.buffers.output().get(..amount).unwrap_or_default();
         match self.stream.write_all(output) {
             Err(error) if hung_up(&error) => {
@@ -90,7 +90,7 @@ impl Transport for Line {
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
         let timeout = timeout.for_read();
-        self.stream.set_read_timeout(patience(&timeout))?;
+        unless_reset(self.stream.set_read_timeout(patience(&timeout)))?;
         let room = self.buffers.input_append_buf();
         let read = loop {
             match self.stream.read(room) {
@@ -120,6 +120,15 @@ impl Transport for Line {
 
 fn patience(timeout: &NextTimeout) -> Option<Duration> {
     timeout.not_zero().map(|time| *time)
+}
+
+/// Ignores the error with which macOS refuses options on a reset connection. Such a connection
+/// never blocks, and its buffer may still hold the node's answer.
+fn unless_reset(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        result => result,
+    }
 }
 
 /// Whether the node leaves a request unanswered that needs its main task, but no other member.

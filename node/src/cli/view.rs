@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::queries::ViewList;
+use meshwork::internals::platform::distinct_name;
 use meshwork::{ViewInfo, ViewState};
 use serde_json::json;
 use ureq::http::Method;
@@ -120,7 +121,9 @@ fn show(list: &ViewList, folder: &Path) -> Result<(), Failure> {
         if !definition.search.is_empty() {
             indexes.push(format!("words of {}", definition.search.join(",")));
         }
-        let file = folder.join("views").join(format!("{}.db", view.namespace));
+
+        let name = distinct_name(&view.namespace) + ".db";
+        let file = folder.join("views").join(name);
         table.add_row([
             view.namespace.clone(),
             state(view),
