@@ -14,7 +14,7 @@ const command = [fileURLToPath(program), ...process.argv.slice(2)];
 /** @param {string} reason */
 function failToStart(reason) {
   console.error(`error: no program runs on ${platform} (${reason}). `
-    + "Linux needs glibc; elsewhere, use `cargo install meshwork-laws`");
+    + "Linux needs glibc; elsewhere, use `cargo install --locked meshwork-laws`");
   process.exit(2);
 }
 
