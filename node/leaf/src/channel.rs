@@ -319,7 +319,8 @@ meshwork_test_formats::pin_format!(
     leaf_messages,
     PROTOCOL.trim_start_matches("meshwork-leaf."),
     [
-        Certified,
+        Chain,
+        LeafProof,
         meshwork_leaf_core::Hello,
         meshwork_leaf_core::ToMember,
         meshwork_leaf_core::ToLeaf,

@@ -22,6 +22,8 @@ pub(crate) struct Generator {
     waiting: VecDeque<Vec<usize>>,
     /// The enums with variants that are made or waiting.
     enums: BTreeSet<&'static str>,
+    /// The variants around the present place in a value.
+    open_variants: BTreeSet<(&'static str, usize)>,
     /// The names in earlier labels, which later labels omit.
     named: BTreeSet<String>,
     label: Vec<String>,
@@ -31,7 +33,14 @@ pub(crate) struct Generator {
 /// A type that checks its text or its bytes gets the next candidate.
 const TEXTS: &[&str] = &["text", "saga/run", "0000000000000001-0000000000000002"];
 /// These include an empty context and an empty object of `meshwork-crdt`.
-const BYTES: &[&[u8]] = &[b"bytes", &[1, 0], &[1, 0, 0], &[7; 16], &[7; 32], &[7; 64]];
+const BYTES: &[&[u8]] = &[
+    b"bytes",
+    &[1, 0],
+    &[1, 0, 0, 0],
+    &[7; 16],
+    &[7; 32],
+    &[7; 64],
+];
 /// Deeper collections and options are empty, so that a recursive type ends.
 const DEPTH_MAX: usize = 16;
 
@@ -212,12 +221,20 @@ impl Deserializer<'static> for &mut Generator {
             }
         }
 
+        // A variant may contain its own type, so the inner value has to be another variant.
         let (index, variant) = self.choose(variants)?;
+        let this = (type_name::<V::Value>(), index);
+        if !self.open_variants.insert(this) {
+            return Err(Error::custom("the variant contains itself"));
+        }
+
         self.name(format!("{name}::{variant}"));
-        visitor.visit_enum(Variant {
+        let value = visitor.visit_enum(Variant {
             index,
             generator: self,
-        })
+        });
+        self.open_variants.remove(&this);
+        value
     }
 }
 
