@@ -9,6 +9,7 @@ import { delimiter, join } from "node:path";
 import { createInterface } from "node:readline";
 import { text as readText } from "node:stream/consumers";
 import { fileURLToPath } from "node:url";
+import { inspect } from "node:util";
 
 /**
  * @typedef {object} Adapter
@@ -394,10 +395,25 @@ async function problemOf(test, ifFalse) {
   }
 }
 
-/** @param {any} error */
-function describe(error) {
+/** @param {any} error @returns {string} */
+function describe(error, causes = 4) {
   const frames = String(error?.stack).split("\n").filter((it) => /^ +at /.test(it) && !it.includes(import.meta.url));
-  return [String(error), ...(printedPanic ? [printedPanic] : frames.slice(0, 3))].join("\n");
+  if (printedPanic) return `${error}\n${printedPanic}`;
+
+  // The number of errors in an `AggregateError` depends on the history, so the first one stands for all.
+  const cause = error instanceof AggregateError ? error.errors[0] : error?.cause;
+  const lines = [titleOf(error), ...frames.slice(0, 3)];
+  if (cause && causes > 0) lines.push(`Caused by: ${describe(cause, causes - 1)}`);
+  return lines.join("\n");
+}
+
+/** Any value can be thrown, but `String` hides the fields of a plain object. @param {any} error */
+function titleOf(error) {
+  const hasText = typeof error !== "object" || (error?.toString && error.toString !== Object.prototype.toString);
+  if (hasText || error === null) return String(error);
+
+  const kind = error.code ?? error.name ?? error.message ?? "Object";
+  return `${kind}: ${inspect(error, { breakLength: Infinity })}`;
 }
 
 /** @param {object} object @param {(value: any) => any} map */

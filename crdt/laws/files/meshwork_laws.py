@@ -406,9 +406,7 @@ class _Replicas:
         except BaseException as error:  # noqa: BLE001 - A panic of a Rust extension is no `Exception`.
             if verb == "write" and (isinstance(error, Refused) or self.adapter.refuses(error)):
                 return {}
-            frames = [it for it in traceback.extract_tb(error.__traceback__) if it.filename != __file__]
-            places = "".join(f"\n    at {it.name} ({it.filename}:{it.lineno})" for it in frames[:-4:-1])
-            return {"error": f"{type(error).__name__}: {error}{places}"}
+            return {"error": _describe(error)}
 
     def call(self, verb: str, pick: Picker) -> Line:
         adapter, request, replica = self.adapter, pick.request, self.replicas.get(pick.replica)
@@ -448,6 +446,21 @@ class _Replicas:
             if unmet := _problem("the function of `expect`", Exception, condition, read):
                 return {**answer, "unmet": unmet}
         return answer
+
+
+def _describe(error: BaseException, causes: int = 4) -> str:
+    frames = [it for it in traceback.extract_tb(error.__traceback__) if it.filename != __file__]
+    places = "".join(f"\n    at {it.name} ({it.filename}:{it.lineno})" for it in frames[:-4:-1])
+    text = f"{type(error).__name__}: {error}{places}"
+
+    cause = error.__cause__ if error.__suppress_context__ else error.__context__
+    if type(error).__name__.endswith("ExceptionGroup"):
+        # The number of its exceptions depends on the history, so the first one stands for all.
+        cause = next(iter(getattr(error, "exceptions", ())), cause)
+
+    if cause is not None and causes > 0:
+        text += f"\nCaused by: {_describe(cause, causes - 1)}"
+    return text
 
 
 def _problem(name: str, failure: type[Exception], test: Callable[..., Any], *given: Any) -> str | None:

@@ -232,7 +232,8 @@ fn different_panics_have_their_own_reports_and_different_data_does_not() {
         let item = pick.of(["green tea", "a pint of milk"])?;
         panic!("can't add {item:?} at {} as {}", item.len(), pick.tag());
     });
-    assert_eq!([by_message, by_place, by_data], [2, 2, 1]);
+    let by_text = count(|_, pick| panic!("a user is missing: name={}", pick.text()));
+    assert_eq!([by_message, by_place, by_data, by_text], [2, 2, 1, 1]);
 }
 
 #[test]

@@ -326,6 +326,42 @@ fn printed_panics_are_told_apart_after_a_trap_and_after_a_crash() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn exceptions_are_told_apart_by_their_places_and_causes() {
+    let Some(project) = Project::needing("node") else {
+        return;
+    };
+    let functions = "
+        function invariant(holds) { if (!holds) throw new Error('unexpected'); }
+        function split() { invariant(false); }
+        function join() { invariant(false); }
+        function wrap(cause) { throw new Error('failed', { cause }); }";
+
+    for (body, expected) in [
+        ("[split, join][pick.int(2)]()", ["split (", "join ("]),
+        (
+            "wrap(pick.of([RangeError, URIError])())",
+            ["Caused by: RangeError", "Caused by: URIError"],
+        ),
+        (
+            "throw new AggregateError([pick.of([RangeError, URIError])()])",
+            ["Caused by: RangeError", "Caused by: URIError"],
+        ),
+        (
+            "throw { code: pick.of(['FULL', 'GONE']) }",
+            ["FULL: {", "GONE: {"],
+        ),
+    ] {
+        let operation = format!("move: (_, pick) => {{ {body}; }}, remove:");
+        let adapter = project.read("cart.mjs").replace("remove:", &operation);
+        project.write("bad.mjs", adapter + functions);
+
+        let report = project.expect("check --histories 30 -- node bad.mjs", 1, expected[0]);
+        assert!(report.contains(expected[1]), "{report}");
+    }
+}
+
 /// Starts a further process, answers the greeting, and receives the next request.
 const BEGIN: &str = "sleep 600 >&- & echo $! >pid; read -r line; echo {}; read -r line";
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::history::{FORMAT, Hazards, History, MessageId, Step};
+use crate::history::{Action, FORMAT, Hazards, History, MessageId, Step};
 use crate::law::{Law, Violation};
 use crate::protocol::{AdapterFault, Input};
 use crate::signature::Signature;
@@ -93,11 +93,20 @@ impl Trace {
     }
 
     pub(crate) fn fails_like(&self, other: &Self) -> bool {
-        self.violation()
-            .zip(other.violation())
-            .is_some_and(|(one, other)| {
-                one.law == other.law && Signature::of(one) == Signature::of(other)
-            })
+        let Some((own, others)) = self.violation().zip(other.violation()) else {
+            return false;
+        };
+
+        // A text may equal a fixed word of a message, so both messages lose the same words.
+        let texts = Vec::from_iter(self.texts().chain(other.texts()));
+        own.law == others.law && Signature::of(own, &texts) == Signature::of(others, &texts)
+    }
+
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        self.rows.iter().filter_map(|row| match &row.step.action {
+            Action::Write(write) => Some(write.text.as_str()),
+            Action::Receive(_) | Action::Sync { .. } | Action::Restart { .. } => None,
+        })
     }
 
     /// Returns the index of the first step at which two runs of one history differ.
