@@ -94,6 +94,25 @@ fn the_previous_release_restores_a_new_backup_file_exactly_or_refuses_it() {
     ledger.audit(&restored);
 }
 
+#[test]
+#[ignore = "long"]
+fn the_present_program_restores_its_backup_file_at_a_node_of_the_previous_release() {
+    let Some(earlier) = earlier() else { return };
+    let server = Machine::new(&earlier);
+    server.set_up("init --mesh home --name server --server --voter");
+    server.start();
+
+    let ledger = Ledger::prepare(&server);
+    ledger.until_served(&server);
+
+    // Only the commands change their release, because the node goes on running.
+    server.install(&present());
+    server.does("backup saved.json");
+    server.does("put notes/0 spoilt");
+    server.does("restore saved.json");
+    ledger.audit(&server);
+}
+
 impl LoadedMesh {
     fn found(program: &Path, archive: &Path) -> Self {
         let servers = [(); 3].map(|()| Machine::new(program));

@@ -86,7 +86,8 @@ fn check_shape(
     let first = first_line(&mut text).unwrap_or_default();
     if first.get("meshwork").and_then(Json::as_str) != Some(FORMAT) {
         return Err(refused("is not a backup of keys").hint(
-            "a file written by `meshwork strong backup` is restored with `meshwork strong restore`",
+            "its first line must have the field \"meshwork\": remove any text before that line. \
+             A file written by `meshwork strong backup` is restored with `meshwork strong restore`",
         ));
     }
     match first.get("version").and_then(Json::as_u64) {

@@ -44,7 +44,7 @@ pub(crate) const VERSION: u8 = 1;
 
 /// The first byte of the requests that only a restore sends. It also stands for the form of their
 /// answers. Releases 0.2.0 and 0.3.0 both send 1, but expect different answers, so a node serves
-/// neither.
+/// neither. The program's transport relies on version 2 having the form of release 0.3.0.
 const RESTORE_VERSION: u8 = 2;
 
 /// Encodes an answer or a part of a backup.

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
@@ -14,7 +15,7 @@ use meshwork_backup::internals::{BackupTransport, over_transport};
 use meshwork_backup::{BackupError, BackupNode, FailureKind, RestoreMode};
 use meshwork_base::locked::Locked;
 use meshwork_crdt::Op;
-use meshwork_node::internals::backup::{ArchiveProgress, BackupRequest};
+use meshwork_node::internals::backup::{ArchiveProgress, BackupRequest, encode};
 use meshwork_node::internals::strong::MergedStrong;
 use meshwork_node::internals::values::Question;
 use meshwork_store::content::ContentId;
@@ -30,6 +31,8 @@ use crate::cli::strong_backup;
 struct HttpTransport {
     folder: PathBuf,
     client: Locked<Arc<NodeClient>>,
+    /// Release 0.3.0 has the restore requests of version 2, but expects the number 1 before them.
+    is_release_0_3: AtomicBool,
 }
 
 /// The timeout of requests for single keys.
@@ -48,6 +51,7 @@ pub(super) fn connect(folder: &Path) -> Result<BackupNode, Failure> {
         Arc::new(HttpTransport {
             folder: folder.to_owned(),
             client,
+            is_release_0_3: AtomicBool::new(false),
         }),
     ))
 }
@@ -55,6 +59,34 @@ pub(super) fn connect(folder: &Path) -> Result<BackupNode, Failure> {
 impl HttpTransport {
     fn client(&self) -> Arc<NodeClient> {
         Arc::clone(&self.client.lock())
+    }
+
+    fn send(&self, request: &BackupRequest) -> Result<Vec<u8>, Failure> {
+        let body = if self.is_release_0_3.load(Ordering::Relaxed) {
+            encode(request)
+        } else {
+            request.to_bytes()
+        };
+
+        let path = ApiPath::from("backup/state").patient(PATIENCE);
+        match self.client().post_bytes(path, &body) {
+            Err(failure) if failure.exit == Exit::NotFound => Ok(Vec::new()),
+            answer => answer,
+        }
+    }
+
+    /// Repeats a request that the node could not decode, if its release has the same requests.
+    fn send_to_other_release(&self, request: &BackupRequest) -> Result<Vec<u8>, BackupError> {
+        let (_, release) = self.identity()?;
+        if !release.starts_with("0.3.") {
+            let own = env!("CARGO_PKG_VERSION");
+            let message = format!("the node runs release {release}, and this program {own}");
+            let hint = "use the node's program, or restart the node with this program";
+            return Err(Failure::new(Exit::Refused, message).hint(hint).into());
+        }
+
+        self.is_release_0_3.store(true, Ordering::Relaxed);
+        Ok(self.send(request)?)
     }
 }
 
@@ -70,9 +102,10 @@ impl BackupTransport for HttpTransport {
     }
 
     fn call(&self, request: BackupRequest) -> Result<Vec<u8>, BackupError> {
-        let path = ApiPath::from("backup/state").patient(PATIENCE);
-        match self.client().post_bytes(path, &request.to_bytes()) {
-            Err(failure) if failure.exit == Exit::NotFound => Ok(Vec::new()),
+        match self.send(&request) {
+            Err(failure) if failure.code.as_deref() == Some("bad_body") => {
+                self.send_to_other_release(&request)
+            }
             answer => Ok(answer?),
         }
     }
