@@ -37,6 +37,7 @@ impl Inner {
             }
         } else if let Output::Replication(Replicated::Differed { key, .. }) = output
             && !crate::proof::has_reused_dots(key)
+            && !is_named_in(&self.garbled, key)
         {
             self.violate(Violation::ContentsDiffer {
                 machine,
@@ -362,3 +363,13 @@ fn waiting(status: &Status, gone: Option<&str>) -> Option<String> {
 /// It covers one period of retried dials, of probes of members that were considered dead, and of
 /// anti-entropy, each with the time to transfer its data.
 pub(crate) const CONVERGE_MAX: Duration = Duration::from_secs(180);
+
+/// Whether a garbled message has named this key. Such a message can be well-formed, and give a dot
+/// another value, which replicas have to repair when the true value arrives.
+fn is_named_in(garbled: &[Vec<u8>], key: &Key) -> bool {
+    let length = u8::try_from(key.name().len()).unwrap_or(u8::MAX);
+    let encoded = [&[length], key.name()].concat();
+
+    let mut parts = garbled.iter().flat_map(|it| it.windows(encoded.len()));
+    parts.any(|it| it == encoded)
+}

@@ -73,6 +73,8 @@ pub(crate) struct Inner {
     pub(crate) now: Time,
     pub(crate) queue: Queue,
     pub(crate) mesh_key: [u8; 32],
+    /// The messages between meshes in which a fault has replaced a byte.
+    pub(crate) garbled: Vec<Vec<u8>>,
     pub(crate) config: NodeConfig,
     pub(crate) merges: Merges,
     pub(crate) machines: Machines,
@@ -112,6 +114,7 @@ impl World {
             now: Time::ZERO,
             queue: Queue::default(),
             mesh_key: [7; 32],
+            garbled: Vec::new(),
             config: setup.config,
             merges: setup.merges,
             machines: Machines::default(),

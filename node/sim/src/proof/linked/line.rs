@@ -73,7 +73,12 @@ impl SimLinkLine {
                 match how % 8 {
                     0 => message.truncate(at),
                     1 => drop(message.splice(at..at, [0xff; 9])),
-                    2..5 => *message.get_mut(at)? = byte,
+                    2..5 => {
+                        *message.get_mut(at)? = byte;
+                        for world in [&self.source, &self.target] {
+                            world.inner.borrow_mut().garbled.push(message.clone());
+                        }
+                    }
                     _ => {}
                 }
             }
