@@ -1,12 +1,15 @@
 //! The verdict on a write. An update carries copies of the fields that it has not written, so the
 //! verdict compares the merged record with the one before.
 
+use std::collections::BTreeMap;
+
 use meshwork_crdt::internals::{canonical_json, merged_sets, writes_field};
 use meshwork_crdt::{Kind, Object};
 
+use crate::check::Version;
 use crate::compile::Schema;
 use crate::json::{fields, quoted, values_at};
-use crate::rules::{Misfit, Version, no_record};
+use crate::rules::{Misfit, ROOT, no_record};
 
 /// The author of a write, as the rules `x-creator` and `x-role` see it.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,18 @@ pub(crate) enum Guard {
     },
 }
 
+impl Guard {
+    /// Returns the memory for a copy.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Roles { names, default } => {
+                names.iter().chain(default).map(|it| it.len() + 1).sum()
+            }
+            Self::Immutable | Self::Creator => 0,
+        }
+    }
+}
+
 impl Schema {
     /// Checks all fields of a record.
     ///
@@ -46,6 +61,26 @@ impl Schema {
     /// The first rule that the record breaks.
     pub fn check(&self, record: &[u8]) -> Result<(), Misfit> {
         self.rules.check(record_in(record)?, &[], Version::Shown)
+    }
+
+    /// Checks one field of a record, given in JSON, without regard to missing fields.
+    ///
+    /// # Errors
+    /// The first rule that the field breaks.
+    pub fn check_field(&self, name: &str, json: &str) -> Result<(), Misfit> {
+        let record = format!("{{{}:{json}}}", quoted(name));
+        self.rules.check(&record, &[], Version::Rival)
+    }
+
+    /// Returns the outermost fields that the schema names, and whether a record needs each.
+    pub fn fields(&self) -> BTreeMap<&str, bool> {
+        let mut fields = BTreeMap::new();
+        for id in self.rules.with_parts(vec![ROOT]) {
+            for (name, property) in &self.rules[id].properties {
+                *fields.entry(name.as_str()).or_default() |= property.required.is_some();
+            }
+        }
+        fields
     }
 
     /// Checks the value of a key, with its concurrent versions. A deleted key fits.
@@ -122,13 +157,13 @@ impl Schema {
         }
     }
 
-    /// Checks the shown version, and the written fields of the others. A copy of a replaced value can
-    /// return as a conflict, which is no write of its field.
     /// Whether the verdict on a valid value of this writer depends on the value before.
     pub fn is_guarded(&self, writer: RecordWriter<'_>) -> bool {
         self.guards.iter().any(|it| !it.exempts(writer))
     }
 
+    /// Checks the shown version, and the written fields of the others. A copy of a replaced value
+    /// can return as a conflict, which is no write of its field.
     fn check_versions(
         &self,
         old: &[Vec<u8>],
@@ -152,21 +187,14 @@ impl Schema {
     }
 
     fn check_sets(&self, delta: &Object) -> Result<(), Misfit> {
-        if self.whole_arrays.is_empty() {
+        if !self.has_whole_arrays {
             return Ok(());
         }
         for set in merged_sets(delta)
             .iter()
             .filter(|it| it.first().is_some_and(|name| writes_field(delta, name)))
         {
-            let covers = |path: &[Option<String>]| {
-                path.len() == set.len()
-                    && path
-                        .iter()
-                        .zip(set)
-                        .all(|(step, name)| step.as_ref().is_none_or(|it| it == name))
-            };
-            if let Some((_, rule)) = self.whole_arrays.iter().find(|it| covers(&it.0)) {
+            if let Some(rule) = self.rules.rule_against_set(set) {
                 return Err(
                     Misfit::new(rule, "be written whole, and not as a set").within(&set.join("."))
                 );

@@ -17,8 +17,14 @@
 mod rules;
 
 mod compile;
+mod keywords;
+mod merging;
+mod source;
+
+mod automaton;
 mod pattern;
 
+mod check;
 mod judge;
 
 mod json;

@@ -1,76 +1,124 @@
 //! The regular expressions of JavaScript, matched in linear time.
 
 use regex_automata::meta::Regex;
+use regex_syntax::ast::ErrorKind;
 
-/// The expressions of a pattern, and whether each must match. A leading lookahead is one of them.
+use crate::automaton::Automaton;
+use crate::check::Budget;
+
 #[derive(Clone, Debug)]
-pub(crate) struct Pattern(Vec<(Regex, bool)>);
+pub(crate) enum Pattern {
+    /// Expressions, and whether each must match. Each leading lookahead is an expression.
+    Plain(Vec<(Regex, bool)>),
+    /// A slower matcher for inner lookarounds, and for repetitions of large classes.
+    General(Automaton),
+}
+
+/// The reason for which a pattern has no matcher.
+#[derive(Debug)]
+pub(crate) enum UnusablePattern {
+    Malformed(String),
+    /// The pattern may be valid, but has a backreference or a rare escape, or is too large.
+    Unsupported,
+}
 
 /// The memory for the automaton of an expression, which also bounds the time for each byte.
 const AUTOMATON_BYTES_MAX: usize = 2 << 20;
+const LEADING_LOOKAHEADS_MAX: usize = 8;
 const SPACES: &str = r"\t-\r\p{Z}\u{feff}";
 
 impl Pattern {
-    pub(crate) fn parse(source: &str) -> Result<Self, String> {
-        let mut pieces = translated(source);
+    pub(crate) fn parse(source: &str) -> Result<Self, UnusablePattern> {
+        let pieces = translated(source);
+        let whole = pieces.concat();
+
+        // `Plain` stands for the syntax that release 0.3.0 reads, too.
+        let has_bare_brace = whole.matches(r"\{").count() > source.matches(r"\{").count();
+        if !has_bare_brace && let Some(plain) = Self::plain(pieces) {
+            return Ok(plain);
+        }
+
+        let error = match Automaton::parse(whole) {
+            Ok(automaton) => return Ok(Self::General(automaton)),
+            Err(error) => error,
+        };
+        match error {
+            Some(
+                kind @ (ErrorKind::ClassRangeInvalid
+                | ErrorKind::ClassUnclosed
+                | ErrorKind::EscapeUnexpectedEof
+                | ErrorKind::GroupUnclosed
+                | ErrorKind::GroupUnopened
+                | ErrorKind::RepetitionCountInvalid
+                | ErrorKind::RepetitionMissing),
+            ) => Err(UnusablePattern::Malformed(kind.to_string())),
+            _ => Err(UnusablePattern::Unsupported),
+        }
+    }
+
+    fn plain(mut pieces: Vec<String>) -> Option<Self> {
+        let is_anchored =
+            pieces.first().is_some_and(|it| it == "^") && !pieces.iter().any(|it| it == "|");
+
         let mut all = Vec::new();
-        let is_anchored = source.starts_with('^') && !pieces.iter().any(|it| it == "|");
         while let Some(group) = pieces.get(1).filter(|_| is_anchored)
             && let Some(inner) = group.strip_prefix("(?=").or(group.strip_prefix("(?!"))
         {
             all.push((compiled(&format!("^(?:{inner}"))?, group.starts_with("(?=")));
             pieces.remove(1);
-            if all.len() > 8 {
-                return Err("it has more than 8 lookaheads".into());
+            if all.len() > LEADING_LOOKAHEADS_MAX {
+                return None;
             }
         }
+
         all.push((compiled(&pieces.concat())?, true));
-        Ok(Self(all))
+        Some(Self::Plain(all))
     }
 
     /// Returns the pattern of a common `format`. It allows February 29 in each year.
+    ///
+    /// Pydantic, Valibot and Zod 3 also use the formats of RFC 3339 for local times and for other
+    /// spellings of ISO 8601, so the seconds and the zone are optional.
     pub(crate) fn of_format(name: &str) -> Option<Self> {
         let date =
             r"\d{4}-((0[1-9]|1[0-2])-(0[1-9]|[12]\d)|(0[13-9]|1[0-2])-30|(0[13578]|1[02])-31)";
-        let time =
-            r"([01]\d|2[0-3]):[0-5]\d:([0-5]\d|60)(\.\d+)?([Zz]|[+-]([01]\d|2[0-3]):[0-5]\d)";
+        let zone = r"[Zz]| ?[+-]([01]\d|2[0-3])(:?[0-5]\d)?";
+        let time = format!(r"([01]\d|2[0-3]):[0-5]\d(:([0-5]\d|60)(\.\d+)?)?({zone})?");
         let source = match name {
             "date" => date,
-            "time" => time,
-            "date-time" => &format!("{date}[Tt]{time}"),
+            "time" => &time,
+            "date-time" => &format!("{date}[Tt ]{time}"),
             "uuid" => r"[\da-fA-F]{8}(-[\da-fA-F]{4}){3}-[\da-fA-F]{12}",
-            "email" => r"[^\s@]+@[^\s@]+",
+            "email" => r#"([^\s@]+|".*")@[^\s@]+"#,
             _ => return None,
         };
         Self::parse(&format!("^{source}$")).ok()
     }
 
-    pub(crate) fn matches(&self, text: &str) -> bool {
-        self.0
-            .iter()
-            .all(|(regex, must)| regex.is_match(text) == *must)
+    /// The answer has no meaning if the budget is spent afterwards.
+    pub(crate) fn matches(&self, text: &str, budget: &mut Budget) -> bool {
+        budget.spend_on(text);
+        match self {
+            Self::Plain(all) => all.iter().all(|(it, must)| it.is_match(text) == *must),
+            Self::General(automaton) => automaton.matches(text, budget),
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.0.iter().map(|it| it.0.memory_usage()).sum()
+        match self {
+            Self::Plain(all) => all.iter().map(|it| it.0.memory_usage()).sum(),
+            Self::General(automaton) => automaton.bytes(),
+        }
     }
 }
 
-fn compiled(source: &str) -> Result<Regex, String> {
-    let parsed = regex_syntax::parse(source).map_err(|error| {
-        let error = error.to_string();
-        format!(
-            "it must be valid, and match in linear time: {}",
-            error.rsplit("error: ").next().unwrap_or_default()
-        )
-    })?;
+fn compiled(source: &str) -> Option<Regex> {
+    let parsed = regex_syntax::parse(source).ok()?;
     let config = Regex::config()
         .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
         .dfa(false);
     let built = Regex::builder().configure(config).build_from_hir(&parsed);
-    built.or(Err(
-        "it is too large: replace counted repetitions by `maxLength`".into(),
-    ))
+    built.ok()
 }
 
 /// Returns the outermost pieces of an expression in the syntax of Rust, where `\d`, `\w` and `\b`
@@ -91,12 +139,25 @@ fn translated(source: &str) -> Vec<String> {
                     Some('0') => r"\x00".into(),
                     Some(edge @ ('b' | 'B')) if !in_class => format!(r"(?-u:\{edge})"),
                     Some(plain @ ('<' | '>')) => plain.into(),
+                    Some(kind @ ('p' | 'P' | 'u' | 'x')) if letters.as_str().starts_with('{') => {
+                        let name = String::from_iter(letters.by_ref().take_while(|it| *it != '}'));
+                        format!(r"\{kind}{name}}}")
+                    }
                     other => String::from_iter(['\\'].into_iter().chain(other)),
                 }
             }
             ('[', false) if letters.as_str().starts_with("^]") => {
                 piece += "(?s:.)";
                 letters.nth(1);
+            }
+            // Pydantic has the classes of POSIX, such as `[[:alpha:]]`.
+            ('[', true) if let Some(name) = posix_class(letters.as_str()) => {
+                piece += &format!("[:{name}:]");
+                letters.nth(name.len() + 2);
+            }
+            // In JavaScript, a brace without a count is an ordinary character.
+            ('{', false) if !letters.as_str().trim_start().starts_with(is_of_count) => {
+                piece += r"\{";
             }
             ('[' | '&' | '~', true) => piece.extend(['\\', letter]),
             ('-', true) if piece.ends_with('-') && !piece.ends_with(r"\-") => piece += r"\-",
@@ -114,4 +175,20 @@ fn translated(source: &str) -> Vec<String> {
     }
     pieces.push(piece);
     pieces
+}
+
+/// Returns the name in a text that begins like `:alpha:]`.
+fn posix_class(text: &str) -> Option<&'static str> {
+    let names =
+        "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
+    let text = text.strip_prefix(':')?;
+    let mut names = names.split(' ');
+    names.find(|name| {
+        text.strip_prefix(name)
+            .is_some_and(|it| it.starts_with(":]"))
+    })
+}
+
+fn is_of_count(letter: char) -> bool {
+    letter.is_ascii_digit() || letter == ','
 }

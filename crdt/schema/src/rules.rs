@@ -1,11 +1,11 @@
-//! The rules for one value, and their check.
+//! The compiled rules of a schema: a graph with a node for each subschema.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Index;
 
-use meshwork_crdt::internals::canonical_json;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{elements, fields, quoted, text};
+use crate::judge::Guard;
 use crate::pattern::Pattern;
 
 /// A rule that a record breaks.
@@ -52,6 +52,7 @@ pub(crate) const OBJECT: u8 = 1;
 pub(crate) const ARRAY: u8 = 2;
 pub(crate) const STRING: u8 = 4;
 pub(crate) const NUMBER: u8 = 8;
+pub(crate) const INTEGER: u8 = 16;
 
 /// Returns the type of a JSON value. An integer counts as a number.
 pub(crate) fn type_of(json: &str) -> u8 {
@@ -64,24 +65,40 @@ pub(crate) fn type_of(json: &str) -> u8 {
         _ => NUMBER,
     }
 }
-const INTEGER: u8 = 16;
+
+/// The place of a subschema in its [`RuleGraph`].
+pub(crate) type RulesId = usize;
+pub(crate) const ROOT: RulesId = 0;
+
+/// All subschemas of a schema. A `$ref` is an edge, so a recursive schema has cycles.
+#[derive(Clone, Debug)]
+pub(crate) struct RuleGraph(pub(crate) Vec<Rules>);
 
 /// One schema or subschema.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) tests: Vec<(Test, Misfit)>,
+    pub(crate) guards: Vec<(Guard, String)>,
+    /// The subschemas of `allOf` and `$ref`.
+    pub(crate) all: Vec<RulesId>,
+    /// The types that a valid value may have.
+    pub(crate) types: u8,
+
     pub(crate) properties: BTreeMap<String, Property>,
-    pub(crate) others: Option<Box<Rules>>,
-    pub(crate) names: Option<Box<Rules>>,
-    pub(crate) first_items: Vec<Rules>,
-    pub(crate) items: Option<Box<Rules>>,
-    pub(crate) all: Vec<Rules>,
     pub(crate) required: Vec<String>,
+    pub(crate) patterns: Vec<(Pattern, RulesId)>,
+    pub(crate) others: Option<RulesId>,
+    pub(crate) names: Option<RulesId>,
+    pub(crate) unevaluated_fields: Option<RulesId>,
+
+    pub(crate) first_items: Vec<RulesId>,
+    pub(crate) items: Option<RulesId>,
+    pub(crate) unevaluated_items: Option<RulesId>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Property {
-    pub(crate) rules: Option<Rules>,
+    pub(crate) rules: Option<RulesId>,
     /// The place of the name in `required`.
     pub(crate) required: Option<usize>,
 }
@@ -91,168 +108,130 @@ pub(crate) enum Test {
     Types(u8),
     /// Values in their canonical spelling.
     Among(BTreeSet<String>),
-    /// Compares a number, or the length of a text or array, with a limit.
+    /// Compares a number, or the length of a text, array or object, with a limit.
     Bound {
         of: u8,
         limit: f64,
         holds: fn(&f64, &f64) -> bool,
     },
     Pattern(Pattern),
+    /// A format or pattern that is not checked. Each text passes, but proves no `not` or `oneOf`.
+    Unchecked,
     Unique,
-    AnyOf(Vec<Rules>),
-    OneOf(Vec<Rules>),
+    Contains {
+        rules: RulesId,
+        least: usize,
+        most: usize,
+    },
+    /// An object with the field `name` needs the `others`, too.
+    DependentFields {
+        name: String,
+        others: Vec<String>,
+    },
+    /// An object with the field `name` has to fit the `rules`.
+    DependentRules {
+        name: String,
+        rules: RulesId,
+    },
+    AnyOf(Vec<RulesId>),
+    OneOf(Vec<RulesId>),
+    Not(RulesId),
+    If {
+        condition: RulesId,
+        then: Option<RulesId>,
+        otherwise: Option<RulesId>,
+    },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Version {
-    Shown,
-    /// A further version of a record in conflict. It may list only the edited fields of an object.
-    Rival,
+/// The relation between the value of a subschema and that of its parent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step<'a> {
+    /// The same value, as in `allOf`.
+    Same,
+    /// The same value, of which only the verdict counts, as in `not`.
+    Condition,
+    Field(&'a str),
+    /// Any field of a map.
+    Entry,
+    /// An element of an array or the name of a field, which no merge looks into.
+    Whole,
+}
+
+impl Default for RuleGraph {
+    fn default() -> Self {
+        Self(vec![Rules::default()])
+    }
+}
+
+impl Index<RulesId> for RuleGraph {
+    type Output = Rules;
+
+    fn index(&self, id: RulesId) -> &Rules {
+        self.0.get(id).expect("each id names a compiled subschema")
+    }
+}
+
+impl RuleGraph {
+    /// Returns these subschemas, and those that their references and alternatives lead to.
+    pub(crate) fn with_parts(&self, mut open: Vec<RulesId>) -> BTreeSet<RulesId> {
+        let mut found = BTreeSet::new();
+        while let Some(id) = open.pop() {
+            if found.insert(id) {
+                let parts = self[id].edges().into_iter();
+                open.extend(parts.filter(|it| matches!(it.0, Step::Same)).map(|it| it.1));
+            }
+        }
+        found
+    }
 }
 
 impl Rules {
-    /// Checks the parts of a value that differ from all `old` values at its place.
-    pub(crate) fn check(&self, json: &str, old: &[&str], version: Version) -> Result<(), Misfit> {
-        let checked = self.check_parts(json, old, version);
-        // The fields of an object have their own old values.
-        let is_old = || {
-            old.iter().any(|it| {
-                *it == json || type_of(json) != OBJECT && canonical_json(it) == canonical_json(json)
-            })
-        };
-        if checked.is_err() && is_old() {
-            Ok(())
-        } else {
-            checked
+    /// Returns all direct subschemas.
+    pub(crate) fn edges(&self) -> Vec<(Step<'_>, RulesId)> {
+        let mut edges = Vec::from_iter(self.all.iter().map(|id| (Step::Same, *id)));
+        for (test, _) in &self.tests {
+            let (step, inner) = test.subschemas();
+            edges.extend(inner.into_iter().map(|id| (step, id)));
         }
-    }
 
-    fn check_parts(&self, json: &str, old: &[&str], version: Version) -> Result<(), Misfit> {
-        for (test, misfit) in &self.tests {
-            if !test.passes(json, old, version)? {
-                return Err(misfit.clone());
-            }
-        }
-        self.all
-            .iter()
-            .try_for_each(|it| it.check_parts(json, old, version))?;
-        match type_of(json) {
-            OBJECT => self.check_fields(json, old, version),
-            ARRAY => self.check_elements(json, old),
-            _ => Ok(()),
-        }
-    }
+        let named = self.properties.iter();
+        edges.extend(named.filter_map(|(name, it)| Some((Step::Field(name), it.rules?))));
 
-    fn check_fields(&self, json: &str, old: &[&str], version: Version) -> Result<(), Misfit> {
-        let old = Vec::from_iter(
-            old.iter()
-                .filter_map(|it| fields(it).map(BTreeMap::from_iter)),
-        );
-        let mut found = vec![version == Version::Rival; self.required.len()];
-        for (name, value) in fields(json).ok_or_else(no_record)? {
-            let before = Vec::from_iter(old.iter().filter_map(|it| it.get(&name).copied()));
-            let property = self.properties.get(&*name);
-            if let Some(is_found) = property.and_then(|it| found.get_mut(it.required?)) {
-                *is_found = true;
-            }
-            if let Some(names) = self.names.as_ref().filter(|_| before.is_empty()) {
-                let checked = names.check(&quoted(&name), &[], version);
-                checked.map_err(|it| Misfit::new("propertyNames", &it.need).within(&name))?;
-            }
-            if let Some(rules) = property
-                .and_then(|it| it.rules.as_ref())
-                .or(self.others.as_deref())
-            {
-                rules
-                    .check(value, &before, version)
-                    .map_err(|it| it.within(&name))?;
-            }
-        }
-        let was_missing = |name: &str| old.first().is_some_and(|it| !it.contains_key(name));
-        match self
-            .required
-            .iter()
-            .zip(found)
-            .find(|(name, is_found)| !is_found && !was_missing(name))
-        {
-            Some((name, _)) => Err(Misfit::new("required", "be present").within(name)),
-            None => Ok(()),
-        }
-    }
+        let entries = self.patterns.iter().map(|it| it.1);
+        let entries = entries.chain(self.others).chain(self.unevaluated_fields);
+        edges.extend(entries.map(|id| (Step::Entry, id)));
 
-    fn check_elements(&self, json: &str, old: &[&str]) -> Result<(), Misfit> {
-        // An insertion into a set does not write its other elements.
-        let sets = old.iter().filter(|_| self.first_items.is_empty());
-        let old = BTreeSet::from_iter(sets.flat_map(|it| elements(it)));
-        for (at, element) in elements(json)
-            .into_iter()
-            .enumerate()
-            .filter(|it| !old.contains(it.1))
-        {
-            if let Some(rules) = self.first_items.get(at).or(self.items.as_deref()) {
-                rules
-                    .check(element, &[], Version::Shown)
-                    .map_err(|it| it.within(&at.to_string()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the types that a valid value may have.
-    pub(crate) fn types(&self) -> u8 {
-        let own = self.tests.iter().map(|(test, _)| match test {
-            Test::Types(types) if types & INTEGER != 0 => types | NUMBER,
-            Test::Types(types) => *types,
-            Test::Among(values) => values.iter().fold(0, |all, it| all | type_of(it)),
-            Test::AnyOf(any) | Test::OneOf(any) => any.iter().fold(0, |all, it| all | it.types()),
-            Test::Bound { .. } | Test::Pattern(_) | Test::Unique => u8::MAX,
-        });
-        own.chain(self.all.iter().map(Self::types))
-            .fold(u8::MAX, |all, it| all & it)
+        let whole = self.first_items.iter().copied().chain(self.items);
+        let whole = whole.chain(self.unevaluated_items).chain(self.names);
+        edges.extend(whole.map(|id| (Step::Whole, id)));
+        edges
     }
 }
 
 impl Test {
-    /// The error is that of the only alternative for the value's type.
-    fn passes(&self, json: &str, old: &[&str], version: Version) -> Result<bool, Misfit> {
-        let kind = type_of(json);
-        Ok(match self {
-            Self::Types(types) if kind == NUMBER => measure(json)
-                .is_some_and(|it| types & NUMBER != 0 || types & INTEGER != 0 && it.fract() == 0.0),
-            Self::Types(types) => types & kind != 0,
-            Self::Among(values) => values.contains(json) || values.contains(&canonical_json(json)),
-            Self::Bound { of, limit, holds } => {
-                *of != kind || measure(json).is_some_and(|it| holds(&it, limit))
+    fn subschemas(&self) -> (Step<'static>, Vec<RulesId>) {
+        match self {
+            Self::AnyOf(any) | Self::OneOf(any) => (Step::Same, any.clone()),
+            Self::Not(rules) | Self::DependentRules { rules, .. } => {
+                (Step::Condition, vec![*rules])
             }
-            Self::Pattern(pattern) => {
-                kind != STRING || text(json).is_some_and(|it| pattern.matches(&it))
+            Self::If {
+                condition,
+                then,
+                otherwise,
+            } => {
+                let all = [Some(*condition), *then, *otherwise];
+                (Step::Condition, all.into_iter().flatten().collect())
             }
-            Self::Unique => {
-                let mut seen = BTreeSet::new();
-                elements(json)
-                    .into_iter()
-                    .all(|it| seen.insert(canonical_json(it)))
-            }
-            Self::AnyOf(any) | Self::OneOf(any) => {
-                let candidates = Vec::from_iter(any.iter().filter(|it| it.types() & kind != 0));
-                if let [only] = candidates[..] {
-                    return only.check_parts(json, old, version).map(|()| true);
-                }
-                let mut fitting = candidates
-                    .iter()
-                    .filter(|it| it.check(json, &[], version).is_ok());
-                fitting.next().is_some()
-                    && (matches!(self, Self::AnyOf(_)) || fitting.next().is_none())
-            }
-        })
-    }
-}
-
-fn measure(json: &str) -> Option<f64> {
-    match type_of(json) {
-        STRING => Some(text(json)?.chars().count() as f64),
-        ARRAY => Some(elements(json).len() as f64),
-        _ => json.parse().ok().filter(|it: &f64| it.is_finite()),
+            Self::Contains { rules, .. } => (Step::Whole, vec![*rules]),
+            Self::Types(_)
+            | Self::Among(_)
+            | Self::Bound { .. }
+            | Self::Pattern(_)
+            | Self::Unchecked
+            | Self::Unique
+            | Self::DependentFields { .. } => (Step::Whole, Vec::new()),
+        }
     }
 }
 

@@ -1,6 +1,8 @@
-//! Tests of the keywords. The JavaScript client runs `cases.json` and the public suite, too.
+//! Tests of the keywords. The JavaScript client runs the files of cases and the public suite, too.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+mod bounds;
+mod libraries;
 mod merges;
 
 use meshwork_schema::{RecordWriter, Schema};
@@ -27,13 +29,6 @@ fn supported_keywords_agree_with_the_json_schema_test_suite() {
                 .to_string()
                 .replace("\"#/", "\"#/properties/v/items/");
             let schema = Schema::parse(&format!(r#"{{"properties":{{"v":{{"items":{inner}}}}}}}"#));
-            if schema.is_err()
-                && ["patternProperties", "dependentSchemas"]
-                    .iter()
-                    .any(|it| inner.contains(it))
-            {
-                continue;
-            }
             for case in group["tests"].as_array().unwrap() {
                 let verdict = schema
                     .as_ref()
@@ -97,10 +92,22 @@ fn an_unusable_schema_is_refused_with_its_place_and_reason() {
             "field by field",
         ),
         (json!({"enum": [{"x": 1}, {"y": 1}]}), "field by field"),
-        (json!({"pattern": r"(a)\1"}), "linear time"),
-        (json!({"pattern": "^(?!a)b|c"}), "linear time"),
-        (json!({"pattern": "(a{999}){999}"}), "too large"),
-        (json!({"$ref": "#"}), "refers to itself"),
+        (json!({"not": {"required": ["x", "y"]}}), "into an array"),
+        (json!({"if": {"required": ["x"]}}), "into an array"),
+        (json!({"dependentRequired": {"x": ["y"]}}), "into an array"),
+        (json!({"pattern": "(a"}), "no valid pattern"),
+        (json!({"patternProperties": {r"(a)\1": {}}}), "linear time"),
+        (json!({"$ref": "#/properties/a"}), "refers to itself"),
+        (
+            json!({"not": {"$ref": "#/properties/a"}}),
+            "refers to itself",
+        ),
+        (json!({"type": "string", "nullable": true}), "OpenAPI"),
+        (json!({"x-Roles": "owner"}), "`x-role`"),
+        (
+            json!({"x-immutable": true, "properties": {"b": {"$ref": "#/properties/a"}}}),
+            "recursive types",
+        ),
         (json!({"$ref": "https://example.org/a"}), "this file"),
         (
             json!({"$ref": "#/properties/a/$defs/0", "$defs": parts}),
@@ -135,6 +142,7 @@ fn common_formats_are_checked_and_other_annotations_are_named() {
     );
     for (time, fits) in [
         ("2027-01-31T08:00:00.5+01:00", true),
+        ("2027-01-31 08:00", true),
         ("2027-04-31T08:00:00Z", false),
         ("2027-01-02", false),
     ] {
@@ -149,5 +157,45 @@ fn common_formats_are_checked_and_other_annotations_are_named() {
     assert_eq!(
         Vec::from_iter(schema.unchecked()),
         ["#/properties/link/format", "#/required/id"]
+    );
+}
+
+#[test]
+fn each_keyword_names_the_same_rule_as_in_a_replica() {
+    let cases: Vec<Value> = serde_json::from_str(include_str!("keywords.json")).unwrap();
+    for case in cases {
+        let schema = parse(&json!({"properties": {"f": case["schema"]}}));
+        for pair in case["values"].as_array().unwrap() {
+            let verdict = schema.check(json!({"f": pair[0]}).to_string().as_bytes());
+            let named = verdict.err().map(|it| format!("{} {}", it.field, it.rule));
+            assert_eq!(json!(named), pair[1], "{} {pair}", case["schema"]);
+        }
+    }
+}
+
+#[test]
+fn a_shared_subschema_protects_each_of_its_fields() {
+    let fixed = json!({"$ref": "#/$defs/fixed"});
+    let schema = parse(&json!({
+        "$defs": {"fixed": {"x-immutable": true}, "tree": {"items": {"$ref": "#/$defs/tree"}}},
+        "properties": {
+            "a": fixed, "b": {"properties": {"c": fixed}}, "t": {"$ref": "#/$defs/tree"},
+        },
+    }));
+
+    for (value, field) in [(r#"{"a":1}"#, "a"), (r#"{"b":{"c":1}}"#, "b.c")] {
+        let verdict =
+            schema.judge_value(Some(b"{}"), value.as_bytes(), RecordWriter::Administrator);
+        assert_eq!(verdict.unwrap_err().field, field);
+    }
+}
+
+#[test]
+fn only_the_record_itself_may_lack_a_required_id() {
+    let schema = parse(&json!({"required": ["id"], "properties": {"parent": {"$ref": "#"}}}));
+    assert_eq!(schema.check(br#"{"parent":{"id":1}}"#), Ok(()));
+    assert_eq!(
+        schema.check(br#"{"parent":{}}"#).unwrap_err().field,
+        "parent.id"
     );
 }

@@ -73,12 +73,15 @@ impl Device {
 }
 
 #[rustfmt::skip]
-const WRITES: [(&str, &str); 22] = [
+const WRITES: [(&str, &str); 31] = [
     ("", r#"{"price":1}"#), ("", r#"{"price":2,"at":{"x":1,"y":1},"one":[1],"tags":[1]}"#), ("", r#"{"price":3,"at":null}"#), ("", ""),
     ("price", "4"), ("price", "-1"), ("price", ""), ("other", "1"),
     ("at", r#"{"x":2,"y":2}"#), ("at", "null"), ("at", ""), ("at.x", "3"), ("at.y", "4"), ("at.y", ""), ("at.z", "1"),
     ("one", "[2]"), ("one.#3", "3"), ("one.#4", "4"),
     ("tags.#1", "1"), ("tags.#1", ""), ("tags.#null", "null"), ("tags", "[2,1]"),
+    ("link", r#"{"n":1,"next":{"n":2,"has":[1]}}"#), ("link.n", "3"), ("link.next", "null"),
+    ("link.next.n", "4"), ("link.next.has.#2", "2"), ("link.next.has.#1", ""),
+    ("link.next.has.#1", "1"), ("link.next.has", "[2,1]"), ("link.next.has.#2", ""),
 ];
 
 impl Adapter for Visits {
@@ -130,6 +133,11 @@ fn schema() -> Schema {
             "at": {"type": ["object", "null"], "required": ["x", "y"], "additionalProperties": {"type": "number"}},
             "one": {"type": "array", "maxItems": 1},
             "tags": {"type": "array", "uniqueItems": true, "items": {"type": "integer"}},
+            "link": {"type": ["object", "null"], "required": ["n"], "properties": {
+                "n": {"type": "integer", "not": {"const": 0}},
+                "has": {"type": "array", "contains": {"type": "integer"}},
+                "next": {"$ref": "#/properties/link"},
+            }, "unevaluatedProperties": false},
         }}),
     )
 }
@@ -187,4 +195,16 @@ fn the_outdated_copies_in_an_offline_update_are_not_judged() {
         assert_eq!(verdict("price", "0").unwrap(), "x-role");
         assert_eq!(verdict("", "").as_deref(), None);
     }
+}
+
+#[test]
+fn a_bounded_array_in_a_recursive_type_is_not_edited_as_a_set() {
+    let mut device = Device::new(0, Object::new());
+    device.object = device.delta("", r#"{"price":1,"link":{"n":1,"next":{"n":2,"has":[1]}}}"#);
+    let before = device.object.clone();
+
+    let delta = device.delta("link.next.has.#2", "2");
+    let verdict = schema().judge(&before, &delta, RecordWriter::Administrator);
+    let misfit = verdict.unwrap_err();
+    assert_eq!([misfit.field, misfit.rule], ["link.next.has", "contains"]);
 }

@@ -96,10 +96,13 @@ impl Trace {
         let Some((own, others)) = self.violation().zip(other.violation()) else {
             return false;
         };
+        if own.law != others.law {
+            return false;
+        }
 
         // A text may equal a fixed word of a message, so both messages lose the same words.
         let texts = Vec::from_iter(self.texts().chain(other.texts()));
-        own.law == others.law && Signature::of(own, &texts) == Signature::of(others, &texts)
+        Signature::of(own, &texts) == Signature::of(others, &texts)
     }
 
     fn texts(&self) -> impl Iterator<Item = &str> {
