@@ -123,6 +123,10 @@ impl Coordinator {
         question: HistoryQuestion,
         node: &mut LocalNode,
     ) {
+        if let Some(key) = question.of.key() {
+            node.history
+                .store_pending(&key.position(), &mut node.io, &node.policies);
+        }
         let batch = node.io.journal.latest();
         let received = &mut self.histories.received;
         received.push_back((batch, from, question));

@@ -3,6 +3,7 @@
 use meshwork_crdt::internals::{PACK_MAGIC, deadlines, live_dots};
 use meshwork_crdt::{CausalContext, DotStore, Object};
 
+use crate::quota::weight::FILE_MARK;
 use crate::storage::next_kept::is_replaced;
 
 /// Whether `delta` supersedes something in an object, because it edits a value or replaces one. A
@@ -74,6 +75,12 @@ pub(crate) fn may_miss_renewal(object: &Object, delta: &Object) -> bool {
 /// Whether writes edit an object, as they do a counter or a collection.
 pub(super) fn has_parts(object: &Object) -> bool {
     !object.shown_values().all(is_replaced)
+}
+
+/// Whether an object has a version of a file.
+pub(crate) fn has_file(object: &Object) -> bool {
+    let register = object.as_register();
+    register.is_some_and(|it| it.siblings().any(|it| it.2.starts_with(&FILE_MARK)))
 }
 
 fn expiry_dots(expiry: Option<&impl DotStore>) -> CausalContext {

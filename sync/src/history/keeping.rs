@@ -6,26 +6,31 @@
 //! versions, anti-entropy and tombstone collection do not depend on it. The setting of its
 //! namespace limits its age, and `Config::history_bytes_max` limits the total size.
 //!
-//! Frequent writes are coalesced. A key keeps the first four overwritten states of a burst and then
-//! one a minute, and one edited state an hour. The history therefore adds hardly any bytes to the
-//! writes of a busy key. Each deletion is kept by itself, up to eight a minute.
+//! A key keeps the first four overwritten states of a burst and then one a minute, one edited state
+//! an hour, and up to eight deletions a minute. Its latest states, and all versions of a file, are
+//! [staggered](super::staggered) instead.
 //!
 //! Before an insertion into a long collection, only an *outline* is kept: the version and the
 //! deadline. Later states contain its values, and the next removal keeps the last of these in full.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_crdt::{Expiry, Hlc, Object};
+use meshwork_crdt::{Hlc, Object};
 use meshwork_dht::Position;
 use meshwork_membership::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::history::effects::{has_parts, may_miss_renewal, removes, restarts, supersedes};
+use crate::history::effects::{has_parts, removes};
+use crate::history::late_versions::LateVersions;
 use crate::history::lately_kept::LatelyKept;
 use crate::history::log::StateLog;
+use crate::history::pending::PendingStates;
 use crate::history::segment::LoggedState;
 use crate::history::state::{At, PastRecord};
+use crate::history::verdict::{
+    ComingMerge, OUTLINED_BYTES_MAX, Retention, Supersession, Verdict, may_outline, pace_of,
+};
 use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::key::Key;
@@ -62,20 +67,11 @@ pub(crate) struct History {
     /// The batch that deletes the records that were collected last. Until it is durable, the store
     /// still returns them.
     batch: u64,
-    /// The entries that have left their accounts, and that the store may still return.
-    credited: BTreeSet<Vec<u8>>,
+    /// The entries of dropped states that the store may still return, by the batches that delete them.
+    dropped: BTreeMap<u64, BTreeSet<Vec<u8>>>,
     lately_kept: LatelyKept,
-}
-
-/// The kind of change that supersedes a state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Supersession {
-    Ordinary,
-    /// The change may remove values that its writer never saw, as an expiry does that has missed a
-    /// renewal. It has the pace of a deletion.
-    Doubtful,
-    /// The state is about to be merged with one that has used the same dots. No pace applies.
-    Repair,
+    pub(super) pending: PendingStates,
+    pub(super) late_versions: LateVersions,
 }
 
 /// The entry of a superseded state in the order in which states are collected.
@@ -85,14 +81,10 @@ struct AgedRecord {
     bytes: u32,
 }
 
-/// The longest collection with outlines. Its whole state fits into the reserve of a full disk twice,
-/// for the journal and a table.
-const OUTLINED_BYTES_MAX: u64 = 12 << 20;
-
 /// Number of records examined at once, and the pause before the next ones.
 pub(crate) const AT_ONCE: usize = 512;
 
-const NEXT: Duration = Duration::from_millis(50);
+pub(super) const NEXT: Duration = Duration::from_millis(50);
 
 /// Time between two walks through all records.
 const WALK_PERIOD: Duration = Duration::from_secs(3_600);
@@ -102,10 +94,8 @@ const WALK_RETRY: Duration = Duration::from_secs(60);
 
 const MINUTE_MS: u64 = 60_000;
 
-const MINUTE_US: u64 = 1_000 * MINUTE_MS;
-
 /// The id of a state with this digest, which is the same on all replicas that have kept it.
-fn id_of(digest: &[u8; 32]) -> u64 {
+pub(super) fn id_of(digest: &[u8; 32]) -> u64 {
     let (id, _) = digest.split_first_chunk().expect("a digest has 32 bytes");
     u64::from_be_bytes(*id)
 }
@@ -218,81 +208,71 @@ impl History {
         io: &mut Io,
         storage: &mut Storage,
     ) -> bool {
-        let (position, is_doubtful) = (key.position(), cause == Supersession::Doubtful);
-        let minute = u32::try_from(io.now.0 / MINUTE_US).unwrap_or(u32::MAX);
-        let Some(entry) = storage
-            .entry(&position, io)
-            .filter(|entry| entry.object.has_value())
-        else {
+        let position = key.position();
+        let entry = storage.entry(&position, io);
+        let Some(entry) = entry.filter(|it| it.object.has_value()) else {
             return false;
         };
-        let (object, mut next) = (&entry.object, self.next_kept(entry, minute, io));
-        let (pace, bytes, day_ms) = (pace_of(entry), entry.encoded_bytes(), io.day_ms());
-        if has_parts(object) {
-            next.note_deadline(object.as_expiry().and_then(Expiry::earliest_ms));
-        }
-        let deleted = !delta.has_value() && object.is_ended_by(delta) && !io.is_expired(object);
-        let bytes_max = io.config.history_bytes_max / 4;
-        let stays_outlined = || {
-            cause == Supersession::Ordinary
-                && bytes as u64 <= bytes_max.min(OUTLINED_BYTES_MAX)
-                && !removes(object, delta)
+
+        let bytes = entry.encoded_bytes();
+        let merge = ComingMerge {
+            object: &entry.object,
+            bytes,
+            delta,
+            cause,
+            minute: io.minute(),
+            day_ms: io.day_ms(),
+            is_expired: io.is_expired(&entry.object),
+            bytes_max: io.config.history_bytes_max / 4,
+            has_room: io.check_room(2 * bytes).is_ok(),
+            by_quota: self.fits_quota(entry, delta, io),
         };
-        let misses = || may_miss_renewal(object, delta);
-        // Each delta of a long backlog may bring a deadline that has passed.
-        let is_late_expiry = next.is_outdated(object, day_ms) && misses()
-            || (is_doubtful || next.has_passed_deadline(day_ms) && misses())
-                && !io.is_expired(object)
-                && next.take_late_expiry(minute);
-        let is_due = next.is_due(minute, pace) && supersedes(object, delta);
-        // A concurrent edit is readable only with the old document.
-        let is_needed =
-            cause == Supersession::Repair || restarts(object, delta) && next.take_deletion(minute);
-        let is_wanted = (deleted || is_late_expiry || is_due || is_needed)
-            && !io.is_expired(object)
-            && bytes as u64 <= bytes_max
-            // On a disk that is nearly full, no state is kept, so that deleting a key makes room.
-            && io.check_room(2 * bytes).is_ok()
-            && (!deleted || next.take_deletion(minute) || is_late_expiry);
-        // No limit applies to the values of outlines, which are kept already.
-        let is_wanted = self.fits_quota(entry, delta, io).unwrap_or(is_wanted);
-        let is_kept = is_wanted || next.is_outlined && !stays_outlined();
-        if is_kept {
-            if is_due && !deleted {
-                next.take(minute, pace);
-            }
-            self.lately_kept.insert(&position, minute);
-            let until_ms = superseded_ms(object, day_ms);
-            let mut past = PastRecord::of(object);
-            past.deleted = deleted;
-            // A load examines only the last kept state, which a wrong clock may have dated ahead.
-            let is_last = || last_kept(io.store(), &position).is_none_or(|it| it.0 < until_ms);
-            if may_outline(entry)
-                && past.object.len() > SHORT_BYTES
-                && stays_outlined()
-                && is_last()
-            {
-                (past.object, past.outline) =
-                    (Vec::new(), object.with_values_of(&Object::new()).encode());
-            }
-            if has_parts(object) {
-                past.note_in(&mut next);
-            } else {
-                next.is_outlined = false;
-                next.note_kept_deadline(None);
-            }
-            let id = id_of(&entry.mark.digest);
-            let at = At {
-                position,
-                until_ms,
-                id,
-            };
-            self.record_past(key, at, past, io);
-        }
+        let verdict = merge.judge(self.next_kept(entry, merge.minute, io));
+
+        let next = self.carry_out(entry, verdict, io);
         if next != entry.next_kept {
             storage.note_kept(&position, next);
         }
-        is_kept
+        verdict.retention != Retention::None
+    }
+
+    /// Keeps a state as its verdict says, and returns the new pace of its key.
+    fn carry_out(&mut self, entry: &CachedObject, verdict: Verdict, io: &mut Io) -> NextKept {
+        let (object, mut next) = (&entry.object, verdict.next);
+        if verdict.retention == Retention::None {
+            return next;
+        }
+
+        let mut at = At {
+            position: entry.key.position(),
+            until_ms: superseded_ms(object, io.day_ms()),
+            id: id_of(&entry.mark.digest),
+        };
+        let mut past = PastRecord::of(object);
+        past.deleted = verdict.deleted;
+        if let Retention::Staggered(stagger) = verdict.retention {
+            self.keep_staggered(&entry.key, (at, past), stagger, &mut next, io);
+            return next;
+        }
+
+        self.lately_kept.insert(&at.position, io.minute());
+        at.until_ms = self.date_state(&at, &mut next, io);
+
+        // A load examines only the last kept state, which a wrong clock may have dated ahead.
+        let is_last = || last_kept(io.store(), &at.position).is_none_or(|it| it.0 < at.until_ms);
+        if verdict.retention == Retention::Outline && past.object.len() > SHORT_BYTES && is_last() {
+            past.object = Vec::new();
+            past.outline = object.with_values_of(&Object::new()).encode();
+        }
+
+        if has_parts(object) {
+            past.note_in(&mut next);
+        } else {
+            next.is_outlined = false;
+            next.note_kept_deadline(None);
+        }
+        self.record_past(&entry.key, at, past, io);
+        next
     }
 
     /// Returns the pace of an object. After a load, the last kept state determines it.
@@ -301,9 +281,10 @@ impl History {
         if next.is_known {
             return next;
         }
-        let (position, pace, day_ms) = (entry.key.position(), pace_of(entry), io.day_ms());
+        let (position, bytes, day_ms) = (entry.key.position(), entry.encoded_bytes(), io.day_ms());
+        let pace = pace_of(&entry.object, bytes);
         let has_states = || !self.log.is_empty() || has_past(io.store());
-        let asks = may_outline(entry)
+        let asks = may_outline(&entry.object, bytes)
             || self
                 .lately_kept
                 .may_contain(&position, minute, pace, has_states);
@@ -322,9 +303,12 @@ impl History {
                 last_kept(io.store(), &position),
             ];
             // Only a long state ends an outline, even if a wrong clock has dated a short state later.
-            both.into_iter()
-                .flatten()
-                .max_by_key(|it| (may_outline(entry) && !it.1.outline.is_empty(), it.0))
+            both.into_iter().flatten().max_by_key(|it| {
+                (
+                    may_outline(&entry.object, bytes) && !it.1.outline.is_empty(),
+                    it.0,
+                )
+            })
         };
         let last = asks.then(read).flatten();
         let ago = last
@@ -337,17 +321,27 @@ impl History {
         next
     }
 
-    fn record_past(&mut self, key: &Key, at: At, past: PastRecord, io: &mut Io) {
-        match LoggedState::new(key, at, &past) {
-            Some(state) => self.log.append(key, &state, io),
-            None => self.record_separately(key, at, past, io),
-        }
+    pub(super) fn record_past(&mut self, key: &Key, at: At, past: PastRecord, io: &mut Io) {
+        let Some(state) = LoggedState::new(key, at, &past) else {
+            return self.record_separately(key, at, past, io);
+        };
+        self.log.append(key, &state, io);
+        self.shrink_if_full(io);
+    }
+
+    fn shrink_if_full(&mut self, io: &mut Io) {
         if self.exceeds(io.config.history_bytes_max) {
             self.collect_history_soon(io);
         }
     }
 
-    fn record_separately(&mut self, key: &Key, at: At, mut past: PastRecord, io: &mut Io) {
+    pub(super) fn record_separately(
+        &mut self,
+        key: &Key,
+        at: At,
+        mut past: PastRecord,
+        io: &mut Io,
+    ) {
         let (deleted, bytes, journal) = (past.deleted, past.weigh(key), &mut io.journal);
         if past.object.len() > SHORT_BYTES {
             let object = core::mem::take(&mut past.object);
@@ -383,6 +377,7 @@ impl History {
         if is_passed {
             self.counted += u64::from(bytes);
         }
+        self.shrink_if_full(io);
     }
 
     /// Examines all states again, because the setting of a namespace has changed.
@@ -391,7 +386,7 @@ impl History {
         self.collect_history_soon(io);
     }
 
-    fn collect_history_soon(&mut self, io: &mut Io) {
+    pub(super) fn collect_history_soon(&mut self, io: &mut Io) {
         if !core::mem::replace(&mut self.is_due, true) {
             io.set_timer_in(NEXT, Timer::History);
         }
@@ -404,6 +399,7 @@ impl History {
         if io.journal.failure().is_some() || io.journal.is_full() {
             return;
         }
+        self.keep_late_versions(io, policies);
         if !self.walks && self.next_walk <= io.now {
             self.begin_walk(io);
         }
@@ -415,7 +411,8 @@ impl History {
                 return drop(io.store_broke(error));
             }
         }
-        if self.exceeds(io.config.history_bytes_max) || self.walks {
+        if self.exceeds(io.config.history_bytes_max) || self.walks || !self.late_versions.is_empty()
+        {
             self.collect_history_soon(io);
         }
     }
@@ -441,7 +438,7 @@ impl History {
         let page = aged(self.reached.as_deref(), io)?;
         let is_last = page.is_empty();
         for (record, aged) in page {
-            if let Some(aged) = aged {
+            if let Some(aged) = aged.filter(|it| !self.is_dropped(&it.at, it.deleted.into())) {
                 match has_ended(&aged.key, aged.at.until_ms) {
                     true => self.drop_past(&aged, io),
                     false => {
@@ -493,15 +490,33 @@ impl History {
         Ok(())
     }
 
+    /// Drops a state. The next step of the collection waits until this is durable.
     pub(super) fn drop_past(&mut self, aged: &AgedState, io: &mut Io) {
+        self.drop_records(aged, io);
+        self.batch = io.journal.latest();
+    }
+
+    /// Whether the state of this class is dropped, although the store may still return it.
+    pub(super) fn is_dropped(&self, at: &At, class: u8) -> bool {
+        let mut batches = self.dropped.values();
+        batches.any(|entries| entries.contains(&at.aged_key(class)))
+    }
+
+    /// Whether the state of a key with an account keeps the contents of long files.
+    pub(super) fn has_contents(aged: &AgedState, io: &Io) -> bool {
+        let weight = stored_weight(&aged.key, &aged.at.aged_key(aged.deleted.into()), io);
+        weight.is_some_and(|it| it.remains > 0)
+    }
+
+    pub(super) fn drop_records(&mut self, aged: &AgedState, io: &mut Io) {
         let AgedState { at, deleted, .. } = *aged;
-        if io.journal.is_durable(self.batch) {
-            self.credited.clear();
+        self.dropped.retain(|it, _| !io.journal.is_durable(*it));
+        if self.is_dropped(&at, deleted.into()) {
+            return;
         }
+
         let entry = at.aged_key(deleted.into());
-        if let Some(weight) = stored_weight(&aged.key, &entry, io)
-            && self.credited.insert(entry.clone())
-        {
+        if let Some(weight) = stored_weight(&aged.key, &entry, io) {
             self.note_weight(&aged.key, &entry, Weight::default() - weight, io);
         }
         let journal = &mut io.journal;
@@ -510,7 +525,8 @@ impl History {
         if usize::try_from(aged.bytes).is_ok_and(|bytes| bytes > SHORT_BYTES) {
             journal.delete(Space::Meta, at.object_key());
         }
-        self.batch = journal.delete(Space::Meta, at.aged_key(deleted.into()));
+        let batch = journal.delete(Space::Meta, entry.clone());
+        self.dropped.entry(batch).or_default().insert(entry);
         let bytes = u64::from(aged.bytes);
         if self.has_passed(&at.aged_key(deleted.into())) {
             self.counted = self.counted.saturating_sub(bytes);
@@ -570,28 +586,15 @@ fn superseded_ms(state: &Object, day_ms: u64) -> u64 {
     }
 }
 
-/// The pace at which overwritten states of an object are kept.
-fn pace_of(entry: &CachedObject) -> KeptPace {
-    let is_short = entry.encoded_bytes() <= SHORT_BYTES;
-    match is_short && !has_parts(&entry.object) {
-        true => KeptPace::SHORT,
-        false => KeptPace::LONG,
-    }
-}
-
 /// The size of the state that a removal may have to keep for its outlines, even on a full disk.
 pub(crate) fn outlined_bytes(entry: &CachedObject) -> usize {
     let (bytes, next) = (entry.encoded_bytes(), entry.next_kept);
-    let is_kept = may_outline(entry) && (next.is_outlined || !next.is_known);
+    let is_kept = may_outline(&entry.object, bytes) && (next.is_outlined || !next.is_known);
     if is_kept && bytes as u64 <= OUTLINED_BYTES_MAX {
         bytes
     } else {
         0
     }
-}
-
-fn may_outline(entry: &CachedObject) -> bool {
-    entry.encoded_bytes() > SHORT_BYTES && has_parts(&entry.object)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Superseded states of keys, which can be restored for a while.
 //!
 //! 1. Before a replica merges a deletion or an overwrite, it adds the previous state to the same
-//!    batch ([`keeping`]). So does the writer of a late renewal ([`renewals`]).
+//!    batch ([`keeping`]), if its [`verdict`] says so. So does the writer of a late renewal
+//!    ([`renewals`]). Later states thin out the [`staggered`] ones.
 //! 2. Each replica answers queries from its own records ([`reading`]), and the coordinator merges
 //!    the answers.
 //! 3. States are collected when the retention time of their namespace ends, or when all of them
@@ -13,13 +14,21 @@
 pub(crate) mod effects;
 pub(crate) mod keeping;
 pub(crate) mod late_renewals;
+mod late_versions;
 mod lately_kept;
 pub(crate) mod log;
 #[cfg(test)]
 mod log_tests;
+mod originals;
+mod pending;
 pub(crate) mod reading;
 pub(crate) mod renewals;
 mod segment;
+mod staggered;
+#[cfg(test)]
+mod staggered_tests;
 mod state;
 #[cfg(test)]
 mod tests;
+mod thinning;
+pub(crate) mod verdict;

@@ -69,6 +69,7 @@ impl History {
                 holdings,
             )?,
             HistoryOf::Purge { key } if io.journal.failure().is_none() => {
+                self.drop_unstored(|it| it == key);
                 let logged = self.log.purge(key, io)?;
                 let purged = logged.removed + self.purge_separate(key, io)?;
                 if logged.is_partial {
@@ -81,6 +82,19 @@ impl History {
             }
             HistoryOf::Purge { .. } => return Ok(None),
         }))
+    }
+
+    /// Returns the latest stored state of a key.
+    pub(crate) fn last_state(&self, key: &Key, io: &Io) -> Option<Object> {
+        let mut last = None;
+        let look = |at, past: Option<PastRecord>| {
+            last = past.map(|it| (at, it.object));
+            false
+        };
+        each_past(key, &self.log, look, io).ok()?;
+
+        let (at, inline) = last?;
+        Object::decode(&object_of(&at, inline, io).ok()?, &Limits::LOCAL).ok()
     }
 
     /// Deletes the separate states of a key, and returns their number.
@@ -120,7 +134,7 @@ impl History {
 }
 
 /// Calls `look` for each superseded state of a key, the latest first, until it returns false.
-fn each_past(
+pub(super) fn each_past(
     key: &Key,
     log: &StateLog,
     mut look: impl FnMut(At, Option<PastRecord>) -> bool,
@@ -209,16 +223,22 @@ fn version_here_of(
     if let Some((at, mut past)) = found {
         if !past.outline.is_empty() {
             past.object = fill_outline(&past, at, long, io)?.unwrap_or_default();
-        } else if past.object.is_empty() {
-            past.object = io
-                .store()
-                .get(Space::Meta, &at.object_key())?
-                .unwrap_or_default();
+        } else {
+            past.object = object_of(&at, core::mem::take(&mut past.object), io)?;
         }
         page.versions
             .extend((!past.object.is_empty()).then(|| past.version(at)));
     }
     Ok(page)
+}
+
+/// Returns the encoded object of a state. A long object is not `inline` in its record.
+pub(super) fn object_of(at: &At, inline: Vec<u8>, io: &Io) -> Result<Vec<u8>, ReadStore> {
+    if !inline.is_empty() {
+        return Ok(inline);
+    }
+    let long = io.store().get(Space::Meta, &at.object_key())?;
+    Ok(long.unwrap_or_default())
 }
 
 /// Returns the encoded state of an outline. Its values are in the next of the `long` states, or in

@@ -56,9 +56,6 @@ const CHUNKS_MAX: u16 = 2_048;
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
 const SEGMENTS_MIN: u64 = 64;
 
-/// The longest object in the log. Beside a longer object, records of its own cost little.
-const OBJECT_BYTES_MAX: usize = 4 << 10;
-
 impl Segment {
     pub(super) fn of(chunks: &BTreeMap<u16, Vec<u8>>) -> Self {
         let mut segment = Self::default();
@@ -156,10 +153,9 @@ impl ChunkId {
 }
 
 impl<'a> LoggedState<'a> {
-    /// Returns `None` for a state with records of its own: a deleted or long state, or a long file.
+    /// Returns `None` for a state with records of its own.
     pub(super) fn new(key: &'a Key, at: At, past: &'a PastRecord) -> Option<Self> {
-        let is_short = past.bytes as usize <= OBJECT_BYTES_MAX && past.content_bytes == 0;
-        (is_short && !past.deleted).then(|| Self {
+        past.suits_log().then(|| Self {
             namespace: key.namespace(),
             name: key.name(),
             until_ms: at.until_ms,

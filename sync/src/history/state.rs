@@ -66,6 +66,12 @@ impl PastRecord {
         weigh(key.name(), stored)
     }
 
+    /// Whether the log takes the state. A deleted or long state, and a long file, have records of
+    /// their own.
+    pub(super) const fn suits_log(&self) -> bool {
+        self.bytes as usize <= LOGGED_BYTES_MAX && self.content_bytes == 0 && !self.deleted
+    }
+
     /// Records that this is the last kept state of a counter or collection.
     pub(super) fn note_in(&self, next: &mut NextKept) {
         next.is_outlined = !self.outline.is_empty();
@@ -82,6 +88,9 @@ pub(super) struct At {
     /// The first bytes of the digest of its version.
     pub(super) id: u64,
 }
+
+/// The longest object in the log. Beside a longer object, records of its own cost little.
+const LOGGED_BYTES_MAX: usize = 4 << 10;
 
 /// Disk space that a state takes in addition to its object and twice its name.
 const RECORD_BYTES: usize = 200;

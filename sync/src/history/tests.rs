@@ -12,7 +12,7 @@ pub(super) fn at_minute(here: &mut TestNode, minute: u64) {
     at_second(here, 60 * minute);
 }
 
-fn at_second(here: &mut TestNode, second: u64) {
+pub(super) fn at_second(here: &mut TestNode, second: u64) {
     here.outputs();
     let now = meshwork_membership::Time(1_000_000) + Duration::from_secs(second);
     here.node.io.look_at_clock(now, WALL_MS + second * 1_000);

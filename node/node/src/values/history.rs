@@ -14,9 +14,6 @@ use crate::driver::NodeRequest;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::{ChangeError, NodeId};
 
-/// The history treats a register as long if it has 16 KiB with its deltas, which can double its size.
-const OVERWRITTEN_BYTES_MAX: usize = 8 << 10;
-
 /// How to treat the present value of a key when an earlier one is restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PresentValue {
@@ -24,7 +21,7 @@ pub enum PresentValue {
     Stays,
     /// Replace the present value. It becomes a superseded value that can be restored as well.
     ///
-    /// Any value but a short register is first deleted by a write of its own, so the key is briefly
+    /// Any value but a register is first deleted by a write of its own, so the key is briefly
     /// empty, and stays so if the restoration fails.
     IsReplaced,
 }
@@ -250,7 +247,7 @@ impl Mesh {
         })
     }
 
-    /// Deletes a value that the history keeps only once an hour if it is overwritten.
+    /// Deletes a value that the history keeps only once an hour if it is edited.
     async fn delete_for_history(
         &self,
         key: &Key,
@@ -261,8 +258,7 @@ impl Mesh {
             let has_parts = object
                 .shown_values()
                 .any(|it| !matches!(it.kind(), Kind::Register | Kind::Fenced));
-            match has_parts || object.shows_value() && object.encode().len() > OVERWRITTEN_BYTES_MAX
-            {
+            match has_parts {
                 true => draft.apply(&Op::Delete).map(drop),
                 false => Ok(()),
             }
