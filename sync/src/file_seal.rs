@@ -23,6 +23,56 @@ pub fn file_body<'a>(key: &Key, value: &'a [u8]) -> Option<&'a [u8]> {
     (*found == seal(key, body)).then_some(body)
 }
 
+/// The content of a short file, within some encoded bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InlineContent<'a> {
+    /// The place of its first byte.
+    pub(crate) at: usize,
+    /// The hash that the value states.
+    pub(crate) hash: [u8; 32],
+    pub(crate) bytes: &'a [u8],
+}
+
+/// The first fields of a body: hash, length, time, executable bit, media type and kind of content.
+type BodyHead<'a> = ([u8; 32], u64, i64, bool, &'a str, u32);
+
+/// The kind of a content that is part of the value, and its greatest length.
+const INLINE: u32 = 0;
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+impl InlineContent<'_> {
+    pub(crate) fn is_intact(&self) -> bool {
+        blake3::hash(self.bytes) == self.hash
+    }
+}
+
+/// Finds the contents of short files in a value, an object or a message, which all store the bytes
+/// of values unchanged.
+pub(crate) fn inline_contents(encoded: &[u8]) -> impl Iterator<Item = InlineContent<'_>> {
+    let mut rest = encoded;
+    core::iter::from_fn(move || {
+        loop {
+            let begin = rest.windows(MARK.len()).position(|it| it == MARK)?;
+            rest = rest.get(begin + MARK.len()..)?;
+            if let Some((hash, bytes, behind)) = parse_inline(rest) {
+                rest = behind;
+                let at = encoded.len() - behind.len() - bytes.len();
+                return Some(InlineContent { at, hash, bytes });
+            }
+        }
+    })
+}
+
+/// Parses the bytes behind a mark. Returns the stated hash, the content, and the bytes behind it.
+fn parse_inline(marked: &[u8]) -> Option<([u8; 32], &[u8], &[u8])> {
+    let body = marked.strip_prefix(&[FILE_VERSION])?.get(SEAL_BYTES..)?;
+    let ((hash, .., kind), rest) = postcard::take_from_bytes::<BodyHead<'_>>(body).ok()?;
+    (kind == INLINE).then_some(())?;
+
+    let (content, behind) = postcard::take_from_bytes::<&[u8]>(rest).ok()?;
+    (content.len() <= INLINE_BYTES_MAX).then_some((hash, content, behind))
+}
+
 fn seal(key: &Key, body: &[u8]) -> [u8; SEAL_BYTES] {
     let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
     // A namespace has no slash, so the parts cannot be divided in another way.

@@ -12,7 +12,7 @@ pub struct Terms {
 impl Terms {
     /// The terms of a peer that runs this release.
     pub const NEWEST: Self = Self {
-        version: Self::V6,
+        version: Self::V7,
         message_bytes_max: usize::MAX,
     };
 
@@ -43,6 +43,9 @@ impl Terms {
 
     /// The first protocol version in which mirrors sync with their neighbours.
     pub const V6: u16 = 6;
+
+    /// The first protocol version in which messages omit the contents of moved files.
+    pub const V7: u16 = 7;
 
     /// Whether the peer understands a version of the protocol.
     #[must_use]
