@@ -7,7 +7,7 @@ use meshwork_crdt::Hlc;
 
 use crate::key::{InvalidKey, Key, Prefix};
 use crate::message::policy::{Policy, is_own};
-use crate::policy::erasures::{ErasureState, Erasures, record_of};
+use crate::policy::erasures::{ERASED_IN_PART, ErasureState, Erasures, record_of};
 use crate::policy::token_ends::ERASURES_MAX;
 use crate::policy::{Administration, Policies};
 use crate::request::StoreFailure;
@@ -85,7 +85,13 @@ impl Administration<'_> {
         }
         if policies.erasures().state(path) != state {
             self.io.check_reserve(0)?;
-            let value = [&[state as u8], path.as_bytes()].concat();
+
+            let spares_projects = policies.erasures().owners().has_given(path);
+            let stored = match state {
+                ErasureState::Erased if spares_projects => ERASED_IN_PART,
+                ErasureState::Erased | ErasureState::Reopening | ErasureState::Open => state as u8,
+            };
+            let value = [&[stored], path.as_bytes()].concat();
             let record = policies
                 .policy(&name)
                 .with(Policy::ERASURE, Hlc::default(), value);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::key::Key;
 use crate::message::policy::Policy;
+use crate::project_owners::ProjectOwners;
 
 /// The states of all paths that were ever erased.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +17,8 @@ pub struct Erasures {
     /// Each state with the hash of its record.
     paths: BTreeMap<String, (ErasureState, u64)>,
     digest: u64,
+    /// A project is erased with its owner, and not with its creator.
+    owners: ProjectOwners,
 }
 
 /// The state of a path. Of concurrent changes, the greater one counts.
@@ -29,6 +32,10 @@ pub enum ErasureState {
 }
 
 pub(super) const ERASURE_RECORD: &str = "meshwork.z.";
+
+/// The stored state of an erased home with projects that were handed over. Release 0.3.0 would erase
+/// these projects on all nodes. It ignores this state, and so never confirms the erasure.
+pub(super) const ERASED_IN_PART: u8 = 3;
 
 impl Policy {
     /// One byte with the [`ErasureState`], followed by the path.
@@ -61,16 +68,26 @@ impl Erasures {
             return None;
         }
         let whole = [namespace.as_bytes(), b"/", name].concat();
+        let handover = self.owners.handover_of(&whole);
+
         let mut end = 0;
-        whole
-            .split_inclusive(|byte| *byte == b'/')
-            .find_map(|part| {
-                end += part.len();
-                let (path, (state, _)) = self
-                    .paths
-                    .get_key_value(str::from_utf8(whole.get(..end)?).ok()?)?;
-                (*state >= least).then_some(path.as_str())
-            })
+        let mut parts = whole.split_inclusive(|byte| *byte == b'/');
+        parts.find_map(|part| {
+            end += part.len();
+            let above = str::from_utf8(whole.get(..end)?).ok()?;
+            let moved = handover.filter(|it| it.creator == above);
+            let above = moved.map_or(above, |it| it.owner);
+            let (path, (state, _)) = self.paths.get_key_value(above)?;
+            (*state >= least).then_some(path.as_str())
+        })
+    }
+
+    pub(super) const fn owners(&self) -> &ProjectOwners {
+        &self.owners
+    }
+
+    pub(super) fn set_owner(self: &mut Arc<Self>, project: &str, home: &str) {
+        Arc::make_mut(self).owners.set(project, home);
     }
 
     /// Takes in a changed record. Returns `None` if it is no erasure.
@@ -84,6 +101,8 @@ impl Erasures {
         let states = [
             ErasureState::Open,
             ErasureState::Reopening,
+            ErasureState::Erased,
+            // See `ERASED_IN_PART`.
             ErasureState::Erased,
         ];
         let state = *states.get(usize::from(*state))?;

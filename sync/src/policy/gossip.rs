@@ -12,12 +12,16 @@ use crate::key::Key;
 use crate::message::Message;
 use crate::message::policy::Policy;
 use crate::policy::erasures::{self, ERASURE_RECORD, ErasureState};
-use crate::policy::namespaces::{KEPT_FOR, LINK_RECORD, QUOTA_RECORD, SCHEMA_RECORD};
+use crate::policy::namespaces::{
+    KEPT_FOR, LINK_RECORD, OWNER_RECORD, QUOTA_RECORD, SCHEMA_RECORD, handover_in,
+};
+use crate::policy::quotas::rule_in;
 use crate::policy::removed_members::LIST_RECORD;
 use crate::policy::retention::COLLECTS_GRANTS;
 use crate::policy::rights::{is_of_member, record_of};
 use crate::policy::token_ends::{
-    ERASURES_MAX, LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, RECORDS_MAX, REVOKED_MAX,
+    ERASURES_MAX, LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, OWNERS_MAX, QUOTAS_MAX, RECORDS_MAX,
+    REVOKED_MAX,
 };
 use crate::policy::tokens::{FORGOTTEN_AFTER_MS, is_token};
 use crate::policy::{Administration, Policies};
@@ -78,8 +82,14 @@ impl Policies {
             self.rights.revision += 1;
             io.add_task(Task::Erase);
         }
-        if name.starts_with(QUOTA_RECORD) {
-            io.ledger.set_rules(self.quota_rules());
+        if name.starts_with(QUOTA_RECORD)
+            && let Some(rule) = rule_in(&known)
+        {
+            io.ledger.set_rule(rule, io.journal.latest());
+        }
+        if let Some((project, home)) = handover_in(&name, &known) {
+            self.namespaces.erasures.set_owner(&project, &home);
+            io.ledger.owners.set(&project, &home);
         }
         if was_gathered || known.is_gathered() {
             io.add_task(Task::AssignMirrors);
@@ -253,6 +263,12 @@ impl Policies {
         if name.starts_with(ERASURE_RECORD) {
             return self.namespaces.erasure_records < ERASURES_MAX;
         }
+        if name.starts_with(QUOTA_RECORD) {
+            return self.namespaces.quota_records < QUOTAS_MAX;
+        }
+        if name.starts_with(OWNER_RECORD) {
+            return self.namespaces.owner_records < OWNERS_MAX;
+        }
         let lists = self.namespaces.named(LIST_RECORD).count();
         if name.starts_with(LIST_RECORD) {
             return lists < LISTS_MAX;
@@ -260,7 +276,9 @@ impl Policies {
         let stored = self.namespaces.len()
             - self.namespaces.members
             - lists
-            - self.namespaces.erasure_records;
+            - self.namespaces.erasure_records
+            - self.namespaces.quota_records
+            - self.namespaces.owner_records;
         if stored < RECORDS_MAX {
             return true;
         }

@@ -118,6 +118,8 @@ impl Policies {
         let may = match message {
             // The items in these messages are checked one by one, or the messages can do no harm.
             Message::Push { .. }
+            | Message::Abridged(_)
+            | Message::AskOriginal { .. }
             | Message::PushAck { .. }
             | Message::AskNeighbors
             | Message::Mirror(_)

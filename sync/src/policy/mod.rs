@@ -19,6 +19,7 @@ pub(crate) mod enrolments;
 pub(crate) mod erasing;
 pub(crate) mod erasures;
 pub(crate) mod gossip;
+pub(crate) mod handovers;
 pub(crate) mod members;
 pub(crate) mod mesh_keys;
 pub(crate) mod mesh_links;

@@ -34,6 +34,9 @@ pub(super) struct Namespaces {
     pub(super) members: usize,
     /// The number of records of erased paths.
     pub(super) erasure_records: usize,
+    /// The same for quotas, and for the owners of projects.
+    pub(super) quota_records: usize,
+    pub(super) owner_records: usize,
     pub(super) erasures: Arc<Erasures>,
     /// Grows with every change of the definition of a view.
     pub(super) views_revision: u64,
@@ -53,6 +56,9 @@ impl Namespaces {
         for (name, policy) in found.iter().filter_map(read) {
             namespaces.ends.note(&name, &policy);
             namespaces.erasures.note(&name, &policy);
+            if let Some((project, home)) = handover_in(&name, &policy) {
+                namespaces.erasures.set_owner(&project, &home);
+            }
             *namespaces.entry(name) = policy;
         }
         Ok(namespaces)
@@ -64,6 +70,8 @@ impl Namespaces {
         self.records.entry(name).or_insert_with_key(|name| {
             self.members += usize::from(is_of_member(name));
             self.erasure_records += usize::from(name.starts_with(ERASURE_RECORD));
+            self.quota_records += usize::from(name.starts_with(QUOTA_RECORD));
+            self.owner_records += usize::from(name.starts_with(OWNER_RECORD));
             Policy::default()
         })
     }
@@ -158,6 +166,14 @@ impl Policies {
         known.unwrap_or(KEPT_FOR)
     }
 
+    /// Whether superseded states of a key are kept at all.
+    pub(crate) fn keeps_history(&self, key: &Key) -> bool {
+        let namespace = key.namespace();
+        !crate::message::policy::is_own(namespace)
+            && !self.is_erased(key)
+            && !self.history(namespace).is_zero()
+    }
+
     /// The namespaces that have an SQL view, each with its definition.
     pub fn views(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let records = self.namespaces.records.iter();
@@ -197,6 +213,23 @@ pub(super) const LINK_RECORD: &str = "meshwork.link.";
 
 /// The prefix of the names of quotas' records.
 pub(super) const QUOTA_RECORD: &str = "meshwork.quota.";
+
+/// The prefix of the records of projects' owners. They sort before those of erasures, so that a
+/// returning member learns of a handover before it erases the creator.
+pub(super) const OWNER_RECORD: &str = "meshwork.owner.";
+
+impl Policy {
+    /// A project, and the home of its owner.
+    pub(super) const OWNER: u16 = 31;
+}
+
+/// Returns the project and the home of its owner, if this is the record of a handover.
+pub(super) fn handover_in(name: &str, record: &Policy) -> Option<(String, String)> {
+    if !name.starts_with(OWNER_RECORD) {
+        return None;
+    }
+    records::decode(record.said(Policy::OWNER)?).ok()
+}
 
 /// The prefix of the names of schemas' records.
 pub(super) const SCHEMA_RECORD: &str = "meshwork.schema.";

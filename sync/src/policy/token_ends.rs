@@ -46,9 +46,13 @@ pub(super) const LISTS_MAX: usize = 512;
 /// Maximum number of records of erased paths.
 pub(super) const ERASURES_MAX: usize = 32_768;
 
+/// Maximum number of records of quotas, and of projects that were handed over.
+pub(super) const QUOTAS_MAX: usize = 65_536;
+pub(super) const OWNERS_MAX: usize = 65_536;
+
 /// Maximum number of stored records of all kinds.
 pub(super) const STORED_MAX: usize =
-    RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX + LISTS_MAX + ERASURES_MAX;
+    RECORDS_MAX + REVOKED_MAX + MEMBERS_MAX + LISTS_MAX + ERASURES_MAX + QUOTAS_MAX + OWNERS_MAX;
 
 impl TokenEnds {
     /// Updates the expiry after a record has changed.

@@ -64,7 +64,7 @@ impl QuotaKind {
         match self {
             Self::Bytes => "bytes: delete some data, or ask the operator for a larger quota",
             Self::History => {
-                "bytes with history and unfinished uploads: purge changed, moved or deleted files with DELETE /v1/versions/KEY (GET /v1/deleted?prefix=PREFIX lists the former names), or ask the operator for a larger quota"
+                "bytes with history and unfinished uploads: try again later, or ask the operator for a larger quota"
             }
             Self::SharedBytes => "bytes of new shared data: delete some, or try again tomorrow",
             Self::Keys => "keys: delete some, or ask the operator for a larger quota",

@@ -6,21 +6,26 @@ use meshwork_dht::{Partitions, Position};
 use meshwork_membership::{NodeId, Time};
 
 use crate::key::Key;
+use crate::project_owners::ProjectOwners;
+use crate::quota::folder_count::FolderCount;
 use crate::quota::rules::{QuotaRule, is_home, project_of};
+use crate::quota::table::QuotaTable;
 use crate::quota::weight::Weight;
 
 /// The accounts, as this node knows them. Without rules, it counts nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Rules with fewer names in braces come first, and override later rules for the same account.
-    pub(crate) rules: Vec<QuotaRule>,
-    /// The accounts by prefix. A project without a rule has an account for its keys alone.
+    pub(crate) rules: QuotaTable,
+    pub(crate) owners: ProjectOwners,
+    /// The accounts by prefix. Each project below an account has one, too.
     pub(super) accounts: BTreeMap<Vec<u8>, Account>,
     /// The partitions of this node at the beginning of the last count.
     pub(crate) placed: Partitions,
     /// The number of replicas of a partition.
     pub(crate) copies: i64,
     pub(crate) count: CountProgress,
+    /// The new accounts that are being counted by themselves.
+    pub(crate) folder_counts: BTreeMap<Vec<u8>, FolderCount>,
     /// For each peer that follows this ledger, the accounts with unreported changes.
     pub(crate) followers: BTreeMap<NodeId, BTreeSet<Vec<u8>>>,
     /// The accounts that have changed since the followers were last given their work.
@@ -104,33 +109,70 @@ impl Account {
 }
 
 impl Ledger {
-    pub(crate) fn set_rules(&mut self, mut rules: Vec<QuotaRule>) {
-        rules.sort_by_key(|it| it.pieces.len());
-        if rules
-            .iter()
-            .map(|it| &it.pieces)
-            .ne(self.rules.iter().map(|it| &it.pieces))
-        {
+    /// Takes over the stored settings at a start.
+    pub(crate) fn begin(&mut self, rules: impl Iterator<Item = QuotaRule>, owners: ProjectOwners) {
+        self.owners = owners;
+        rules.for_each(|it| self.rules.set(it));
+        if !self.rules.is_empty() {
             (self.count, self.has_work) = (CountProgress::Due, true);
         }
-        self.rules = rules;
+    }
+
+    /// Adds, changes or removes a rule. `batch` has the latest changes of the store.
+    pub(crate) fn set_rule(&mut self, rule: QuotaRule, batch: u64) {
+        let has_same_accounts = self.rules.contains(&rule) == rule.has_effect();
+        let folder = rule.is_folder().then(|| rule.pattern.clone().into_bytes());
+        let was_counted = folder.as_ref().is_some_and(|it| self.has_sums(it));
+        self.rules.set(rule);
+
+        let is_counted = folder.as_ref().is_some_and(|it| self.has_sums(it));
+        if has_same_accounts || was_counted && is_counted {
+            return;
+        }
+
+        self.has_work = true;
+        let Some(folder) = folder.filter(|_| self.count == CountProgress::Done) else {
+            self.count = CountProgress::Due;
+            return;
+        };
+        self.reset(&folder);
+        self.folder_counts.remove(&folder);
+        if is_counted {
+            self.folder_counts.insert(folder, FolderCount::new(batch));
+        }
+    }
+
+    /// Whether a folder has an account, by a rule or as a project.
+    pub(super) fn has_sums(&self, folder: &[u8]) -> bool {
+        let mut accounts = self.rules.accounts_of(folder).into_iter();
+        accounts.any(|it| it == folder || project_of(it, folder) == Some(folder))
+    }
+
+    /// Drops this node's sums of an account, and of the projects that it counts.
+    fn reset(&mut self, account: &[u8]) {
+        let below = self.below(account).map(|it| it.0);
+        let projects = below.filter(|it| self.ruleless_project(account, it) == Some(it));
+        let prefixes = Vec::from_iter(projects.chain([account]).map(<[u8]>::to_vec));
+
+        for prefix in prefixes {
+            for column in [Column::Placed, Column::Stray, Column::Past] {
+                self.update(&prefix, column, |_| Weight::default());
+            }
+        }
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.count != CountProgress::Done || !self.folder_counts.is_empty()
     }
 
     /// Whether a rule concerns the namespace of a key.
     pub(crate) fn covers(&self, key: &Key) -> bool {
-        let mut rests = self
-            .rules
-            .iter()
-            .filter_map(|it| it.pattern.strip_prefix(key.namespace()));
-        rests.any(|it| it.starts_with('/'))
+        self.rules.covers(key.namespace())
     }
 
     /// Records the change of an object.
     pub(crate) fn note(&mut self, key: &Key, position: &Position, change: Weight) {
-        match self.placed.contains(position.partition()) {
-            true => self.add(key, Column::Placed, change),
-            false => self.add(key, Column::Stray, change),
-        }
+        self.add(key, self.column_of(position), change);
         if matches!(self.count, CountProgress::Reached(Some(reached)) if *position <= reached) {
             self.count_object(key, position, change);
         }
@@ -148,20 +190,40 @@ impl Ledger {
         if change.is_zero() || !self.covers(key) {
             return;
         }
-        let (path, rules) = (path_of(key), core::mem::take(&mut self.rules));
-        for account in accounts_of(&rules, &path) {
-            self.update(account, column, |sum| sum + change);
-            if let Some(project) = project_of(account, &path)
-                && change.keys != 0
-                && accounts_of(&rules, &path).all(|it| it != project)
-            {
-                self.update(project, column, |sum| Weight {
-                    keys: sum.keys + change.keys,
-                    ..sum
-                });
+
+        let path = path_of(key);
+        let is_object = matches!(column, Column::Placed | Column::Stray);
+        for account in self.rules.accounts_of(&path) {
+            let count = self.folder_counts.get_mut(account).filter(|_| is_object);
+            if !count.is_some_and(|it| it.defers(key)) {
+                self.add_to(account, &path, column, change);
             }
         }
-        self.rules = rules;
+    }
+
+    /// Adds an object that the count of one folder has reached.
+    pub(crate) fn count_in(&mut self, folder: &[u8], key: &Key, weight: Weight) {
+        let column = self.column_of(&key.position());
+        self.add_to(folder, &path_of(key), column, weight);
+    }
+
+    fn add_to(&mut self, account: &[u8], path: &[u8], column: Column, change: Weight) {
+        self.update(account, column, |sum| sum + change);
+        if let Some(project) = self.ruleless_project(account, path) {
+            self.update(project, column, |sum| sum + change);
+        }
+    }
+
+    /// Returns the project of a path below an account, unless a rule counts it anyway.
+    fn ruleless_project<'a>(&self, account: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
+        project_of(account, path).filter(|it| !self.rules.has_account(it))
+    }
+
+    fn column_of(&self, position: &Position) -> Column {
+        match self.placed.contains(position.partition()) {
+            true => Column::Placed,
+            false => Column::Stray,
+        }
     }
 
     pub(crate) fn update(
@@ -230,11 +292,28 @@ impl Ledger {
             .unwrap_or_default()
     }
 
+    /// Returns the usage of an account. A project counts for its present owner.
     pub(super) fn total(&self, prefix: &[u8]) -> Weight {
-        self.accounts
-            .get(prefix)
-            .map(|it| it.total(self.copies))
-            .unwrap_or_default()
+        let stored = |prefix: &[u8]| {
+            let account = self.accounts.get(prefix);
+            account.map(|it| it.total(self.copies)).unwrap_or_default()
+        };
+        let Some(home) = self.as_home(prefix) else {
+            return stored(prefix);
+        };
+
+        let received = self.owners.received_by(home);
+        let sum = received.fold(stored(prefix), |sum, it| sum + stored(it.as_bytes()));
+        let given = self.owners.given_by(home);
+        given.fold(sum, |sum, it| sum - stored(it.as_bytes()))
+    }
+
+    /// Returns a prefix as text if it is a home, which a handover may concern.
+    fn as_home<'a>(&self, prefix: &'a [u8]) -> Option<&'a str> {
+        if self.owners.is_empty() || !is_home(prefix) {
+            return None;
+        }
+        str::from_utf8(prefix).ok()
     }
 
     pub(super) fn below<'a>(
@@ -248,26 +327,22 @@ impl Ledger {
 
     /// The number of projects with a key, if the account is that of an owner.
     pub(super) fn projects(&self, account: &[u8]) -> Option<u64> {
+        if !is_home(account) {
+            return None;
+        }
+
         let is_project =
             |it: &(&[u8], Weight)| it.1.keys > 0 && project_of(account, it.0) == Some(it.0);
-        is_home(account).then(|| self.below(account).filter(is_project).count() as u64)
+        let created = self.below(account).filter(is_project);
+        let own = created.filter(|it| self.owners.handover_of(it.0).is_none());
+
+        let home = self.as_home(account).into_iter();
+        let received = home.flat_map(|it| self.owners.received_by(it));
+        let received = received.filter(|it| self.total(it.as_bytes()).keys > 0);
+        Some((own.count() + received.count()) as u64)
     }
 }
 
 pub(super) fn path_of(key: &Key) -> Vec<u8> {
     [key.namespace().as_bytes(), b"/", key.name()].concat()
-}
-
-/// Returns each account of a path once.
-pub(super) fn accounts_of<'a>(
-    rules: &'a [QuotaRule],
-    path: &'a [u8],
-) -> impl Iterator<Item = &'a [u8]> {
-    rules.iter().enumerate().filter_map(move |(at, rule)| {
-        let account = rule.account_of(path)?;
-        let mut earlier = rules.iter().take(at);
-        earlier
-            .all(|it| it.account_of(path) != Some(account))
-            .then_some(account)
-    })
 }

@@ -8,7 +8,9 @@
 //!    keep copies apart.
 
 pub(crate) mod error;
+pub(crate) mod folder_count;
 pub(crate) mod ledger;
 pub(crate) mod rules;
+pub(crate) mod table;
 pub(crate) mod verdict;
 pub(crate) mod weight;

@@ -60,6 +60,22 @@ impl QuotaRule {
         is_home(self.pattern.as_bytes())
     }
 
+    /// Whether the rule has exactly one account, which is a folder.
+    pub fn is_folder(&self) -> bool {
+        self.pieces.len() == 1 && self.pattern.ends_with('/')
+    }
+
+    /// Whether nodes count the accounts of the rule.
+    pub fn has_effect(&self) -> bool {
+        self.is_granted || self.limits != QuotaLimits::default()
+    }
+
+    /// Returns a hash that ignores the names in braces.
+    pub(crate) fn id(&self) -> String {
+        let hash = blake3::hash(self.pieces.join("{}").as_bytes());
+        hash.to_hex().to_string()
+    }
+
     /// Whether an account may lie inside a folder.
     pub(super) fn reaches_below(&self, folder: &[u8]) -> bool {
         let mut parts = self.pattern.split_inclusive('/');
@@ -75,7 +91,7 @@ impl QuotaRule {
     }
 
     /// Returns the beginning of a path that matches the pattern.
-    pub(super) fn account_of<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
+    pub fn account_of<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
         let (first, others) = self.pieces.split_first()?;
         let mut rest = path.strip_prefix(first.as_bytes())?;
         for piece in others {

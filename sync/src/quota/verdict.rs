@@ -3,6 +3,7 @@
 
 use core::cmp::Reverse;
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshwork_membership::Time;
@@ -10,7 +11,7 @@ use meshwork_membership::Time;
 use crate::key::Key;
 use crate::message::policy::is_own;
 use crate::quota::error::{OverQuota, QuotaKind};
-use crate::quota::ledger::{Column, Ledger, accounts_of, path_of};
+use crate::quota::ledger::{Column, Ledger, path_of};
 use crate::quota::rules::{QuotaLimits, project_of};
 use crate::quota::weight::{Weight, signed, unsigned};
 use crate::violation::WriteCheck;
@@ -91,6 +92,15 @@ impl Ledger {
         verdict
     }
 
+    /// Whether [`admit_all`](Self::admit_all) would succeed. It counts nothing.
+    pub(crate) fn fits(&mut self, author: &Author, changes: Vec<(Key, Weight)>, free: u64) -> bool {
+        let shared = author.user().map(|it| (it, self.shared.get(it).copied()));
+        let fits = self.admit_all(author, changes, free).is_ok();
+        self.shared
+            .extend(shared.map(|it| (it.0.to_owned(), it.1.unwrap_or_default())));
+        fits
+    }
+
     /// Checks a change against the accounts of its key. Returns whether any of them limits its bytes.
     pub(crate) fn check(
         &mut self,
@@ -104,7 +114,8 @@ impl Ledger {
         }
         self.consult();
         let (path, mut is_limited) = (path_of(key), false);
-        for account in accounts_of(&self.rules, &path) {
+        for above in self.rules.accounts_of(&path) {
+            let account = self.payer(above, &path);
             let used = self.total(account);
             let limits = self.limits(account, used, author.user().map(|_| free));
             let check = |kind, max: Option<u64>, used: i64, added: i64| match max {
@@ -114,13 +125,6 @@ impl Ledger {
                 Some(_) | None => Ok(()),
             };
             let twice = limits.bytes.map(|it| it.saturating_mul(2));
-            // If the history has no room left, a deletion would not help.
-            check(
-                QuotaKind::History,
-                twice.filter(|_| used.remains > used.bytes),
-                used.with_remains(),
-                change.with_remains().min(1),
-            )?;
             check(QuotaKind::Bytes, limits.bytes, used.bytes, change.bytes)?;
             check(QuotaKind::Keys, limits.keys, used.keys, change.keys)?;
             check(
@@ -131,7 +135,7 @@ impl Ledger {
             )?;
             if change.keys > 0
                 && limits.projects.is_some()
-                && project_of(account, &path).is_some_and(|it| self.total(it).keys <= 0)
+                && project_of(above, &path).is_some_and(|it| self.total(it).keys <= 0)
             {
                 let projects = signed(self.projects(account).unwrap_or(0));
                 check(QuotaKind::Projects, limits.projects, projects, 1)?;
@@ -145,10 +149,12 @@ impl Ledger {
     pub(crate) fn admits_move(&mut self, keys: &[Key; 2], free: Option<u64>) -> bool {
         self.consult();
         let ([from, to], mut is_limited) = (keys.each_ref().map(path_of), false);
-        for account in accounts_of(&self.rules, &to) {
+        for above in self.rules.accounts_of(&to) {
+            let account = self.payer(above, &to);
+            let is_same = from.starts_with(above) && self.payer(above, &from) == account;
             let used = self.total(account);
             let limits = self.limits(account, used, free);
-            let is_new = project_of(account, &to).is_some_and(|it| self.total(it).keys <= 0);
+            let is_new = project_of(above, &to).is_some_and(|it| self.total(it).keys <= 0);
             let projects = signed(self.projects(account).unwrap_or(0)) + i64::from(is_new);
             let bounds = [
                 (limits.bytes, used.bytes.max(used.with_remains() / 2)),
@@ -156,13 +162,13 @@ impl Ledger {
                 (limits.projects, projects),
             ];
             for (max, used) in bounds {
-                if max.is_some_and(|max| unsigned(used) > max || !from.starts_with(account)) {
+                if max.is_some_and(|max| unsigned(used) > max || !is_same) {
                     return false;
                 }
                 is_limited |= max.is_some();
             }
         }
-        is_limited && !self.rules.iter().any(|it| it.reaches_below(&to))
+        is_limited && !self.rules.reaches_below(&to)
     }
 
     /// Counts bytes that a user adds or removes outside of all accounts.
@@ -209,14 +215,17 @@ impl Ledger {
         self.is_consulted = true;
     }
 
+    /// Returns the account that stands for `above` in a path: its owner's home, after a handover.
+    fn payer<'a>(&'a self, above: &'a [u8], path: &[u8]) -> &'a [u8] {
+        let handover = self.owners.handover_of(path);
+        let moved = handover.filter(|it| it.creator.as_bytes() == above);
+        moved.map_or(above, |it| it.owner.as_bytes())
+    }
+
     /// Returns the limits of an account. With the `free` space, they include the defaults.
     fn limits(&self, account: &[u8], used: Weight, free: Option<u64>) -> QuotaLimits {
         let (mut limits, mut is_granted) = (QuotaLimits::default(), false);
-        for rule in self
-            .rules
-            .iter()
-            .filter(|it| it.account_of(account) == Some(account))
-        {
+        for rule in self.rules.rules_of(account) {
             (limits, is_granted) = (limits.or(rule.limits), is_granted || rule.is_granted);
         }
         let defaults = free.filter(|_| is_granted).map(|free| QuotaLimits {
@@ -234,21 +243,31 @@ impl Ledger {
         free: u64,
         meets: impl Fn(Weight, i64) -> bool,
     ) -> bool {
-        self.covers(key)
-            && accounts_of(&self.rules, &path_of(key)).any(|account| {
-                let used = self.total(account);
-                let max = self.limits(account, used, Some(free)).bytes;
-                max.is_some_and(|max| meets(used, signed(max)))
-            })
+        if !self.covers(key) {
+            return false;
+        }
+
+        let path = path_of(key);
+        self.rules.accounts_of(&path).into_iter().any(|above| {
+            let account = self.payer(above, &path);
+            let used = self.total(account);
+            let max = self.limits(account, used, Some(free)).bytes;
+            max.is_some_and(|max| meets(used, signed(max)))
+        })
     }
 
     /// Returns the largest accounts below a prefix.
     pub(crate) fn largest(&self, prefix: &[u8], count: usize, free: u64) -> Vec<AccountUsage> {
-        let has_rule = |account: &[u8]| accounts_of(&self.rules, account).any(|it| it == account);
-        let mut found = Vec::from_iter(self.below(prefix).filter(|it| has_rule(it.0)));
-        if has_rule(prefix) && !self.accounts.contains_key(prefix) {
-            found.push((prefix, Weight::default()));
-        }
+        let mut accounts = BTreeSet::from_iter(self.below(prefix).map(|it| it.0));
+        let receivers = self.owners.receivers().map(String::as_bytes);
+        accounts.extend(receivers.filter(|it| it.starts_with(prefix)));
+        accounts.insert(prefix);
+
+        // A project without a quota of its own is listed only on request.
+        let is_listed =
+            |it: &&[u8]| self.rules.has_account(it) || *it == prefix && self.has_sums(it);
+        let accounts = accounts.into_iter().filter(is_listed);
+        let mut found = Vec::from_iter(accounts.map(|it| (it, self.total(it))));
         found.sort_by_key(|it| Reverse(it.1.with_remains()));
         let describe = |(account, used): (&[u8], Weight)| AccountUsage {
             prefix: String::from_utf8_lossy(account).into_owned(),

@@ -34,11 +34,14 @@ const KEY_BYTES: usize = 168;
 const SIBLING_BYTES: usize = 32;
 
 impl Weight {
-    /// Weighs an object. A register counts by its values, and other kinds by their `stored` size.
+    /// Weighs an object. Registers and records count by their values, and other kinds by their
+    /// `stored` size.
     pub(crate) fn of(key: &Key, object: &Object, stored: impl FnOnce() -> usize) -> Self {
         let (mut weight, fixed) = (Self::default(), KEY_BYTES + 2 * key.name().len());
         if object.has_value() {
-            let bytes = register_bytes(object).unwrap_or_else(stored);
+            let bytes = register_bytes(object)
+                .or_else(|| record_bytes(object))
+                .unwrap_or_else(stored);
             weight.bytes = signed(fixed + bytes).saturating_add(signed(content_bytes(object)));
             weight.keys = if is_bundle(key) {
                 signed(bundled_ids(key, object).len())
@@ -105,6 +108,15 @@ pub(crate) fn register_bytes(object: &Object) -> Option<usize> {
             .map(|it| SIBLING_BYTES + it.2.len())
             .sum(),
     )
+}
+
+/// The size of an updated record. Its manifest repeats the updated fields, which count only once.
+/// The manifest also keeps the names of removed fields, which must not be free.
+fn record_bytes(object: &Object) -> Option<usize> {
+    object.record_edits()?;
+    let siblings = object.as_register()?.siblings();
+    let values: usize = siblings.map(|it| SIBLING_BYTES + it.2.len()).sum();
+    Some(values.max(object.encode().len() / 2))
 }
 
 /// The size of the contents to which the files in an object refer.

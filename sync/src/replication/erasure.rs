@@ -106,6 +106,7 @@ impl Replication {
         if walk.segment < u64::MAX {
             let node = &mut self.node;
             let is_erased = |key: &Key, _| node.policies.is_erased(key);
+            node.history.drop_unstored(|key| is_erased(key, 0));
             let log = &mut node.history.log;
             if log
                 .sweep(&mut walk.segment, &is_erased, None, &mut node.io)?

@@ -8,14 +8,14 @@ use meshwork_crdt::Object;
 use meshwork_dht::Partition;
 use meshwork_membership::NodeId;
 
-use crate::coordinator::admission::{WeighedChange, judge_together, weigh};
+use crate::coordinator::admission::{WeighedChange, fit_together, judge_together, weigh};
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::Message;
 use crate::message::usage::{UsageMessage, UsageStep};
 use crate::quota::error::OverQuota;
 use crate::quota::ledger::{Column, CountProgress};
-use crate::quota::rules::QuotaRule;
+use crate::quota::table::QuotaTable;
 use crate::quota::verdict::{AccountUsage, Author};
 use crate::quota::weight::{Weight, signed};
 use crate::replication::Replication;
@@ -48,7 +48,7 @@ impl Replication {
     pub(super) fn plan_usage(&mut self) {
         let io = &mut self.node.io;
         if io.ledger.has_work && !core::mem::replace(&mut self.usage.has_timer, true) {
-            let is_counted = io.ledger.count == CountProgress::Done;
+            let is_counted = !io.ledger.is_counting();
             io.set_timer_in(
                 if is_counted {
                     REPORT_PAUSE
@@ -70,7 +70,7 @@ impl Replication {
         self.usage.has_timer = false;
         self.count_usage();
         let is_counted = self.is_counted();
-        self.node.io.ledger.has_work = self.node.io.ledger.count != CountProgress::Done;
+        self.node.io.ledger.has_work = self.node.io.ledger.is_counting();
         for peer in self.usage_sources() {
             self.usage.followed.entry(peer).or_insert_with(|| {
                 self.node
@@ -121,7 +121,12 @@ impl Replication {
             .map(|it| placement.held_by(it).len())
             .sum();
         ledger.copies = signed(held.div_ceil(Partition::COUNT));
-        if ledger.count == CountProgress::Due || ledger.placed != *node.holdings.placed() {
+        let lacks_names = !ledger.folder_counts.is_empty() && !node.storage.is_named();
+        if ledger.count == CountProgress::Due
+            || ledger.placed != *node.holdings.placed()
+            || lacks_names
+        {
+            ledger.folder_counts.clear();
             (ledger.placed, ledger.count) =
                 (node.holdings.placed().clone(), CountProgress::Reached(None));
             ledger.clear(Column::NextPlaced);
@@ -129,6 +134,9 @@ impl Replication {
             node.history.review_history(&mut node.io);
         }
         let CountProgress::Reached(after) = node.io.ledger.count else {
+            if let Err(error) = node.storage.count_folder(&mut node.io) {
+                node.io.store_broke(error);
+            }
             return;
         };
         node.io.ledger.count = match node.storage.count_after(after, &mut node.io) {
@@ -146,7 +154,7 @@ impl Replication {
     }
 
     fn is_counted(&self) -> bool {
-        self.node.io.ledger.count == CountProgress::Done && !self.node.history.is_walking()
+        !self.node.io.ledger.is_counting() && !self.node.history.is_walking()
     }
 
     /// The connected peers that this node has to follow. A replica of all partitions needs none.
@@ -219,8 +227,19 @@ pub fn judge_transaction(
     judge_together(author, changes, &mut engine.node.io)
 }
 
+/// Whether changes would be admitted now, by the quotas and by a disk with room for `bytes`.
+pub fn has_room_for(
+    engine: &mut Replication,
+    author: &Author,
+    changes: &[WeighedChange],
+    bytes: usize,
+) -> bool {
+    let io = &mut engine.node.io;
+    io.check_room(bytes).is_ok() && fit_together(author, changes, io)
+}
+
 /// Data for a key that takes space before its write, or without any.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct PendingData {
     /// The bytes and the keys that the accounts of the key would gain.
     pub growth: [i64; 2],
@@ -275,7 +294,7 @@ pub fn judge_move(engine: &mut Replication, author: &Author, keys: &[Key; 2]) ->
 }
 
 /// Returns the rules of all quotas.
-pub fn quota_rules(engine: &Replication) -> &[QuotaRule] {
+pub fn quota_rules(engine: &Replication) -> &QuotaTable {
     &engine.node.io.ledger.rules
 }
 

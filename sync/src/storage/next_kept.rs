@@ -12,12 +12,16 @@ pub(crate) struct NextKept {
     minute: u32,
     /// Whether the store was asked when an earlier run last kept a state.
     pub(crate) is_known: bool,
-    /// The minute to which the next two numbers apply.
+    /// The minute to which the next three numbers apply.
     counted_minute: u32,
     /// The number of kept deletions.
     deletions: u8,
     /// The same for possible late expiries, which must not displace deletions.
     late_expiries: u8,
+    /// The same for the latest states that were stored at once.
+    prompt: u8,
+    /// The low bits of the time of the last kept state, in milliseconds since 1970.
+    last_ms: u32,
     /// Whether the last kept state is an outline, which needs the present values.
     pub(crate) is_outlined: bool,
     /// The deadline of the last kept state of a counter or collection, in seconds since 1970.
@@ -107,23 +111,51 @@ impl NextKept {
 
     /// Returns whether to keep a deleted state, and records it if so.
     pub(crate) fn take_deletion(&mut self, minute: u32) -> bool {
-        self.take_within(minute, |it| &mut it.deletions)
+        self.take_within(minute, DELETIONS_MAX, |it| &mut it.deletions)
     }
 
     /// Returns whether to keep the state before a possible late expiry, and records it if so.
     pub(crate) fn take_late_expiry(&mut self, minute: u32) -> bool {
-        self.take_within(minute, |it| &mut it.late_expiries)
+        self.take_within(minute, DELETIONS_MAX, |it| &mut it.late_expiries)
     }
 
-    fn take_within(&mut self, minute: u32, count: fn(&mut Self) -> &mut u8) -> bool {
+    /// Returns whether to store one of the latest states at once, and records it if so.
+    pub(crate) fn take_prompt(&mut self, minute: u32, count_max: u8) -> bool {
+        self.take_within(minute, count_max, |it| &mut it.prompt)
+    }
+
+    /// Returns a time from `at_ms` on that is later than that of the last kept state.
+    pub(crate) fn after_last(&self, at_ms: u64) -> u64 {
+        match self.last_ms.wrapping_sub(low_bits(at_ms)) {
+            ahead_ms @ ..AHEAD_MS_MAX => at_ms + u64::from(ahead_ms) + 1,
+            _ => at_ms,
+        }
+    }
+
+    /// Returns the same time, and records it as that of the last kept state.
+    pub(crate) fn take_time(&mut self, at_ms: u64) -> u64 {
+        let at_ms = self.after_last(at_ms);
+        self.last_ms = low_bits(at_ms);
+        at_ms
+    }
+
+    fn take_within(&mut self, minute: u32, count_max: u8, count: fn(&mut Self) -> &mut u8) -> bool {
         if self.counted_minute != minute {
-            (self.counted_minute, self.deletions, self.late_expiries) = (minute, 0, 0);
+            self.counted_minute = minute;
+            (self.deletions, self.late_expiries, self.prompt) = (0, 0, 0);
         }
         let kept = count(self);
-        let is_kept = *kept < DELETIONS_MAX;
+        let is_kept = *kept < count_max;
         *kept += u8::from(is_kept);
         is_kept
     }
+}
+
+/// A state that was dated further ahead had a wrong clock, which later states do not follow.
+const AHEAD_MS_MAX: u32 = 256;
+
+fn low_bits(at_ms: u64) -> u32 {
+    u32::try_from(at_ms & u64::from(u32::MAX)).unwrap_or_default()
 }
 
 fn in_seconds(at_ms: Option<u64>) -> Option<NonZeroU32> {

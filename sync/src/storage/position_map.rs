@@ -7,7 +7,7 @@
 use meshwork_dht::Position;
 
 #[derive(Debug)]
-pub(super) struct PositionMap<T> {
+pub(crate) struct PositionMap<T> {
     /// Each bucket is sorted, and covers an equal range of positions.
     buckets: Vec<Vec<BucketEntry<T>>>,
     len: usize,
@@ -20,36 +20,36 @@ type BucketEntry<T> = (u64, Box<(Position, T)>);
 const BUCKET_LEN_MAX: usize = 12;
 
 impl<T> PositionMap<T> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             buckets: Vec::new(),
             len: 0,
         }
     }
 
-    pub(super) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn contains_key(&self, position: &Position) -> bool {
+    pub(crate) fn contains_key(&self, position: &Position) -> bool {
         self.get(position).is_some()
     }
 
-    pub(super) fn get(&self, position: &Position) -> Option<&T> {
+    pub(crate) fn get(&self, position: &Position) -> Option<&T> {
         let bucket = self
             .buckets
             .get(rank(position.short(), self.buckets.len()))?;
         Some(&bucket.get(search(bucket, position).ok()?)?.1.1)
     }
 
-    pub(super) fn get_mut(&mut self, position: &Position) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, position: &Position) -> Option<&mut T> {
         let bucket = self.bucket_mut(position)?;
         let index = search(bucket, position).ok()?;
         Some(&mut bucket.get_mut(index)?.1.1)
     }
 
     /// Adds an entry at a position that has none.
-    pub(super) fn insert(&mut self, position: Position, value: T) {
+    pub(crate) fn insert(&mut self, position: Position, value: T) {
         if self.len >= BUCKET_LEN_MAX * self.buckets.len() {
             self.resize();
         }
@@ -59,7 +59,7 @@ impl<T> PositionMap<T> {
         self.len += 1;
     }
 
-    pub(super) fn remove(&mut self, position: &Position) -> Option<T> {
+    pub(crate) fn remove(&mut self, position: &Position) -> Option<T> {
         let bucket = self.bucket_mut(position)?;
         let index = search(bucket, position).ok()?;
         let (_, entry) = bucket.remove(index);
@@ -68,7 +68,7 @@ impl<T> PositionMap<T> {
     }
 
     /// Removes the other entries, and frees their buckets.
-    pub(super) fn retain(&mut self, stays: impl Fn(&T) -> bool) {
+    pub(crate) fn retain(&mut self, stays: impl Fn(&T) -> bool) {
         for bucket in &mut self.buckets {
             bucket.retain(|(_, entry)| stays(&entry.1));
         }
@@ -77,7 +77,7 @@ impl<T> PositionMap<T> {
     }
 
     /// The entries after `from` and up to `to`, in ascending order.
-    pub(super) fn range(
+    pub(crate) fn range(
         &self,
         from: Option<Position>,
         to: Option<Position>,

@@ -6,11 +6,11 @@ use meshwork_crdt::Object;
 use meshwork_dht::Position;
 
 use crate::io::Io;
-use crate::key::Key;
+use crate::key::{Key, Prefix};
 use crate::quota::weight::{Weight, register_bytes};
 use crate::records;
-use crate::storage::Storage;
 use crate::storage::objects::{CachedObject, WHOLE_BYTES_MAX, read};
+use crate::storage::{Storage, names};
 use crate::store::{ReadStore, Space, scan_slots};
 
 /// Number of records that a step of the count reads.
@@ -93,15 +93,53 @@ impl Storage {
         // Memory is ahead of the store.
         positions.extend(self.objects.in_memory(after, reached).map(|it| it.0));
         for position in &positions {
-            let cached = self.cached(position);
-            let stored = cached
-                .is_none()
-                .then(|| read(io.store(), position).ok()?)
-                .flatten();
-            if let Some(entry) = cached.or(stored.as_ref()) {
-                io.ledger.count_object(&entry.key, position, entry.weight());
+            if let Some((key, weight)) = self.weigh_at(position, io) {
+                io.ledger.count_object(&key, position, weight);
             }
         }
         Ok(reached)
+    }
+
+    /// Counts the next keys of a folder that has become an account.
+    pub(crate) fn count_folder(&self, io: &mut Io) -> Result<(), ReadStore> {
+        let Some((folder, mut count)) = io.ledger.folder_counts.pop_first() else {
+            return Ok(());
+        };
+        let Ok(prefix) = Prefix::parse(&String::from_utf8_lossy(&folder)) else {
+            return Ok(());
+        };
+        if !io.journal.is_durable(count.batch) && io.journal.failure().is_none() {
+            io.ledger.folder_counts.insert(folder, count);
+            return Ok(());
+        }
+
+        // An expired key counts until it is deleted, so the listing gets no time of day.
+        let after = count.reached.as_deref();
+        let page = names::page(io.store(), 0, Some(&prefix), after, AT_ONCE, |_| true)?;
+        let mut keys = count.advance(page.upto);
+        let named = page.names.iter().map(|it| Key::new(&prefix.namespace, it));
+        keys.extend(named.flatten());
+
+        for key in keys {
+            if let Some((_, weight)) = self.weigh_at(&key.position(), io) {
+                io.ledger.count_in(&folder, &key, weight);
+            }
+        }
+        if count.reached.is_some() {
+            io.ledger.folder_counts.insert(folder, count);
+        }
+        Ok(())
+    }
+
+    /// Weighs an object without loading it into the cache.
+    fn weigh_at(&self, position: &Position, io: &Io) -> Option<(Key, Weight)> {
+        let weigh = |entry: &CachedObject| (entry.key.clone(), entry.weight());
+        if let Some(entry) = self.cached(position) {
+            return Some(weigh(entry));
+        }
+        if self.objects.is_removed(position) {
+            return None;
+        }
+        read(io.store(), position).ok()?.as_ref().map(weigh)
     }
 }

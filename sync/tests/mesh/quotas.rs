@@ -2,10 +2,10 @@
 
 use meshwork_crdt::Op;
 use meshwork_sync::internals::{
-    AccountUsage, Author, QuotaLimits, QuotaRule, largest_accounts, note_author,
+    AccountUsage, Author, QuotaLimits, QuotaRule, hand_over, largest_accounts, note_author,
     poll_usage_counted, set_quota,
 };
-use meshwork_sync::{Config, Key, Level, QuotaKind, WriteError};
+use meshwork_sync::{Config, ErasureState, Key, Level, QuotaKind, WriteError};
 
 use crate::offline::{join_again, mesh, write};
 use crate::sim::{Sim, secs};
@@ -173,4 +173,89 @@ fn default_quotas_apply_only_to_signed_in_users() {
         });
         assert_eq!(put(&mut sim, 0, key, 1), expected);
     }
+}
+
+#[test]
+fn the_quota_of_a_folder_counts_its_earlier_keys_and_concurrent_writes() {
+    let mut sim = mesh(Config::default());
+    for n in 0..600 {
+        let key = Key::parse(&format!("u/ann/{n}")).unwrap();
+        write(&mut sim, n % 6, &key, Op::Put(vec![7]), Level::Any).unwrap();
+    }
+    put(&mut sim, 0, "u/bob/a", 1).unwrap();
+    limit(&mut sim, "u/eve/", [None, Some(1), None]);
+
+    let mut rule = QuotaRule::parse("u/ann/").unwrap();
+    rule.limits.keys = Some(603);
+    sim.on(0, |core| set_quota(core.administer(), &rule).unwrap());
+    for name in ["0", "00", "zz"] {
+        let key = Key::parse(&format!("u/ann/{name}")).unwrap();
+        write(&mut sim, 0, &key, Op::Put(vec![8]), Level::Any).unwrap();
+    }
+    sim.run_for(secs(2));
+
+    let found = usage(&mut sim, 0);
+    let keys = Vec::from_iter(found.iter().map(|it| (it.prefix.as_str(), it.keys)));
+    assert_eq!(keys, [("u/ann/", 602)]);
+    put(&mut sim, 0, "u/ann/last", 1).unwrap();
+    assert_eq!(put(&mut sim, 0, "u/ann/more", 1), Err(QuotaKind::Keys));
+
+    limit(&mut sim, "u/ann/", [None; 3]);
+    put(&mut sim, 0, "u/ann/more", 1).unwrap();
+    limit(&mut sim, "u/ann/", [None, Some(1_000), None]);
+    assert_eq!(usage(&mut sim, 0)[0].keys, 604);
+}
+
+#[test]
+fn ten_thousand_users_have_quotas_of_their_own_without_a_count() {
+    let mut sim = Sim::connected(1, 1, Config::default());
+    limit(&mut sim, "u/{sub}/", [None, Some(1), None]);
+    put(&mut sim, 0, "u/9999/a", 1).unwrap();
+    usage(&mut sim, 0);
+
+    sim.on(0, |core| {
+        for user in 0..10_000 {
+            let mut rule = QuotaRule::parse(&format!("u/{user}/")).unwrap();
+            rule.limits.keys = Some(2);
+            set_quota(core.administer(), &rule).unwrap();
+        }
+        assert!(poll_usage_counted(core));
+    });
+    put(&mut sim, 0, "u/9999/b", 1).unwrap();
+    assert_eq!(put(&mut sim, 0, "u/9999/c", 1), Err(QuotaKind::Keys));
+}
+
+#[test]
+fn a_project_counts_and_is_erased_with_its_new_owner() {
+    let mut sim = mesh(Config::default());
+    limit(&mut sim, "p/@{sub}/", [Some(25_000), None, None]);
+    for key in ["p/@ann/roof/a", "p/@ann/shed/a", "p/@bob/own/a"] {
+        put(&mut sim, 0, key, 10_000).unwrap();
+    }
+    sim.on(0, |core| {
+        hand_over(core.administer(), "p/@ann/roof/", "p/@bob/").unwrap();
+    });
+    sim.run_for(secs(1));
+
+    let found = usage(&mut sim, 1);
+    let projects = Vec::from_iter(found.iter().map(|it| (it.prefix.as_str(), it.projects)));
+    assert_eq!(projects, [("p/@bob/", Some(2)), ("p/@ann/", Some(1))]);
+    assert_eq!(
+        put(&mut sim, 1, "p/@ann/roof/b", 10_000),
+        Err(QuotaKind::Bytes)
+    );
+    put(&mut sim, 1, "p/@ann/shed/b", 10_000).unwrap();
+
+    let erase = |sim: &mut Sim, home: &str| {
+        let mut erased = [false; 2];
+        sim.on(1, |core| {
+            let state = ErasureState::Erased;
+            core.administer().set_erasure(home, state).unwrap();
+            let keys = ["p/@ann/roof/a", "p/@ann/shed/a"].map(|it| Key::parse(it).unwrap());
+            erased = keys.map(|it| core.policies().erasures().covers(&it));
+        });
+        erased
+    };
+    assert_eq!(erase(&mut sim, "p/@ann/"), [false, true]);
+    assert_eq!(erase(&mut sim, "p/@bob/"), [true, true]);
 }

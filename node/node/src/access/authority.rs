@@ -68,8 +68,8 @@ impl Authority {
         }
     }
 
-    /// Also ends a stream over all keys of a user when the user gains a right in a project, so that
-    /// the client reconnects with it.
+    /// Also ends a stream over all keys of a user when the user gains a right in a project, or one
+    /// of its projects gets another owner, so that the client reconnects.
     #[must_use]
     pub fn following_gains(mut self) -> Self {
         self.follows_gains = self.need.is_none();
@@ -147,8 +147,8 @@ impl Authority {
         let (watch, mut pause) = (before.watch(&self.mesh).await, LOOK_EVERY);
         loop {
             match JoinedProjects::read(&self.mesh, &before.user, self.need.as_ref()).await {
-                Ok(now) if now.include(before) && (!self.follows_gains || before.include(&now)) => {
-                }
+                Ok(now) if now.rights == before.rights => {}
+                Ok(now) if !self.follows_gains && now.include(before) => {}
                 Ok(_) => return "the user's rights in projects have changed".into(),
                 Err(RequestError::Stopped) => return pending().await,
                 Err(error) => return format!("the user's projects cannot be read: {error}"),

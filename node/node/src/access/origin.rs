@@ -20,7 +20,7 @@ pub enum RightOrigin {
         user: String,
         since_ms: u64,
     },
-    /// The user owns the project. `deletion` names the last deletion of an earlier one.
+    /// The user has created the project. `deletion` names the last deletion of an earlier one.
     Ownership {
         project: String,
         deletion: Option<Vec<u8>>,
@@ -44,13 +44,13 @@ impl RightOrigin {
         let Some((user, project)) = found else {
             return Ok(None);
         };
-        if user.owns(&project) {
-            // An owner needs no record to write, so an unreachable one refuses no lock.
+        if user.has_created(&project) {
+            // A creator needs no record to write, so an unreachable one refuses no lock.
             let deletion = mesh.last_deletion(&project).await.ok();
             return Ok(deletion.map(|deletion| Self::Ownership { project, deletion }));
         }
         let mut joined = access.projects().into_iter().flat_map(|it| &it.rights);
-        if !joined.any(|it| it.0 == project && it.1 == Right::Write) {
+        if !joined.any(|it| it.project == project && it.right == Right::Write) {
             return Ok(None);
         }
         let user = user.id.clone();
@@ -74,7 +74,13 @@ impl RightOrigin {
                 since_ms,
             } => {
                 let found = mesh.membership(project, user).await;
-                found.is_ok_and(|it| it != Some((Right::Write, *since_ms)))
+                let has_changed = found.is_ok_and(|it| it != Some((Right::Write, *since_ms)));
+                // The right of an owner outlasts its invitation.
+                has_changed
+                    && mesh
+                        .project_owner(project)
+                        .await
+                        .is_ok_and(|it| it != *user)
             }
             Self::Ownership { project, deletion } => {
                 let found = mesh.last_deletion(project).await;

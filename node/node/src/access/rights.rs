@@ -97,8 +97,7 @@ impl Access {
             Self::Granted(_, token) => (None, vec![token.name.clone()]),
             Self::Everything | Self::Nobody(_) => (None, Vec::new()),
         };
-        let homes = self.projects().into_iter().flat_map(|it| &it.user.homes);
-        let owned = homes.map(|it| (it.clone(), "owner".into()));
+        let owned = self.projects().into_iter().flat_map(JoinedProjects::roles);
         let roles = roles
             .into_iter()
             .map(|it| (String::new(), it))
@@ -120,19 +119,27 @@ impl Access {
         mesh: &Mesh,
         need: &Need,
     ) -> Result<(), RequestError<ReadError>> {
-        if let Self::SignedIn(_, token, Some(projects), _) = self
-            && !need
-                .as_ref()
-                .is_some_and(|it| token.allows(it.right, it.within.as_ref()))
+        let Self::SignedIn(_, token, Some(projects), _) = self else {
+            return Ok(());
+        };
+
+        if let Some(need) = need
+            && token.allows(need.right, need.within.as_ref())
         {
-            let mut joined = JoinedProjects::read(mesh, &projects.user, need.as_ref()).await?;
-            joined
-                .past
-                .0
-                .retain(|it| !token.allows(Right::Read, Some(&it.0)));
-            *projects = joined.into();
-            Arc::make_mut(token).grants.extend(projects.grants());
+            let written = need.within.as_ref().filter(|_| need.right == Right::Write);
+            if let Some(project) = written.and_then(|it| projects.user.project_of(it)) {
+                Arc::make_mut(projects).note_owner(mesh, project).await?;
+            }
+            return Ok(());
         }
+
+        let mut joined = JoinedProjects::read(mesh, &projects.user, need.as_ref()).await?;
+        joined
+            .past
+            .0
+            .retain(|it| !token.allows(Right::Read, Some(&it.0)));
+        *projects = joined.into();
+        Arc::make_mut(token).grants.extend(projects.grants());
         Ok(())
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod mesh_keys;
 pub(crate) mod namespace_settings;
 pub(crate) mod neighbours;
 pub(crate) mod old_members;
+pub(crate) mod patterns;
 mod prefix_mirrors;
 pub(crate) mod renewals;
 pub(crate) mod roles;

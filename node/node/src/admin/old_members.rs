@@ -26,11 +26,24 @@ impl EnforcedSetting {
         release: "0.3.0",
         otherwise: "accept writes that break a schema",
     };
+    /// Schemas with recursion, or with other keywords that release 0.3.0 refuses.
+    pub const EXTENDED_SCHEMAS: Self = Self {
+        protocol: Terms::V7,
+        release: "0.4.0",
+        otherwise: "ignore a whole schema with recursion or newer keywords",
+    };
     /// The quotas of prefixes.
     pub const QUOTAS: Self = Self {
         protocol: Terms::V6,
         release: "0.3.0",
         otherwise: "accept writes beyond a quota",
+    };
+
+    /// More than 256 quotas.
+    pub const MANY_QUOTAS: Self = Self {
+        protocol: Terms::V7,
+        release: "0.4.0",
+        otherwise: "have room for 256 quotas",
     };
 
     /// Names the members that ignore this setting, including those that are down.
@@ -62,6 +75,9 @@ pub(super) async fn advise_on_old_members(mesh: &Mesh) -> Vec<String> {
     let mut advice = Vec::new();
     if !mesh.schemas().is_empty() {
         advice.extend(EnforcedSetting::SCHEMAS.warning(mesh).await);
+    }
+    if mesh.schemas().iter().any(|it| it.rules.is_extended()) {
+        advice.extend(EnforcedSetting::EXTENDED_SCHEMAS.warning(mesh).await);
     }
     if quota_rules(mesh).await.is_some_and(|it| !it.is_empty()) {
         advice.extend(EnforcedSetting::QUOTAS.warning(mesh).await);

@@ -9,6 +9,7 @@ use meshwork_sync::internals::store_schema;
 use meshwork_sync::{Key, List, Prefix, ReadError, SchemaViolation, SetNamespace, is_own};
 
 use super::old_members::EnforcedSetting;
+use super::patterns::with_stars;
 use crate::driver::schemas::MeshSchema;
 use crate::mesh::schemas::violation_of;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -19,7 +20,7 @@ use crate::mesh::{Mesh, Options, RequestError};
 pub enum SetSchema {
     /// The pattern is invalid.
     #[error(
-        "a pattern has a namespace, a slash, a slash after each `*`, and no braces, as in users/*/visits/"
+        "a pattern has a namespace, a slash, and a slash after each `*` or name in braces, as in users/*/visits/"
     )]
     Pattern,
     /// The schema is malformed, or has an unsupported keyword.
@@ -56,6 +57,8 @@ const SCHEMAS_MAX: usize = 256;
 impl Mesh {
     /// Sets the JSON Schema for the keys below a pattern such as `users/*/visits/`, on all nodes.
     ///
+    /// A name in braces is the same as `*`.
+    ///
     /// Returns warnings about rules that are not enforced. Stored records stay as they are, and
     /// [`misfits`](Self::misfits) checks them. If the future is dropped, the schema may be set.
     ///
@@ -66,6 +69,7 @@ impl Mesh {
         pattern: &str,
         json: &str,
     ) -> Result<Vec<String>, RequestError<SetSchema>> {
+        let pattern = &with_stars(pattern);
         fixed_part(pattern).ok_or(SetSchema::Pattern)?;
         let schema = Schema::parse(json).map_err(SetSchema::from)?;
         let compact = json
@@ -84,10 +88,11 @@ impl Mesh {
         }
         self.store_schema(pattern, definition.ok_or(SetSchema::TooLarge)?)
             .await?;
-        let mut warnings = Vec::from_iter(schema.unchecked().map(|it| {
-            format!("{it} is not checked: use `pattern`, `x-immutable` or `x-role` for a rule")
-        }));
+        let mut warnings = schema.warnings();
         warnings.extend(EnforcedSetting::SCHEMAS.warning(self).await);
+        if schema.is_extended() {
+            warnings.extend(EnforcedSetting::EXTENDED_SCHEMAS.warning(self).await);
+        }
         Ok(warnings)
     }
 
@@ -97,7 +102,7 @@ impl Mesh {
     /// [`SetSchema::Setting`].
     pub async fn remove_schema(&self, pattern: &str) -> Result<bool, RequestError<SetSchema>> {
         let is_known = self.schema(pattern).is_some();
-        self.store_schema(pattern, Vec::new()).await?;
+        self.store_schema(&with_stars(pattern), Vec::new()).await?;
         Ok(is_known)
     }
 
@@ -108,6 +113,7 @@ impl Mesh {
 
     /// Returns the schema that was set for exactly this pattern.
     pub fn schema(&self, pattern: &str) -> Option<Arc<MeshSchema>> {
+        let pattern = with_stars(pattern);
         self.schemas()
             .into_iter()
             .find(|it| it.pattern() == pattern)

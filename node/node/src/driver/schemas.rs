@@ -60,6 +60,25 @@ impl SchemaFeed {
     }
 }
 
+/// Compiles a schema that a node has listed, so that the program can check a file with it.
+pub fn compile_schema(pattern: String, json: String) -> MeshSchema {
+    let rules = Schema::parse(&json).unwrap_or_else(|error| {
+        tracing::warn!(pattern, %error, "this node cannot enforce a schema: upgrade it");
+        Schema::default()
+    });
+    MeshSchema {
+        pattern,
+        json,
+        rules,
+        definition: Vec::new(),
+    }
+}
+
+/// Returns the compiled rules of a schema.
+pub const fn rules_of(schema: &MeshSchema) -> &Schema {
+    &schema.rules
+}
+
 impl MeshSchema {
     /// Returns the prefix of the keys, in which `*` stands for any text up to the next slash.
     pub fn pattern(&self) -> &str {
@@ -76,7 +95,8 @@ impl MeshSchema {
         self.unmatched(&keys.namespace, &keys.name).is_some()
     }
 
-    pub(crate) fn covers(&self, key: &Key) -> bool {
+    /// Whether the schema applies to a key.
+    pub fn covers(&self, key: &Key) -> bool {
         self.unmatched(key.namespace(), key.name()) == Some(0)
     }
 
@@ -114,15 +134,9 @@ impl MeshSchema {
             .take(Schema::BYTES_MAX as u64)
             .read_to_string(&mut json)
             .ok()?;
-        let rules = Schema::parse(&json).unwrap_or_else(|error| {
-            tracing::warn!(pattern, %error, "this node cannot enforce a schema: upgrade it");
-            Schema::default()
-        });
         Some(Self {
-            pattern,
-            json,
-            rules,
             definition: definition.into(),
+            ..compile_schema(pattern, json)
         })
     }
 }

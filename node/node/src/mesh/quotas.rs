@@ -35,14 +35,20 @@ impl Mesh {
         key: &Key,
         data: PendingData,
     ) -> Result<(), RequestError<WriteError>> {
-        let (author, key) = (self.author(), key.clone());
-        let verdict = self.call(move |node, _| {
-            engine::judge_pending(node.replication_mut(), &author, &key, &data)
-        });
-        Ok(verdict
-            .await
-            .ok_or(RequestError::Stopped)?
-            .map_err(WriteError::from)?)
+        loop {
+            let (author, asked, data) = (self.author(), key.clone(), data.clone());
+            let verdict = self.call(move |node, _| {
+                engine::judge_pending(node.replication_mut(), &author, &asked, &data)
+            });
+            let Err(over) = verdict.await.ok_or(RequestError::Stopped)? else {
+                return Ok(());
+            };
+
+            let error = WriteError::from(over);
+            if !self.make_room(key, &error).await {
+                return Err(error.into());
+            }
+        }
     }
 
     /// The key and the size of each unfinished upload on this node.
@@ -86,6 +92,16 @@ pub async fn admit_move(mesh: &Mesh, keys: [Key; 2]) -> Option<(Mesh, PoolPermit
         .moves
         .try_take(mesh.user.as_deref())
         .ok()?;
+
+    // Each move leaves its file in the history. The past yields to a move as to any other write.
+    let one_byte = PendingData {
+        growth: [0, 0],
+        charged: 1,
+        uploads: Vec::new(),
+    };
+    let [_, to] = &keys;
+    drop(mesh.judge_pending(to, one_byte).await);
+
     let (author, mut admitted) = (mesh.author(), mesh.clone());
     admitted.is_admitted = true;
     let fits = mesh.call(move |node, _| engine::judge_move(node.replication_mut(), &author, &keys));
@@ -101,8 +117,23 @@ pub async fn set_quota(mesh: &Mesh, rule: QuotaRule) -> Result<(), RequestError<
 
 /// Returns all rules, or `None` if the node has stopped.
 pub async fn quota_rules(mesh: &Mesh) -> Option<Vec<QuotaRule>> {
-    mesh.call(|node, _| engine::quota_rules(node.replication()).to_vec())
-        .await
+    mesh.call(|node, _| {
+        engine::quota_rules(node.replication())
+            .iter()
+            .cloned()
+            .collect()
+    })
+    .await
+}
+
+/// Returns the numbers of the quotas for folders and for patterns, if this one would be added to them.
+pub async fn quotas_before(mesh: &Mesh, rule: QuotaRule) -> Option<[usize; 2]> {
+    let counts = mesh.call(move |node, _| {
+        let known = engine::quota_rules(node.replication());
+        let is_new = rule.has_effect() && !known.contains(&rule);
+        is_new.then(|| [known.folders_len(), known.patterns_len()])
+    });
+    counts.await.flatten()
 }
 
 /// Waits a few seconds for a count of the usage, and returns whether it has ended.

@@ -30,6 +30,7 @@ pub enum SchemaWriter {
 pub struct WriterIdentity {
     pub user: Option<String>,
     /// Each role after the prefix below which it holds. An empty prefix stands for all keys.
+    /// An empty role hides the roles of other prefixes, apart from those for all keys.
     pub roles: Vec<(String, String)>,
 }
 
@@ -69,6 +70,8 @@ impl Mesh {
             .iter()
             .flat_map(|it| &it.roles)
             .filter(|it| holds(&it.0));
+        let is_hidden = roles.clone().any(|it| it.1.is_empty());
+        let roles = roles.filter(|it| !is_hidden || it.0.is_empty());
         let roles = roles.map(|it| it.1.clone()).collect();
         Some(KeyRules {
             schemas,

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_crdt::Op;
+use meshwork_sync::internals::RefuseHandover;
 use meshwork_sync::{Expires, Key, Level, Lifetime, Prefix, ReadError, WriteError, is_own};
 use tokio::sync::Mutex;
 
 use super::requests::ShareProject;
-use super::user::{ProjectUser, deletion_key, project_key, root_of};
+use super::user::{ProjectUser, creator_of, deletion_key, project_key, root_of};
 use crate::fleet::uplink::QuorumWait;
 use crate::keys::names::Names;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -32,7 +33,8 @@ pub async fn delete_project(
     let prefix = prefix
         .filter(|it| !is_own(&it.namespace))
         .ok_or(ShareProject::NoProject)?;
-    if user.is_some_and(|it| !it.owns(project)) {
+    let owner = mesh.project_owner(project).await?;
+    if user.is_some_and(|it| it.id != owner || !it.may_join(project)) {
         return Err(ShareProject::NotOwner);
     }
     if mesh
@@ -77,7 +79,21 @@ pub async fn delete_project(
             .await
             .is_ok();
     }
-    Ok(is_confirmed && passes < PASSES_MAX)
+
+    // The owner has to repeat an incomplete deletion, and so keeps the project until then.
+    let is_complete = is_confirmed && passes < PASSES_MAX;
+    if is_complete && owner != creator_of(project) {
+        return_to_creator(mesh, project).await?;
+    }
+    Ok(is_complete)
+}
+
+/// Frees the name of a project that was handed over, unless an erasure has closed that name.
+async fn return_to_creator(mesh: &Mesh, project: &str) -> Result<(), ShareProject> {
+    match mesh.set_project_owner(project, &creator_of(project)).await {
+        Err(ShareProject::Handover(RefuseHandover::Erased(_))) => Ok(()),
+        returned => returned,
+    }
 }
 
 /// Returns whether there were any keys.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use meshwork_crdt::{CausalContext, Object, Op};
-use meshwork_leaf_core::{decode, encode};
+use meshwork_leaf_core::{decode, encode, printable};
 use meshwork_sync::Right;
 use serde::{Deserialize, Serialize};
 
@@ -135,6 +135,28 @@ impl ProjectRecord {
         self.accepted_by(user)
             .filter_map(ProjectInvitation::joined_ms)
             .min()
+    }
+
+    /// Returns the operations that make a user a writer. A user that is no member gets an accepted
+    /// invitation with the id `unused`.
+    pub(super) fn promotion(&self, user: &str, unused: &str, at_ms: u64) -> Vec<Op> {
+        let accepted = self.accepted_by(user);
+        let promoted = accepted.map(|it| Op::Insert(InvitationFact::MayWrite.about(&it.id)));
+        let promoted = Vec::from_iter(promoted);
+        if !promoted.is_empty() {
+            return promoted;
+        }
+
+        let facts = [
+            InvitationFact::Issued { expires_ms: at_ms },
+            InvitationFact::MayWrite,
+            InvitationFact::Accepted {
+                user: user.into(),
+                name: printable(user),
+            },
+            InvitationFact::Joined { at_ms },
+        ];
+        facts.map(|it| Op::Insert(it.about(unused))).into()
     }
 
     pub(super) fn right_of(&self, user: &str) -> Option<Right> {
