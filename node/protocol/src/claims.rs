@@ -101,10 +101,9 @@ impl Node {
                     });
                 }
                 ClaimsOutput::Store(batch) => {
-                    return Some(Output::Store {
-                        id: self.batches.hand_over(Whose::Claims),
-                        batch: batch.into(),
-                    });
+                    let batch = batch.into();
+                    let id = self.batches.hand_over(Whose::Claims, &batch);
+                    return Some(Output::Store { id, batch });
                 }
                 ClaimsOutput::Done(id, result) => return Some(Output::Claim { id, result }),
                 ClaimsOutput::Publish(id, key, value) => {

@@ -1,5 +1,5 @@
-//! Full and failed disks. A node reports the failure of its disk to the other members, which then
-//! read from other replicas first.
+//! Full, stalled and failed disks. A node reports the failure of its disk to the other members,
+//! which then read from other replicas first.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -9,6 +9,7 @@ use meshwork_strong::{KeyOp, Request, StrongRequest};
 use meshwork_sync::{StoreFailure, is_own};
 
 use super::node::Node;
+use super::stall::{STALLED, stalled_members};
 
 /// Time without a refused write after which a disk no longer counts as full. A disk that is nearly
 /// full accepts some writes and refuses others.
@@ -26,6 +27,7 @@ impl Node {
         let failure = match self.store_failure() {
             None => "",
             Some(StoreFailure::Full) => "full",
+            Some(StoreFailure::Stalled) => STALLED,
             Some(_) => "failed",
         };
         if !failure.is_empty() {
@@ -62,13 +64,18 @@ impl Node {
         if short.is_empty() || !change.then.iter().chain(&change.otherwise).any(is_put) {
             return false;
         }
+
+        // A stalled disk has room, so its request waits for the timeout.
+        for (id, _) in stalled_members(self) {
+            short.remove(&id);
+        }
         let mut voters = self.strong.status().members;
         voters.retain(|it| it.role == "voter");
         let is_voter = |id: &&NodeId| voters.iter().any(|it| it.node == id.to_string());
         2 * short.iter().filter(is_voter).count() >= voters.len().max(1)
     }
 
-    /// Returns the other members that report a full or failed disk.
+    /// Returns the other members that report a full, stalled or failed disk.
     pub(super) fn short_of_room(&self) -> BTreeSet<NodeId> {
         let members = self.membership.members();
         let short = members.filter(|member| member.meta.field(Meta::DISK).is_some());

@@ -31,6 +31,7 @@ mod requests;
 mod room;
 mod servers;
 mod sites;
+mod stall;
 mod status;
 mod steady;
 mod takeover;

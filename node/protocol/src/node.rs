@@ -28,6 +28,7 @@ use super::lineage::Lineages;
 use super::links::Links;
 use super::places::Newcomer;
 use super::servers::with_assigned_role;
+use super::stall::DiskWait;
 use super::takeover::Takeover;
 
 /// One member of a mesh as a pure state machine.
@@ -71,6 +72,7 @@ pub struct Node {
     pub(super) missed_at: Time,
     /// When the disk last refused a write.
     pub(super) disk_failed_at: Time,
+    pub(super) disk_wait: Option<DiskWait>,
     pub(super) frames_refused: u64,
     /// Whether the log currently reports that the strong group has no majority.
     pub(super) lacks_majority: bool,
@@ -297,16 +299,21 @@ impl Node {
             last_copies: LastCopies::restore(&*store)?,
             missed_at: now,
             disk_failed_at: Time::ZERO,
+            disk_wait: None,
             frames_refused: 0,
             lacks_majority: false,
         };
         for (peer, addresses) in setup.seeds {
             node.want(peer, addresses);
         }
-        node.watch_for_rollbacks(now, setup.random_seed);
-        node.follow_members(now);
-        node.open_takeover(now);
+        node.begin_run(now, setup.random_seed);
         Ok(node)
+    }
+
+    fn begin_run(&mut self, now: Time, random_seed: u64) {
+        self.watch_for_rollbacks(now, random_seed);
+        self.follow_members(now);
+        self.open_takeover(now);
     }
 
     /// Handles a frame to a connected member that was not sent because its queue is full.
@@ -386,6 +393,7 @@ impl Node {
 
     /// Handles a batch that has become durable.
     pub fn handle_stored(&mut self, now: Time, id: u64) {
+        self.end_disk_wait(id);
         match self.batches.stored(id) {
             Some(Whose::Replication(id)) => self.replication.handle_stored(id),
             Some(Whose::Claims) => self.claims.handle_stored(now, Ok(())),
@@ -401,6 +409,7 @@ impl Node {
     ///
     /// All batches that were submitted after it are lost as well.
     pub fn handle_store_failed(&mut self, now: Time, id: u64, failure: StoreFailure) {
+        self.end_disk_wait(id);
         let failed = self.batches.failed(id);
         if failed.claims {
             self.claims.handle_stored(now, Err(&failure));
@@ -433,6 +442,7 @@ impl Node {
         self.publish_erasures(now);
         self.publish_writer(now);
         self.follow_mirrors(now);
+        self.look_for_stall(now);
         self.say_disk(now);
         self.publish_sole_server(now);
         self.publish_voter_fields(now);
@@ -451,6 +461,7 @@ impl Node {
             self.strong.poll_timeout(),
             self.claims.poll_timeout(),
             self.links.poll_timeout(),
+            self.disk_wait.as_ref().map(DiskWait::poll_timeout),
         ];
         times.into_iter().flatten().min()
     }
@@ -627,7 +638,7 @@ impl Node {
                 self.outputs.pop_front()?
             }
             meshwork_sync::Output::Store { id, batch } => Output::Store {
-                id: self.batches.hand_over(Whose::Replication(id)),
+                id: self.batches.hand_over(Whose::Replication(id), &batch),
                 batch,
             },
             output @ meshwork_sync::Output::RolledBack { .. } => {
@@ -654,7 +665,7 @@ impl Node {
                     frame,
                 },
                 StrongOutput::Store(stored, batch) => Output::Store {
-                    id: self.batches.hand_over(Whose::Strong(stored)),
+                    id: self.batches.hand_over(Whose::Strong(stored), &batch),
                     batch,
                 },
                 StrongOutput::Done(EPOCH_REQUEST, result) => {

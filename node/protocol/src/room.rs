@@ -10,6 +10,7 @@ use meshwork_membership::{Member, Meta, NodeId, State, Time};
 use super::battery::uses_battery;
 use super::config::roles;
 use super::node::Node;
+use super::stall::is_stalled;
 use super::writer::has_replica;
 
 /// The room of a member for the content of files, as it publishes it.
@@ -97,7 +98,8 @@ impl Node {
         let members = members.filter(|it| it.state != State::Left && !self.is_removed(it.id));
         let full = members.filter(|member| self.grants_of(member.id).is_none());
         let offer = |member: &Member| {
-            let room = MemberRoom::of(&member.meta)?;
+            let mut room = MemberRoom::of(&member.meta)?;
+            room.is_full |= is_stalled(&member.meta);
             let is_down = member.state == State::Down;
             Some(RoomOffer {
                 id: member.id,
@@ -108,7 +110,7 @@ impl Node {
         };
         RoomSurvey {
             offers: full.filter_map(offer).collect(),
-            servers: self.placement().servers().clone(),
+            servers: self.all_servers(),
             is_on_battery: uses_battery(self.membership.me()),
         }
     }

@@ -66,6 +66,19 @@ impl Node {
                 .is_some_and(|left| !left.waits_for.keys().any(|id| servers.contains(id)))
     }
 
+    /// Returns the servers that may lack keys of this node, and continues to compare with them.
+    pub fn unconfirmed_servers(&mut self, now: Time) -> BTreeSet<NodeId> {
+        match self.placement().servers().is_empty() {
+            true => self.all_servers(),
+            false => self.replication.unconfirmed_servers(now),
+        }
+    }
+
+    /// Returns the servers, including those whose replicas other members have taken over.
+    pub(super) fn all_servers(&self) -> BTreeSet<NodeId> {
+        self.servers(&self.places(&BTreeSet::new()))
+    }
+
     /// Publishes the role that an administrator has assigned to this node.
     pub(super) fn follow_role(&mut self, now: Time) {
         if let Some(meta) = with_assigned_role(self.meta(), self.me, self.replication.policies())

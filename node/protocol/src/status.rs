@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::battery::uses_battery;
 use super::node::Node;
 use super::room::MemberRoom;
+use super::stall::STALLED;
 use super::writer::writer_of;
 
 /// A member, as this node sees it.
@@ -418,7 +419,7 @@ impl Node {
                     battery: uses_battery(member),
                     room_bytes: room.map(|room| room.mib.saturating_mul(1 << 20)),
                     room_is_full: room.is_some_and(|room| room.is_full),
-                    disk: member.meta.field(Meta::DISK).map(str::to_owned),
+                    disk: refusing_disk(&member.meta),
                     round_trip_ms: self.round_trip_ms(id),
                     addresses: member.meta.places().cloned().collect(),
                     release: member.meta.field(Meta::RELEASE).map(str::to_owned),
@@ -464,6 +465,12 @@ impl Node {
         // Rounded to tenths, because measurements are not more precise.
         Some((took.as_secs_f64() * 10_000.0).round() / 10.0)
     }
+}
+
+/// Programs know only two words for a disk, so a stalled disk is reported in another place.
+fn refusing_disk(meta: &Meta) -> Option<String> {
+    let word = meta.field(Meta::DISK).filter(|word| *word != STALLED);
+    word.map(str::to_owned)
 }
 
 const fn state_name(state: State) -> &'static str {

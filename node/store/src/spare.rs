@@ -75,9 +75,14 @@ pub(super) fn extend(engine: &Path, bytes: u64) {
 
 fn fill(engine: &Path, mut bytes: u64) -> io::Result<()> {
     let path = path(engine);
-    // The contents are not zeros, because some file systems store these without using any space.
-    let piece = [0xa5; PIECE_BYTES];
+
+    // Btrfs and ZFS compress files, so only noise reserves its whole length.
+    let mut noise = blake3::Hasher::new().finalize_xof();
+    noise.set_position(length(engine));
+    let mut piece = [0; PIECE_BYTES];
+
     while bytes > 0 && available_space(engine)? > LEFT_BYTES {
+        noise.fill(&mut piece);
         let mut spare = OpenOptions::new().create(true).append(true).open(&path)?;
         spare.write_all(&piece)?;
         bytes = bytes.saturating_sub(PIECE_BYTES as u64);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use meshwork_membership::{NodeId, Time};
 use meshwork_sync::{Deadline, LinkFlow, LinkFlows, RequestId};
 
-use self::kept::{KeptSession, OWN_TTL, Own, open};
+use self::kept::{KeptSession, OWN_TTL, Own, open, resume};
 use super::command::{Command, Outcome, Refusal, Request, SessionId};
 use super::deadlines::Deadlines;
 use super::frames::SHORT_BYTES;
@@ -93,6 +93,8 @@ enum Purpose {
     /// The request, its session, and its number in the session.
     InSession(RequestId, SessionId, u64),
     Open(RequestId, Duration),
+    /// The request, and the session with its time to live and the number of the request.
+    Resume(RequestId, SessionId, Duration, u64),
     OpenOwn,
     CloseOwn,
     KeepAlive,
@@ -207,6 +209,22 @@ impl Client {
             StrongRequest::Open { ttl } => {
                 let ttl = ttl.clamp(TTL_MIN, TTL_MAX);
                 return self.ask(now, Purpose::Open(id, ttl), open(ttl), deadline);
+            }
+            StrongRequest::Abandon(session) => {
+                self.lose(session);
+                return self.done(id, Ok(StrongDone::Done(Outcome::Closed)));
+            }
+            // The present owner on this node would close the session under the new one.
+            StrongRequest::Resume { session, .. } if self.sessions.contains_key(&session) => {
+                return self.done(id, Err(StrongError::Busy));
+            }
+            StrongRequest::Resume {
+                session,
+                ttl,
+                sequence,
+            } => {
+                let purpose = Purpose::Resume(id, session, ttl.clamp(TTL_MIN, TTL_MAX), sequence);
+                return self.ask(now, purpose, resume(session, sequence), deadline);
             }
         };
         self.ask(now, Purpose::Request(id), ask, deadline);
@@ -461,6 +479,10 @@ impl Client {
                 }
                 self.done(id, answer.map(StrongDone::Done).map_err(StrongError::from));
             }
+            (Purpose::Resume(id, session, ttl, sequence), Reply::Command(answer)) => {
+                let resumed = self.resumed(session, (ttl, sequence), sent, answer);
+                self.done(id, resumed);
+            }
             (Purpose::OpenOwn, Reply::Command(Ok(Outcome::Opened { session }))) => {
                 self.keep(session, OWN_TTL, sent);
                 self.own = Own::Open(session);
@@ -520,7 +542,9 @@ impl Client {
 
     fn fail(&mut self, now: Time, purpose: Purpose, error: StrongError) {
         match purpose {
-            Purpose::Request(id) | Purpose::Open(id, _) => self.done(id, Err(error)),
+            Purpose::Request(id) | Purpose::Open(id, _) | Purpose::Resume(id, ..) => {
+                self.done(id, Err(error));
+            }
             Purpose::InSession(id, session, number) => {
                 if let Some(kept) = self.sessions.get_mut(&session) {
                     kept.unanswered.remove(&number);

@@ -15,6 +15,7 @@
 
 mod apply;
 mod copies;
+mod disk;
 mod lines;
 mod outputs;
 mod sleep;
@@ -34,6 +35,7 @@ use raft::{RawNode, StateRole};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
+use self::disk::DiskPace;
 use self::snapshots::{Incoming, Making, encode_snapshot, put_parts, read_snapshot};
 use self::turns::{ELECTION_TICKS, tick};
 use self::witness::Witness;
@@ -203,6 +205,7 @@ pub(crate) struct Group {
     /// message.
     fetching: BTreeMap<VoterId, Time>,
     witness: Witness,
+    disk: DiskPace,
     halted: Option<String>,
 }
 
@@ -345,6 +348,7 @@ impl Group {
             incoming: None,
             interrupted: None,
             fetching: BTreeMap::new(),
+            disk: DiskPace::default(),
             halted: None,
         };
         group.timeout = group.draw_timeout();
@@ -407,6 +411,7 @@ impl Group {
             self.next_tick = now + tick;
         }
         self.give_up_transfers(now);
+        self.yield_to_faster_disk(now);
         self.note_commit();
         self.pump(now);
     }
@@ -419,6 +424,7 @@ impl Group {
     /// Handles the report that a batch and all earlier ones are durable.
     pub(crate) fn handle_stored(&mut self, now: Time, id: u64) {
         let persisted = self.gate.stored(id);
+        self.disk.note_stored(now, self.gate.under_way_len());
         if let Some(ready) = persisted.into_iter().max() {
             self.raft.on_persist_ready(ready);
             self.advance();

@@ -238,7 +238,7 @@ impl StrongRequest {
             Self::Read(query) => may_read(query, grants) || may_count(query, grants),
             Self::Stale(query) => may_read(query, grants),
             Self::Do(request) | Self::In(_, request) => may_do(request, grants),
-            Self::Open { .. } => may_open(grants),
+            Self::Open { .. } | Self::Resume { .. } | Self::Abandon(_) => may_open(grants),
             Self::Turn(_, lock) => allow(grants, Right::Write, lock),
             Self::Changes(prefix, _) => allow_all(grants, Right::Read, Some(prefix)),
             Self::Holder(lock, _) => allow(grants, Right::Read, lock),

@@ -37,6 +37,19 @@ pub enum StrongRequest {
     /// Counts the ordinary keys that reachable members hold in a namespace. These keys would become
     /// unreadable if the namespace were made a strong one.
     Ordinary(String),
+    /// Stops keeping a session alive, and leaves it open until its time to live ends. On this node,
+    /// it counts as closed.
+    Abandon(SessionId),
+    /// Keeps an abandoned session alive on this node. The result is that of [`Self::Open`].
+    Resume {
+        /// The session.
+        session: SessionId,
+        /// The time to live with which it was opened.
+        ttl: Duration,
+        /// A number above those of all its earlier requests. The group refuses lower numbers from
+        /// then on, so a late request of the earlier node cannot close the session.
+        sequence: u64,
+    },
 }
 
 /// The result of a [`StrongRequest`].

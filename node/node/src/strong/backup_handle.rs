@@ -95,7 +95,8 @@ impl Mesh {
     /// anything, or [`Refusal::Restoring`](super::Refusal::Restoring) if another restore is in
     /// progress.
     pub async fn restore_strong(&self) -> Result<StrongRestore, StrongFailure> {
-        let (session, lost) = self.open_session(RESTORE_TTL, STEP_TIMEOUT).await?;
+        let open = super::StrongRequest::Open { ttl: RESTORE_TTL };
+        let (session, lost) = self.open_session(open, STEP_TIMEOUT).await?;
         let mut restore = StrongRestore {
             mesh: self.clone(),
             session,

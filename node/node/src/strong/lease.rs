@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::handle::{STRONG_TIMEOUT, StrongFailure};
 use super::{Outcome, Request, SessionId, StrongRequest, Transaction};
+use crate::driver::OpenedSession;
 use crate::mesh::Mesh;
 
 /// A lease, which deletes its keys and releases its locks when it ends.
@@ -56,19 +57,23 @@ impl Mesh {
     /// # Errors
     /// [`StrongFailure`] if no majority of the voters answers within 5 s.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, StrongFailure> {
-        let (session, lost) = self.open_session(ttl, STRONG_TIMEOUT).await?;
-        let mesh = self.clone();
-        let held = Arc::new(Held {
-            mesh,
-            session,
-            lost,
-            revoked: CancellationToken::new(),
-        });
-        Ok(Lease { held })
+        let open = StrongRequest::Open { ttl };
+        let opened = self.open_session(open, STRONG_TIMEOUT).await?;
+        Ok(Lease::of_session(self, opened))
     }
 }
 
 impl Lease {
+    pub(super) fn of_session(mesh: &Mesh, (session, lost): OpenedSession) -> Self {
+        let held = Arc::new(Held {
+            mesh: mesh.clone(),
+            session,
+            lost,
+            revoked: CancellationToken::new(),
+        });
+        Self { held }
+    }
+
     /// Returns the session of the lease, under which other nodes see the holder of its locks.
     #[must_use]
     pub fn session(&self) -> SessionId {

@@ -41,11 +41,11 @@ pub struct LockBuilder {
 /// [under a lease](LockBuilder::with).
 #[derive(Debug)]
 pub struct LockGuard {
-    lock: Key,
-    token: Token,
-    lease: Lease,
+    pub(super) lock: Key,
+    pub(super) token: Token,
+    pub(super) lease: Lease,
     /// Whether the lease exists for this lock alone.
-    own: bool,
+    pub(super) own: bool,
 }
 
 /// A lock was not acquired.

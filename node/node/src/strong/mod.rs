@@ -23,6 +23,7 @@ pub(crate) mod restores;
 mod schemas;
 mod sequence;
 pub(crate) mod stale;
+pub(crate) mod suspension;
 mod watch;
 
 pub use backup_handle::{FetchBackup, StrongBackup, StrongRestore};

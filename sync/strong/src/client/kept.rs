@@ -7,9 +7,10 @@ use meshwork_membership::Time;
 use meshwork_sync::{Deadline, RequestId};
 
 use super::{Client, ClientOutput, Pending, Purpose, TTL_MAX};
-use crate::command::{Command, Refusal, Request, SessionId};
+use crate::command::{Command, Outcome, Refusal, Request, SessionId, Transaction};
 use crate::message::Ask;
-use crate::request::StrongError;
+use crate::request::{StrongDone, StrongError};
+use crate::sessions::Answer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Own {
@@ -139,6 +140,27 @@ impl Client {
         };
         self.attend.set(session, kept.tell.min(kept.ends()));
         self.sessions.insert(session, kept);
+    }
+
+    /// Keeps an abandoned session alive, if the group has accepted its first request from this node.
+    pub(super) fn resumed(
+        &mut self,
+        session: SessionId,
+        (ttl, sequence): (Duration, u64),
+        sent: Time,
+        answer: Answer,
+    ) -> Result<StrongDone, StrongError> {
+        answer?;
+        if self.sessions.contains_key(&session) {
+            return Err(StrongError::Busy);
+        }
+
+        self.keep(session, ttl, sent);
+        self.change(session, |kept| {
+            kept.next = sequence.saturating_add(1);
+            kept.reached = sequence;
+        });
+        Ok(StrongDone::Done(Outcome::Opened { session }))
     }
 
     /// Handles the replacement of the group. The client asks the new group at once which of the
@@ -281,4 +303,14 @@ const DRIFT: u32 = 20;
 pub(super) fn open(ttl: Duration) -> Ask {
     let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
     Ask::Command(Command::Open { ttl_ms })
+}
+
+/// Returns an empty request that renews a session, and confirms all its earlier numbers.
+pub(super) fn resume(session: SessionId, sequence: u64) -> Ask {
+    Ask::Command(Command::Request {
+        session,
+        sequence,
+        answered: sequence.saturating_sub(1),
+        request: Request::Transact(Transaction::default()),
+    })
 }

@@ -37,7 +37,8 @@ impl Group {
         let (least, flow) = (tick(&self.config), self.majority_flow());
         let is_held_up = flow.round_trip >= LinkFlow::LOCAL && now < flow.busy_at() + least;
         let factor = if is_held_up { 3 } else { 1 };
-        (flow.round_trip * 2 / 5).clamp(least * factor, least * 8)
+        let wanted = (flow.round_trip * 2 / 5).max(self.tick_for_votes());
+        wanted.clamp(least * factor, least * 8)
     }
 
     /// Returns the lane for a message, or `None` if the message is not worth its bytes.

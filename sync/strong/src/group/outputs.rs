@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meshwork_membership::{NodeId, Time};
 use meshwork_sync::Batch;
+use raft::eraftpb::MessageType;
 use raft::{Ready, StateRole};
 
 use super::{Effect, Group, Standing};
@@ -26,6 +27,7 @@ impl Group {
         }
         self.note_standing();
         self.note_catching_up();
+        self.compare_disks(now);
         self.fresh.applied(self.applied);
         self.make_snapshot();
         self.flush();
@@ -61,7 +63,13 @@ impl Group {
             self.send(now, self.barrier, message);
         }
         for message in after {
-            self.send(now, latest, message);
+            // The answer to a heartbeat promises nothing about the disk. If it waited for a slow
+            // flush, the leader would miss its majority, and step down.
+            if message.get_msg_type() != MessageType::MsgHeartbeatResponse {
+                self.send(now, latest, message);
+            } else if !self.disk.is_stalled(now) {
+                self.send(now, self.barrier, message);
+            }
         }
     }
 
@@ -169,6 +177,7 @@ impl Group {
             && let Some((batch, ready)) = self.next_to_store()
         {
             let id = self.gate.hand_over(ready);
+            self.disk.note_handed_over(self.ran);
             self.effects.push_back(Effect::Store(id, Arc::new(batch)));
             // Parts of a snapshot are written after urgent records.
             self.make_snapshot();

@@ -17,6 +17,7 @@ mod rollbacks;
 mod rumour;
 mod sequences;
 mod sleep;
+mod slow_disks;
 mod snapshots;
 mod stale;
 mod state;
