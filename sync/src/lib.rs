@@ -50,6 +50,7 @@ mod partitions;
 mod placement;
 mod planted;
 mod policy;
+mod project_owners;
 mod quota;
 pub mod reconcile;
 mod records;
@@ -87,6 +88,7 @@ pub use key::{InvalidKey, Key, Prefix};
 pub use link_flow::LinkFlow;
 #[doc(hidden)]
 pub use link_flows::{Deadline, LinkFlows};
+pub use message::abridged::AbridgedMessage;
 pub use message::audit::AuditMessage;
 pub use message::deletions::{KnownDeleted, SeenRecord};
 pub use message::displacement::Displacement;
@@ -155,22 +157,25 @@ pub mod internals {
     pub use crate::entry_id::entry_origin;
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
     pub use crate::forgery::{claims as claims_dot, shows_effect};
-    pub use crate::planted::NeighbourBug;
+    pub use crate::planted::{HouseholdBug, NeighbourBug};
+    pub use crate::policy::handovers::{RefuseHandover, hand_over, project_owners};
     pub use crate::policy::mesh_keys::{
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
     };
     pub use crate::policy::mesh_links::note_old_target;
     pub use crate::policy::quotas::set_quota;
     pub use crate::policy::schemas::{store_schema, stored_schemas};
+    pub use crate::project_owners::ProjectOwners;
     pub use crate::quota::rules::{QuotaLimits, QuotaRule};
+    pub use crate::quota::table::QuotaTable;
     pub use crate::quota::verdict::{AccountUsage, Author};
     pub use crate::replication::bundles::{
         deadline_of_new, is_first_reader, may_bundle, take_new_bundles,
     };
     pub use crate::replication::figures::has_second_copy;
     pub use crate::replication::quotas::{
-        PendingData, judge_move, judge_pending, judge_transaction, largest_accounts, note_author,
-        poll_usage_counted, quota_rules, weigh_change,
+        PendingData, has_room_for, judge_move, judge_pending, judge_transaction, largest_accounts,
+        note_author, poll_usage_counted, quota_rules, weigh_change,
     };
     pub use crate::replication::renewals::{late_renewals, note_late_renewal};
     pub use crate::replication::rollback::{

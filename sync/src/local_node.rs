@@ -17,10 +17,11 @@ use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
 use crate::entry_id::EntryId;
 use crate::forgery::{is_suspect, rescued};
-use crate::history::effects::{covers, may_miss_renewal};
-use crate::history::keeping::{History, Supersession};
+use crate::history::effects::{covers, has_file, may_miss_renewal};
+use crate::history::keeping::History;
 use crate::history::late_renewals::LateRenewals;
 use crate::history::renewals::{Renewals, deadline_of_parts};
+use crate::history::verdict::Supersession;
 use crate::identity::Identity;
 use crate::io::Io;
 use crate::io::tasks::{Applied, Task};
@@ -501,6 +502,9 @@ impl LocalNode {
         written: Option<u64>,
     ) -> Result<Applied, Option<StoreFailure>> {
         self.keep_before(key, delta, written);
+        if written.is_none() && has_file(delta) {
+            self.note_file_arrival(key, delta);
+        }
         let was_expired = written.is_none() && delta.has_value() && self.is_expired(key);
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
         let is_claim = written.is_none() && policies.may_claim(&io.me, key);
@@ -545,6 +549,7 @@ impl LocalNode {
 
     /// Passes the state before a merge to the history, and handles a renewal that an expiry has missed.
     fn keep_before(&mut self, key: &Key, delta: &Object, written: Option<u64>) {
+        let is_unreplicated_file = self.has_unreplicated_file(key);
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
         let (position, namespace) = (key.position(), key.namespace());
         // An entry leaves its bundle before it is deleted, and has a history of its own.
@@ -590,7 +595,7 @@ impl LocalNode {
         // No replica may ever see the undelivered values that a peer deletes.
         let is_last_copy =
             || written.is_none() && self.delivery.holds(&position) && policies.may_be_forged(key);
-        let is_kept = (is_replica || is_late || is_last_copy())
+        let is_kept = (is_replica || is_late || is_unreplicated_file || is_last_copy())
             && !policies.history(namespace).is_zero()
             && self.history.keep_superseded(key, delta, cause, io, storage);
         // Without a mark, a removal is an expiry only after the wait, or if an earlier release made it.
@@ -615,12 +620,29 @@ impl LocalNode {
         }
     }
 
+    /// Whether a mirror has a version of a file that may never reach the replicas, because they do
+    /// not answer.
+    fn has_unreplicated_file(&mut self, key: &Key) -> bool {
+        let position = key.position();
+        !self.holdings.is_replica(position.partition())
+            && self.is_unanswered(&position)
+            && (self.storage.entry(&position, &self.io)).is_some_and(|it| has_file(&it.object))
+    }
+
+    /// Lets the history of a replica examine a version of a file that a peer has sent.
+    fn note_file_arrival(&mut self, key: &Key, delta: &Object) {
+        let (io, position) = (&mut self.io, key.position());
+        if self.holdings.is_replica(position.partition())
+            && let Some(entry) = self.storage.entry(&position, io)
+        {
+            self.history.note_arrival(key, delta, &entry.object, io);
+        }
+    }
+
     /// Keeps the present state of a key in the history. Returns whether the history has taken it.
     pub(crate) fn keep_whole(&mut self, key: &Key) -> bool {
         let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
-        !is_own(key.namespace())
-            && !policies.is_erased(key)
-            && !policies.history(key.namespace()).is_zero()
+        policies.keeps_history(key)
             && self
                 .history
                 .keep_superseded(key, &Object::new(), Supersession::Repair, io, storage)

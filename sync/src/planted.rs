@@ -1,4 +1,4 @@
-//! Bugs that tests plant in the sync of neighbours, to prove that the simulator finds them.
+//! Bugs that tests plant in the sync of neighbours and files, to prove that the simulator finds them.
 
 use core::cell::Cell;
 
@@ -11,7 +11,17 @@ pub enum NeighbourBug {
     SumDoubled,
 }
 
+/// A mistake that would cost a household its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HouseholdBug {
+    /// A copy on another laptop makes a key or a content safe.
+    LaptopStandsIn,
+    /// The history keeps only the first versions of a period.
+    LatestVersionSkipped,
+}
+
 thread_local! {
+    static IN_HOUSEHOLD: Cell<Option<HouseholdBug>> = const { Cell::new(None) };
     static PLANTED: Cell<Option<NeighbourBug>> = const { Cell::new(None) };
 }
 
@@ -26,5 +36,21 @@ impl NeighbourBug {
 
     pub(crate) fn is_planted(self) -> bool {
         cfg!(feature = "planted") && PLANTED.get() == Some(self)
+    }
+}
+
+impl HouseholdBug {
+    /// Runs a function on this thread with the bug, if the feature `planted` is on.
+    pub fn with<T>(self, run: impl FnOnce() -> T) -> T {
+        IN_HOUSEHOLD.set(Some(self));
+        let result = run();
+        IN_HOUSEHOLD.set(None);
+        result
+    }
+
+    /// Whether this thread runs with the bug.
+    #[must_use]
+    pub fn is_planted(self) -> bool {
+        cfg!(feature = "planted") && IN_HOUSEHOLD.get() == Some(self)
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod audit;
 pub(crate) mod contact;
 pub(crate) mod rounds;
 pub(crate) mod serve;
+mod servers;
 pub(crate) mod sessions;
 pub(crate) mod settling;
 pub(crate) mod shipment;
@@ -30,6 +31,7 @@ use std::collections::BTreeMap;
 use meshwork_membership::{NodeId, Time};
 
 use crate::anti_entropy::rounds::Rounds;
+use crate::anti_entropy::servers::ServerComparisons;
 use crate::anti_entropy::sessions::SyncSessions;
 use crate::anti_entropy::shipment::Served;
 use crate::anti_entropy::turns::{Role, SyncTurns};
@@ -43,6 +45,7 @@ pub(crate) struct AntiEntropy {
     served: BTreeMap<NodeId, Served>,
     rounds: Rounds,
     turns: SyncTurns,
+    pub(crate) servers: ServerComparisons,
     /// When copies that are not current are synced next.
     contact_due: Option<Time>,
     /// The number of such syncs since the members, the connections or the contact last changed.

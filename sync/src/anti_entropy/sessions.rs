@@ -148,6 +148,7 @@ impl AntiEntropy {
         let mut due = node.holdings.due_with(peer);
         due.extend(node.delivery.hinted(peer, &node.holdings));
         due.extend(gc.due_with(&peer));
+        due.extend(self.servers.due_with(peer, node));
         let reservations = node.storage.reservations();
         due.extend(reservations.due_with(peer, &node.io, &node.holdings));
         self.begin_session(peer, due, node, gc);

@@ -47,6 +47,9 @@ impl AntiEntropy {
         if set.later {
             synced.retain(|partition| node.holdings.is_replica(partition));
         } else {
+            if !set.stopped {
+                self.servers.note_synced(peer, &set.partitions, set.began);
+            }
             gc.told_all(peer, &synced, &set.counting, seen, node);
             let (io, holdings) = (&mut node.io, &node.holdings);
             is_settled &= node

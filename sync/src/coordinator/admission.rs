@@ -51,7 +51,7 @@ pub(super) fn judge(
 }
 
 /// The effect of one change of a transaction.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WeighedChange(Key, Weight);
 
 /// Prepares a change for [`judge_together`], unless no setting concerns it.
@@ -75,6 +75,13 @@ pub(crate) fn judge_together(
     io.ledger
         .admit_all(author, growths, free)
         .map_err(|(key, error)| (key, error.into()))
+}
+
+/// Whether [`judge_together`] would admit the changes.
+pub(crate) fn fit_together(author: &Author, changes: &[WeighedChange], io: &mut Io) -> bool {
+    let growths = changes.iter().map(|it| (it.0.clone(), it.1)).collect();
+    let free = io.store().bytes_free();
+    io.ledger.fits(author, growths, free)
 }
 
 fn has_quota(author: &Author, key: &Key, io: &Io) -> bool {

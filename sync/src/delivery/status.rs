@@ -1,8 +1,8 @@
 //! The delivery status of writes: whether each has reached a quorum of its replicas.
 //!
 //! A mesh with a single server often has no quorum, because its other replicas sleep. There, a write
-//! is also delivered once the server and all reachable replicas have it. A quorum without a reachable
-//! server is not enough, because its members may fall asleep next.
+//! is also delivered once the server and all reachable replicas have it. A quorum without a server is
+//! not enough, because its members may fall asleep or be lost next.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +16,7 @@ use crate::delivery::outbox::WaitingDelta;
 use crate::io::Io;
 use crate::key::{Key, Prefix};
 use crate::placement::holdings::Holdings;
+use crate::planted::HouseholdBug;
 use crate::request::Level;
 use crate::storage::Storage;
 
@@ -130,7 +131,9 @@ impl Short {
             true => servers.contains(node) && io.is_connected(node),
             false => servers.contains(node) || io.is_connected(node),
         };
-        self.copies > 0 && !self.lack.iter().any(is_awaited)
+        let is_on_server = servers.iter().any(|it| !self.lack.contains(it))
+            || HouseholdBug::LaptopStandsIn.is_planted();
+        self.copies > 0 && is_on_server && !self.lack.iter().any(is_awaited)
     }
 }
 

@@ -61,7 +61,7 @@ impl Io {
     pub(crate) fn answer(&mut self, batch: u64, due: Due, answer: Output) {
         let answer = self.hide_expired(answer);
         if !self.journal.is_durable(batch) {
-            if let Some(failure) = self.journal.failure().cloned() {
+            if let Some(failure) = self.journal.failure_or_stall().cloned() {
                 return self.answer_without_disk(vec![(due.needs, answer)], &failure);
             }
             if self.answers_due.is_none_or(|next| due.deadline < next) {

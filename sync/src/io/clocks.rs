@@ -94,6 +94,11 @@ fn shown(now: Time, difference: i64) -> u64 {
 }
 
 impl Io {
+    /// The present minute of the engine's time.
+    pub(crate) fn minute(&self) -> u32 {
+        u32::try_from(self.now.0 / 60_000_000).unwrap_or(u32::MAX)
+    }
+
     /// Lets this node's clock follow the timestamps in `object`. Returns whether one of them is
     /// further ahead than clocks may differ.
     pub(crate) fn is_ahead(&mut self, object: &Object) -> bool {

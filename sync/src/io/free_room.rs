@@ -47,7 +47,7 @@ impl Io {
 
     pub(crate) fn store_failure(&self) -> Option<&StoreFailure> {
         let is_full = || self.journal.is_stuck() || self.store.bytes_free() == 0;
-        let failure = self.journal.failure();
+        let failure = self.journal.failure_or_stall();
         failure.or_else(|| is_full().then_some(FULL))
     }
 
@@ -67,7 +67,7 @@ impl Io {
     }
 
     fn check_within(&self, bytes: usize, bytes_free: u64) -> Result<(), StoreFailure> {
-        if let Some(failure) = self.journal.failure() {
+        if let Some(failure) = self.journal.failure_or_stall() {
             return Err(failure.clone());
         }
         let pending = self.journal.pending_bytes().saturating_add(bytes);

@@ -29,6 +29,8 @@ pub(crate) struct Journal {
     failure: Option<StoreFailure>,
     /// Whether the store refused the last batch that it answered.
     was_refused: bool,
+    /// Whether the store has stopped answering.
+    pub(crate) is_stalled: bool,
 }
 
 #[derive(Debug)]
@@ -200,10 +202,16 @@ impl Journal {
         self.failure.as_ref()
     }
 
-    /// Whether this node may have changes that the disk has not taken, because it is full or has
-    /// failed. This is still true while the disk is tried again.
+    /// The reason why no answer should wait for the disk.
+    pub(crate) fn failure_or_stall(&self) -> Option<&StoreFailure> {
+        const STALLED: &StoreFailure = &StoreFailure::Stalled;
+        self.failure().or(self.is_stalled.then_some(STALLED))
+    }
+
+    /// Whether this node may have changes that the disk has not taken, because it is full, hangs or
+    /// has failed. This is still true while the disk is tried again.
     pub(crate) const fn is_stuck(&self) -> bool {
-        self.was_refused || self.failure.is_some()
+        self.was_refused || self.is_stalled || self.failure.is_some()
     }
 
     /// The next output whose batch is durable.

@@ -47,6 +47,8 @@ pub(crate) enum Timer {
     Adopt,
     /// Superseded states are collected.
     History,
+    /// The latest states of keys that have paused are stored.
+    PendingStates,
     /// Replicas were asked for superseded states.
     Asked(u64),
     Export(RequestId),

@@ -12,6 +12,7 @@ mod erasure;
 pub(crate) mod figures;
 mod members;
 mod mirrors;
+mod moves;
 mod neighbours;
 mod node;
 pub(crate) mod quotas;
@@ -49,6 +50,7 @@ use crate::message::{Message, RejectMessage};
 use crate::neighbours::Neighbours;
 use crate::output::Output;
 use crate::replication::erasure::ErasureProgress;
+use crate::replication::moves::FileMoves;
 use crate::request::StoreFailure;
 use crate::rollback::RollbackRecord;
 use crate::store::{ReadStore, Space, Store};
@@ -72,6 +74,7 @@ pub struct Replication {
     exports: Exports,
     erasure: ErasureProgress,
     usage: quotas::UsageExchange,
+    moves: FileMoves,
     rollback: Option<RollbackRecord>,
     /// The connections that wait while the writes of a rolled-back store move.
     paused: Option<BTreeMap<NodeId, Terms>>,
@@ -110,6 +113,7 @@ impl Replication {
             exports: Exports::default(),
             erasure: ErasureProgress::default(),
             usage: quotas::UsageExchange::default(),
+            moves: FileMoves::default(),
             rollback,
             paused: None,
             node,
@@ -134,7 +138,7 @@ impl Replication {
         node.watch.lapse(&mut node.io);
         cache.watch_kept(node);
         node.begin_index();
-        node.io.ledger.set_rules(node.policies.quota_rules());
+        node.policies.fill_ledger(&mut node.io.ledger);
         self.begin_erasure();
         if self.rollback.as_ref().is_some_and(|it| it.next.is_some()) {
             self.pause_links();
@@ -434,6 +438,8 @@ impl Replication {
             Message::History(answer) => {
                 return self.coordinator.receive_history(from, answer, node);
             }
+            Message::Abridged(abridged) => return self.receive_abridged(from, &abridged),
+            Message::AskOriginal { id } => self.moves.send_original(from, id, node),
         }
         Ok(())
     }
@@ -530,6 +536,7 @@ impl Replication {
             Timer::Handoff => cache.continue_handoff(node),
             Timer::Adopt => cache.adopt_copies(node),
             Timer::History => node.history.collect_history(&mut node.io, &node.policies),
+            Timer::PendingStates => node.history.store_paused(&mut node.io, &node.policies),
             Timer::Asked(id) => self.coordinator.end_history(id, node),
             Timer::Export(id) => self.exports.timed_out(id, &mut node.io),
             Timer::Usage => self.continue_usage(),
@@ -567,6 +574,10 @@ impl Replication {
                     }
                     continue;
                 }
+                Some(Output::Send { to, message }) => {
+                    let message = self.moves.abridge(to, message, &self.node);
+                    return Some(Output::Send { to, message });
+                }
                 Some(output) => {
                     self.coordinator.end_request(&output);
                     return Some(output);
@@ -593,7 +604,9 @@ impl Replication {
     #[expect(clippy::wildcard_enum_match_arm, reason = "other outputs stay")]
     pub fn poll_continuation(&mut self, peer: NodeId) -> Option<Message> {
         match self.node.io.next_output()? {
-            Output::Send { to, message } if to == peer => return Some(message),
+            Output::Send { to, message } if to == peer => {
+                return Some(self.moves.abridge(to, message, &self.node));
+            }
             other => self.node.io.put_back(other),
         }
         None
@@ -659,6 +672,7 @@ impl Replication {
         self.anti_entropy.sync_where_due(node, &self.gc);
         self.gc.sweep_expired(node);
         self.audit.sweep(node);
+        self.moves.sweep(node.io.now);
     }
 }
 

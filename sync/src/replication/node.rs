@@ -35,6 +35,27 @@ impl Replication {
         self.audit.progress(&self.node)
     }
 
+    /// Begins to compare the partitions of this node with the servers, because a user waits for them.
+    #[doc(hidden)]
+    pub fn compare_with_servers(&mut self, now: Time) {
+        self.node.io.now = now;
+        self.anti_entropy.servers.begin(&self.node);
+        self.unconfirmed_servers(now);
+    }
+
+    /// Returns the servers that may lack data of this node's partitions, and continues to compare
+    /// with them.
+    #[doc(hidden)]
+    pub fn unconfirmed_servers(&mut self, now: Time) -> BTreeSet<NodeId> {
+        let node = &mut self.node;
+        node.io.now = now;
+        let servers = self.anti_entropy.servers.unconfirmed(node);
+        if servers.iter().any(|it| node.io.is_connected(it)) {
+            self.anti_entropy.sync_where_due(node, &self.gc);
+        }
+        servers
+    }
+
     /// Prepares an orderly stop.
     ///
     /// This includes [`Replication::write_down_changes`]. Deferred writes are pushed at once. The
@@ -45,6 +66,7 @@ impl Replication {
         for peer in node.io.peers.links.keys() {
             node.delivery.release_deferred(*peer, node.io.now);
         }
+        node.history.store_all_pending(&mut node.io, &node.policies);
         node.witnesses.stop(node.storage.last_dot(), &mut node.io);
         node.storage.reservations_mut().end_reservation();
     }
@@ -57,7 +79,19 @@ impl Replication {
         self.node.io.store_failure()
     }
 
-    /// Sets the members that have a full or failed disk.
+    /// Handles a disk that has stopped answering.
+    ///
+    /// The node refuses changes as on a full disk, until [`Replication::handle_stall_ended`].
+    pub const fn handle_stalled(&mut self) {
+        self.node.io.journal.is_stalled = true;
+    }
+
+    /// Handles the first answer of a stalled disk.
+    pub const fn handle_stall_ended(&mut self) {
+        self.node.io.journal.is_stalled = false;
+    }
+
+    /// Sets the members that have a full, stalled or failed disk.
     ///
     /// Reads ask these members last. Changes that they refused wait until they have room.
     pub fn handle_short_of_room(&mut self, now: Time, members: BTreeSet<NodeId>) {

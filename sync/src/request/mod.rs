@@ -443,4 +443,7 @@ pub enum StoreFailure {
         /// The error message.
         reason: String,
     },
+    /// The disk has ended no write for a while. Writes are accepted again once it answers.
+    #[error("the disk hangs: use another member until it answers again")]
+    Stalled,
 }

@@ -56,6 +56,8 @@ mod load;
 #[cfg(test)]
 mod lost_batches;
 #[cfg(test)]
+mod moves;
+#[cfg(test)]
 mod names;
 #[cfg(test)]
 mod namespaces;

@@ -72,6 +72,7 @@ pub(crate) struct ThinLine {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sent {
     pub(crate) messages: u64,
+    pub(crate) bytes: usize,
     pub(crate) reconcile_messages: u64,
     pub(crate) reconcile_bytes: u64,
     /// The number of keys that were reported to mirrors because they had changed.
@@ -498,6 +499,7 @@ impl Sim {
     fn send(&mut self, from: usize, to: NodeId, message: &Message) {
         let bytes = message.encode();
         self.count(from, message, bytes.len());
+        self.sent.bytes += bytes.len();
         let to = usize::from(to.as_bytes()[0]) - 1;
         let bytes_max = self.takes.get(&to).copied().unwrap_or(FRAME_BYTES_MAX);
         assert!(bytes.len() <= bytes_max, "a frame of {}", bytes.len());

@@ -11,6 +11,7 @@ use super::archives::{ArchiveStatus, archive_statuses};
 use super::last_saved::{LastSaved, REPEATED_MS};
 use crate::holders::map::COPIES;
 use crate::mesh::Mesh;
+use crate::mesh::serving::unsafe_contents;
 use crate::setup::settings::backup::BackupSettings;
 
 /// The losses that one part of the data survives, as this node sees the mesh.
@@ -71,7 +72,12 @@ pub async fn loss_answers(
     if settings.is_some_and(|it| it.backup_to.is_some()) {
         backup.advice = Some(NO_FOLLOWER.into());
     }
-    let parts = [keys(status, replicas), files(status, replicas, file_copies)];
+    let mut files = files(status, replicas, file_copies);
+    let not_safe = unsafe_contents(mesh).count;
+    if has_server && not_safe > 0 {
+        files.text += &format!("; contents that no server has yet: {not_safe}");
+    }
+    let parts = [keys(status, replicas), files];
     parts
         .into_iter()
         .chain(strong(status))

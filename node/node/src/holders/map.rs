@@ -7,6 +7,8 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::internals::content_copies;
 use meshwork_store::content::ContentId;
 
+use crate::transfer::safety::SafePlaces;
+
 /// The members that offer room for contents.
 ///
 /// The method is the same as for keys: weighted rendezvous hashing, spread over zones. The weight of
@@ -65,7 +67,7 @@ impl HolderMap {
         map
     }
 
-    pub(crate) fn with_servers(self, servers: BTreeSet<NodeId>) -> Self {
+    pub fn with_servers(self, servers: BTreeSet<NodeId>) -> Self {
         Self { servers, ..self }
     }
 
@@ -112,6 +114,17 @@ impl HolderMap {
             .filter(is_selected)
             .map(with_members)
             .collect()
+    }
+
+    /// Returns the members on which a content of the node `me` is safe.
+    pub(crate) const fn safe_places(&self, me: NodeId) -> SafePlaces<'_> {
+        let servers = &self.servers;
+        SafePlaces { me, servers }
+    }
+
+    /// Whether the mesh has servers, and this member is none of them.
+    pub(crate) fn relies_on_servers(&self, member: &NodeId) -> bool {
+        !self.servers.is_empty() && !self.servers.contains(member)
     }
 
     /// Whether a member is a server that can take further contents.

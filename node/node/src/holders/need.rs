@@ -7,7 +7,7 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::StoreOwner;
 use meshwork_protocol::internals::content_copies;
 use meshwork_store::file_value::{FileReference, FileValue};
-use meshwork_sync::{Erasures, Key, Level, ReadError};
+use meshwork_sync::{Erasures, Key, Level, PastVersion, ReadError};
 
 use super::map::COPIES;
 use super::plan::ContentNeed;
@@ -163,15 +163,32 @@ pub(super) async fn files_of(mesh: &Mesh, root: &[u8; 32]) -> Vec<Key> {
         .unwrap_or_default()
 }
 
-/// Whether a version exists and may lack its reference, or `None` if this is unknown.
+/// Whether a version exists or can be restored, and may lack its reference. Returns `None` if this
+/// is unknown.
 pub(super) async fn lacks_reference(mesh: &Mesh, written: &WrittenReference) -> Option<bool> {
     let present = ContentUse::present(&written.file, written.reference.id);
     let uses = read_uses(mesh, &written.reference.root).await;
     if uses.is_some_and(|it| it.contains(&present)) {
         return Some(false);
     }
-    let state = settled_state_of(mesh, present.file()?).await;
-    (state != ReferredFile::Unknown).then_some(state == ReferredFile::Live)
+    match settled_state_of(mesh, present.file()?).await {
+        ReferredFile::Live => Some(true),
+        ReferredFile::Gone => is_in_history(mesh, present.file()?).await,
+        ReferredFile::Unknown => None,
+    }
+}
+
+/// Whether the history has a version. A neighbour may have replaced it before a replica had it.
+async fn is_in_history(mesh: &Mesh, file: &ReferringFile) -> Option<bool> {
+    let page = match mesh
+        .history(&file.key, None, Options::default().timeout)
+        .await
+    {
+        Err(RequestError::Refused(ReadError::NotAllowed { .. })) => return Some(false),
+        page => page.ok()?,
+    };
+    let mut states = page.versions.iter().filter_map(PastVersion::object);
+    Some(states.any(|state| file_state(file, &state) == ReferredFile::Live))
 }
 
 fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {

@@ -7,6 +7,9 @@
 //! has the content asks these members whether they do. If too few do, it asks the next one to fetch
 //! the content.
 //!
+//! **Safety.** The work on a content does not end before a [safe place](crate::transfer::safety)
+//! keeps it, however many laptops have it. This also holds for a content that is only lent.
+//!
 //! **Freeing space.** A node deletes a content that files need only after enough other members have
 //! promised to keep theirs. From the moment at which it asks for these promises until it has
 //! decided, it gives no promise itself. This suffices, without any clock: of several nodes that
@@ -54,6 +57,8 @@ pub enum HolderAim {
     Maintain,
     /// The same for a new content, which members that are away cannot have.
     Spread,
+    /// Let a safe place keep a content that a synced folder lends to this node.
+    Deliver,
     /// Delete the copy of this node if enough other members keep theirs.
     Free,
 }
@@ -96,6 +101,8 @@ pub enum CareResult {
         taking: usize,
         /// Whether a member has not answered, or has asked for more time.
         is_undecided: bool,
+        /// Whether a safe place keeps the content nevertheless.
+        is_safe: bool,
     },
     /// This node has deleted the content.
     Deleted,
@@ -261,6 +268,10 @@ impl HolderPlan {
         };
         let (copies, may_free) = match need {
             ContentNeed::Unknown => return self.end(id, CareResult::Open),
+            // The reference may arrive later than the file, and the store has nothing to delete.
+            ContentNeed::Unused if care.aim == HolderAim::Deliver => {
+                return self.end(id, CareResult::Open);
+            }
             ContentNeed::Unused => {
                 let reason = DeletedContent::Unused;
                 let (step, output) = match is_condemned {
@@ -275,7 +286,7 @@ impl HolderPlan {
         };
         match (care.aim, care.held) {
             (HolderAim::Free, _) if !may_free => self.end(id, CareResult::Open),
-            (HolderAim::Maintain | HolderAim::Spread, HeldPart::Less) => {
+            (HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver, HeldPart::Less) => {
                 self.end(id, CareResult::Safe);
             }
             (_, HeldPart::Whole) => self.inquire(id, copies),
@@ -312,7 +323,7 @@ impl HolderPlan {
             presumed: match care.aim {
                 HolderAim::Maintain => own + away,
                 HolderAim::Spread => own,
-                HolderAim::Free => 0,
+                HolderAim::Deliver | HolderAim::Free => 0,
             },
             open: members.iter().copied().collect(),
             keep: BTreeSet::new(),
@@ -380,17 +391,39 @@ impl HolderPlan {
             return;
         }
         let kept = asking.keep.len() + asking.presumed;
-        if care.aim == HolderAim::Free {
-            return match kept >= asking.copies {
-                true => {
-                    care.step = CareStep::Deleting;
-                    let reason = DeletedContent::Spare;
-                    self.outputs.push_back(HolderOutput::Delete { id, reason });
-                }
-                false => self.end(id, CareResult::Open),
-            };
+        match care.aim {
+            HolderAim::Free if kept < asking.copies => self.end(id, CareResult::Open),
+            HolderAim::Free => {
+                care.step = CareStep::Deleting;
+                let reason = DeletedContent::Spare;
+                self.outputs.push_back(HolderOutput::Delete { id, reason });
+            }
+            HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver => self.place(id, kept),
         }
-        if !self.map.zones().is_empty() {
+    }
+
+    /// Asks the next member for a copy, or ends the care. `kept` members have the content.
+    fn place(&mut self, id: ContentId, kept: usize) {
+        let Some(care) = self.cares.get_mut(&id) else {
+            return;
+        };
+        let CareStep::Asking(asking) = &mut care.step else {
+            return;
+        };
+
+        let places = self.map.safe_places(self.me);
+        let is_lent = care.aim == HolderAim::Deliver;
+        let is_safe = asking.keep.iter().any(|it| places.contains(*it))
+            || !is_lent && places.contains(self.me);
+        if is_lent && is_safe {
+            return self.end(id, CareResult::Safe);
+        }
+        let lacks_server = !is_safe && self.map.relies_on_servers(&self.me);
+        // A server that does not answer probably has an old content.
+        let is_server_presumed = care.aim == HolderAim::Maintain
+            && !asking.answered.iter().any(|it| places.contains(*it));
+
+        if !self.map.zones().is_empty() && !is_lent {
             self.zone_copies.push_back((id, asking.zone_copies()));
         }
         let for_zone = asking.next_for_zone(care.aim);
@@ -399,16 +432,15 @@ impl HolderPlan {
         let is_awaited = awaited
             .chain(&asking.servers)
             .any(|it| asking.taking.contains(it));
-        if kept >= asking.copies && required.is_none() && !is_awaited {
-            let is_presumed = asking.keep.is_empty() && asking.presumed > asking.own;
-            return self.end(
-                id,
-                if is_presumed {
-                    CareResult::Presumed
-                } else {
-                    CareResult::Safe
-                },
-            );
+        let has_copies = kept >= asking.copies && (!lacks_server || is_server_presumed);
+        if has_copies && required.is_none() && !is_awaited {
+            let is_presumed =
+                lacks_server || asking.keep.is_empty() && asking.presumed > asking.own;
+            let result = match is_presumed {
+                true => CareResult::Presumed,
+                false => CareResult::Safe,
+            };
+            return self.end(id, result);
         }
         let (others, taking) = (asking.keep.len(), asking.taking.len());
         let next = match kept + taking >= asking.copies {
@@ -420,6 +452,7 @@ impl HolderPlan {
                 others,
                 taking,
                 is_undecided: asking.is_undecided,
+                is_safe,
             };
             return self.end(id, short);
         };

@@ -8,6 +8,7 @@ use meshwork_store::content::{ContentId, ListedContent};
 use tokio::time::Instant;
 
 use super::plan::{CareResult, HolderAim, HolderPlan};
+use crate::transfer::safety::UnsafeContents;
 
 /// The contents that wait for the plan.
 ///
@@ -46,6 +47,7 @@ struct ShortContent {
     taking: usize,
     /// Whether a reachable member may have neither taken nor refused the content yet.
     is_undecided: bool,
+    is_safe: bool,
     tries: u32,
     due: Instant,
 }
@@ -82,6 +84,7 @@ pub(super) struct ShortTotals {
     /// Those that only this node has.
     pub(super) alone: u64,
     pub(super) alone_bytes: u64,
+    pub(super) not_safe: UnsafeContents,
 }
 
 /// Maximum number of contents that are worked on at the same time.
@@ -133,6 +136,12 @@ impl CareSchedule {
             true => self.urgent.push_back((content, aim)),
             false => self.hurry(now),
         }
+    }
+
+    /// Returns the purpose of the work on a content that is in progress, or will be repeated.
+    pub(super) fn aim_of(&self, id: &ContentId) -> Option<HolderAim> {
+        let working = self.working.get(id).map(|it| it.1);
+        working.or_else(|| Some(self.short.get(id)?.aim))
     }
 
     /// Spreads contents again, unless they are scheduled already.
@@ -245,7 +254,7 @@ impl CareSchedule {
                 let short = self.short.get(&id);
                 self.due.extend(short.map(|short| (short.due, id)));
             }
-            (HolderAim::Maintain | HolderAim::Spread, _) => {
+            (HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver, _) => {
                 self.note_copies(now, (content, aim), result);
             }
         }
@@ -267,16 +276,17 @@ impl CareSchedule {
     ) {
         let id = content.id;
         let before = self.short.get(&id).copied();
-        let (others, taking, is_undecided) = match result {
+        let (others, taking, is_undecided, is_safe) = match result {
             CareResult::Safe | CareResult::Deleted => return self.forget(id),
             CareResult::Short {
                 others,
                 taking,
                 is_undecided,
-            } => (others, taking, is_undecided),
+                is_safe,
+            } => (others, taking, is_undecided, is_safe),
             // The state of an old content is known from the last sweep.
             CareResult::Presumed | CareResult::Open | CareResult::InUse
-                if before.is_none() && aim != HolderAim::Spread =>
+                if before.is_none() && aim == HolderAim::Maintain =>
             {
                 if content.is_whole && self.unconfirmed.len() < WAITING_MAX {
                     self.unconfirmed.insert(id);
@@ -284,13 +294,14 @@ impl CareSchedule {
                 return;
             }
             CareResult::Presumed | CareResult::Open | CareResult::InUse => {
-                before.map_or((0, 0, true), |before| (before.others, before.taking, true))
+                let known = |it: ShortContent| (it.others, it.taking, true, it.is_safe);
+                before.map_or((0, 0, true, false), known)
             }
         };
-        // No member had this content at the last inquiry, so the next inquiry presumes no copy.
-        let aim = match (result, others) {
-            (CareResult::Presumed, 0) => HolderAim::Spread,
-            _ => aim,
+        // No safe place had this content at the last inquiry, so the next inquiry presumes no copy.
+        let aim = match result == CareResult::Presumed && (others == 0 || !is_safe) {
+            true => HolderAim::Spread,
+            false => aim,
         };
         self.forget(id);
         if self.short.len() >= WAITING_MAX {
@@ -314,6 +325,7 @@ impl CareSchedule {
             others,
             taking,
             is_undecided,
+            is_safe,
             tries: tries + 1,
             due,
         };
@@ -324,18 +336,35 @@ impl CareSchedule {
             self.totals.alone += 1;
             self.totals.alone_bytes += id.bytes;
         }
+        if !is_safe {
+            self.totals.not_safe.count += 1;
+            self.totals.not_safe.bytes += id.bytes;
+        }
     }
 
     /// Returns the new contents that no other member is known to keep.
     pub(super) fn alone(&self) -> BTreeSet<ContentId> {
-        let new = self.urgent.iter().chain(self.working.values());
-        let new =
-            new.filter(|(it, aim)| *aim == HolderAim::Spread && !self.short.contains_key(&it.id));
+        let new = self.unexamined().filter(|it| it.1 == HolderAim::Spread);
         let short = self.short.values().filter(|it| it.others == 0);
         short
             .map(|it| it.content.id)
             .chain(new.map(|(it, _)| it.id))
             .collect()
+    }
+
+    /// Returns the contents that are not known to be safe, as far as they were noticed.
+    pub(super) fn not_safe(&self) -> BTreeSet<ContentId> {
+        let short = self.short.values().filter(|it| !it.is_safe);
+        short
+            .map(|it| it.content.id)
+            .chain(self.unexamined().map(|(it, _)| it.id))
+            .collect()
+    }
+
+    /// Returns the contents that wait for the first inquiry about their copies.
+    fn unexamined(&self) -> impl Iterator<Item = &(ListedContent, HolderAim)> {
+        let waiting = self.urgent.iter().chain(self.working.values());
+        waiting.filter(|(it, aim)| *aim != HolderAim::Free && !self.short.contains_key(&it.id))
     }
 
     pub(super) const fn short(&self) -> ShortTotals {
@@ -357,8 +386,8 @@ impl CareSchedule {
         alone.count() + self.urgent.len() + self.working.len() + self.sweep.listed.len()
     }
 
-    /// Returns the number of contents that are being copied, or that fewer than `others_min` other
-    /// members keep. A caller waits for them, so they are examined again soon.
+    /// Returns the number of contents that are being copied, or that are not safe if `others_min` is
+    /// not 0. A caller waits for them, so they are examined again soon.
     ///
     /// A content without another copy also counts until the reachable members have refused it.
     pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
@@ -369,7 +398,7 @@ impl CareSchedule {
         }
         let is_open = |short: &ShortContent| {
             let may_be_taken = short.others == 0 && short.is_undecided && self.reaches_others;
-            may_be_taken || short.taking > 0 || short.others < others_min
+            may_be_taken || short.taking > 0 || others_min > 0 && !short.is_safe
         };
         let (soon, mut open) = (now + RETRY_FIRST, 0);
         for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
@@ -379,15 +408,7 @@ impl CareSchedule {
                 self.due.insert((soon, *id));
             }
         }
-        let is_new = |(content, aim): &&(ListedContent, HolderAim)| {
-            *aim != HolderAim::Free && !self.short.contains_key(&content.id)
-        };
-        let unexamined = self
-            .urgent
-            .iter()
-            .chain(self.working.values())
-            .filter(is_new);
-        (open + unexamined.count()).max(usize::from(self.sweep.is_urgent))
+        (open + self.unexamined().count()).max(usize::from(self.sweep.is_urgent))
     }
 
     /// Whether no content is new, or known to lack copies.
@@ -438,6 +459,10 @@ impl CareSchedule {
         if short.others == 0 {
             self.totals.alone -= 1;
             self.totals.alone_bytes -= id.bytes;
+        }
+        if !short.is_safe {
+            self.totals.not_safe.count -= 1;
+            self.totals.not_safe.bytes -= id.bytes;
         }
     }
 }

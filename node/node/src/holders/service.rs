@@ -240,6 +240,13 @@ impl HolderService {
         while let Some(output) = self.plan.poll_output() {
             let tools = self.tools.clone();
             match output {
+                // The file has changed or left its folder, so this node has nothing to deliver.
+                HolderOutput::ReadReferences { id }
+                    if self.schedule.aim_of(&id) == Some(HolderAim::Deliver)
+                        && !tools.contents.loans().has(id) =>
+                {
+                    self.plan.handle_deleted(id, CareResult::Deleted);
+                }
                 HolderOutput::ReadReferences { id } => {
                     tools.contents.store().expect_removal(id);
                     self.tasks.spawn(tools.read_need(id));
@@ -297,7 +304,8 @@ impl HolderService {
                 .get_or_insert(Instant::now() + past + SURVEY_PAUSE);
         }
         let aim = self.schedule.handle_end(Instant::now(), id, result);
-        if result == CareResult::Safe && self.tools.contents.loans().has(id) {
+        let is_stored = aim != Some(HolderAim::Deliver);
+        if result == CareResult::Safe && is_stored && self.tools.contents.loans().has(id) {
             // The file of a synced folder replaces a cached copy.
             self.handle_errand(HolderErrand::Spare(id));
         }
@@ -345,6 +353,7 @@ impl HolderService {
                     self.plan.handle_taken(id, stored_bytes);
                     if stored_bytes > 0 {
                         self.tools.contents.wake_folders();
+                        self.deliver(id, HolderAim::Spread);
                     }
                 }
                 self.count_soon();
@@ -428,6 +437,7 @@ impl HolderService {
             }
             HolderErrand::Resume => self.schedule.retry(Instant::now()),
             HolderErrand::Alone(answer) => reply(answer, self.schedule.alone()),
+            HolderErrand::NotSafe(answer) => reply(answer, self.schedule.not_safe()),
             HolderErrand::Reserve(id, answer) => reply(answer, self.plan.reserve(id)),
             HolderErrand::Backlogs(mut zones, answer) => {
                 self.backlog.report(Instant::now(), &mut zones);
@@ -440,6 +450,10 @@ impl HolderService {
                     .add(Instant::now(), content, HolderAim::Spread);
                 self.count_soon();
             }
+            HolderErrand::Lent(id) if self.schedule.aim_of(&id).is_none() => {
+                self.deliver(id, HolderAim::Deliver);
+            }
+            HolderErrand::Lent(_) => {}
             HolderErrand::Purged(id) => {
                 self.tasks.spawn_blocking(move || tools.review(id));
             }
@@ -451,14 +465,26 @@ impl HolderService {
             }
             // The mesh stores the content on this node in any case.
             HolderErrand::Spare(_) => {}
-            HolderErrand::Holders { id, answer } => {
-                let holders = self.plan.likely_holders(id);
-                reply(answer, holders);
-            }
+            HolderErrand::Holders { id, answer } => reply(answer, self.plan.likely_holders(id)),
             HolderErrand::Copying(answer) if self.schedule.is_idle() => reply(answer, 0),
             HolderErrand::Copying(answer) => reply(answer, self.undelivered(0)),
             HolderErrand::Undelivered(answer) => reply(answer, self.undelivered(1)),
             HolderErrand::HandOver { patience, answer } => self.leave(patience, answer),
+        }
+    }
+
+    /// Looks after a content of another author, which may be lost before the content is safe.
+    fn deliver(&mut self, id: ContentId, aim: HolderAim) {
+        // A server is safe itself. Without servers, so is each holder, for all other members.
+        let map = self.plan.map();
+        let is_needed = match self.survey.as_ref() {
+            Some(survey) if !survey.servers.is_empty() => map.relies_on_servers(&self.me),
+            Some(_) => aim == HolderAim::Deliver && !map.selects(self.me, id),
+            None => true,
+        };
+        if is_needed {
+            let content = ListedContent { id, is_whole: true };
+            self.schedule.add(Instant::now(), content, aim);
         }
     }
 
@@ -473,7 +499,9 @@ impl HolderService {
         if let Some(wait) = replaced.min() {
             self.survey_at = self.survey_at.min(now + wait + SURVEY_PAUSE);
         }
-        self.tools.contents.set_servers(survey.servers.clone());
+        self.tools
+            .contents
+            .set_servers(self.me, survey.servers.clone());
         let map = self.map_of(&survey).with_zones(zones);
         let change = self.plan.set_map(map);
         self.schedule.note_others(&self.plan);
@@ -662,6 +690,7 @@ impl HolderService {
             short: short.contents,
             alone: short.alone,
             alone_bytes: short.alone_bytes,
+            not_safe: short.not_safe,
         });
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::Contents;
+use super::loans::LENT_BYTES_MAX;
 use super::message::{KeepAnswer, KeepWish, WrittenReference};
 
 type ZoneBacklogs = BTreeMap<String, ZoneBacklog>;
@@ -52,6 +53,8 @@ pub(crate) enum HolderErrand {
     ),
     /// A file of this node refers to a content.
     Protect(ContentId),
+    /// A synced folder has a file of another member with this content.
+    Lent(ContentId),
     /// A file with this content was purged.
     Purged(ContentId),
     /// A member asks for the descriptions of files.
@@ -62,6 +65,8 @@ pub(crate) enum HolderErrand {
     Resume,
     /// Return the new contents that no other member is known to keep.
     Alone(oneshot::Sender<BTreeSet<ContentId>>),
+    /// Return the contents that are not known to be safe.
+    NotSafe(oneshot::Sender<BTreeSet<ContentId>>),
     /// Add the contents that zones lack to their backlogs.
     Backlogs(ZoneBacklogs, oneshot::Sender<ZoneBacklogs>),
     /// Reserve room for an earlier version of a content.
@@ -105,6 +110,15 @@ impl Contents {
         }
     }
 
+    /// Lets a safe place keep a content that a synced folder has received. Its author may be lost.
+    pub async fn deliver(&self, id: ContentId) {
+        let errand = match id.bytes <= LENT_BYTES_MAX {
+            true => HolderErrand::Lent(id),
+            false => HolderErrand::Protect(id),
+        };
+        drop(self.0.errands.send(errand).await);
+    }
+
     /// Deletes a content on this node soon, because its user needs the space, if other members
     /// keep it. Otherwise the content stays.
     pub fn spare(&self, id: ContentId) {
@@ -125,6 +139,12 @@ impl Contents {
     pub async fn alone(&self) -> BTreeSet<ContentId> {
         let alone = run_errand(&self.0.errands, HolderErrand::Alone).await;
         alone.unwrap_or_default()
+    }
+
+    /// Returns the contents that are not known to be safe, as far as the node has noticed them.
+    pub async fn not_safe(&self) -> BTreeSet<ContentId> {
+        let not_safe = run_errand(&self.0.errands, HolderErrand::NotSafe).await;
+        not_safe.unwrap_or_default()
     }
 
     /// Adds the contents that zones lack to their backlogs.

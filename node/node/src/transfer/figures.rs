@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use meshwork_base::locked::Locked;
 use meshwork_protocol::FilesStatus;
 
+use super::safety::UnsafeContents;
+
 /// The figures that a node publishes about its contents.
 #[derive(Debug, Default)]
 pub(crate) struct ContentFigures {
@@ -32,6 +34,7 @@ pub(crate) struct ContentTotals {
     /// Those of them that only this node has.
     pub(crate) alone: u64,
     pub(crate) alone_bytes: u64,
+    pub(crate) not_safe: UnsafeContents,
 }
 
 /// The reason why a node has deleted a content.
@@ -54,6 +57,10 @@ impl ContentFigures {
             DeletedContent::Spare => &self.freed,
         };
         count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unsafe_contents(&self) -> UnsafeContents {
+        self.totals.lock().not_safe
     }
 
     pub(crate) fn is_sending(&self) -> bool {

@@ -26,12 +26,13 @@ pub(crate) mod loans;
 pub(crate) mod message;
 mod owed;
 mod reader;
+pub(crate) mod safety;
 mod serve;
 pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use errand::ERRANDS_MAX;
@@ -56,6 +57,7 @@ use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{DESCRIBED_MAX, KeepAnswer, KeepWish, WrittenReference};
 use owed::OwedReferences;
 pub(crate) use reader::{ContentReader, FetchContent, FetchProgress, FetchedFile};
+use safety::SafePlaces;
 use serve::{ContentServer, ServedContents};
 use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
@@ -87,6 +89,8 @@ struct ContentsState {
     versions: Locked<BTreeMap<Key, [ContentId; 2]>>,
     links: Locked<BTreeMap<NodeId, Weak<HolderLink>>>,
     servers: Locked<BTreeSet<NodeId>>,
+    /// The id of this node, once it knows the servers.
+    me: OnceLock<NodeId>,
     errands: mpsc::Sender<HolderErrand>,
     /// The errands, until the part of the node that runs them has started.
     new_errands: Locked<Option<mpsc::Receiver<HolderErrand>>>,
@@ -114,6 +118,18 @@ pub struct ContentPlaces {
     pub others: usize,
     /// The largest number of bytes that a connected member has.
     pub other_bytes: u64,
+    /// Whether one of these members, or this node, is a [safe](safety) place with the whole content.
+    pub is_safe: bool,
+    /// The largest number of bytes in a safe place.
+    pub safe_bytes: u64,
+}
+
+impl ContentPlaces {
+    /// Notes that a safe place has this number of bytes of a content.
+    fn note_safe(&mut self, bytes: u64, id: &ContentId) {
+        self.safe_bytes = self.safe_bytes.max(bytes);
+        self.is_safe |= bytes == id.bytes;
+    }
 }
 
 /// Maximum number of contents that are fetched at the same time.
@@ -161,6 +177,7 @@ impl Contents {
             versions: Locked::default(),
             links: Locked::default(),
             servers: Locked::default(),
+            me: OnceLock::new(),
             errands,
             new_errands: Locked::new(Some(new_errands)),
             leaving: Locked::default(),
@@ -217,8 +234,22 @@ impl Contents {
         self.0.member_news.send_replace(());
     }
 
-    pub(crate) fn set_servers(&self, servers: BTreeSet<NodeId>) {
+    pub(crate) fn set_servers(&self, me: NodeId, servers: BTreeSet<NodeId>) {
         *self.0.servers.lock() = servers;
+        self.0.me.get_or_init(|| me);
+    }
+
+    /// Returns all servers, including those that are down.
+    pub fn servers(&self) -> BTreeSet<NodeId> {
+        self.0.servers.lock().clone()
+    }
+
+    /// Whether a content is safe if this member stores it. No place is safe before the node knows
+    /// the servers.
+    pub fn is_safe_on(&self, keeper: NodeId) -> bool {
+        let servers = &self.0.servers.lock();
+        let places = self.0.me.get().map(|&me| SafePlaces { me, servers });
+        places.is_some_and(|it| it.contains(keeper))
     }
 
     /// Returns a receiver that changes with all later news about members.
@@ -331,14 +362,26 @@ impl Contents {
                     ..ContentPlaces::default()
                 })
                 .collect();
-            let peers = self.0.net.connected().into_iter().take(ASKED_AT_ONCE);
-            let asked = peers.map(|peer| self.held_by(peer, contents));
-            for answer in join_all(asked).await.into_iter().flatten() {
+            if self.0.me.get().is_some_and(|me| self.is_safe_on(*me)) {
+                for (place, id) in found.iter_mut().zip(contents) {
+                    place.note_safe(place.here_bytes, id);
+                }
+            }
+
+            let mut peers = Vec::from_iter(self.0.net.connected());
+            peers.sort_by_key(|peer| !self.is_safe_on(*peer));
+            peers.truncate(ASKED_AT_ONCE);
+            let asked = peers.iter().map(|peer| self.held_by(*peer, contents));
+            for (peer, answer) in peers.iter().zip(join_all(asked).await) {
+                let (is_safe, answer) = (self.is_safe_on(*peer), answer.unwrap_or_default());
                 for ((place, id), held) in found.iter_mut().zip(contents).zip(answer) {
                     let all = 0..id.shape().groups();
                     place.others += usize::from(held.covers(&all));
                     let bytes = id.bytes.min(held.count() * GROUP_BYTES);
                     place.other_bytes = place.other_bytes.max(bytes);
+                    if is_safe {
+                        place.note_safe(bytes, id);
+                    }
                 }
             }
             places.append(&mut found);

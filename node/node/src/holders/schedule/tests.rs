@@ -72,6 +72,7 @@ fn short_contents_are_retried_with_growing_pauses() {
         others: 0,
         taking: 0,
         is_undecided: false,
+        is_safe: false,
     };
     let minute = (now, now + Duration::from_mins(1));
     let seen = run(&mut schedule, minute, short);
@@ -82,6 +83,10 @@ fn short_contents_are_retried_with_growing_pauses() {
         contents,
         alone,
         alone_bytes,
+        not_safe: UnsafeContents {
+            count: 1,
+            bytes: 100_000,
+        },
     };
     assert_eq!(schedule.short(), totals);
     let later = minute.1;
@@ -107,6 +112,7 @@ fn a_leaving_node_ends_once_others_have_all_that_they_take() {
             others,
             taking,
             is_undecided: false,
+            is_safe: others > 0,
         },
     );
     assert!(!schedule.is_handed_over());
@@ -119,6 +125,7 @@ fn a_leaving_node_ends_once_others_have_all_that_they_take() {
             others,
             taking,
             is_undecided: false,
+            is_safe: others > 0,
         },
     );
     assert!(schedule.is_handed_over());
