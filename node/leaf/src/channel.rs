@@ -317,7 +317,8 @@ impl Dh for EphemeralKey {
 #[cfg(test)]
 meshwork_test_formats::pin_format!(
     leaf_messages,
-    PROTOCOL.trim_start_matches("meshwork-leaf."),
+    // The second number counts the additions that a leaf has to ask for in its hello.
+    format!("{}.1", PROTOCOL.trim_start_matches("meshwork-leaf.")),
     [
         Chain,
         LeafProof,

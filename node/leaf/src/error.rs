@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use meshwork_crdt::ApplyOp;
 use meshwork_leaf_core::{
-    CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX, TRANSACTION_BYTES_MAX,
-    TRANSACTION_CHANGES_MAX,
+    CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX, Refusal,
+    TRANSACTION_BYTES_MAX, TRANSACTION_CHANGES_MAX,
 };
 use meshwork_sync::InvalidKey;
 
@@ -134,4 +134,7 @@ pub enum LeafError {
         "another transaction does not end: try again, and nest transactions only through their scope"
     )]
     TransactionBusy,
+    /// The leaf has synced, apart from changes that wait for room. They arrive by themselves.
+    #[error("the leaf has synced, apart from changes that wait, because {0}")]
+    Blocked(Refusal),
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::ReplicaId;
-use meshwork_leaf_core::{LeafId, LeafLimit, Record, RefusedChange};
+use meshwork_leaf_core::{LeafId, LeafLimit, Record, Refusal, RefusedChange};
 
 use crate::error::LeafError;
 use crate::options::LeafOptions;
@@ -62,6 +62,8 @@ pub struct LeafStatus {
     pub near_limits: Vec<LeafLimit>,
     /// The previous id, if a member has found in this run that the store is a clone.
     pub cloned_from: Option<LeafId>,
+    /// The quota for which changes wait. They arrive by themselves when there is room.
+    pub blocked: Option<Refusal>,
 }
 
 impl Leaf {
@@ -126,19 +128,21 @@ impl Leaf {
     ///
     /// # Errors
     /// [`LeafError::NotSynced`] after the timeout, or [`LeafError::Denied`]. After a sync:
-    /// [`LeafError::Damaged`], [`LeafError::Refused`], [`LeafError::Oversized`], or
-    /// [`LeafError::RefusedLog`].
+    /// [`LeafError::Damaged`], [`LeafError::Refused`], [`LeafError::Blocked`],
+    /// [`LeafError::Oversized`], or [`LeafError::RefusedLog`].
     pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
         let mut state = self.shared.lock();
         let last = state.core.replica.waiting().next_back();
         let ends = state.device.readings.ends();
         state.core.refresh();
+        state.core.retry_blocked();
         state.contact.callers += 1;
         let denial = state.contact.denial.take();
         drop(state);
         self.shared.wake();
         let is_synced = |it: &State| {
-            it.core.is_current() && last.is_none_or(|last| !it.core.replica.is_waiting_up_to(last))
+            let is_waiting = last.is_some_and(|last| it.core.replica.is_waiting_up_to(last));
+            it.core.is_current() && (!is_waiting || it.core.is_stuck())
         };
         let has_sent = |it: &State| it.device.readings.has_sent(&ends);
         let mut state = self.shared.wait(timeout, |it| {
@@ -160,6 +164,9 @@ impl Leaf {
             _ if let Some(store) = state.store.as_mut().filter(|it| it.is_damaged) => {
                 store.is_damaged = false;
                 Err(LeafError::Damaged(store.folder.join(DAMAGED)))
+            }
+            (None, 0) if let Some(reason) = state.core.replica.obstacle() => {
+                Err(LeafError::Blocked(reason))
             }
             (None, 0) if let Some(log) = state.device.readings.refused().next() => {
                 Err(LeafError::RefusedLog(log.to_string()))
@@ -195,6 +202,7 @@ impl Leaf {
             refused_logs: readings.refused().map(ToString::to_string).collect(),
             near_limits: report.near_limits().collect(),
             cloned_from: state.device.guard.original,
+            blocked: core.replica.obstacle(),
             member: contact.member.clone(),
             is_current: core.is_current(),
             waiting: core.replica.waiting().count(),

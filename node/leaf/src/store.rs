@@ -58,6 +58,9 @@ pub(crate) const LOG: &str = "leaf.log";
 pub(crate) const DAMAGED: &str = "leaf.log.damaged";
 const NEW: &str = "leaf.log.new";
 const FORMAT: &[u8] = b"meshwork leaf 1\n";
+/// A file gets this number with its first record that release 0.3.0 cannot read. Until then, a
+/// device can return to its earlier firmware.
+const NEWEST_FORMAT: &[u8] = b"meshwork leaf 2\n";
 const ENCRYPTED_FORMAT: &[u8] = b"meshwork leaf E\n";
 /// The name to which encrypted frames are bound.
 const KIND: &str = "leaf";
@@ -161,7 +164,7 @@ impl Store {
         let cipher = self.cipher.clone();
         let cipher = cipher.filter(|it| all().any(|frame| unseal(Some(it), KIND, frame).is_some()));
         let is_encrypted = cipher.is_some();
-        let (name, version) = FORMAT.split_at(FORMAT.len() - 2);
+        let (name, version) = NEWEST_FORMAT.split_at(FORMAT.len() - 2);
         if bytes.starts_with(ENCRYPTED_FORMAT) {
             if !is_encrypted && (self.cipher.is_none() || all().next().is_some()) {
                 return Err(LeafError::WrongKey(path));
@@ -263,7 +266,12 @@ impl Store {
         let end = self.bytes + frame.len() as u64;
         let step = end.next_power_of_two().clamp(ZEROS_BYTES, 4 * ZEROS_BYTES);
         let zeros_end = end.next_multiple_of(step);
-        let cached = write_frame(file, &self.folder, (self.bytes, &frame), zeros_end);
+        let marked = match records.iter().any(|it| is_new(it)) {
+            true => self.mark_as_newest(file),
+            false => Ok(()),
+        };
+        let cached =
+            marked.and_then(|()| write_frame(file, &self.folder, (self.bytes, &frame), zeros_end));
         self.is_full = cached.is_err();
         let written = cached.and_then(|()| file.sync_data());
         if written.is_ok() {
@@ -284,28 +292,47 @@ impl Store {
         let mut next = |count| records.by_ref().take(count).collect::<Vec<_>>();
         let format = self.cipher.as_ref().map_or(FORMAT, |_| ENCRYPTED_FORMAT);
         file.write_all(&[format, &self.frame(FORMAT.len() as u64, &(header, next(2)))].concat())?;
+        let mut has_new = false;
         loop {
             let records = next(16);
+            has_new |= records.iter().any(is_new);
             let at = file.stream_position()?;
             file.write_all(&self.frame(at, &records))?;
             if records.is_empty() {
                 break;
             }
         }
+        if has_new {
+            self.mark_as_newest(&file)?;
+        }
         file.sync_all()?;
         self.outdate();
         fs::rename(self.folder.join(NEW), self.folder.join(LOG))?;
         flush_folder(&self.folder)?;
-        self.bytes = file.stream_position()?;
+        self.bytes = file.metadata()?.len();
         (self.file, self.snapshot_bytes) = (Some(file), self.bytes);
         Ok(())
     }
+
+    /// Raises the number of a plain file in place. The next flush of the file covers it.
+    fn mark_as_newest(&self, mut file: &File) -> io::Result<()> {
+        if self.cipher.is_some() {
+            return Ok(());
+        }
+        file.rewind()?;
+        file.write_all(NEWEST_FORMAT)
+    }
+}
+
+/// Whether a record needs [`NEWEST_FORMAT`].
+const fn is_new(record: &Record) -> bool {
+    matches!(record, Record::Blocked(..) | Record::Origin(..))
 }
 
 #[cfg(test)]
 meshwork_test_formats::pin_format!(
     leaf_stores,
-    String::from_utf8_lossy(FORMAT)
+    String::from_utf8_lossy(NEWEST_FORMAT)
         .replace("meshwork leaf", "")
         .trim(),
     [Header, meshwork_leaf_core::Record, crate::terms::KnownTerms]

@@ -152,11 +152,36 @@ fn damage_is_set_aside_and_named() {
     for (file, opens) in [
         (&[0; 999][..], true),
         (b"", true),
-        (b"meshwork leaf 2\n", false),
+        (b"meshwork leaf 3\n", false),
     ] {
         fs::write(folder.path().join(LOG), file).unwrap();
         assert_eq!(Leaf::open_or_join(&folder, ticket()).is_ok(), opens);
     }
+}
+
+#[test]
+fn a_file_gets_its_second_number_only_with_a_blocked_change() {
+    let folder = tempfile::tempdir().unwrap();
+    open(folder.path()).own().counter("n").add(1).unwrap();
+    let number = || fs::read(folder.path().join(LOG)).unwrap()[14];
+    assert_eq!(number(), b'1');
+
+    let mut store = crate::store::Store::lock(folder.path(), None).unwrap();
+    let setup = meshwork_leaf_core::ReplicaSetup {
+        run: [1; 16],
+        merges: meshwork_crdt::Merges::default(),
+        queue_bytes_max: 1 << 20,
+        identify: crate::channel::identify,
+    };
+    store
+        .load(&mut meshwork_leaf_core::Replica::open(setup, []))
+        .unwrap();
+    let blocked = meshwork_leaf_core::Record::Blocked(1, meshwork_leaf_core::Refusal::KeyQuota);
+    store.append(&[blocked]).unwrap();
+    drop(store);
+
+    assert_eq!(number(), b'2');
+    assert_eq!(open(folder.path()).own().counter("n").get().unwrap(), 1);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod json;
 mod operations;
+mod retries;
 mod tab;
 mod text;
 mod values;

@@ -181,6 +181,7 @@ impl From<Refusal> for Failure {
             Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota => {
                 Self::new("over_quota", refusal)
             }
+            Refusal::DiskFull => Self::new("disk_full", refusal),
             Refusal::Schema => Self::new("schema", refusal),
             Refusal::EarlierRefused => Self::new("earlier_refused", refusal),
             Refusal::CopiedStore => Self::new("outcome_unknown", refusal),

@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use meshwork_crdt::{ApplyOp, Merges, Object};
-use meshwork_leaf_core::internals::{TAG_BIT, is_unexpired, tag_record};
+use meshwork_leaf_core::internals::{TAG_BIT, WriteOrigin, is_unexpired, tag_record};
 use meshwork_leaf_core::{
     DeviceClocks, LeafCore, LeafId, LinkEnd, QueuedChange, Record, RefusedChange, RejectChange,
     Replica, ReplicaSetup, StagedTransaction, decode, encode,
@@ -12,6 +12,7 @@ use meshwork_sync::{Grant, Key, Prefix, Right};
 
 use crate::json::{Arguments, Failure, Json, list, object};
 use crate::operations::{content_of, operations_of};
+use crate::retries::Retries;
 use crate::text::chunks_for;
 use crate::values::push_entry;
 
@@ -22,6 +23,7 @@ pub(crate) struct Tab {
     /// The new states of changes, in JSON.
     events: Vec<String>,
     staged: Option<StagedTransaction>,
+    retries: Retries,
     /// The hash of a file, for which the client opens an empty replica.
     hasher: blake3::Hasher,
 }
@@ -56,6 +58,7 @@ pub(crate) fn call(
         day_ms: 0,
         events: Vec::new(),
         staged: None,
+        retries: Retries::default(),
         hasher: blake3::Hasher::new(),
     })
     .report_all();
@@ -66,7 +69,7 @@ impl Tab {
     fn call(
         &mut self,
         arguments: &Arguments<'_>,
-        mut payload: &[u8],
+        payload: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<String, Failure> {
         let now_ms = self.follow_clocks(arguments)?;
@@ -103,13 +106,7 @@ impl Tab {
             "foreign" => return Ok(self.core.next_foreign_change().json()),
             "unsaved" => return Ok(self.unsaved(out)),
             "snapshot" => replica.snapshot().for_each(|it| out.extend(encode(&it))),
-            "stored" => {
-                for record in records(&mut payload) {
-                    self.report(&record);
-                    self.core.handle_stored(record);
-                }
-                payload.is_empty().then_some(()).ok_or_else(unreadable)?;
-            }
+            "stored" => self.handle_stored(payload)?,
             "receive" => self
                 .core
                 .handle_message(now_ms, decode(payload).ok_or(LinkEnd::Malformed)?)?,
@@ -123,6 +120,9 @@ impl Tab {
             }
             "is_current" => return Ok(self.core.is_current().json()),
             "refresh" => self.core.refresh(),
+            "retry" => self.core.retry_blocked(),
+            "is_refused" => return Ok(replica.is_refused(arguments.get("number")?).json()),
+            "origin" => out.extend(self.origin_now(arguments)?.iter().flat_map(encode)),
             "disconnected" => self.core.handle_disconnected(),
             "check" => drop(arguments.get::<Key>("key")?),
             "get" => self.push_key(&arguments.get("key")?, out),
@@ -136,6 +136,15 @@ impl Tab {
             other => return Err(Failure::new("client", other)),
         }
         Ok(String::new())
+    }
+
+    fn handle_stored(&mut self, mut log: &[u8]) -> Result<(), Failure> {
+        for record in records(&mut log) {
+            self.retries.handle_stored(&record);
+            self.report(&record);
+            self.core.handle_stored(record);
+        }
+        log.is_empty().then_some(()).ok_or_else(unreadable)
     }
 
     /// Sets the time of day, and returns the time of the clock that does not jump.
@@ -229,7 +238,7 @@ impl Tab {
     fn prepare(&mut self, clocks: &Arguments<'_>, json: &str) -> Result<QueuedChange, Failure> {
         let change = Arguments::parse(json.as_bytes())?;
         let retried: Option<u64> = change.get("replaces")?;
-        if retried.is_some_and(|number| self.core.replica.refused().all(|it| it.number != number)) {
+        if retried.is_some_and(|number| !self.core.replica.is_refused(number)) {
             return Err(Failure::new(
                 "withdrawn",
                 "another tab has retried or dismissed the change",
@@ -237,14 +246,38 @@ impl Tab {
         }
         let key = change.get("key")?;
         let operations = operations_of(&change)?;
-        let is_hidden = self.core.replica.get(&key).is_some() && self.shown(&key).is_none();
-        if is_hidden && change.raw("mustExist") == "true" {
+        let must_exist = change.raw("mustExist") == "true";
+        if must_exist && !self.shown(&key).is_some_and(Object::has_value) {
             return Err(RejectChange::Apply(ApplyOp::MissingRecord).into());
         }
-        let hlc = self
-            .core
-            .timestamp(&key, clocks.get("now")?, clocks.get("wall")?);
-        Ok(self.core.replica.prepare(key, operations, hlc)?)
+
+        let stored = retried.and_then(|it| self.core.replica.origin_of(it).cloned());
+        let origin = stored.or_else(|| decode(&change.get::<Vec<u8>>("origin").ok()?));
+        // A record that has arrived after the refusal is the one that the update meant.
+        let Some(mut origin) = origin.filter(|it| !must_exist || it.seen.has_value()) else {
+            let hlc = self
+                .core
+                .timestamp(&key, clocks.get("now")?, clocks.get("wall")?);
+            return Ok(self.core.replica.prepare(key, operations, hlc)?);
+        };
+
+        self.retries.complete(&key, &mut origin);
+        let replica = &mut self.core.replica;
+        let prepared = replica.prepare_on(key, operations, origin.hlc, Some(&origin.seen))?;
+        self.retries.note(origin, &prepared);
+        Ok(prepared)
+    }
+
+    /// Returns the origin of a write that is refused before the replica has it.
+    fn origin_now(&mut self, arguments: &Arguments<'_>) -> Result<Option<WriteOrigin>, Failure> {
+        let change = Arguments::parse(arguments.raw("change").as_bytes())?;
+        let key = change.get("key")?;
+        let operations = operations_of(&change)?;
+
+        let (now_ms, wall_ms) = (arguments.get("now")?, arguments.get("wall")?);
+        let hlc = self.core.timestamp(&key, now_ms, wall_ms);
+        let seen = || self.core.replica.get(&key).cloned().unwrap_or_default();
+        Ok(WriteOrigin::of(&operations, seen, hlc))
     }
 
     /// Returns the records of the sync, and whether they may also follow records of other tabs.
@@ -311,12 +344,24 @@ impl Tab {
                 ("write", (it.right == Right::Write).json()),
             ])
         };
+        let blocked = self
+            .core
+            .blocked_after(arguments.get("blocked").unwrap_or(0));
+        let blocked = blocked.map(|(number, reason)| {
+            list([number.json(), Failure::from(reason).json()].into_iter())
+        });
+        let obstacle = self.core.replica.obstacle().map(Failure::from);
         object(&[
+            ("blocked", list(blocked)),
+            (
+                "obstacle",
+                obstacle.map_or_else(|| "null".into(), |it| it.json()),
+            ),
             ("events", list(take(&mut self.events).into_iter())),
             ("hasChanged", has_changed.json()),
             ("dayMs", self.day_ms.json()),
             ("waitMs", self.core.deadline_wait_ms().json()),
-            ("upToDate", self.core.is_current().json()),
+            ("caughtUp", self.core.is_current().json()),
             ("grants", list(self.core.replica.grants().iter().map(grant))),
             (
                 "oversized",

@@ -47,6 +47,16 @@ impl Entry {
         ends.rfind(|it| *it != PINNED).unwrap_or(0)
     }
 
+    /// Returns the state on which a pending change was made.
+    pub(crate) fn seen_by(&self, number: u64, queue: &Queue) -> Object {
+        let base = self.bases.iter().find(|it| it.0 >= number);
+        let mut seen = base.map_or(&self.confirmed, |it| &it.1).clone();
+        for earlier in self.pending.range(..number).filter_map(|it| queue.get(it)) {
+            seen.join(&earlier.delta);
+        }
+        seen
+    }
+
     /// Returns the shown object, so that a pending change can be joined.
     pub(crate) fn joined_mut(&mut self) -> &mut Object {
         let joined = self.joined.take();
@@ -107,7 +117,7 @@ impl Entry {
 
     fn is_contested_by(&self, object: &Object, queue: &Queue) -> bool {
         let changes = self.pending.iter().filter_map(|it| queue.get(it));
-        changes.filter(|it| !it.is_held).any(|change| {
+        changes.filter(|it| !it.is_claimed()).any(|change| {
             [object.version(), object.removed()]
                 .iter()
                 .any(|dots| !change.delta.version().common(dots).is_empty())

@@ -39,7 +39,7 @@ impl Replica {
             let before = self.queue.get(number)?;
             let is_adjacent = before.writer == change.writer && claim_after == Some(before.last);
             let is_unsent =
-                || !before.is_held && (before.run == change.run || self.is_far_back(before));
+                || !before.is_claimed() && (before.run == change.run || self.is_far_back(before));
             let Some(operation) = united(before, &folded).filter(|_| is_adjacent && is_unsent())
             else {
                 break;
@@ -105,7 +105,7 @@ impl Replica {
     fn unite_with_previous(&mut self, number: u64) -> Option<()> {
         let is_spare = |it: &&QueuedChange| {
             it.operations.is_empty()
-                && !it.is_held
+                && !it.is_claimed()
                 && it.first > self.sent
                 && self.transaction_of(it.first).is_none()
         };
@@ -138,7 +138,10 @@ impl Replica {
     /// Whether a change waits behind more runs than an upload has, and so is likely unsent.
     fn is_far_back(&self, change: &QueuedChange) -> bool {
         let mut runs = BTreeSet::new();
-        let mut before = self.queue.range(..=change.first).filter(|it| !it.1.is_held);
+        let mut before = self
+            .queue
+            .range(..=change.first)
+            .filter(|it| !it.1.is_claimed());
         before.any(|it| runs.insert(it.1.run) && runs.len() > UPLOAD_RUNS_MAX)
     }
 }

@@ -28,6 +28,7 @@ mod labels;
 mod link;
 mod merged;
 mod message;
+mod origin;
 mod readings;
 mod record;
 mod renewals;
@@ -84,6 +85,7 @@ pub mod internals {
     };
     pub use crate::deadlines::is_unexpired;
     pub use crate::message::{appended, encode_short};
+    pub use crate::origin::WriteOrigin;
     pub use crate::readings::{ESTIMATE_MARK, ReadingTags, segment_bytes};
     pub use crate::renewals::RenewedState;
 }

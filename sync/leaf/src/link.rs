@@ -1,8 +1,9 @@
 //! The sync of a replica with one member. `now_ms` is any clock that does not jump.
 
+mod blocked;
 mod uploads;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{Hlc, HybridClock, Limits, Object};
 use meshwork_sync::{Grant, Key};
@@ -11,8 +12,8 @@ use crate::deadlines::DeadlineScan;
 use crate::device::LeafLimit;
 use crate::identity::derive;
 use crate::message::{
-    Denial, FIRST_SYMBOLS, Fetched, KEYS_MAX, Outcome, SentChange, ToLeaf, ToMember, Update,
-    WANTS_MAX, Welcome,
+    Denial, FIRST_SYMBOLS, Fetched, KEYS_MAX, Outcome, Refusal, SentChange, ToLeaf, ToMember,
+    Update, WANTS_MAX, Welcome,
 };
 use crate::readings::THROTTLED_MS;
 use crate::record::Record;
@@ -56,6 +57,10 @@ struct Link {
     /// The last counter from before this connection. No copy has the later changes.
     offline_upto: u64,
     upload_at_ms: u64,
+    /// When the [blocked] changes are sent again, if this member has reported an obstacle.
+    retry_at_ms: Option<u64>,
+    /// The changes that the last upload has only claimed, because they wait behind an obstacle.
+    behind: BTreeMap<u64, Refusal>,
     /// When the last comparison began.
     compared_at_ms: Option<u64>,
     compare_at_ms: u64,
@@ -313,6 +318,7 @@ impl LeafCore {
             self.degrade(now_ms);
         }
         (self.link.upload_at_ms, self.link.grants) = (0, None);
+        self.retry_blocked();
     }
 
     fn want_versions(&mut self, ids: &BTreeSet<u64>) {
@@ -466,6 +472,7 @@ impl LeafCore {
         let upload = self.unsent().next().map(|_| link.upload_at_ms);
         [
             upload,
+            link.retry_at_ms,
             self.settle_at_ms(),
             link.leave_at_ms,
             Some(link.compare_at_ms),

@@ -75,13 +75,14 @@ pub struct SentChange {
     pub last: u64,
     /// The time of the change. Elements of lists may inherit a later one.
     pub wall_ms: u64,
-    /// Whether a member has answered it with [`Outcome::Held`].
+    /// Whether a member has answered it with [`Outcome::Held`], or with an obstacle.
     pub is_held: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToLeaf {
-    /// The answer to [`Hello`]. It is repeated when the grants or the addresses change.
+    /// The answer to [`Hello`]. It is repeated when the grants or the addresses change, and when
+    /// there is room for a blocked change.
     Welcome(Welcome),
     /// The last message of a connection.
     Denied(Denial),
@@ -154,7 +155,7 @@ pub enum Outcome {
     Cloned,
 }
 
-/// The reason why a change was rolled back.
+/// The reason why a change was rolled back, or [has to wait](Self::is_obstacle).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -174,11 +175,11 @@ pub enum Refusal {
         "the change was found in a restored or cloned store, and its original may have sent it"
     )]
     CopiedStore,
-    #[error("the quota of bytes is used up: delete some data, and retry the change")]
+    #[error("the quota of bytes is used up: delete some data, or ask for a larger quota")]
     ByteQuota,
-    #[error("the quota of keys is used up: delete some, and retry the change")]
+    #[error("the quota of keys is used up: delete some, or ask for a larger quota")]
     KeyQuota,
-    #[error("the quota of projects is used up: delete some, and retry the change")]
+    #[error("the quota of projects is used up: delete some, or ask for a larger quota")]
     ProjectQuota,
     #[error("the change breaks a rule of the schema for its key")]
     Schema,
@@ -186,6 +187,19 @@ pub enum Refusal {
         "the key has expired meanwhile, and its value cannot be restored: retry the change on the new value"
     )]
     Expired,
+    #[error("the disk of the server is full: delete some data, or ask its operator for room")]
+    DiskFull,
+}
+
+impl Refusal {
+    /// Whether the mesh only lacks room for the change, which therefore waits.
+    #[must_use]
+    pub const fn is_obstacle(self) -> bool {
+        matches!(
+            self,
+            Self::ByteQuota | Self::KeyQuota | Self::ProjectQuota | Self::DiskFull
+        )
+    }
 }
 
 /// The reason why a member does not serve a leaf.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{LeafIdentity, derive};
 use crate::message::{CHANGE_BYTES_MAX, Refusal};
+use crate::origin::WriteOrigin;
 use crate::updates::unwrap_update;
 
 /// One step from a state of a replica to the next. A change is named by its first counter.
@@ -39,6 +40,10 @@ pub enum Record {
     Dismissed(u64),
     /// The confirmed objects have all changes up to this position of a member.
     Position(Vec<u8>),
+    /// A member has claimed the dots of a change, but has no room for it.
+    Blocked(u64, Refusal),
+    /// The origin of a refused change in a snapshot.
+    Origin(u64, WriteOrigin),
 }
 
 /// A local change that no majority of replicas has confirmed.
@@ -60,6 +65,9 @@ pub struct QueuedChange {
     /// The tags of its first and its last counter, which follow it as records.
     #[serde(skip)]
     pub(crate) tags: Option<[u32; 2]>,
+    /// The reason why the change is blocked, which follows it as a record.
+    #[serde(skip)]
+    pub(crate) obstacle: Option<Refusal>,
 }
 
 /// A change that was rolled back.
@@ -96,9 +104,18 @@ impl QueuedChange {
         &self.key
     }
 
+    pub const fn delta(&self) -> &Object {
+        &self.delta
+    }
+
     /// Returns the operations, of which a refused or folded change has none.
     pub fn operations(&self) -> Vec<Op> {
         self.operations.iter().map(|it| it.0.clone()).collect()
+    }
+
+    /// Whether a member has recorded the dots of the change as its own.
+    pub(crate) const fn is_claimed(&self) -> bool {
+        self.is_held || self.obstacle.is_some()
     }
 
     /// Returns the number of the first change that this one stands for.

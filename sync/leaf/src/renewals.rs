@@ -53,16 +53,9 @@ impl Replica {
 
     /// Encodes the delta of a change, and its state if that has at most `room` bytes.
     pub(crate) fn delta_with_state(&self, change: &QueuedChange, room: usize) -> Vec<u8> {
-        let mut state = Object::new();
-        if let Some(entry) = self.entries.get(&change.key) {
-            let base = entry.bases.iter().find(|it| it.0 >= change.first);
-            state.clone_from(base.map_or(&entry.confirmed, |it| &it.1));
-            let made = entry
-                .pending
-                .range(..change.first)
-                .filter_map(|it| self.queue.get(it));
-            made.for_each(|it| state.join(&it.delta));
-        }
+        let entry = self.entries.get(&change.key);
+        let seen = entry.map(|it| it.seen_by(change.first, &self.queue));
+        let mut state = seen.unwrap_or_default();
         let deadline_ms = state.expires_ms();
         state.join(&change.delta);
         let state = match state.encode().len() > room {

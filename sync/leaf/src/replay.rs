@@ -66,6 +66,14 @@ impl Replica {
         };
         let LeafIdentity { secret, id } = self.identity;
         let secret = derive("meshwork 2026 cloned leaf", &[&secret, &change.origin()]);
+
+        // The original may have the same blocked changes, and deliver them.
+        let earlier = self.queue.range(..first).map(|it| it.1);
+        let blocked = earlier.filter(|it| it.obstacle.is_some() && !it.operations.is_empty());
+        for refused in Vec::from_iter(blocked.map(|it| it.refused(Refusal::CopiedStore))) {
+            self.apply(Record::Refused(refused));
+        }
+
         while let Some((&held, _)) = self.queue.range(..first).next() {
             self.apply(Record::Saved(held));
         }
@@ -98,6 +106,7 @@ impl Replica {
             if change.first >= first {
                 let before = author.replica(change.writer);
                 (change.writer, change.is_held) = (writer, false);
+                change.obstacle = None;
                 let last = written.get(&change.key).copied();
                 let folded_after = change.claim_after.map(|it| it.max(first - 1));
                 self.choose_dots(&mut change, seen, last);

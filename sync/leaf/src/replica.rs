@@ -10,7 +10,8 @@ use meshwork_sync::{Grant, Key, Prefix};
 use crate::copies::TAG_BIT;
 use crate::entry::Entry;
 use crate::identity::{LeafId, LeafIdentity, may_write, prefixes_of};
-use crate::message::CHANGE_BYTES_MAX;
+use crate::message::{CHANGE_BYTES_MAX, Refusal};
+use crate::origin::WriteOrigin;
 use crate::record::{QueuedChange, Record, RefusedChange, StoredOp, weight};
 use crate::updates::{update_of, wrap_update};
 
@@ -46,6 +47,8 @@ pub struct Replica {
     pub(crate) entries: BTreeMap<Key, Entry>,
     pub(crate) queue: BTreeMap<u64, QueuedChange>,
     pub(crate) refused: BTreeMap<u64, RefusedChange>,
+    /// The origins of the refused changes that overwrite values.
+    origins: BTreeMap<u64, WriteOrigin>,
     /// The counters of each transaction with queued or refused changes, in their order.
     pub(crate) transactions: VecDeque<RangeInclusive<u64>>,
     /// The weight of the queued and the refused changes.
@@ -97,6 +100,7 @@ impl Replica {
             entries: BTreeMap::new(),
             queue: BTreeMap::new(),
             refused: BTreeMap::new(),
+            origins: BTreeMap::new(),
             transactions: VecDeque::new(),
             bytes: 0,
             sent: 0,
@@ -200,6 +204,21 @@ impl Replica {
         self.refused.values()
     }
 
+    pub fn is_refused(&self, number: u64) -> bool {
+        self.refused.contains_key(&number)
+    }
+
+    pub fn origin_of(&self, refused: u64) -> Option<&WriteOrigin> {
+        self.origins.get(&refused)
+    }
+
+    /// Returns the reason why the first blocked change waits.
+    pub fn obstacle(&self) -> Option<Refusal> {
+        // Dots are claimed in their order, so no blocked change follows an unclaimed one.
+        let mut claimed = self.queue.values().take_while(|it| it.is_claimed());
+        claimed.find_map(|it| it.obstacle.filter(|_| !it.operations.is_empty()))
+    }
+
     /// Returns the keys that may show another value than at the last call.
     pub fn take_changed(&mut self) -> BTreeSet<Key> {
         take(&mut self.changed)
@@ -216,6 +235,17 @@ impl Replica {
         operations: Vec<Op>,
         hlc: Hlc,
     ) -> Result<QueuedChange, RejectChange> {
+        self.prepare_on(key, operations, hlc, None)
+    }
+
+    /// Like [`prepare`](Self::prepare). A retry passes the state that its author has `seen`.
+    pub fn prepare_on(
+        &mut self,
+        key: Key,
+        operations: Vec<Op>,
+        hlc: Hlc,
+        seen: Option<&Object>,
+    ) -> Result<QueuedChange, RejectChange> {
         if !may_write(&self.grants, self.identity.id, &key) {
             return Err(RejectChange::NotAllowed);
         }
@@ -227,11 +257,16 @@ impl Replica {
         let new = Entry::default();
         let entry = self.entries.get(&change.key).unwrap_or(&new);
         self.choose_dots(&mut change, entry.shown(), entry.written);
-        match self.fold(&change, entry) {
+        let base = seen.unwrap_or_else(|| entry.shown());
+        match seen.is_none().then(|| self.fold(&change, entry)).flatten() {
             Some(folded) => change = folded,
             None => self
-                .complete(&mut change, entry.shown(), &Requeued::default())
+                .complete(&mut change, base, &Requeued::default())
                 .map_err(RejectChange::Apply)?,
+        }
+        if seen.is_some() {
+            // A later write would fold the retry as if it had seen the newer values.
+            self.mark_sent(change.last);
         }
         if change.delta.is_empty() || change.delta.as_expiry().is_some() {
             return Err(RejectChange::Unsupported);
@@ -273,6 +308,7 @@ impl Replica {
             is_held: false,
             folded_from: None,
             tags: None,
+            obstacle: None,
         }
     }
 
@@ -394,16 +430,19 @@ impl Replica {
             Record::Queued(change) => self.enqueue(change),
             Record::Held(number) => match self.queue.get_mut(&number) {
                 Some(change) => {
-                    change.is_held = true;
+                    (change.is_held, change.obstacle) = (true, None);
                     let key = change.key.clone();
                     self.unpin(&key);
                 }
                 None => self.given_up = self.given_up.max(number),
             },
+            Record::Blocked(number, reason) => self.block(number, reason),
+            Record::Origin(number, origin) => drop(self.origins.insert(number, origin)),
             Record::Saved(number) => self.confirm(number),
             Record::Refused(refused) => self.roll_back(refused),
             Record::Dismissed(tag @ TAG_BIT..) => drop(self.apply_tag(tag)),
             Record::Dismissed(number) => {
+                self.origins.remove(&number);
                 let refused = self.refused.remove(&number);
                 self.bytes -= refused.map_or(0, |it| weight(&it.key, &it.operations));
                 self.drop_finished(number);
@@ -487,7 +526,25 @@ impl Replica {
         }
     }
 
+    fn block(&mut self, number: u64, reason: Refusal) {
+        if let Some(change) = self.queue.get_mut(&number) {
+            // A full queue drops held changes, but this member has no room for it.
+            (change.is_held, change.obstacle) = (false, Some(reason));
+            let key = change.key.clone();
+            self.unpin(&key);
+        }
+    }
+
     fn roll_back(&mut self, refused: RefusedChange) {
+        if let Some(change) = self.queue.get(&refused.number)
+            && let Some(entry) = self.entries.get(&refused.key)
+        {
+            let operations = change.operations.iter().map(|it| &it.0);
+            let seen = || entry.seen_by(refused.number, &self.queue);
+            let origin = WriteOrigin::of(operations, seen, change.hlc);
+            self.origins.extend(origin.map(|it| (refused.number, it)));
+        }
+
         self.empty(refused.number);
         // The later changes of the key are refused together with this one.
         if let Some(entry) = self.entries.get_mut(&refused.key)
@@ -560,11 +617,14 @@ impl Replica {
             written: entry.written,
             bases: entry.bases.clone(),
         });
+        let origins = self.origins.iter();
+        let origins = origins.map(|(number, it)| Record::Origin(*number, it.clone()));
         head.into_iter()
             .chain(self.doubted.map(Record::Doubted))
             .chain((self.given_up > 0).then_some(Record::Held(self.given_up)))
             .chain(self.position.clone().map(Record::Position))
             .chain(self.refused.values().cloned().map(Record::Refused))
+            .chain(origins)
             .chain(self.queue.values().flat_map(QueuedChange::records))
             .chain(self.refused_headers())
             .chain([Record::Writer {

@@ -70,7 +70,9 @@ impl QueuedChange {
     /// Returns the records of the change in a snapshot.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         let tags = self.tags.into_iter().flatten().map(tag_record);
-        core::iter::once(Record::Queued(self.clone())).chain(tags)
+        let blocked = self.obstacle.map(|it| Record::Blocked(self.first, it));
+        let queued = core::iter::once(Record::Queued(self.clone()));
+        queued.chain(tags).chain(blocked)
     }
 }
 

@@ -19,7 +19,7 @@ impl LeafCore {
     /// a log, all of them have to [mark it](Replica::mark_sent) before it is sent.
     pub fn next_foreign_change(&self) -> Option<u64> {
         (self.link.is_welcome && self.link.asked.is_none()).then_some(())?;
-        let next = self.unsent().take(CHANGES_MAX);
+        let next = self.unsent().map(|it| it.0).take(CHANGES_MAX);
         next.filter(|it| it.run != self.replica.setup.run)
             .map(|it| it.first)
             .last()
@@ -33,7 +33,8 @@ impl LeafCore {
             && next.is_some_and(|it| self.replica.changes_under(it.1).next().is_some())
     }
 
-    pub(super) fn unsent(&self) -> impl Iterator<Item = &QueuedChange> {
+    /// Returns the changes that this member has yet to answer, as far as this tab may send them.
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = &QueuedChange> {
         let later = self
             .replica
             .queue
@@ -56,15 +57,15 @@ impl LeafCore {
     }
 
     pub(super) fn upload(&mut self, now_ms: u64) -> Option<ToMember> {
-        let writer = self
-            .unsent()
-            .next()
-            .filter(|_| self.link.upload_at_ms <= now_ms)?
-            .writer;
+        self.begin_retry(now_ms);
+        let next = self.unsent().next();
+        let writer = next.filter(|_| self.link.upload_at_ms <= now_ms)?.0.writer;
+
+        let mut behind = BTreeMap::new();
         let (mut changes, mut runs, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
         // The number of changes that the present transaction still has.
         let (mut left, mut transactions) = (0, 0);
-        for change in self.unsent().take_while(|it| it.writer == writer) {
+        for (change, obstacle) in self.unsent().take_while(|it| it.0.writer == writer) {
             runs.insert(change.run);
             if left > 0 {
                 left -= 1;
@@ -79,7 +80,8 @@ impl LeafCore {
                     break;
                 }
             }
-            let delta = if change.delta.is_empty() {
+            behind.extend(obstacle.map(|it| (change.first, it)));
+            let delta = if change.delta.is_empty() || obstacle.is_some() {
                 Vec::new()
             } else if self.link.overtaken.contains(&change.first) {
                 // The rest of a transaction must fit into the message, too.
@@ -97,7 +99,7 @@ impl LeafCore {
                 first: change.first,
                 last: change.last,
                 wall_ms: change.hlc.wall_ms(),
-                is_held: change.is_held,
+                is_held: change.is_claimed(),
             });
         }
         // If the next change were folded, a replay of the log would unite it with an empty last one.
@@ -105,6 +107,7 @@ impl LeafCore {
             .last()
             .map(|it| it.last + u64::from(it.delta.is_empty()));
         self.replica.mark_sent(sent?);
+        self.link.behind = behind;
         self.link.asked = Some(Request::Upload(changes.iter().map(|it| it.first).collect()));
         Some(ToMember::Upload(Upload {
             writer,
@@ -127,6 +130,11 @@ impl LeafCore {
             return Ok(());
         }
         for (&number, &outcome) in outcomes {
+            if let Some(reason) = self.obstacle_in(number, outcomes) {
+                self.block(now_ms, number, reason);
+                self.link.answered = number;
+                continue;
+            }
             let Some(change) = self.replica.queue.get(&number) else {
                 continue;
             };
@@ -135,9 +143,10 @@ impl LeafCore {
             match outcome {
                 Outcome::Saved => {
                     // A retry changes nothing, so no update follows it, although the key may be deleted by now.
-                    if change.is_held || !is_first_attempt {
+                    if change.is_claimed() || !is_first_attempt {
                         self.link.wanted.insert(change.key.clone());
                     }
+                    self.review_deleted(number);
                     self.replica.record(Record::Saved(number));
                     self.link.settled.note_saved(now_ms);
                     self.has_delivered |= is_first_attempt;
@@ -183,7 +192,8 @@ impl LeafCore {
 
     /// Whether a change up to this number has no answer, and the next upload is due by this time.
     pub(crate) fn awaits_answer(&self, number: u64, by_ms: u64) -> bool {
-        self.link.upload_at_ms <= by_ms && self.unsent().next().is_some_and(|it| it.first <= number)
+        self.link.upload_at_ms <= by_ms
+            && self.unsent().next().is_some_and(|it| it.0.first <= number)
     }
 
     fn is_first_attempt(&self, change: &QueuedChange) -> bool {

@@ -31,7 +31,8 @@ use super::quotas::ReplicaQuota;
 use super::records::{REVOKED, key_of};
 use super::roster::roster_key;
 use super::uplink::QuorumWait;
-use super::uploads::{CopyLink, Uploader};
+use super::uploads::{BlockedWrites, CopyLink, Uploader};
+use crate::mesh::Mesh;
 use crate::mesh::schemas::SchemaWriter;
 use crate::planted::{NodeBug, planted};
 use crate::values::past::VisiblePast;
@@ -64,6 +65,9 @@ pub struct LeafSession {
     pub violations: Vec<SchemaViolation>,
     /// Whether a browser can decode the refusals for quotas and schemas. A device can if it sends tags.
     pub knows_quotas: bool,
+    /// Whether a browser can decode the refusal for a full disk.
+    pub awaits_room: bool,
+    blocked: Locked<BlockedWrites>,
     past: VisiblePast,
     /// The comparison on which the positions for a browser build.
     compared: Option<Comparison>,
@@ -150,6 +154,10 @@ impl LeafSession {
             Box::pin(self.review()).await?;
             updates.retain(|key, _| self.may_read(key));
         }
+        // Another writer may have deleted data.
+        if !updates.is_empty() {
+            Box::pin(self.report_room()).await?;
+        }
         self.updates.extend(updates.into_values());
         self.gather().await;
         if is_comparing {
@@ -177,12 +185,37 @@ impl LeafSession {
     }
 
     pub async fn handle_heartbeat(&mut self) -> Result<(), Denial> {
+        Box::pin(self.report_room()).await?;
         let has_majority = self.review().await?.welcome.has_majority;
         self.prefixes.iter().for_each(|it| self.hub.release(it));
         self.answers.push_back(ToLeaf::Heartbeat { has_majority });
         // The position of a browser also moves with the changes of other prefixes.
         self.compared.inspect(|_| self.inbox.arrived.notify_one());
         Ok(())
+    }
+
+    /// Repeats the welcome if a blocked change fits now. The leaf then sends all of them again.
+    async fn report_room(&mut self) -> Result<(), Denial> {
+        if self.take_fitting().await {
+            *self.blocked.lock() = BlockedWrites::default();
+            let welcome = self.review().await?.welcome;
+            self.answers.push_back(ToLeaf::Welcome(welcome));
+        }
+        Ok(())
+    }
+
+    async fn take_fitting(&self) -> bool {
+        let mut blocked = self.blocked.lock().clone();
+        let has_any = !blocked.is_empty() && blocked.take_fitting(&self.writing()).await;
+        *self.blocked.lock() = blocked;
+        has_any
+    }
+
+    /// Returns the handle for the changes of the leaf.
+    fn writing(&self) -> Mesh {
+        let mut writer = self.hub.mesh.writing_as(self.writer.clone());
+        writer.user.clone_from(&self.user);
+        writer
     }
 
     pub async fn handle_message(&mut self, message: ToMember) -> Result<(), Denial> {
@@ -214,7 +247,16 @@ impl LeafSession {
         let mut updates = std::mem::take(&mut *self.corrections.lock());
         updates.retain(|it| self.may_read(&it.key));
         self.updates.extend(updates.into_iter().map(Arc::new));
+
+        let has_saved = matches!(&answer, ToLeaf::Outcomes(it) if it.contains(&Outcome::Saved));
+        let is_upload = matches!(answer, ToLeaf::Outcomes(_));
         self.answers.push_back(answer);
+        if has_saved {
+            Box::pin(self.report_room()).await?;
+        } else if is_upload {
+            // Such a change would be refused again, and a report would repeat it without a pause.
+            Box::pin(self.take_fitting()).await;
+        }
         Ok(())
     }
 
@@ -234,13 +276,13 @@ impl LeafSession {
             false => QuorumWait::UntilStalled,
         };
         let violations = Locked::default();
-        let mut writer = self.hub.mesh.writing_as(self.writer.clone());
-        writer.user.clone_from(&self.user);
         let is_recent = self.knows_quotas || upload.tags.is_some();
         self.copies.lock().reads_notices = self.device.is_some() && upload.tags.is_some();
         let uploader = Uploader {
             sends_states: is_recent,
-            writer,
+            awaits_room: self.awaits_room,
+            blocked: &self.blocked,
+            writer: self.writing(),
             hub: &self.hub,
             id: self.id,
             record: self.record_key(),

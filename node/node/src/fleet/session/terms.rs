@@ -63,6 +63,8 @@ impl LeafSession {
             })),
             violations: Vec::new(),
             knows_quotas: false,
+            awaits_room: false,
+            blocked: Default::default(),
             past: Default::default(),
             compared: None,
             settings: hub

@@ -16,10 +16,12 @@ use meshwork_sync::internals::{
 use meshwork_sync::{Expires, Key, KeyChange, Level, QuotaKind, Work, WriteError};
 
 use super::Uploader;
+use super::blocked::BlockedWrite;
 use crate::fleet::manifests::TransactionManifest;
 use crate::fleet::records::unwritten;
 use crate::mesh::schemas::SchemaWriter;
 use crate::mesh::{Mesh, Options, RequestError};
+use crate::planted::{NodeBug, planted};
 
 /// The counters of each transaction in an upload.
 pub(super) type Transactions = [RangeInclusive<u64>];
@@ -60,10 +62,13 @@ impl Uploader<'_> {
                 .chunk_by(|one, next| header(one) == header(next)),
         ) {
             count += changes.len();
-            outcomes.extend(match changes.first().and_then(header) {
-                Some(_) => Box::pin(self.merge_together(changes)).await?,
-                None => self.merge_singly(changes).await?,
-            });
+            if changes.first().and_then(header).is_some() {
+                let together = Box::pin(self.merge_together(changes)).await?;
+                Box::pin(self.note_blocked(&by_key(changes), &together)).await;
+                outcomes.extend(together);
+            } else {
+                outcomes.extend(self.merge_singly(changes).await?);
+            }
             if has_refusal(&outcomes) {
                 break;
             }
@@ -83,8 +88,40 @@ impl Uploader<'_> {
 
     async fn merge_key(&self, key: &Key, changes: &[&SentChange]) -> Result<Outcomes, Denial> {
         let (checked, _) = self.check_key(key, changes).await?;
-        self.write(checked, &self.writer.writing_as(SchemaWriter::Judged))
-            .await
+        let judged = self.writer.writing_as(SchemaWriter::Judged);
+        let outcomes = self.write(checked, &judged).await?;
+
+        if has_refusal(&outcomes) {
+            Box::pin(self.note_blocked(&[(key, changes.to_vec())], &outcomes)).await;
+        }
+        Ok(outcomes)
+    }
+
+    /// Remembers the room that changes need together, if they have met an obstacle.
+    async fn note_blocked(&self, keys: &[(&Key, Vec<&SentChange>)], outcomes: &Outcomes) {
+        let is_obstacle = |it: &Outcome| matches!(it, Outcome::Refused(it) if it.is_obstacle());
+        if !outcomes.values().any(is_obstacle) || !self.blocked.lock().has_room() {
+            return;
+        }
+
+        let mut changes = Vec::new();
+        for (key, sent) in keys {
+            let rehearsed = self.rehearse(key, sent).await;
+            changes.extend(rehearsed.ok().and_then(|it| it.1));
+        }
+        let sent = keys.iter().flat_map(|it| &it.1);
+        let bytes = sent.map(|it| it.delta.len()).sum();
+        self.blocked.lock().add(BlockedWrite { changes, bytes });
+    }
+
+    fn refusal_of(&self, error: RequestError<WriteError>) -> Result<Refusal, Denial> {
+        match refusal_of(error) {
+            Err(Denial::DiskFull) if self.awaits_room => Ok(Refusal::DiskFull),
+            Ok(it) if it.is_obstacle() && planted(NodeBug::LeafObstacleRefused) => {
+                Ok(Refusal::Invalid)
+            }
+            other => other,
+        }
     }
 
     /// Checks all changes before it writes any. Removals come last, so that a move that is
@@ -152,14 +189,19 @@ impl Uploader<'_> {
         changes: &[SentChange],
         merges: Vec<WeighedChange>,
     ) -> Result<Outcomes, Denial> {
-        let author = self.writer.author();
-        let verdict = self
-            .writer
-            .call(move |node, _| judge_transaction(node.replication_mut(), &author, merges));
-        let Err((key, error)) = verdict.await.ok_or(Denial::Unavailable)? else {
-            return Ok(Outcomes::new());
+        let (key, error) = loop {
+            let (author, merges) = (self.writer.author(), merges.clone());
+            let verdict = self
+                .writer
+                .call(move |node, _| judge_transaction(node.replication_mut(), &author, merges));
+            let Err((key, error)) = verdict.await.ok_or(Denial::Unavailable)? else {
+                return Ok(Outcomes::new());
+            };
+            if !self.writer.make_room(&key, &error).await {
+                break (key, error);
+            }
         };
-        let refused = Outcome::Refused(refusal_of(error.into())?);
+        let refused = Outcome::Refused(self.refusal_of(error.into())?);
         Ok(changes
             .iter()
             .filter(|it| it.key == key)
@@ -194,7 +236,7 @@ impl Uploader<'_> {
         });
         let (tried, weighed) = tried.await.ok_or(Denial::Unavailable)?;
         if let Err(error) = tried {
-            let refusal = refusal_of(RequestError::Refused(error))?;
+            let refusal = self.refusal_of(RequestError::Refused(error))?;
             checked
                 .outcomes
                 .iter_mut()
@@ -281,7 +323,7 @@ impl Uploader<'_> {
         } = checked;
         // The parts go first, because a retry of a merged change would not find them again.
         if let Err(error) = self.restore(key, renewed).await {
-            let refused = Outcome::Refused(refusal_of(error)?);
+            let refused = Outcome::Refused(self.refusal_of(error)?);
             return Ok(outcomes.iter().map(|it| (it.0, refused)).collect());
         }
         let written = match merged.is_empty() {
@@ -294,7 +336,7 @@ impl Uploader<'_> {
         let outcome = match written {
             Ok(Level::Quorum) => Outcome::Saved,
             Ok(_) => Outcome::Held,
-            Err(error) => Outcome::Refused(refusal_of(error)?),
+            Err(error) => Outcome::Refused(self.refusal_of(error)?),
         };
         if outcomes.first().is_some_and(|it| it.1.is_none())
             && !matches!(outcome, Outcome::Refused(_))

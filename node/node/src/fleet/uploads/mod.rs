@@ -1,5 +1,6 @@
 //! The changes of a leaf: the member claims their dots, checks them, and merges them.
 
+mod blocked;
 mod copies;
 mod forgeries;
 mod merging;
@@ -24,6 +25,7 @@ use meshwork_sync::{
     settled_writes,
 };
 
+pub(super) use self::blocked::BlockedWrites;
 pub(super) use self::copies::CopyLink;
 use self::copies::usable;
 use self::merging::{CheckedKey, Transactions, header_of};
@@ -55,6 +57,9 @@ pub(super) struct Uploader<'a> {
     pub(super) wait: QuorumWait,
     /// Whether the leaf is later than release 0.2.0, and sends its state on request.
     pub(super) sends_states: bool,
+    /// Whether the leaf lets changes wait at a full disk. Otherwise, it has to try another member.
+    pub(super) awaits_room: bool,
+    pub(super) blocked: &'a Locked<BlockedWrites>,
     /// The keys in which a retry differs from its first attempt, as after a corrected clock. The
     /// leaf needs them before the outcomes, because their versions will look equal.
     pub(super) corrections: &'a Locked<Vec<Update>>,
