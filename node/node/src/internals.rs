@@ -70,6 +70,7 @@ pub mod files {
     pub use crate::files::paths::{content_type_of, is_of_desktop};
     pub use crate::files::permission::may_write_value;
     pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
+    pub use crate::files::rewind::{FileRewind, history_period, rewind_of};
     pub use crate::files::upload::{FileUpload, ReceivedFile, discard_uploads, unfinished_uploads};
     pub use meshwork_store::internals::UnfinishedUpload;
 }
@@ -78,7 +79,7 @@ pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
     pub use crate::fleet::inventory::leaf_writers;
     pub use crate::fleet::projects::deletion::delete_project;
-    pub use crate::fleet::projects::follow::JoinedProjects;
+    pub use crate::fleet::projects::follow::{JoinedProjects, ProjectRight};
     pub use crate::fleet::projects::record::ProjectInvitation;
     pub use crate::fleet::projects::requests::{ProjectRequests, ShareProject};
     pub use crate::fleet::projects::user::ProjectUser;
@@ -115,10 +116,11 @@ pub mod linked {
 pub mod mesh {
     pub use crate::driver::lifetimes::EndedLifetimes;
     pub use crate::mesh::serving::{
-        ClaimsStatus, OtherMembers, claims_status, client_limits, copies_least, data_files,
-        derive_key, export_span, exports_spans, file_contents, has_ended_lifetime, has_writes,
-        is_encrypted, is_mirror_synced, mirror_for, other_members, responds, set_user,
-        store_failure, unused_name, user_of, wake_link,
+        ClaimsStatus, DiskStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
+        compare_with_servers, copies_least, data_files, derive_key, disk_stalls, export_span,
+        exports_spans, file_contents, has_ended_lifetime, has_writes, is_encrypted, member_names,
+        mirror_for, other_members, responds, set_user, store_failure, undelivered_keys,
+        unsafe_contents, unused_name, user_of, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};
 }
@@ -152,14 +154,16 @@ pub mod queues {
 }
 
 pub mod quotas {
+    pub use crate::admin::patterns::{PatternMatches, count_matches, with_braces, with_stars};
     pub use crate::fleet::strong_share::{admit_jobs, prune_shares};
     pub use crate::mesh::quotas::{
-        admit_item, admit_move, await_usage, largest_accounts, quota_rules, set_quota,
+        admit_item, admit_move, await_usage, largest_accounts, quota_rules, quotas_before,
+        set_quota,
     };
 }
 
 pub mod schemas {
-    pub use crate::driver::schemas::{KnownSchemas, SchemaFeed};
+    pub use crate::driver::schemas::{KnownSchemas, SchemaFeed, compile_schema, rules_of};
     pub use crate::mesh::schemas::{SchemaWriter, WriterIdentity, follow_schemas, set_writer};
 }
 
@@ -193,6 +197,7 @@ pub mod strong {
     pub use crate::strong::plain::revision_of;
     pub use crate::strong::records;
     pub use crate::strong::stale::{find_stale, poll_strong_revision};
+    pub use crate::strong::suspension::{SuspendedLock, resume_lock, suspend_lock};
     #[cfg(all(feature = "queues", feature = "sagas"))]
     pub use crate::strong_merge::{MergedStrong, StrongMerge, StrongMergeMode};
     pub use meshwork_strong::count_at;
@@ -203,6 +208,7 @@ pub mod transfer {
     pub use crate::transfer::figures::DeletedContent;
     pub use crate::transfer::loans::{ContentArrival, ContentLender, ContentLoans, LENT_BYTES_MAX};
     pub use crate::transfer::message::{KeepAnswer, KeepWish, WrittenReference};
+    pub use crate::transfer::safety::UnsafeContents;
     pub use crate::transfer::traffic::ContentTraffic;
     pub use crate::transfer::{ContentPlaces, Contents};
 }

@@ -47,6 +47,8 @@ pub enum NodeBug {
     LeafCloneAdmitted,
     /// A member takes a retired writer of a leaf for a new one.
     LeafWriterForgotten,
+    /// A member refuses a change for good, although it only lacks room.
+    LeafObstacleRefused,
     /// An update of a record writes its copies of the other fields as new values.
     CopyIsWrite,
     /// A restore adds the sum of a counter anew.

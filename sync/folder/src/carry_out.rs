@@ -5,6 +5,9 @@
 //! neither is taken for a change of the user. A file that is replaced goes to the trash in the same
 //! moment in which the new one takes its place.
 //!
+//! **Invariant:** a record is never more durable than its file. The change of a user is flushed
+//! before it is recorded or sent, so a power cut cannot turn the old file into a new edit.
+//!
 //! Several steps can form a batch. Each step keeps its order of actions, and the host gets the same
 //! action for all files in one call, so that one flush of the disk serves them all.
 
@@ -40,6 +43,12 @@ pub trait FolderHost {
 
     /// Remembers the content of a file for the next plan.
     fn learn(&self, file: DiskFile);
+
+    /// Makes the files at some paths durable with their names, or their absence. The default suits a
+    /// disk without a cache.
+    fn flush(&self, paths: &[&FolderPath]) -> Vec<Result<(), Self::Error>> {
+        paths.iter().map(|_| Ok(())).collect()
+    }
 
     /// Durably creates files with versions from the mesh, outside of the places of the folder. Each
     /// has the permissions of the file that it will replace.
@@ -86,6 +95,15 @@ pub trait FolderHost {
     /// # Errors
     /// The file has changed.
     fn set_mode(&self, file: &DiskFile, mode: FileMode) -> Result<FileFacts, Self::Error>;
+
+    /// Durably sets the date of a file, in milliseconds since 1970. Returns its new facts. By
+    /// default, the file keeps its date.
+    ///
+    /// # Errors
+    /// The file has changed.
+    fn set_date(&self, file: &DiskFile, _modified_ms: i64) -> Result<FileFacts, Self::Error> {
+        Ok(file.facts)
+    }
 
     /// Whether this node may free a content, because enough other members keep it. Afterwards, the
     /// content is not on this node any more, except in the folder.
@@ -149,7 +167,11 @@ pub enum FileMode {
 pub fn carry_out<H: FolderHost>(steps: Vec<Step>, host: &H) -> Vec<Result<(), H::Error>> {
     let mut results = BatchResults(vec![Ok(()); steps.len()]);
     let (mut sent, mut shown) = (Vec::new(), Vec::new());
+    flush_changes(host, &steps, &mut results);
     for (at, step) in steps.into_iter().enumerate() {
+        if results.0.get(at).is_some_and(Result::is_err) {
+            continue;
+        }
         let done = match step {
             Step::Agree(file) => host.record(FolderRecord::Agreed(file)),
             Step::Forget(path) => host.record(FolderRecord::Gone(path)),
@@ -188,6 +210,29 @@ impl<E: Clone> BatchResults<E> {
             }
         };
         action.map_err(fail).ok()
+    }
+}
+
+/// Flushes the changes of users that some steps are about to record.
+fn flush_changes<H: FolderHost>(host: &H, steps: &[Step], results: &mut BatchResults<H::Error>) {
+    let is_user_change = |step: &Step| match step {
+        Step::Agree(file) => host
+            .agreed(&file.path)
+            .is_none_or(|it| (it.facts, it.content) != (file.facts, file.content)),
+        Step::Forget(_) | Step::Send(_) | Step::Delete(_) => true,
+        Step::Read(_) | Step::Show(_) | Step::Move(_) | Step::SetMode(_) | Step::Remove(..) => {
+            false
+        }
+    };
+    let changes = steps.iter().enumerate().filter(|it| is_user_change(it.1));
+    let places = changes.flat_map(|(at, step)| step.places().into_iter().map(move |it| (at, it)));
+    let (numbers, paths): (Vec<usize>, Vec<&FolderPath>) = places.unzip();
+    if paths.is_empty() {
+        return;
+    }
+
+    for (at, flushed) in numbers.into_iter().zip(host.flush(&paths)) {
+        results.note(at, flushed);
     }
 }
 
@@ -429,7 +474,19 @@ fn set_mode<H: FolderHost>(host: &H, mut file: AgreedFile) -> Result<(), H::Erro
         false => FileMode::Plain,
     };
     host.record(FolderRecord::Placing(file.clone()))?;
-    file.facts = host.set_mode(&disk_file(&known), mode)?;
+
+    let (wanted, mut found) = (file.facts, disk_file(&known));
+    let has_new_date = wanted.modified_ns != known.facts.modified_ns;
+    if wanted.executable != known.facts.executable || !has_new_date {
+        found.facts = host.set_mode(&found, mode)?;
+    }
+    if has_new_date {
+        found.facts = host.set_date(&found, wanted.modified_ns.div_euclid(1_000_000))?;
+        // The new date would hide an edit of the same moment, so the file is read again.
+        file.is_fresh = true;
+    }
+
+    file.facts = found.facts;
     host.record(FolderRecord::Agreed(file))
 }
 

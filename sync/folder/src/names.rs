@@ -2,7 +2,7 @@
 
 use core::fmt::Write;
 
-use icu_normalizer::ComposingNormalizerBorrowed;
+use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 
 use crate::FolderPath;
 
@@ -75,6 +75,18 @@ impl DiskRules {
             path = Some(FolderPath::within(path.as_ref(), &fitted));
         }
         path.unwrap_or_else(|| name.clone())
+    }
+
+    /// Whether a file that was `placed` under one name is `found` under the same name. HFS+, and
+    /// many programs of macOS, store each name with its letters decomposed.
+    pub(crate) fn keeps_name(&self, placed: &FolderPath, found: &FolderPath) -> bool {
+        let (placed, found) = (placed.file_name(), found.file_name());
+        let is_decomposed = |text: &str| {
+            let decomposed = DecomposingNormalizerBorrowed::new_nfd().normalize(text);
+            decomposed.as_bytes() == found
+        };
+        placed == found
+            || self.ignores_form && core::str::from_utf8(placed).is_ok_and(is_decomposed)
     }
 
     /// Whether different names in the mesh can need the same place on this disk.
@@ -264,6 +276,18 @@ mod tests {
         }
         let bytes = FolderPath::new(b"a\xff").unwrap();
         assert_eq!(mac.slot(&bytes), bytes);
+    }
+
+    #[test]
+    fn a_disk_that_decomposes_a_name_has_not_renamed_its_file() {
+        let mac = DiskRules {
+            ignores_form: true,
+            ..DiskRules::default()
+        };
+        let (short, long) = (path("\u{e9}t\u{e9}"), path("e\u{301}te\u{301}"));
+        assert!(mac.keeps_name(&short, &long));
+        assert!(!mac.keeps_name(&long, &short) && !mac.keeps_name(&short, &path("\u{c9}t\u{e9}")));
+        assert!(!DiskRules::default().keeps_name(&short, &long));
     }
 
     #[test]

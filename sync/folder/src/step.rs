@@ -23,7 +23,7 @@ pub enum Step {
     Show(NewFile),
     /// Moves a file within the folder, without copying its content.
     Move(MovedFile),
-    /// Makes a file a program, or a program an ordinary file.
+    /// Gives a file the executable bit and the date in its new record.
     SetMode(AgreedFile),
     /// Takes a file out of the folder.
     Remove(DiskFile, Removal),

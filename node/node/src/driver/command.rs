@@ -130,7 +130,8 @@ pub enum NodeRequest {
         answer: oneshot::Sender<Result<StrongDone, StrongError>>,
     },
     OpenSession {
-        ttl: Duration,
+        /// Opens a new session, or resumes one.
+        request: StrongRequest,
         timeout: Duration,
         answer: oneshot::Sender<Result<OpenedSession, StrongError>>,
     },

@@ -198,12 +198,12 @@ impl Dispatcher {
                 node.ask_claims(now, id, request, timeout);
             }
             NodeRequest::OpenSession {
-                ttl,
+                request,
                 timeout,
                 answer,
             } => {
                 self.opens.insert(id, answer);
-                node.ask_strong(now, id, StrongRequest::Open { ttl }, timeout);
+                node.ask_strong(now, id, request, timeout);
             }
         }
         Some(id)

@@ -3,10 +3,13 @@
 #![allow(clippy::missing_panics_doc, reason = "internal")]
 
 use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Limits, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
+use meshwork_protocol::Node;
 use meshwork_store::content::{ContentId, PinnedContent};
 use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
 use meshwork_store::internals::LentContent;
@@ -122,6 +125,12 @@ impl Mesh {
 }
 
 impl FoundFile {
+    /// Returns the file in a state from the history, or `None` if the state has another value.
+    pub fn within(key: &Key, state: &Object) -> Option<Self> {
+        let (versions, stale) = (files_in(key, state), false);
+        (!versions.is_empty()).then_some(Self { versions, stale })
+    }
+
     /// Returns the latest version.
     pub fn latest(&self) -> &FileValue {
         self.versions.first().expect("there is at least one")
@@ -204,6 +213,12 @@ impl FileEntry {
         let mut upload = FileUpload::new(self.contents()?, Some(self.key.clone()));
         upload.quota = Some(UploadQuota::new(&self.mesh, &self.key));
         Ok(upload)
+    }
+
+    /// Returns the count of the bytes that requests bring for an upload with this name.
+    pub fn arrivals(&self, upload: &[u8]) -> Arc<AtomicU64> {
+        let name = blake3::hash(upload).to_hex();
+        self.mesh.running.extensions.get(&name)
     }
 
     /// Refuses a write that would fail later, before its content is received. `bytes` is the length
@@ -370,6 +385,17 @@ impl FileEntry {
             *reference = new_reference(&self.mesh);
         }
         NewVersion { file, pinned: None }
+    }
+
+    /// Announces that a version of this file is about to be written under a new key, or with new
+    /// properties. Members that have its short content then need not receive it again.
+    pub async fn announce_move(&self, file: &FileValue) {
+        if file.reference().is_none() {
+            let (hash, source) = (file.root, self.key.clone());
+            let note =
+                move |node: &mut Node, _| node.replication_mut().note_file_move(hash, &source);
+            self.mesh.call(note).await;
+        }
     }
 
     /// Writes a version of the file.

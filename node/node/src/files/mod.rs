@@ -15,8 +15,10 @@ pub(crate) mod paths;
 pub(crate) mod permission;
 mod reader;
 pub(crate) mod references;
+pub(crate) mod rewind;
 pub(crate) mod upload;
 mod upload_quota;
+mod yielding;
 
 pub(crate) use entry::{FileEntry, files_in};
 pub use error::FileError;

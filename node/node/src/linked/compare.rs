@@ -23,7 +23,8 @@ use crate::backup::changes::ChangeCursor;
 use crate::backup::contents::missing_contents;
 
 /// The most fingerprints in a request. Without the others, the source sends known objects again.
-const KNOWN_MAX: usize = 1 << 17;
+/// The request then stays below 1 MiB, which is the default limit of nginx.
+const KNOWN_MAX: usize = 96 << 10;
 
 impl<L: LinkLine> LinkPull<'_, L> {
     /// Compares the partitions that lack writes, or else some of the routine ones.

@@ -688,11 +688,11 @@ impl Mesh {
     /// turns true when the session ends.
     pub(crate) async fn open_session(
         &self,
-        ttl: Duration,
+        request: meshwork_strong::StrongRequest,
         timeout: Duration,
     ) -> Result<OpenedSession, RequestError<StrongError>> {
         let opened = self.ask_patiently(timeout, |timeout, answer| NodeRequest::OpenSession {
-            ttl,
+            request: request.clone(),
             timeout,
             answer,
         });

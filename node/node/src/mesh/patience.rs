@@ -75,7 +75,13 @@ impl Mesh {
             author: self.author_of(&change.key),
             answer,
         };
-        self.ask_patiently(change.timeout, write).await
+        loop {
+            let written = self.ask_patiently(change.timeout, &write).await?;
+            match &written {
+                Err(error) if self.make_room(&change.key, error).await => {}
+                Ok(_) | Err(_) => return Some(written),
+            }
+        }
     }
 
     /// Sends a request, and repeats it while the node is too busy, until `timeout` ends. Returns

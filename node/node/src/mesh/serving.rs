@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
 use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
+use meshwork_protocol::internals::{disk_wait, stalled_members};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::{Key, Prefix, Right, StoreFailure};
 
@@ -15,6 +17,7 @@ use crate::driver::limits::Limits;
 use crate::mesh::Mesh;
 use crate::spans::Span;
 use crate::transfer::Contents;
+use crate::transfer::safety::UnsafeContents;
 
 /// The other members of the mesh.
 #[derive(Debug, Default)]
@@ -53,6 +56,28 @@ pub async fn store_failure(mesh: &Mesh) -> Option<StoreFailure> {
     mesh.call(|node, _| node.store_failure().cloned()).await?
 }
 
+/// The stalled disks that this node knows of.
+#[derive(Debug, Default)]
+pub struct DiskStalls {
+    /// The age of the oldest unfinished write, if the disk of this node is stalled.
+    pub own: Option<Duration>,
+    /// The names of the other members with a stalled disk.
+    pub members: Vec<String>,
+}
+
+pub async fn disk_stalls(mesh: &Mesh) -> Option<DiskStalls> {
+    let me = mesh.id();
+    mesh.call(move |node, _| {
+        let is_stalled = node.store_failure() == Some(&StoreFailure::Stalled);
+        let others = stalled_members(node).into_iter().filter(|it| it.0 != me);
+        DiskStalls {
+            own: is_stalled.then(|| disk_wait(node)),
+            members: others.map(|(_, name)| name).collect(),
+        }
+    })
+    .await
+}
+
 /// Whether this node's copy of a key has seen these writes, even if they have expired.
 pub async fn has_writes(mesh: &Mesh, key: &Key, writes: CausalContext) -> Option<bool> {
     let (key, short) = (key.clone(), key.position().short());
@@ -85,22 +110,73 @@ pub async fn mirror_for(mesh: &Mesh, target: &Prefix) -> Prefix {
     }
 }
 
-/// Whether the mirror of a prefix is current, and this node's writes to it are delivered. A
-/// server does not wait for sleeping members.
-pub async fn is_mirror_synced(mesh: &Mesh, prefix: Prefix) -> bool {
-    if file_contents(mesh).is_some_and(|it| it.owed().count(Some(&prefix)) > 0) {
-        return false;
-    }
+/// The keys under a prefix that are not safe yet.
+#[derive(Clone, Debug, Default)]
+pub struct UndeliveredKeys {
+    /// The size of the changes that wait in the outbox.
+    pub bytes: u64,
+    /// The members that this node waits for.
+    pub members: BTreeSet<NodeId>,
+}
+
+/// Returns `None` if the mirror of a prefix is current, this node's writes to it are delivered, and
+/// a server has answered the last [comparison](compare_with_servers). A server does not wait for
+/// sleeping members.
+pub async fn undelivered_keys(mesh: &Mesh, prefix: Prefix) -> Option<UndeliveredKeys> {
+    let is_owing = file_contents(mesh).is_some_and(|it| it.owed().count(Some(&prefix)) > 0);
     let (me, mirror) = (mesh.id(), mirror_for(mesh, &prefix).await);
-    let is_synced = mesh.call(move |node, _| {
+    let found = mesh.call(move |node, clock| {
         let is_current = match node.members().any(|it| it.state == State::Alive) {
             // After a restart, a complete mirror still lacks the latest changes.
             true => !node.replication().mirrors_behind().contains_key(&mirror),
             false => may_others_sleep(node, me),
         };
-        is_current && node.has_arrived(Some(&prefix))
+        let mut members = node.unconfirmed_servers(clock.now);
+        if is_current && !is_owing && members.is_empty() && node.has_arrived(Some(&prefix)) {
+            return None;
+        }
+
+        // A sleeping laptop lacks the changes as well, but no wait depends on it.
+        let undelivered = node.undelivered(Some(&prefix)).unwrap_or_default();
+        let servers = node.placement().servers();
+        let lacking = undelivered.waits_for.into_keys();
+        members.extend(lacking.filter(|it| servers.is_empty() || servers.contains(it)));
+        let bytes = undelivered.bytes;
+        Some(UndeliveredKeys { bytes, members })
     });
-    is_synced.await == Some(true)
+    found.await.unwrap_or(Some(UndeliveredKeys::default()))
+}
+
+/// Begins to compare the replicas on this node with the servers, because a user waits for them.
+pub async fn compare_with_servers(mesh: &Mesh) {
+    mesh.call(|node, clock| node.replication_mut().compare_with_servers(clock.now))
+        .await;
+}
+
+/// Returns the contents that no server keeps, or no other member in a mesh without servers.
+pub fn unsafe_contents(mesh: &Mesh) -> UnsafeContents {
+    let contents = file_contents(mesh);
+    contents.map_or_else(UnsafeContents::default, |it| it.figures().unsafe_contents())
+}
+
+/// Returns the names of other members, with the reasons why they take no data.
+pub async fn member_names(mesh: &Mesh, members: BTreeSet<NodeId>) -> Vec<String> {
+    let names = mesh.call(move |node, clock| {
+        let offers = node.survey_room(clock.now).offers;
+        let named = node.members().filter(|it| members.contains(&it.id));
+        let described = named.map(|member| {
+            let offer = offers.iter().find(|it| it.id == member.id);
+            let is_full = offer.is_some_and(|it| it.room.is_full || it.room.mib == 0);
+            let name = &member.meta.name;
+            match member.state {
+                State::Alive if is_full => format!("{name} (no room)"),
+                State::Alive => name.clone(),
+                State::Suspect | State::Down | State::Left => format!("{name} (offline)"),
+            }
+        });
+        described.collect()
+    });
+    names.await.unwrap_or_default()
 }
 
 /// Lists the other members, without those that have left.

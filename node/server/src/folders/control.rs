@@ -21,6 +21,7 @@ const CONTROL: &str = ".meshwork";
 const MARKER: &str = ".meshwork/folder.json";
 const LOCK: &str = ".meshwork/lock";
 const RECORDS: &str = ".meshwork/records";
+const CHOSEN: &str = ".meshwork/restored";
 const NEW: &str = ".meshwork/new";
 const TRASH: &str = ".meshwork/trash";
 /// The longest marker that is read.
@@ -121,6 +122,11 @@ pub(super) fn lock(folder: &Beneath) -> Result<File, FolderFailure> {
 /// The path of the file with the records.
 pub(super) fn records() -> FolderPath {
     fixed(RECORDS)
+}
+
+/// The path of the list of files that a user has restored from the trash.
+pub(super) fn chosen() -> FolderPath {
+    fixed(CHOSEN)
 }
 
 /// The path of a new file with the records, until it is complete.

@@ -1,75 +1,126 @@
 //! Waits for the second half of a rename on another machine.
 //!
-//! Such a rename arrives as a new file and a deletion, one shortly after the other. If both are in
-//! the same plan, the file only moves. Otherwise its content would be copied.
+//! Such a rename arrives as a new file and a deletion, in any order. If both are in the same plan,
+//! the file only moves. Otherwise its content would be copied, and the old file would go to the trash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meshwork_folder::{Content, FileForm, FolderPath, Step};
-use meshwork_store::file_value::INLINE_BYTES_MAX;
+use meshwork_folder::{Content, DiskRules, FileForm, FolderPath, Removal, Step};
 use tokio::time::Instant;
 
-/// New files with content that the folder has under another name.
-#[derive(Debug, Default)]
-pub(super) struct PossibleRenames(BTreeMap<FolderPath, Instant>);
+use super::content::is_short;
+use super::state::FolderState;
 
-/// The time for the deletion to arrive.
-const WAITS_FOR: Duration = Duration::from_secs(2);
+/// The places of steps that may be one half of a rename, each with the time of its first plan.
+#[derive(Debug, Default)]
+pub(super) struct PossibleRenames {
+    since: BTreeMap<FolderPath, Instant>,
+    /// When the latest half has arrived. The halves of a renamed directory arrive in a long stream.
+    latest: Option<Instant>,
+}
+
+/// The pause in the stream after which a step is carried out, and its longest wait.
+const PAUSE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl PossibleRenames {
-    /// Takes the steps out of a plan that may be a part of a rename. `copies` are the paths of
-    /// [`copies_in`].
+    /// Takes the steps out of a plan that may be a part of a rename. `halves` are the paths of
+    /// [`halves_in`].
     pub(super) fn hold_back(
         &mut self,
         steps: &mut Vec<Step>,
-        copies: &BTreeSet<FolderPath>,
+        halves: &BTreeSet<FolderPath>,
         now: Instant,
     ) {
-        self.0.retain(|path, _| copies.contains(path));
-        for path in copies {
-            self.0.entry(path.clone()).or_insert(now + WAITS_FOR);
+        self.since.retain(|path, _| halves.contains(path));
+        for path in halves {
+            self.since.entry(path.clone()).or_insert_with(|| {
+                self.latest = Some(now);
+                now
+            });
         }
-        let waits = |path: &FolderPath| self.0.get(path).is_some_and(|until| *until > now);
-        steps.retain(|step| !matches!(step, Step::Show(new) if waits(&new.to)));
+
+        let waits = |path: &FolderPath| {
+            let since = self.since.get(path);
+            since.is_some_and(|since| self.due_at(*since) > now)
+        };
+        steps.retain(|step| !place_of(step).is_some_and(waits));
     }
 
-    /// Returns when a new file has waited long enough, after another time.
+    /// Returns when a step has waited long enough, after another time.
     pub(super) fn due_after(&self, time: Instant) -> Option<Instant> {
-        self.0.values().copied().filter(|until| *until > time).min()
+        let due = self.since.values().map(|since| self.due_at(*since));
+        due.filter(|until| *until > time).min()
+    }
+
+    fn due_at(&self, since: Instant) -> Instant {
+        (self.latest.unwrap_or(since) + PAUSE).min(since + WAIT_MAX)
     }
 }
 
-/// Returns the new files in a plan with content that the folder has under another name.
-pub(super) fn copies_in(steps: &[Step], has: impl Fn(&Content) -> bool) -> BTreeSet<FolderPath> {
-    let copies = steps.iter().filter_map(|step| {
-        let Step::Show(file) = step else {
-            return None;
+/// Returns the places of new files with a content that the folder has had, and of deleted files.
+pub(super) fn halves_in(
+    steps: &[Step],
+    state: &FolderState,
+    rules: &DiskRules,
+) -> BTreeSet<FolderPath> {
+    let is_half = |step: &&Step| {
+        if let Step::Show(new) = step {
+            let content = &new.version.content;
+            // A short file that returns to an earlier version is not worth a wait.
+            let is_revert = new.over.is_some() && is_short(content.bytes);
+            return new.form == FileForm::Whole
+                && !new.is_fetched
+                && !is_revert
+                && *content != Content::DIRECTORY
+                && state.past.has_had_content(content);
+        }
+
+        let Step::Remove(file, Removal::Trash) = step else {
+            return false;
         };
-        let content = &file.version.content;
-        let is_long = file.form == FileForm::Whole && content.bytes > INLINE_BYTES_MAX as u64;
-        (is_long && !file.is_fetched && has(content)).then(|| file.to.clone())
-    });
-    copies.collect()
+        let known = state.records.agreed.get(&rules.slot(&file.path));
+        known.is_some_and(|it| {
+            it.content != Content::DIRECTORY && !state.mesh.contains_key(&it.name)
+        })
+    };
+    let halves = steps.iter().filter(is_half).filter_map(place_of);
+    halves.cloned().collect()
+}
+
+const fn place_of(step: &Step) -> Option<&FolderPath> {
+    match step {
+        Step::Show(new) => Some(&new.to),
+        Step::Remove(file, _) => Some(&file.path),
+        Step::Agree(_)
+        | Step::Forget(_)
+        | Step::Read(_)
+        | Step::Send(_)
+        | Step::Delete(_)
+        | Step::Move(_)
+        | Step::SetMode(_) => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use meshwork_folder::{NewFile, ShownVersion};
+    use meshwork_folder::{DiskFile, FolderRecord, NewFile, ShownVersion};
 
+    use super::super::state::tests::agreed;
     use super::*;
 
     fn path(text: &str) -> FolderPath {
         FolderPath::new(text.as_bytes()).unwrap()
     }
 
-    fn show(to: &str, number: u8, bytes: u64) -> Step {
+    fn show(to: &str, content: Content) -> Step {
         Step::Show(NewFile {
             to: path(to),
             name: path(to),
             version: ShownVersion {
                 ids: Vec::new(),
-                content: content(number, bytes),
+                content,
                 modified_ms: 0,
                 executable: false,
             },
@@ -80,30 +131,37 @@ mod tests {
         })
     }
 
-    const fn content(number: u8, bytes: u64) -> Content {
-        Content {
-            hash: [number; 32],
-            bytes,
-        }
-    }
-
     #[test]
-    fn only_long_files_with_known_content_wait() {
-        let mut steps = vec![
-            show("renamed", 1, 1 << 20),
-            show("new", 2, 1 << 20),
-            show("short", 3, 10),
+    fn both_halves_of_a_rename_wait_while_further_halves_arrive() {
+        let (mut state, rules) = (FolderState::default(), DiskRules::default());
+        let old = agreed(path("old"));
+        state.apply(FolderRecord::Agreed(old.clone()), &rules);
+        let other = Content {
+            hash: [9; 32],
+            ..old.content
+        };
+        let deleted = DiskFile {
+            path: path("old"),
+            ..DiskFile::marker(&path("any"))
+        };
+        let all = vec![
+            show("new", other),
+            show("renamed", old.content),
+            Step::Remove(deleted, Removal::Trash),
         ];
-        let copies = copies_in(&steps, |it| {
-            [content(1, 1 << 20), content(3, 10)].contains(it)
-        });
-        assert_eq!(copies, [path("renamed")].into());
-        let (mut renames, now, all) = (PossibleRenames::default(), Instant::now(), steps.clone());
-        renames.hold_back(&mut steps, &copies, now);
-        assert_eq!(steps, all[1..]);
-        let due = renames.due_after(now).unwrap();
-        let mut steps = all.clone();
-        renames.hold_back(&mut steps, &copies, due);
-        assert_eq!((steps, renames.due_after(due)), (all, None));
+        let mut halves = halves_in(&all, &state, &rules);
+        assert_eq!(halves, [path("old"), path("renamed")].into());
+
+        let (mut renames, begun) = (PossibleRenames::default(), Instant::now());
+        let mut left_after = |seconds, halves: &BTreeSet<FolderPath>| {
+            let mut steps = all.clone();
+            renames.hold_back(&mut steps, halves, begun + Duration::from_secs(seconds));
+            steps.len()
+        };
+        for second in 0..30 {
+            halves.insert(path(&second.to_string()));
+            assert_eq!(left_after(second, &halves), 1);
+        }
+        assert_eq!(left_after(30, &halves), 3);
     }
 }

@@ -25,6 +25,7 @@ use super::open::{OpenFolder, dot_of};
 use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
 use super::stage::StagedFile;
+use super::supply::can_supply;
 use super::trash;
 
 impl FolderHost for OpenFolder {
@@ -72,6 +73,10 @@ impl FolderHost for OpenFolder {
 
     fn learn(&self, file: DiskFile) {
         self.state.lock().learn(file, &self.disk.rules);
+    }
+
+    fn flush(&self, paths: &[&FolderPath]) -> Vec<Result<(), SyncFailure>> {
+        self.flush_all(paths)
     }
 
     fn stage(&self, new: &[&NewFile]) -> Vec<Result<StagedFile, SyncFailure>> {
@@ -225,7 +230,12 @@ impl FolderHost for OpenFolder {
         let opened = self.folder.open_file(&file.path)?;
         self.expect(&opened, file)?;
         set_executable(&opened, mode)?;
+        self.flush_file_at(&file.path)?;
         Ok(self.disk.facts(&DiskEntry::of_file(&opened)?))
+    }
+
+    fn set_date(&self, file: &DiskFile, modified_ms: i64) -> Result<FileFacts, SyncFailure> {
+        self.apply_date(file, modified_ms)
     }
 
     fn release(&self, content: &Content) -> Result<bool, SyncFailure> {
@@ -270,12 +280,22 @@ impl FolderHost for OpenFolder {
     }
 
     fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), SyncFailure> {
+        let mut received = Vec::new();
         for record in &records {
             if let FolderRecord::Agreed(file) = record {
                 self.complete(file);
+                if self.is_received(file) {
+                    received.push((file.name.clone(), file.content));
+                }
             }
         }
-        Ok(self.append(records)?)
+
+        // The folder lends a file only once it has its record.
+        self.append(records)?;
+        for (name, content) in received {
+            self.deliver(&name, content);
+        }
+        Ok(())
     }
 
     fn changed(&self, _: &FolderPath) -> SyncFailure {
@@ -381,6 +401,13 @@ impl OpenFolder {
         }
     }
 
+    /// Whether a record ends the fetch of a long content.
+    fn is_received(&self, file: &AgreedFile) -> bool {
+        let (slot, state) = (self.disk.rules.slot(&file.path), self.state.lock());
+        let is_placed = state.records.placing.get(&slot);
+        is_placed.is_some_and(|it| it.content == file.content) && can_supply(file)
+    }
+
     /// Removes the empty directories above a path, unless they have a marker.
     fn remove_empty_parents(&self, path: &FolderPath) {
         self.folder.remove_empty_parents(path, |directory| {
@@ -407,7 +434,7 @@ impl OpenFolder {
     }
 
     /// Checks that an open file is still the one that was planned for.
-    fn expect(&self, opened: &File, file: &DiskFile) -> Result<(), SyncFailure> {
+    pub(super) fn expect(&self, opened: &File, file: &DiskFile) -> Result<(), SyncFailure> {
         let entry = DiskEntry::of_file(opened)?;
         match entry.kind == EntryType::File && self.disk.facts(&entry) == file.facts {
             true => Ok(()),
@@ -460,7 +487,7 @@ impl OpenFolder {
 impl OpenFolder {
     /// Whether the folder knows a long content, or a reachable member has it.
     fn has_in_mesh(&self, content: &Content) -> bool {
-        let is_known = self.state.lock().past.has_had_content(content);
+        let is_known = !is_short(content.bytes) && self.state.lock().past.has_had_content(content);
         is_known || self.wait(self.is_stored(content)) == Ok(true)
     }
 

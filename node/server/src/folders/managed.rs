@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
+use meshwork_base::platform::available_space;
 use meshwork_node::Mesh;
 use meshwork_sync::Prefix;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::content::id_of;
 use super::list::ListedFolder;
 use super::open::{FolderPlace, OpenFolder};
 use super::problem::FolderFailure;
-use super::runner::{FolderRequests, FolderRunner, SyncOptions};
+use super::requests::FolderRequests;
+use super::runner::{FolderRunner, SyncOptions};
 use super::status::{FolderStatus, SyncState};
 
 /// A folder of the list, with its state.
@@ -25,6 +27,8 @@ pub(super) struct ManagedFolder {
     pub(super) path: PathBuf,
     state: Locked<ManagedState>,
     pub(super) requests: Arc<FolderRequests>,
+    /// The start of the latest probe of its disk, and a token that is cancelled at the answer.
+    probe: Locked<Option<(Instant, CancellationToken)>>,
 }
 
 #[derive(Debug)]
@@ -40,6 +44,9 @@ struct ManagedState {
 /// The pause before a folder is opened again. Its disk may have been mounted meanwhile.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// The time in which a disk or a share has to answer a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl ManagedFolder {
     pub(super) fn new(path: PathBuf, listed: ListedFolder) -> Self {
         Self {
@@ -51,6 +58,7 @@ impl ManagedFolder {
                 ends: CancellationToken::new(),
             }),
             requests: Arc::default(),
+            probe: Locked::default(),
         }
     }
 
@@ -62,6 +70,50 @@ impl ManagedFolder {
         state.ends.cancel();
         drop(state);
         self.requests.news.notify_one();
+    }
+
+    /// Returns the length of the wait if the disk of the folder does not answer.
+    ///
+    /// No client of a share caches the free space. A dead share blocks only one thread, because
+    /// later calls wait for the same probe.
+    pub(super) async fn probe_disk(&self) -> Option<Duration> {
+        let (began, answered) = {
+            let mut probe = self.probe.lock();
+            probe.take_if(|(_, answered)| answered.is_cancelled());
+            probe.get_or_insert_with(|| self.begin_probe()).clone()
+        };
+
+        let answer = timeout_at(began + PROBE_TIMEOUT, answered.cancelled()).await;
+        answer.is_err().then(|| began.elapsed())
+    }
+
+    fn begin_probe(&self) -> (Instant, CancellationToken) {
+        let path = self.path.clone();
+        let answered = CancellationToken::new();
+        let guard = answered.clone().drop_guard();
+
+        // An error is an answer, too. The sync itself reports it.
+        spawn_blocking(move || drop((available_space(&path), guard)));
+        (Instant::now(), answered)
+    }
+
+    /// Describes the folder without touching its disk.
+    pub(super) fn hanging_status(&self, waited: Duration) -> Option<FolderStatus> {
+        let path = self.path.display().to_string();
+        let status = FolderStatus::closed(path, self.state.lock().listed.as_ref()?, None);
+        if status.state == SyncState::Paused {
+            return Some(status);
+        }
+
+        // A disk may only be spinning up, so the folder has not failed.
+        let seconds = waited.as_secs();
+        Some(FolderStatus {
+            state: SyncState::Waiting,
+            problem: Some(format!(
+                "its disk or share has not answered for {seconds} s"
+            )),
+            ..status
+        })
     }
 
     /// Returns the folder while it is being synced.
@@ -109,9 +161,9 @@ impl ManagedFolder {
         if let Some(open) = open.filter(|_| status.state == SyncState::Synced) {
             if let Some(problem) = open.runtime.block_on(open.store_problem()) {
                 (status.state, status.problem) = (SyncState::Failed, Some(problem));
-            } else if !open.runtime.block_on(open.is_delivered()) {
+            } else if let Some(left) = open.runtime.block_on(open.open_delivery()) {
                 (status.state, status.undelivered) = (SyncState::Waiting, true);
-                status.undelivered_bytes = open.undelivered_bytes();
+                (status.undelivered_bytes, status.waits_for) = (left.bytes, left.waits_for);
             } else {
                 // Changes may have arrived during these checks.
                 status = status.with(&open);

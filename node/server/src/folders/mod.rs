@@ -19,13 +19,17 @@
 //! * The loop runs in the node, so that it continues after a restart, and with the rights of the
 //!   node's user.
 
+mod batch;
 mod busy_files;
 mod change_times;
+mod chosen;
 mod content;
 mod control;
 mod copies;
+mod dates;
 mod deletions;
 mod delivery;
+mod durability;
 mod erasure;
 mod follow;
 mod hints;
@@ -46,6 +50,8 @@ mod problem;
 mod queue;
 mod quota;
 mod repair;
+mod requests;
+mod rewind;
 mod runner;
 mod scan;
 mod send;
@@ -60,21 +66,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use control::SyncMarker;
+use futures::future::join_all;
 use list::{FolderList, ListedFolder};
 use managed::ManagedFolder;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_base::platform::real_path;
 use meshwork_folder::{FileForm, FolderPath};
-use meshwork_node::internals::mesh::{data_files, file_contents};
+use meshwork_node::internals::files::FileRewind;
+use meshwork_node::internals::mesh::{compare_with_servers, data_files, file_contents};
 use meshwork_node::{Mesh, RequestError};
 use meshwork_store::encryption::DataFiles;
-use meshwork_sync::Prefix;
+use meshwork_sync::{Key, Prefix};
 use open::{check_marker, id_of, open_beneath, text_of};
 pub(crate) use problem::FolderFailure;
-use runner::FolderRequest;
+use requests::FolderRequest;
 pub use status::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio::task::JoinSet;
@@ -177,17 +186,22 @@ impl SyncedFolders {
         self.restored.get_or_init(restore).await;
     }
 
+    /// Returns the folders on a disk or share that does not answer, with the length of the wait.
+    pub(crate) async fn unanswered(&self) -> Vec<(PathBuf, Duration)> {
+        let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
+        let probes = folders.iter().map(|folder| async {
+            let waited = folder.probe_disk().await?;
+            Some((folder.path.clone(), waited))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
     /// Describes all folders.
     pub(crate) async fn list(&self, mesh: &Mesh) -> Result<Vec<FolderStatus>, FolderFailure> {
         self.restore(mesh).await;
         let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
-        let list = move || {
-            Ok(folders
-                .iter()
-                .filter_map(|folder| folder.status())
-                .collect())
-        };
-        off_runtime(list).await
+        let statuses = join_all(folders.into_iter().map(find_status)).await;
+        statuses.into_iter().filter_map(Result::transpose).collect()
     }
 
     /// Begins to sync a folder, or changes its options.
@@ -232,8 +246,31 @@ impl SyncedFolders {
                 folder
             }
         };
+        compare_with_servers(mesh).await;
         folder.requests.add(FolderRequest::Retry);
         status_of(folder).await
+    }
+
+    /// Returns the changes that give the files at a path in a folder their state at a time. An
+    /// empty path stands for all files.
+    pub(crate) async fn rewind(
+        &self,
+        mesh: &Mesh,
+        folder: &Path,
+        file: &str,
+        at_ms: u64,
+    ) -> Result<Vec<(Key, FileRewind)>, FolderFailure> {
+        self.restore(mesh).await;
+        let path = follow_links(folder).await?;
+        let folder = self.folders.lock().get(&path).cloned();
+        let open = folder.ok_or(FolderFailure::Unknown(path))?.open();
+        let open = open.ok_or(FolderFailure::Closed)?;
+
+        // A pause waits until no request uses the folder.
+        let file = (!file.is_empty()).then(|| path_of(file)).transpose()?;
+        let changes = open.rewind(file.as_ref(), at_ms);
+        let changes = open.stop.run_until_cancelled(changes).await;
+        changes.ok_or(FolderFailure::Closed)?
     }
 
     /// Changes a folder. `files` are paths in it, for changes that concern files.
@@ -245,8 +282,8 @@ impl SyncedFolders {
         files: &[String],
     ) -> Result<FolderStatus, FolderFailure> {
         self.restore(mesh).await;
+        let path = follow_links(path).await?;
         let _turn = self.changing.lock().await;
-        let path = absolute(path)?;
         let folder = self.folders.lock().get(&path).cloned();
         let Some(folder) = folder else {
             return match change == FolderChange::Stop {
@@ -293,6 +330,7 @@ impl SyncedFolders {
                 return Ok(status);
             }
             FolderChange::Scan => {
+                compare_with_servers(mesh).await;
                 folder.requests.add(FolderRequest::Retry);
                 return Ok(status);
             }
@@ -467,8 +505,22 @@ async fn read_list(mesh: &Mesh) -> Result<FolderList, FolderFailure> {
 
 async fn status_of(folder: Arc<ManagedFolder>) -> Result<FolderStatus, FolderFailure> {
     let path = folder.path.clone();
-    let status = off_runtime(move || Ok(folder.status())).await?;
+    let status = find_status(folder).await?;
     status.ok_or(FolderFailure::Unknown(path))
+}
+
+/// Describes a folder, unless it has left the list. A dead share delays no other folder.
+async fn find_status(folder: Arc<ManagedFolder>) -> Result<Option<FolderStatus>, FolderFailure> {
+    match folder.probe_disk().await {
+        Some(waited) => Ok(folder.hanging_status(waited)),
+        None => off_runtime(move || Ok(folder.status())).await,
+    }
+}
+
+/// Follows the links in a path, off the runtime: a dead share would block a worker of the node.
+async fn follow_links(path: &Path) -> Result<PathBuf, FolderFailure> {
+    let path = path.to_owned();
+    off_runtime(move || absolute(&path)).await
 }
 
 /// Runs work that waits for the disk.

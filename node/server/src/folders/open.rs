@@ -27,6 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::chosen::ChosenFiles;
 use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
@@ -165,7 +166,12 @@ impl OpenFolder {
             self.store_age(FolderAge::Restored);
             return Err(FolderFailure::Replaced);
         }
-        self.state.lock().end_scan(found, &self.disk.rules);
+
+        // The list has a file before it leaves the trash, and thus all that the scan has found.
+        let chosen = ChosenFiles::read(&self.folder);
+        let mut state = self.state.lock();
+        state.past.chosen = chosen;
+        state.end_scan(found, &self.disk.rules);
         Ok(())
     }
 

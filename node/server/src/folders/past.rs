@@ -7,15 +7,16 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 
-use meshwork_folder::{AgreedFile, Content, FolderAge, FolderPast, FolderPath};
+use meshwork_folder::{AgreedFile, Content, DiskFile, FolderAge, FolderPast, FolderPath};
 use meshwork_store::encryption::{DataFile, DataFiles};
 
-use super::content::is_short;
+use super::chosen::ChosenFiles;
 
 /// The fingerprints of earlier and present versions.
 #[derive(Debug, Default)]
 pub(super) struct PastVersions {
     pub(super) age: FolderAge,
+    pub(super) chosen: ChosenFiles,
     known: HashSet<[u8; 8]>,
     /// The fingerprints that the file lacks.
     unsaved: Vec<[u8; 8]>,
@@ -54,9 +55,7 @@ impl PastVersions {
         if file.path != file.name {
             self.add(file.path.as_bytes(), &file.content);
         }
-        if !is_short(file.content.bytes) {
-            self.add(b"", &file.content);
-        }
+        self.add(b"", &file.content);
     }
 
     /// Stops treating a file as an outdated version, until it is added again.
@@ -67,7 +66,7 @@ impl PastVersions {
         }
     }
 
-    /// Whether the folder has had a long content under any name.
+    /// Whether the folder has had a content under any name.
     pub(super) fn has_had_content(&self, content: &Content) -> bool {
         self.known.contains(&fingerprint(b"", content))
     }
@@ -111,6 +110,10 @@ impl FolderPast for PastVersions {
 
     fn has_had(&self, name: &FolderPath, content: &Content) -> bool {
         self.known.contains(&fingerprint(name.as_bytes(), content))
+    }
+
+    fn is_chosen(&self, file: &DiskFile) -> bool {
+        self.chosen.contains(file)
     }
 }
 

@@ -9,7 +9,7 @@ use meshwork_folder::{
 };
 use meshwork_node::internals::files::time_of;
 
-use super::copies::copies_in;
+use super::copies::halves_in;
 use super::open::OpenFolder;
 use super::plan_room::{OmittedSteps, PlanRoom, is_for_patterns};
 use super::privacy::PrivateParts;
@@ -29,7 +29,7 @@ pub(super) struct Planning {
 const RESTORE_ENDS_AFTER: Duration = Duration::from_secs(5);
 
 impl Planning {
-    /// Plans. Also returns the omitted steps, and the new files in the plan that may be renamed ones.
+    /// Plans. Also returns the omitted steps, and the places of possible halves of renames.
     pub(super) fn run(&self) -> (FolderPlan, OmittedSteps, BTreeSet<FolderPath>) {
         let mut state = self.folder.state.lock();
         state.pack();
@@ -54,7 +54,7 @@ impl Planning {
                 is_for_patterns(step) || !matches!(step, Step::Read(_) | Step::Send(_))
             });
         }
-        let copies = copies_in(&plan.steps, |content| state.past.has_had_content(content));
+        let halves = halves_in(&plan.steps, &state, &self.folder.disk.rules);
         if let Err(error) = state.past.save() {
             tracing::debug!(%error, "the past versions of a folder are stored later");
         }
@@ -63,7 +63,7 @@ impl Planning {
         if age != before {
             self.folder.store_age(age);
         }
-        (plan, omitted, copies)
+        (plan, omitted, halves)
     }
 
     fn plan(&self, state: &mut FolderState) -> (FolderPlan, OmittedSteps) {

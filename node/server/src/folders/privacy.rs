@@ -16,7 +16,7 @@ use meshwork_sync::Key;
 pub(super) struct PrivateParts(u64);
 
 /// The property of a version. Earlier releases and WebDAV preserve properties.
-const NAMESPACE: &str = "urn:meshwork";
+pub(super) const NAMESPACE: &str = "urn:meshwork";
 const NAME: &str = "private";
 
 impl PrivateParts {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use meshwork_node::{FileError, RequestError};
 use meshwork_sync::{InvalidKey, KeepNamespace, ReadError};
@@ -56,6 +57,22 @@ pub(crate) enum FolderFailure {
     /// A file has no other version to delete.
     #[error("{0} is not one of several versions of a file: see `meshwork folder status`")]
     NoConflict(String),
+    /// The folder is paused, or has failed.
+    #[error(
+        "this folder is paused or has failed: run `meshwork folder resume`, or see `meshwork folder status`"
+    )]
+    Closed,
+    /// The wanted time is older than the history, which lasts for this time.
+    #[error(
+        "this time is older than the history of these files ({}): see `meshwork folder trash`, or restore a backup",
+        humantime::format_duration(*.0)
+    )]
+    BeforeHistory(Duration),
+    /// The replicas with the history do not answer.
+    #[error(
+        "no server with the history of these files answers: see `meshwork status`, or restore single files with `meshwork undelete`"
+    )]
+    NoHistory,
     /// No synced folder has this path.
     #[error("{} is not in sync: see `meshwork folder list`", .0.display())]
     Unknown(PathBuf),

@@ -6,21 +6,18 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::OptionFuture;
-use meshwork_base::locked::Locked;
 use meshwork_base::platform::{OpenWriters, disk_time};
 use meshwork_crdt::ReplicaId;
-use meshwork_folder::{
-    AgreedFile, FileForm, FolderAge, FolderPath, FolderPlan, FolderRecord, Step, carry_out,
-    placeholder_of,
-};
+use meshwork_folder::{FolderAge, FolderPath, FolderPlan, FolderRecord, Step};
 use meshwork_node::FileError;
 use meshwork_node::internals::admin::follow_erasures;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
+use super::batch::{EndedBatch, EndedStep, run_batch};
 use super::busy_files::BusyFiles;
 use super::control::is_control;
 use super::copies::PossibleRenames;
@@ -32,9 +29,10 @@ use super::open::OpenFolder;
 use super::planning::Planning;
 use super::problem::{FolderFailure, SyncFailure};
 use super::queue::{StepQueue, StepResult};
+use super::requests::{FolderRequest, FolderRequests, wish};
 use super::state::ScannedPart;
 use super::supply::ContentChecks;
-use super::{off_runtime, quota, repair, trash};
+use super::{chosen, off_runtime, quota, repair, trash};
 
 /// The loop of an open folder.
 #[derive(Debug)]
@@ -68,27 +66,6 @@ pub(super) struct SyncOptions {
     pub(super) quota_bytes: Option<u64>,
 }
 
-/// The requests of users to a folder.
-#[derive(Debug, Default)]
-pub(super) struct FolderRequests {
-    open: Locked<Vec<FolderRequest>>,
-    /// Notified when a user or the mesh has changed something.
-    pub(super) news: Arc<Notify>,
-}
-
-/// A request of a user.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum FolderRequest {
-    /// Delete the files in the mesh that the folder has asked about.
-    Confirm,
-    /// Bring these files back.
-    Undo,
-    /// Show a file, or all files in a folder, in this form. `None` is the synced folder itself.
-    Show(Option<FolderPath>, FileForm),
-    /// Look at everything again, and repeat failed steps at once.
-    Retry,
-}
-
 /// The times of the next actions.
 #[derive(Clone, Copy, Debug)]
 struct RunnerTimes {
@@ -108,21 +85,6 @@ struct RunnerTimes {
     expiry: Instant,
 }
 
-#[derive(Debug)]
-struct EndedBatch {
-    number: u64,
-    steps: Vec<EndedStep>,
-}
-
-#[derive(Debug)]
-struct EndedStep {
-    /// The first place of the step, and the others.
-    path: FolderPath,
-    others: Vec<FolderPath>,
-    is_deletion: bool,
-    result: Result<(), SyncFailure>,
-}
-
 /// The interval between two scans of the whole folder, which find changes without a hint.
 const SCAN_EVERY: Duration = Duration::from_hours(1);
 /// The same if the system gives no hints.
@@ -140,18 +102,6 @@ const STEP_SHORTENS: Duration = Duration::from_micros(200);
 /// The interval at which the quota and the records are looked at, and the same for the trash.
 const UPKEEP_EVERY: Duration = Duration::from_mins(5);
 const EXPIRY_EVERY: Duration = Duration::from_hours(24);
-
-impl FolderRequests {
-    pub(super) fn add(&self, request: FolderRequest) {
-        self.open.lock().push(request);
-        self.news.notify_one();
-    }
-
-    /// Whether the runner has not taken over all requests yet.
-    pub(super) fn are_open(&self) -> bool {
-        !self.open.lock().is_empty()
-    }
-}
 
 impl FolderRunner {
     pub(super) fn new(
@@ -294,7 +244,8 @@ impl FolderRunner {
         self.folder.state.lock().change_times.advance(checked_ns);
         let folder = Arc::clone(&self.folder);
         let stored = off_runtime(move || {
-            folder.update_marker(|marker| marker.checked_ns = Some(checked_ns))
+            folder.update_marker(|marker| marker.checked_ns = Some(checked_ns))?;
+            Ok(chosen::expire(&folder.folder)?)
         });
         if let Err(error) = stored.await {
             tracing::debug!(%error, "some files are read again after the next start");
@@ -475,7 +426,7 @@ impl FolderRunner {
             deleted_lately: self.deletions.count(now),
             confirmed: self.deletions.confirmed().clone(),
         };
-        let (mut plan, omitted, copies) = off_runtime(move || Ok(planning.run())).await?;
+        let (mut plan, omitted, halves) = off_runtime(move || Ok(planning.run())).await?;
         let took = now.elapsed();
         if plan.looks_again {
             let tick = Duration::from_nanos(self.folder.disk.tick_ns.unsigned_abs());
@@ -483,7 +434,7 @@ impl FolderRunner {
         }
         self.erasure.discard_edits(&self.folder, &mut plan.steps);
         self.deletions.hold_back(&mut plan, now);
-        self.renames.hold_back(&mut plan.steps, &copies, now);
+        self.renames.hold_back(&mut plan.steps, &halves, now);
         self.busy.hold_back(&mut plan.steps, now);
         self.take_in(plan, now);
         self.queue.postpone(omitted);
@@ -575,8 +526,7 @@ impl FolderRunner {
             // The status must not show a folder in sync between a request and its plan.
             self.folder.state.lock().progress.is_at_rest = false;
         }
-        let requests = std::mem::take(&mut *self.requests.open.lock());
-        for request in requests {
+        for request in self.requests.take() {
             match request {
                 FolderRequest::Confirm => {
                     if let Some(question) = self.folder.state.lock().question.take() {
@@ -592,10 +542,9 @@ impl FolderRunner {
                 }
                 FolderRequest::Show(path, form) => {
                     self.queue.retry();
-                    if !self.wish(path.as_ref(), form)? {
+                    if !wish(&self.folder, &self.queue, path.as_ref(), form)? {
                         // Steps are using some of the files.
-                        let again = FolderRequest::Show(path, form);
-                        self.requests.open.lock().push(again);
+                        self.requests.postpone(FolderRequest::Show(path, form));
                     }
                 }
                 FolderRequest::Retry => {
@@ -608,31 +557,6 @@ impl FolderRunner {
             self.times.is_outdated = true;
         }
         Ok(())
-    }
-
-    /// Notes the form in which a user wants a file, or all files in a folder. Returns `false` if
-    /// this was not possible for all of them.
-    fn wish(&self, path: Option<&FolderPath>, form: FileForm) -> Result<bool, FolderFailure> {
-        let rules = &self.folder.disk.rules;
-        let wanted = path.map(|path| (rules.slot(path), rules.slot(&placeholder_of(path))));
-        let mut is_done = true;
-        let mut wishes = Vec::new();
-        {
-            let state = self.folder.state.lock();
-            for (slot, file) in &state.records.agreed {
-                let is_meant = wanted.as_ref().is_none_or(|(whole, placeholder)| {
-                    slot == whole || slot == placeholder || slot.is_below(whole)
-                });
-                if is_meant && self.queue.uses(slot) {
-                    is_done = false;
-                } else if is_meant && file.wish != Some(form) {
-                    let (wish, file) = (Some(form), file.clone());
-                    wishes.push(FolderRecord::Agreed(AgreedFile { wish, ..file }));
-                }
-            }
-        }
-        self.folder.append(wishes)?;
-        Ok(is_done)
     }
 
     /// Looks after damaged contents, the quota, the trash and the records from time to time.
@@ -690,29 +614,4 @@ impl FolderRunner {
 fn follow(folder: &Arc<OpenFolder>, requests: &FolderRequests) -> JoinHandle<()> {
     let follower = MeshFollower::new(Arc::clone(folder), Arc::clone(&requests.news));
     tokio::spawn(follower.run())
-}
-
-fn run_batch(folder: &OpenFolder, number: u64, steps: Vec<Step>) -> EndedBatch {
-    let begun = steps.iter().map(|step| {
-        let mut places = step.places().into_iter().cloned();
-        EndedStep {
-            path: places.next().expect("each step has a place"),
-            others: places.collect(),
-            is_deletion: matches!(step, Step::Delete(file) if file.path.marked_directory().is_none()),
-            result: folder.keep_lost_versions(step),
-        }
-    });
-    let mut ended: Vec<EndedStep> = begun.collect();
-    let allowed = steps
-        .into_iter()
-        .zip(&mut ended)
-        .filter(|(_, it)| it.result.is_ok());
-    let (steps, allowed): (Vec<Step>, Vec<&mut EndedStep>) = allowed.unzip();
-    for (step, result) in allowed.into_iter().zip(carry_out(steps, folder)) {
-        step.result = result;
-    }
-    EndedBatch {
-        number,
-        steps: ended,
-    }
 }

@@ -70,6 +70,7 @@ impl OpenFolder {
         let mut version = self.version_of(&entry, new).await?;
         let private = self.private_parts(new);
         private.write(entry.key(), &mut version.file);
+        self.mark_date_change(new, &mut version.file);
         let (dot, version) = write_over(&entry, version, new.content, &new.seen).await?;
         self.note_write((&new.name, dot), &new.seen, Some(version));
         let mut state = self.state.lock();
@@ -120,6 +121,7 @@ impl OpenFolder {
         let old = new.instead_of.as_ref().map(|old| &old.name);
         for name in old.into_iter().chain([&new.name]) {
             if let Some(file) = self.value_of(name, &new.content).await? {
+                self.entry(name)?.announce_move(&file).await;
                 let mut copy = entry.copy_of(&file);
                 copy.file.executable = new.executable;
                 copy.file.modified_ms = modified_ms;

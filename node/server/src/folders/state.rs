@@ -57,9 +57,9 @@ pub(super) struct FolderState {
     pub(super) made_private: BTreeSet<FolderPath>,
     /// The replica id of this node.
     pub(super) writer: [u8; 8],
-    /// The long contents from this node that no other member is known to have.
+    /// The long contents that are not known to be safe.
     pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
-    /// The bytes of these contents that other members had at the last check.
+    /// The bytes of these contents that a safe place had at the last check.
     pub(super) partly_delivered_bytes: u64,
     pub(super) doubted: DoubtedContents,
     /// Whether the mesh has lost a version that the session of the folder has seen.

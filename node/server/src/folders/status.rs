@@ -43,13 +43,18 @@ pub struct FolderStatus {
     /// The interval between two scans of the whole folder.
     #[serde(default)]
     pub scan_seconds: u64,
-    /// With the state `waiting`: the folder agrees with this node, but other members lack some of its
-    /// changes, or none of them is reachable.
+    /// With the state `waiting`: the folder agrees with this node, but some of its files are not
+    /// safe yet, or no server is reachable. A file is safe on a server. In a mesh without servers, it
+    /// is safe on any other member.
     #[serde(default)]
     pub undelivered: bool,
-    /// With `undelivered`: the bytes of contents that no other member is known to have.
+    /// With `undelivered`: the bytes that have yet to arrive.
     #[serde(default)]
     pub undelivered_bytes: u64,
+    /// With `undelivered`: the names of the members that the folder waits for, each followed by
+    /// `(offline)` or `(no room)` if that applies. Absent if any member will do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<String>,
     /// Whether the node has found a restored backup within the last day, and has kept the newer files.
     #[serde(default)]
     pub restored: bool,
@@ -69,7 +74,7 @@ pub struct FolderStatus {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SyncState {
-    /// The folder and the mesh agree, and other members have the changes of this machine.
+    /// The folder and the mesh agree, and all files are safe.
     Synced,
     /// Files are being compared, sent or fetched.
     Working,
@@ -139,6 +144,7 @@ impl FolderStatus {
             scan_seconds: 0,
             undelivered: false,
             undelivered_bytes: 0,
+            waits_for: Vec::new(),
             restored: false,
             deleted: None,
             conflicts: Vec::new(),

@@ -46,6 +46,8 @@ pub(super) struct DoubtedContents {
 enum ContentPresence {
     Missing,
     Unknown,
+    /// Another member keeps the content, but no safe place does.
+    Elsewhere,
     Confirmed,
 }
 
@@ -173,6 +175,10 @@ impl OpenFolder {
         for (slot, file) in files {
             let reason = match found.get(&id_of(&file.content)) {
                 Some(ContentPresence::Confirmed) | None => continue,
+                Some(ContentPresence::Elsewhere) => {
+                    self.deliver(&file.name, file.content);
+                    continue;
+                }
                 Some(ContentPresence::Unknown) => None,
                 Some(ContentPresence::Missing) => match self.supply(&file) {
                     Ok(()) => continue,
@@ -200,7 +206,7 @@ impl OpenFolder {
             if places.others > 0 && contents.loans().has(id) {
                 contents.spare(id);
             }
-            if places.others > 0 || (others.instances.is_empty() && places.here_bytes == id.bytes) {
+            if places.is_safe || (others.instances.is_empty() && places.here_bytes == id.bytes) {
                 continue;
             }
             let mut holders = contents.likely_holders(id).await;
@@ -215,7 +221,13 @@ impl OpenFolder {
                     true => ContentPresence::Unknown,
                     false => ContentPresence::Missing,
                 };
-            found.insert(id, presence);
+            found.insert(
+                id,
+                match places.others {
+                    0 => presence,
+                    _ => ContentPresence::Elsewhere,
+                },
+            );
             for holder in holders {
                 questions
                     .entry(holder)
@@ -227,16 +239,29 @@ impl OpenFolder {
             wake_link(&self.mesh, holder).await?;
             contents.ask_to_keep(holder, wishes).await
         });
-        for (wishes, answers) in questions.values().zip(join_all(asked).await) {
+        for ((holder, wishes), answers) in questions.iter().zip(join_all(asked).await) {
             let mut answers = answers.into_iter().flatten();
             for (id, _) in wishes {
                 let presence = match answers.next() {
-                    Some(KeepAnswer::Keeps) => ContentPresence::Confirmed,
+                    Some(KeepAnswer::Keeps) if contents.is_safe_on(*holder) => {
+                        ContentPresence::Confirmed
+                    }
+                    Some(KeepAnswer::Keeps) => ContentPresence::Elsewhere,
                     Some(_) => ContentPresence::Missing,
                     None => ContentPresence::Unknown,
                 };
                 found.entry(*id).and_modify(|it| *it = presence.max(*it));
             }
+        }
+
+        // A server that is away may have these contents, and its return begins the next check.
+        let servers = contents.servers();
+        let is_here = |it: &NodeId| *it == self.mesh.id() || others.awake.contains(it);
+        if !servers.is_empty() && !servers.iter().any(is_here) {
+            let elsewhere = found
+                .values_mut()
+                .filter(|it| **it == ContentPresence::Elsewhere);
+            elsewhere.for_each(|it| *it = ContentPresence::Unknown);
         }
         Ok(found)
     }
@@ -274,6 +299,6 @@ impl OpenFolder {
 }
 
 /// Whether the folder has a content that is not part of its key's value.
-fn can_supply(file: &AgreedFile) -> bool {
+pub(super) fn can_supply(file: &AgreedFile) -> bool {
     file.form == FileForm::Whole && !is_short(file.content.bytes)
 }

@@ -14,6 +14,7 @@ use meshwork_base::platform::{Beneath, EntryType, is_absent};
 use meshwork_base::wall_clock::{Date, now_s};
 use meshwork_folder::FolderPath;
 
+use super::chosen;
 use super::control::{self, SyncMarker};
 use meshwork_base::platform::real_path;
 use meshwork_base::platform::{local_path, mesh_path};
@@ -52,6 +53,14 @@ pub struct TrashedFile {
     place: FolderPath,
 }
 
+impl TrashedFile {
+    /// Returns a key that grows with the time at which files with the same name came to the trash.
+    #[must_use]
+    pub fn order(&self) -> (&str, usize) {
+        (&self.day, self.number)
+    }
+}
+
 impl FolderTrash {
     /// Opens the trash of the synced folder that contains a path, and returns the rest of the path.
     /// Returns `None` if no folder above the path is synced.
@@ -85,12 +94,17 @@ impl FolderTrash {
         list(&self.0)
     }
 
-    /// Moves a file back to the path that it had.
+    /// Moves a file back to the path that it had. The sync then sends it as a change of the user.
     ///
     /// # Errors
     /// [`AlreadyExists`](io::ErrorKind::AlreadyExists) if there is another file now.
     pub fn restore(&self, file: &TrashedFile) -> io::Result<()> {
         let path = mesh_path(&file.path).ok_or(io::ErrorKind::InvalidFilename)?;
+        if self.0.entry(&path)?.is_some() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+
+        chosen::add(&self.0, &file.place, &path)?;
         self.0.create_parents(&path)?;
         self.0.rename_new(&file.place, &path)?;
         self.0.sync_name(&path)

@@ -1,6 +1,7 @@
 //! Finds the changes of users: the differences between the disk and the agreed files.
 
 use super::Planner;
+use super::old_copies::has_same_time;
 use crate::names::without_placeholder;
 use crate::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FolderPath, Removal, ShownVersion, Step,
@@ -81,7 +82,7 @@ impl<'a> Planner<'a> {
     fn compare_whole(&mut self, slot: &FolderPath, known: &'a AgreedFile, file: &'a DiskFile) {
         let disk = &self.view.rules.disk;
         // On disks that ignore the case of names, this is the only sign of such a change.
-        let is_renamed = file.path.file_name() != known.path.file_name();
+        let is_renamed = !disk.keeps_name(&known.path, &file.path);
         let has_new_mode = disk.has_modes && file.facts.executable != known.facts.executable;
         let is_as_read = file.content.is_none_or(|content| content == known.content);
         let is_same = is_as_read && file.facts.is_same_content(&known.facts);
@@ -121,8 +122,9 @@ impl<'a> Planner<'a> {
             let name = self.name_for(&file.path);
             return self.change(file, content, name);
         }
-        // A new mode alone does not bring a deleted file back.
-        if content == known.content && (!has_new_mode || !self.is_live(known)) {
+        // A new mode or date alone does not bring a deleted file back.
+        let has_new_facts = has_new_mode || !has_same_time(known, file);
+        if content == known.content && (!has_new_facts || !self.is_live(known)) {
             return self.agree_again(known, file);
         }
         if (known.is_leaving || !self.is_live(known))

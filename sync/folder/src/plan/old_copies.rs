@@ -6,6 +6,8 @@
 //! * A version that was replaced or deleted since goes to the trash.
 //! * An unknown file that is older than the one in the mesh gets a name of its own.
 //! * A file that a restored folder lacks is not deleted, but fetched again.
+//!
+//! These are guesses, so none applies to a file that a user has restored by a command.
 
 use core::{fmt, mem};
 use std::collections::BTreeSet;
@@ -37,6 +39,11 @@ pub trait FolderPast: fmt::Debug {
 
     /// Whether a file with this name and content was in the mesh at some time.
     fn has_had(&self, name: &FolderPath, content: &Content) -> bool;
+
+    /// Whether a user has restored this file by a command, so that it is a change despite its age.
+    fn is_chosen(&self, _file: &DiskFile) -> bool {
+        false
+    }
 }
 
 /// The number of files that must have been replaced by exact copies to show a restore.
@@ -46,6 +53,14 @@ const SECOND_NS: i64 = 1_000_000_000;
 impl<'a> Planner<'a> {
     /// Takes the changes out of the plan that come from an old copy.
     pub(super) fn judge(&mut self, past: &dyn FolderPast) -> FolderAge {
+        let chosen = self.changes.extract_if(.., |it| past.is_chosen(it.file));
+        let chosen = Vec::from_iter(chosen);
+        let age = self.judge_others(past);
+        self.changes.extend(chosen);
+        age
+    }
+
+    fn judge_others(&mut self, past: &dyn FolderPast) -> FolderAge {
         // On a disk that confuses names, the file may have had another name than its place has now.
         let has_had = |it: &UserChange<'_>| {
             past.has_had(&it.name, &it.content) || past.has_had(&it.file.path, &it.content)
@@ -142,7 +157,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Whether a file has the agreed time. Some archives store only whole seconds.
-fn has_same_time(known: &AgreedFile, file: &DiskFile) -> bool {
+pub(super) fn has_same_time(known: &AgreedFile, file: &DiskFile) -> bool {
     let agreed_ns = known.facts.modified_ns;
     [agreed_ns, agreed_ns - agreed_ns % SECOND_NS].contains(&file.facts.modified_ns)
 }

@@ -305,13 +305,24 @@ impl<'a> Planner<'a> {
             if is_recorded || !self.used.insert(slot) {
                 continue;
             }
+
+            // Only a new version brings a date, because a disk may round the one that it is given.
+            let modified_ms = wanted.version.modified_ms;
+            let has_other_date = file.versions != wanted.version.ids
+                && is_whole(file)
+                && file.content != Content::DIRECTORY
+                && file.facts.modified_ns.div_euclid(1_000_000) != modified_ms;
+
             let mut file = file.clone();
             file.versions.clone_from(&wanted.version.ids);
-            let step = match has_other_mode {
-                true => {
-                    file.facts.executable = executable;
-                    Step::SetMode(file)
-                }
+            if has_other_mode {
+                file.facts.executable = executable;
+            }
+            if has_other_date {
+                file.facts.modified_ns = modified_ms.saturating_mul(1_000_000);
+            }
+            let step = match has_other_mode || has_other_date {
+                true => Step::SetMode(file),
                 false => Step::Agree(file),
             };
             self.plan.steps.push(step);

@@ -60,12 +60,15 @@ impl World {
             .for_each(|file| file.inode = self.new_inode());
         let machine = &mut self.machines[on];
         // A file may return only where the disk has confused its name, or as a further version.
-        let is_unclear =
-            |it: &&SimFile| machine.disk.rules.ignores_case || it.form == FileForm::Placeholder;
+        let rules = machine.disk.rules;
+        let is_unclear = |it: &&SimFile| {
+            rules.ignores_case || rules.ignores_form || it.form == FileForm::Placeholder
+        };
         for file in files.values().filter(is_unclear) {
             count(&mut machine.tally.created, file.content);
         }
         machine.disk.files = files;
+        machine.disk.unflushed.clear();
         machine.restart();
         match self.random.below(3) {
             0 => machine.records = records,

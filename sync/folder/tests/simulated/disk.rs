@@ -1,4 +1,5 @@
-//! A simulated disk. It may ignore case, and its clock may be coarse.
+//! A simulated disk. It may ignore case and Unicode forms, its clock may be coarse, and a power cut
+//! undoes the changes that no program has flushed.
 //!
 //! A disk with restricted names has the other rules of Windows, too: a virus scanner holds its files,
 //! and two files cannot be exchanged atomically.
@@ -23,6 +24,10 @@ pub(crate) struct SimDisk {
     /// The number of ticks of the world in one tick of the disk's clock.
     pub(crate) coarse: i64,
     pub(crate) files: BTreeMap<FolderPath, SimFile>,
+    /// The durable states of the slots that users have changed without a flush.
+    pub(crate) unflushed: BTreeMap<FolderPath, Option<SimFile>>,
+    /// The slots of renames that were not flushed. A rename is atomic, also in a power cut.
+    pub(crate) renames: Vec<[FolderPath; 2]>,
     pub(crate) trash: Vec<SimFile>,
     pub(crate) is_mounted: bool,
     pub(crate) is_full: bool,
@@ -87,6 +92,38 @@ impl SimDisk {
     pub(crate) fn put(&mut self, file: SimFile) {
         assert!(!self.is_blocked(&file.path));
         self.files.insert(self.rules.slot(&file.path), file);
+    }
+
+    /// Notes that a user is about to change a path, which a power cut can undo.
+    pub(crate) fn cache(&mut self, path: &FolderPath) {
+        let durable = self.get(path).cloned();
+        self.unflushed
+            .entry(self.rules.slot(path))
+            .or_insert(durable);
+    }
+
+    pub(crate) fn flush(&mut self, path: &FolderPath) {
+        let slot = self.rules.slot(path);
+        self.unflushed.remove(&slot);
+
+        let renames = self.renames.extract_if(.., |it| it.contains(&slot));
+        for other in Vec::from_iter(renames.flatten()) {
+            self.flush(&other);
+        }
+    }
+
+    /// Undoes all changes that were not flushed, and returns the files that this removes.
+    pub(crate) fn lose_power(&mut self) -> Vec<SimFile> {
+        self.renames.clear();
+        let unflushed = std::mem::take(&mut self.unflushed);
+        let lost = unflushed.keys().filter_map(|it| self.files.remove(it));
+        let lost = lost.collect();
+        for durable in unflushed.into_values().flatten() {
+            if self.is_free(&durable.path) {
+                self.put(durable);
+            }
+        }
+        lost
     }
 
     /// Returns a file as a scan finds it: without its content, which has to be read.

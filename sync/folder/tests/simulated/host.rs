@@ -51,7 +51,7 @@ impl SimHost<'_> {
     }
 
     /// Ends an action that has moved a file.
-    fn flush(&self) -> Done<()> {
+    fn end_move(&self) -> Done<()> {
         self.tick()?;
         let mut world = self.world.borrow_mut();
         match !world.is_quiet && world.random.chance(100) {
@@ -105,7 +105,9 @@ impl SimHost<'_> {
                 found.path == file.path && found.facts() == file.facts && found.form == file.form
             });
             let found = is_same.then(|| machine.disk.files.remove(&slot)).flatten();
-            found.ok_or(SimError::Refused("changed"))
+            found
+                .inspect(|_| machine.disk.flush(&file.path))
+                .ok_or(SimError::Refused("changed"))
         })
     }
 }
@@ -150,10 +152,11 @@ impl SimHost<'_> {
             }
             let path = to.clone();
             machine.tally.shown.insert(staged.content);
+            machine.disk.flush(to);
             machine.disk.put(SimFile { path, ..staged });
             Ok(())
         })?;
-        self.flush()
+        self.end_move()
     }
 
     fn send_one(&self, new: &NewVersion) -> Done<VersionId> {
@@ -256,6 +259,14 @@ impl FolderHost for SimHost<'_> {
         });
     }
 
+    fn flush(&self, paths: &[&FolderPath]) -> Vec<Done<()>> {
+        let is_flushed = !self.has_planted(Planted::SentUnflushed);
+        for path in paths.iter().filter(|_| is_flushed) {
+            self.with(|machine| machine.disk.flush(path));
+        }
+        paths.iter().map(|_| Ok(())).collect()
+    }
+
     fn stage(&self, new: &[&NewFile]) -> Vec<Done<SimFile>> {
         new.iter().map(|new| self.stage_one(new)).collect()
     }
@@ -288,7 +299,7 @@ impl FolderHost for SimHost<'_> {
                 machine.disk.trash.push(old.clone());
             }
         });
-        self.flush()?;
+        self.end_move()?;
         Ok(old)
     }
 
@@ -300,11 +311,12 @@ impl FolderHost for SimHost<'_> {
                 return Err(SimError::Refused("taken"));
             }
             machine.disk.trash.retain(|file| *file != trashed);
+            machine.disk.flush(to);
             let path = to.clone();
             machine.disk.put(SimFile { path, ..trashed });
             Ok(())
         })?;
-        self.flush()
+        self.end_move()
     }
 
     fn rename(&self, file: &DiskFile, to: &FolderPath) -> Done<()> {
@@ -314,8 +326,9 @@ impl FolderHost for SimHost<'_> {
         }
         let found = self.take(file)?;
         let path = to.clone();
+        self.with(|machine| machine.disk.flush(to));
         self.with(|machine| machine.disk.put(SimFile { path, ..found }));
-        self.flush()
+        self.end_move()
     }
 
     fn remove(&self, file: &DiskFile, removal: Removal) -> Done<()> {
@@ -328,13 +341,23 @@ impl FolderHost for SimHost<'_> {
         if removal == Removal::Trash && found.form == FileForm::Whole {
             self.with(|machine| machine.disk.trash.push(found));
         }
-        self.flush()
+        self.end_move()
     }
 
     fn set_mode(&self, file: &DiskFile, mode: FileMode) -> Done<FileFacts> {
         self.tick()?;
         let mut found = self.take(file)?;
         found.executable = mode == FileMode::Program;
+        let facts = found.facts();
+        self.with(|machine| machine.disk.put(found));
+        self.tick()?;
+        Ok(facts)
+    }
+
+    fn set_date(&self, file: &DiskFile, modified_ms: i64) -> Done<FileFacts> {
+        self.tick()?;
+        let mut found = self.take(file)?;
+        found.modified = modified_ms;
         let facts = found.facts();
         self.with(|machine| machine.disk.put(found));
         self.tick()?;

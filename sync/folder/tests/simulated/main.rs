@@ -1,5 +1,5 @@
 //! Runs folders on simulated machines: two or three folders on one mesh. Their disks ignore case,
-//! have coarse clocks, fill up, fail to flush and unmount. Their nodes lose reports of changes and
+//! have coarse clocks, fill up, fail to flush, lose power and unmount. Their nodes lose reports of changes and
 //! are killed between any two actions, and their users change files all the time.
 //!
 //! At rest, all folders show the same versions. Every saved content is visible, unless a person had
@@ -30,7 +30,7 @@ use meshwork_folder::{
 };
 
 use crate::host::{SimHost, writer};
-use crate::world::{Machine, Planted, WITH_WINDOWS, World};
+use crate::world::{Machine, Planted, WITH_POWER_CUTS, WITH_WINDOWS, World};
 
 /// The number of events in which everything can fail.
 const EVENTS: usize = 60;
@@ -260,6 +260,7 @@ fn folders_agree_at_rest_and_lose_nothing() {
     if let Some(seed) = (0..4_000)
         .chain([5_161])
         .chain((WITH_WINDOWS..).take(3_000))
+        .chain((WITH_POWER_CUTS..).take(3_000))
         .find(|seed| !succeeds(*seed, None))
     {
         println!("seed {seed} fails after these events:");
@@ -282,9 +283,14 @@ fn planted_mistakes_are_found() {
         Planted::UnmountedIsEmpty,
         Planted::SaveSettles,
         Planted::OldIsNew,
+        Planted::SentUnflushed,
     ] {
-        let is_found =
-            (0..20_000).any(|seed| !succeeds(seed, Some(planted)) && succeeds(seed, None));
+        let first = match planted == Planted::SentUnflushed {
+            true => WITH_POWER_CUTS,
+            false => 0,
+        };
+        let mut seeds = (first..).take(20_000);
+        let is_found = seeds.any(|seed| !succeeds(seed, Some(planted)) && succeeds(seed, None));
         assert!(is_found, "{planted:?} is not noticed");
     }
 }

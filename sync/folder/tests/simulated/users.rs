@@ -20,6 +20,18 @@ pub(crate) const NAMES: [&str; 12] = [
     r"CON/..\x.",
 ];
 
+/// Names that differ only in their Unicode forms, as those above differ in case.
+pub(crate) const NAMES_IN_FORMS: [&str; 8] = [
+    "\u{e9}.txt",
+    "b.txt",
+    "e\u{301}.txt",
+    "\u{f6}/a.txt",
+    "\u{f6}/b.txt",
+    "\u{f6}",
+    "o\u{308}/x.txt",
+    "q",
+];
+
 impl World {
     /// Lets a user do something on any machine.
     pub(crate) fn act(&mut self) {
@@ -116,6 +128,7 @@ impl World {
         let machine = &mut self.machines[on];
         count(&mut machine.tally.created, new);
         machine.editor = Some((to.clone(), new));
+        machine.disk.cache(to);
         machine.disk.put(SimFile {
             path: old
                 .as_ref()
@@ -132,6 +145,7 @@ impl World {
     fn delete(&mut self, on: usize, file: &SimFile) {
         let disk = &mut self.machines[on].disk;
         let slot = disk.rules.slot(&file.path);
+        disk.cache(&file.path);
         let found = disk.files.remove(&slot);
         self.discard(on, found.as_ref());
         self.report(on, &file.path);
@@ -147,6 +161,9 @@ impl World {
         }
         let disk = &mut self.machines[on].disk;
         let slot = disk.rules.slot(&file.path);
+        disk.cache(&file.path);
+        disk.cache(&to);
+        disk.renames.push([slot.clone(), disk.rules.slot(&to)]);
         if to == file.path || disk.files.remove(&slot).is_none() {
             return;
         }
@@ -174,11 +191,12 @@ impl World {
         let machine = &mut self.machines[on];
         if file.form == FileForm::Whole && is_mode && machine.disk.rules.has_modes {
             file.executable = !file.executable;
-            count(&mut machine.tally.created, file.content);
         } else {
             file.modified = machine.disk.clock(self.now);
         }
+        count(&mut machine.tally.created, file.content);
         let changed = file.path.clone();
+        machine.disk.cache(&changed);
         machine.disk.put(file);
         self.report(on, &changed);
     }
@@ -250,7 +268,7 @@ impl World {
     /// Lets something fail, or ends a failure.
     pub(crate) fn fail(&mut self) {
         let on = self.random.below(self.machines.len());
-        let fault = self.random.below(6);
+        let fault = self.random.below(if self.has_power_cuts { 9 } else { 6 });
         self.tell(on, || format!("fault {fault}"));
         match fault {
             0 => {
@@ -268,8 +286,21 @@ impl World {
             }
             3 => self.machines[on].restart(),
             4 => self.machines[on].hints = None,
-            _ => self.lose_records(on),
+            5 => self.lose_records(on),
+            _ => self.cut_power(on),
         }
+    }
+
+    /// Takes the changes from a disk that were not flushed. Only those that no node has sent may be lost.
+    fn cut_power(&mut self, on: usize) {
+        for lost in self.machines[on].disk.lose_power() {
+            let mut tallies = self.machines.iter().map(|it| &it.tally);
+            if !tallies.any(|it| it.sent.contains_key(&lost.content)) {
+                self.discarded.insert(lost.content);
+            }
+        }
+        self.machines[on].editor = None;
+        self.machines[on].restart();
     }
 
     /// Begins to sync a folder anew that has been in sync before.
@@ -280,6 +311,7 @@ impl World {
         self.tell(on, || "the records are lost".into());
         let machine = &mut self.machines[on];
         machine.records = Default::default();
+        machine.disk.unflushed.clear();
         machine.restart();
         let contents: Vec<Content> = machine.disk.files.values().map(|it| it.content).collect();
         for content in contents {

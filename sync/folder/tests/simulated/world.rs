@@ -10,7 +10,7 @@ use meshwork_folder::{
 use crate::backups::{Backup, SimPast};
 use crate::disk::{SimDisk, SimFile, number_of};
 use crate::random::Random;
-use crate::users::NAMES;
+use crate::users::{NAMES, NAMES_IN_FORMS};
 
 /// A mistake of the host. Each breaks a rule of the steps, and the checks have to notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub(crate) enum Planted {
     SaveSettles,
     /// The files of a backup count as changes by a user.
     OldIsNew,
+    /// The change of a user is recorded and sent without a flush.
+    SentUnflushed,
 }
 
 /// The versions of a file on one replica, as a register of the mesh keeps them.
@@ -109,7 +111,11 @@ pub(crate) fn count(tally: &mut BTreeMap<Content, usize>, content: Content) {
 /// The first seed with disks of Windows, and with names that they refuse.
 pub(crate) const WITH_WINDOWS: u64 = 1 << 32;
 
+/// The first seed with power cuts, with disks that ignore Unicode forms, and with names in both forms.
+pub(crate) const WITH_POWER_CUTS: u64 = 2 * WITH_WINDOWS;
+
 pub(crate) struct World {
+    pub(crate) has_power_cuts: bool,
     pub(crate) names: &'static [&'static str],
     pub(crate) random: Random,
     pub(crate) now: i64,
@@ -137,7 +143,12 @@ impl World {
             .collect();
         Self {
             random,
-            names: &NAMES[..if seed < WITH_WINDOWS { 9 } else { NAMES.len() }],
+            has_power_cuts: seed >= WITH_POWER_CUTS,
+            names: match seed {
+                ..WITH_WINDOWS => &NAMES[..9],
+                WITH_WINDOWS..WITH_POWER_CUTS => &NAMES,
+                WITH_POWER_CUTS.. => &NAMES_IN_FORMS,
+            },
             now: 10,
             machines,
             planted,
@@ -200,13 +211,15 @@ fn machine(random: &mut Random, number: usize, seed: u64) -> Machine {
     let rules = DiskRules {
         ignores_case: random.chance(300),
         has_modes: random.chance(700),
-        is_restricted: seed >= WITH_WINDOWS && random.chance(300),
-        ..DiskRules::default()
+        is_restricted: (WITH_WINDOWS..WITH_POWER_CUTS).contains(&seed) && random.chance(300),
+        ignores_form: seed >= WITH_POWER_CUTS && random.chance(400),
     };
     let disk = SimDisk {
         rules,
         coarse: random.pick(&[1, 1, 2]),
         files: BTreeMap::new(),
+        unflushed: BTreeMap::new(),
+        renames: Vec::new(),
         trash: Vec::new(),
         is_mounted: true,
         is_full: false,
