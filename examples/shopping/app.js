@@ -273,7 +273,7 @@ onSubmit('#invite', async ({ role }) => {
 
 let lastConnection;
 
-function showState({ connection, error, upToDate, changes, storageError }) {
+function showState({ connection, error, blocked, upToDate, changes, storageError }) {
   if (error?.code === 'signed_out') {
     delete localStorage.shopping;
     location.replace('./');
@@ -283,7 +283,7 @@ function showState({ connection, error, upToDate, changes, storageError }) {
   // A new token of the same user sends the changes that wait.
   $('#sign-in').hidden = connection !== 'unauthorized';
   const waiting = changes.filter(({ state }) => state === 'stored').length;
-  const problem = storageError ?? (connection === 'offline' ? undefined : error);
+  const problem = storageError ?? blocked ?? (connection === 'offline' ? undefined : error);
   const isSynced = $('[role=status]').classList.toggle('synced', upToDate && !waiting && !problem);
   $('[role=status]').textContent = problem?.message
     ?? (isSynced ? 'Up to date' : `${connection === 'offline' ? 'Offline' : 'Syncing'}${waiting ? `, ${waiting} unsent` : ''}`);

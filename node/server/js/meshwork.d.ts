@@ -373,7 +373,8 @@ export class LocalChange extends BaseChange<{
     /** @type {number | undefined} A number that the stored changes of one transaction share. */
     transaction: number | undefined;
     /**
-     * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
+     * Resolves once the mesh has the change. It fails after a refusal, when the replica is closed, and
+     * while the change waits for room.
      */
     get saved(): Promise<void>;
     /** Whether an earlier attempt of a refused change may have taken effect at another node. */
@@ -381,7 +382,7 @@ export class LocalChange extends BaseChange<{
     /** The operations on the key. Those of a stored update are a `put` of the whole record. */
     get operations(): Operation[];
     /**
-     * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
+     * The top-level fields that a write of a record changes, with their whole values. A removed one is `undefined`.
      */
     get fields(): Record<string, any> | undefined;
     /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
@@ -391,19 +392,24 @@ export class LocalChange extends BaseChange<{
      */
     text(): Promise<string | undefined>;
     /**
-     * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
+     * Makes a refused change again, and then dismisses it. A value that has arrived since then stays,
+     * and conflicts with it. A transaction is made again as a whole. A change that waits for room is
+     * only sent again at once.
      * @param {{ without?: readonly string[] }} [options] The names in `fields` to leave out, so that the other edits are saved.
      */
     retry({ without }?: {
         without?: readonly string[];
     }): LocalChange;
-    /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
+    /**
+     * Removes a refused change from the replica's `changes`, and from the storage, with the others of
+     * its transaction. It also withdraws a file that waits for room.
+     */
     dismiss(): Promise<void>;
     #private;
 }
 /**
  * - `pending`: the change waits for the storage of this browser.
- * - `stored`: the change is durable here, and waits for the mesh.
+ * - `stored`: the change is durable here, and waits for the mesh. With an `error`, it waits for room.
  * - `saved`: a majority of the replicas in the mesh has the change.
  * - `refused`: the change was not made, or was rolled back.
  */
@@ -483,6 +489,131 @@ export type Rows<Row = Record<string, any>> = {
      */
     missing?: number;
 };
+/**
+ * The value of one key. A change appears in it once it is stored.
+ */
+export class ValueHandle<T> {
+    protected constructor();
+    key: Data;
+    /** @returns {T} */
+    get current(): T;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (value: T) => void) => () => void;
+    #private;
+}
+/**
+ * A sum of concurrent additions.
+ */
+export class CounterHandle extends ValueHandle<Integer> {
+    protected constructor();
+    add(amount: Integer): LocalChange;
+}
+/**
+ * A set of texts. An insertion wins over a concurrent removal.
+ */
+export class SetHandle<T extends Data = string> extends ValueHandle<readonly T[]> {
+    protected constructor();
+    insert(element: T): LocalChange;
+    remove(element: T): LocalChange;
+}
+/**
+ * A list of JSON values. Each element has an id, which it keeps when it moves.
+ */
+export class SequenceHandle<T = any> extends ValueHandle<readonly {
+    id: string;
+    value: T;
+}[]> {
+    protected constructor();
+    push(item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    insertAfter(after: string | null, item: T): LocalChange;
+    /**
+     * @param {string | null} after An id, or `null` for the beginning.
+     */
+    moveAfter(id: string, after: string | null): LocalChange;
+    set(id: string, item: T): LocalChange;
+    remove(id: string): LocalChange;
+}
+/**
+ * A custom value in a replica. `current` is the merge of its payloads.
+ */
+export class CustomHandle<T> extends ValueHandle<T | undefined> {
+    protected constructor();
+    /**
+     * Merges a value with the payloads in this replica, and replaces them by the result.
+     */
+    merge(value: T): LocalChange;
+    #private;
+}
+/**
+ * A custom value on a node.
+ */
+export type CustomValue<T> = {
+    /**
+     * Merges a value with the stored payloads, and replaces them.
+     */
+    merge: (value: T, options?: ChangeOptions) => Change;
+    /**
+     * Returns the merge of the stored payloads.
+     */
+    get: (options?: ReadOptions) => Promise<T | undefined>;
+};
+/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
+export class SharedText {
+    protected constructor();
+    /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
+    error: MeshworkError | undefined;
+    key: Data;
+    /** Resolves once `current` has the text of this replica. */
+    ready: Promise<void>;
+    set takenBack(text: string | undefined);
+    /** The text before the latest refusal or deletion took edits back. */
+    get takenBack(): string | undefined;
+    /** The text. Until it is `ready`, it has only the edits of this page. */
+    get current(): string;
+    /**
+     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     */
+    subscribe: (listener: (text: string) => void) => () => void;
+    /**
+     * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
+     */
+    splice(at: number, remove: number, insert?: string): LocalChange;
+    /**
+     * Writes the differences from `base`, the text that the author saw, which is `current` by default.
+     * Passages that `base` lacks stay, so a call before `ready` removes no stored text.
+     */
+    set(text: string, { base }?: {
+        base?: string | undefined;
+    }): LocalChange;
+    /**
+     * Gives a template to a key without a value. If several devices do so, the text has it once.
+     */
+    initialize(template: string): LocalChange;
+    /** Whether this page has made an edit that `undo` can take back. */
+    get canUndo(): boolean;
+    /** Whether `redo` can repeat an edit. */
+    get canRedo(): boolean;
+    /**
+     * Takes back the latest edit of this page, if there is any. The edits of others stay.
+     */
+    undo(): LocalChange;
+    /**
+     * Repeats the edit that `undo` has taken back last, if no other edit of this page has followed.
+     */
+    redo(): LocalChange;
+    /**
+     * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
+     */
+    bind: (element: TextArea) => () => void;
+    /** Frees the memory of the text. Its edits are still stored. */
+    close(): void;
+    #private;
+}
 export type CollectionOptions = {
     /**
      * The arrays that merge by element, such as `tags` or `roof.tags`.
@@ -552,117 +683,6 @@ export type WithNewNames<T, Renamed> = [keyof Renamed] extends [never] ? T : { [
  * Some fields of a record, at any depth.
  */
 export type SomeFields<T> = T extends readonly unknown[] ? T : { [K in keyof T]?: SomeFields<T[K]>; };
-/**
- * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
- * rest of its key, and is not stored among its fields.
- */
-export class Collection<T extends object = Record<string, any>, New extends object = T> {
-    protected constructor();
-    prefix: string;
-    get(id: string): Promise<(T & {
-        id: string;
-    }) | undefined>;
-    list(options?: ListOptions<T & {
-        id: string;
-    }>): Promise<(T & {
-        id: string;
-    })[]>;
-    live(options?: ListOptions<T & {
-        id: string;
-    }>): LiveList<T & {
-        id: string;
-    }>;
-    /**
-     * Creates a record with a new id, which is the `id` of the change. These ids sort by their time.
-     */
-    add(record: New): LocalChange;
-    /**
-     * Replaces some top-level fields. `undefined` removes a field. A missing record is created, or
-     * with `create: false` the change is refused as `not_found`.
-     */
-    update(id: string, fields: { [Name in keyof T]?: T[Name] | undefined; }, { create, ...others }?: {
-        create?: boolean;
-    }): LocalChange;
-    /**
-     * Writes the fields, at any depth, that differ from the present record, or from `base`: the
-     * version that a form has loaded. A missing record is written whole.
-     * @overload
-     */
-    set(id: string, record: SomeFields<T>, options: {
-        base: SomeFields<T>;
-    }): LocalChange;
-    /**
-     * @overload
-     */
-    set(id: string, record: New, options?: {
-        base?: T | undefined;
-    } | undefined): LocalChange;
-    /**
-     * Deletes a record. It stays whole if another replica updates it concurrently.
-     */
-    delete(id: string): LocalChange;
-    /**
-     * Returns the fields that have concurrent values, the shown value first. An update of a field ends its conflict.
-     */
-    conflicts(id: string): { [Name in keyof T]?: (T[Name] | undefined)[]; };
-    /**
-     * Returns `refused`, `pending` or `stored` if a record has such a change, and otherwise `saved`.
-     */
-    stateOf(id: string): "pending" | "saved" | "refused" | "stored";
-    #private;
-}
-/** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
-export class SharedText {
-    protected constructor();
-    /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
-    error: MeshworkError | undefined;
-    key: Data;
-    /** Resolves once `current` has the text of this replica. */
-    ready: Promise<void>;
-    set takenBack(text: string | undefined);
-    /** The text before the latest refusal or deletion took edits back. */
-    get takenBack(): string | undefined;
-    /** The text. Until it is `ready`, it has only the edits of this page. */
-    get current(): string;
-    /**
-     * Calls the listener now and after each change. Returns a function that ends the subscription.
-     */
-    subscribe: (listener: (text: string) => void) => () => void;
-    /**
-     * Removes some characters at a position, and inserts others. Edits in quick succession share a change.
-     */
-    splice(at: number, remove: number, insert?: string): LocalChange;
-    /**
-     * Writes the differences from `base`, the text that the author saw, which is `current` by default.
-     * Passages that `base` lacks stay, so a call before `ready` removes no stored text.
-     */
-    set(text: string, { base }?: {
-        base?: string | undefined;
-    }): LocalChange;
-    /**
-     * Gives a template to a key without a value. If several devices do so, the text has it once.
-     */
-    initialize(template: string): LocalChange;
-    /** Whether this page has made an edit that `undo` can take back. */
-    get canUndo(): boolean;
-    /** Whether `redo` can repeat an edit. */
-    get canRedo(): boolean;
-    /**
-     * Takes back the latest edit of this page, if there is any. The edits of others stay.
-     */
-    undo(): LocalChange;
-    /**
-     * Repeats the edit that `undo` has taken back last, if no other edit of this page has followed.
-     */
-    redo(): LocalChange;
-    /**
-     * Shows the text in a `textarea`, and writes its input. Returns a function that ends the binding.
-     */
-    bind: (element: TextArea) => () => void;
-    /** Frees the memory of the text. Its edits are still stored. */
-    close(): void;
-    #private;
-}
 export type ProjectRole = "owner" | "writer" | "reader";
 export type Project<T = Record<string, any>> = {
     /**
@@ -716,6 +736,7 @@ export type Projects<T = Record<string, any>> = {
         role: ProjectRole;
     }>;
     members: (prefix: string) => Promise<{
+        owner: string;
         members: {
             user: string;
             name: string;
@@ -723,7 +744,10 @@ export type Projects<T = Record<string, any>> = {
         }[];
         invitations: Invitation[];
     }>;
-    setRole: (prefix: string, user: string, role: "writer" | "reader") => Promise<{
+    /**
+     * The role `owner` hands the project over.
+     */
+    setRole: (prefix: string, user: string, role: ProjectRole) => Promise<{
         confirmed: boolean;
     }>;
     remove: (prefix: string, user: string) => Promise<{
@@ -812,7 +836,7 @@ export class Replica extends Store<ReplicaState> {
      */
     stateOf(key: Input): "pending" | "saved" | "refused" | "stored";
     /**
-     * Waits until all earlier changes are saved or refused, and the replica has those of its node.
+     * Waits until all earlier changes are saved, refused or blocked, and the replica has those of its node.
      */
     synced({ signal }?: {
         signal?: AbortSignal;
@@ -881,7 +905,15 @@ export type ReplicaState = {
     /**
      * Whether the replica is online, and has all changes that its node has reported.
      */
+    caughtUp: boolean;
+    /**
+     * Whether the replica has caught up, and no change waits for room.
+     */
     upToDate: boolean;
+    /**
+     * The reason why changes wait for room: `over_quota` or `disk_full`.
+     */
+    blocked?: MeshworkError | undefined;
     /**
      * Whether the replica has ever had all keys. Before that, a missing key may exist.
      */
@@ -940,78 +972,64 @@ export type ListOptions<T> = {
     limit?: number;
 };
 /**
- * The value of one key. A change appears in it once it is stored.
+ * The records below a prefix: JSON objects that merge field by field. The `id` of a record is the
+ * rest of its key, and is not stored among its fields.
  */
-export class ValueHandle<T> {
+export class Collection<T extends object = Record<string, any>, New extends object = T> {
     protected constructor();
-    key: Data;
-    /** @returns {T} */
-    get current(): T;
+    prefix: string;
+    get(id: string): Promise<(T & {
+        id: string;
+    }) | undefined>;
+    list(options?: ListOptions<T & {
+        id: string;
+    }>): Promise<(T & {
+        id: string;
+    })[]>;
+    live(options?: ListOptions<T & {
+        id: string;
+    }>): LiveList<T & {
+        id: string;
+    }>;
     /**
-     * Calls the listener now and after each change. Returns a function that ends the subscription.
+     * Creates a record with a new id, which is the `id` of the change. These ids sort by their time.
      */
-    subscribe: (listener: (value: T) => void) => () => void;
+    add(record: New): LocalChange;
+    /**
+     * Replaces some top-level fields. `undefined` removes a field. A missing record is created, or
+     * with `create: false` the change is refused as `not_found`.
+     */
+    update(id: string, fields: { [Name in keyof T]?: T[Name] | undefined; }, { create, ...others }?: {
+        create?: boolean;
+    }): LocalChange;
+    /**
+     * Writes the fields, at any depth, that differ from the present record, or from `base`: the
+     * version that a form has loaded. A missing record is written whole.
+     * @overload
+     */
+    set(id: string, record: SomeFields<T>, options: {
+        base: SomeFields<T>;
+    }): LocalChange;
+    /**
+     * @overload
+     */
+    set(id: string, record: New, options?: {
+        base?: T | undefined;
+    } | undefined): LocalChange;
+    /**
+     * Deletes a record. It stays whole if another replica updates it concurrently.
+     */
+    delete(id: string): LocalChange;
+    /**
+     * Returns the fields that have concurrent values, the shown value first. An update of a field ends its conflict.
+     */
+    conflicts(id: string): { [Name in keyof T]?: (T[Name] | undefined)[]; };
+    /**
+     * Returns `refused`, `pending` or `stored` if a record has such a change, and otherwise `saved`.
+     */
+    stateOf(id: string): "pending" | "saved" | "refused" | "stored";
     #private;
 }
-/**
- * A sum of concurrent additions.
- */
-export class CounterHandle extends ValueHandle<Integer> {
-    protected constructor();
-    add(amount: Integer): LocalChange;
-}
-/**
- * A set of texts. An insertion wins over a concurrent removal.
- */
-export class SetHandle<T extends Data = string> extends ValueHandle<readonly T[]> {
-    protected constructor();
-    insert(element: T): LocalChange;
-    remove(element: T): LocalChange;
-}
-/**
- * A list of JSON values. Each element has an id, which it keeps when it moves.
- */
-export class SequenceHandle<T = any> extends ValueHandle<readonly {
-    id: string;
-    value: T;
-}[]> {
-    protected constructor();
-    push(item: T): LocalChange;
-    /**
-     * @param {string | null} after An id, or `null` for the beginning.
-     */
-    insertAfter(after: string | null, item: T): LocalChange;
-    /**
-     * @param {string | null} after An id, or `null` for the beginning.
-     */
-    moveAfter(id: string, after: string | null): LocalChange;
-    set(id: string, item: T): LocalChange;
-    remove(id: string): LocalChange;
-}
-/**
- * A custom value in a replica. `current` is the merge of its payloads.
- */
-export class CustomHandle<T> extends ValueHandle<T | undefined> {
-    protected constructor();
-    /**
-     * Merges a value with the payloads in this replica, and replaces them by the result.
-     */
-    merge(value: T): LocalChange;
-    #private;
-}
-/**
- * A custom value on a node.
- */
-export type CustomValue<T> = {
-    /**
-     * Merges a value with the stored payloads, and replaces them.
-     */
-    merge: (value: T, options?: ChangeOptions) => Change;
-    /**
-     * Returns the merge of the stored payloads.
-     */
-    get: (options?: ReadOptions) => Promise<T | undefined>;
-};
 /**
  * The keys below a prefix, with the pending writes and deletions of this client applied to them.
  * `ready` is `true` once the node has sent all keys, or if it is unreachable and the storage has them.
@@ -1039,6 +1057,38 @@ export type KeyState = "pending" | "saved" | "refused" | "unknown" | "deleted";
 export type LiveEntry<T = any> = Entry<T> & {
     state: KeyState;
     change?: Change<any>;
+};
+export type LockOptions = {
+    /**
+     * How long the lock stays taken after its node has failed; 15,000 by default.
+     */
+    ttlMs?: number;
+    /**
+     * How long to wait for the lock; without a limit by default.
+     */
+    waitMs?: number;
+    /**
+     * Shares the lock with other clients that also set this.
+     */
+    shared?: boolean;
+    /**
+     * A text that other clients can read while the lock is held.
+     */
+    note?: string;
+    /**
+     * Cancels the wait for the lock.
+     */
+    signal?: AbortSignal;
+};
+export type HeldLock = {
+    /**
+     * The fencing token, which is greater than that of every earlier holder.
+     */
+    token: Integer;
+    /**
+     * Aborts when the lock is lost, or may be.
+     */
+    signal: AbortSignal;
 };
 /**
  * A client of one node. `current` has the state of the connection, and the changes that are
@@ -1268,6 +1318,12 @@ export class Meshwork extends Store<ClientState> {
      */
     watch(prefix: string, listener: (event: WatchEvent) => void, options?: WatchOptions): Watch;
     /**
+     * Runs a function under a lock, and releases the lock afterwards. The lock outlasts an orderly
+     * restart of the node. If it is lost, the function's `signal` aborts, and the call fails with
+     * `lock_lost`.
+     */
+    withLock<T>(key: Input, work: (lock: HeldLock) => T | Promise<T>, options?: LockOptions): Promise<T>;
+    /**
      * Claims a key, whose first value wins for good. A claim needs a connection, and is never queued.
      * After an error, repeat it with the same value.
      */
@@ -1320,6 +1376,35 @@ export class Meshwork extends Store<ClientState> {
     request(method: string, path: string, options?: RequestOptions): Promise<Response>;
     #private;
 }
+/**
+ * Follows a file of a replica while it has subscribers, also before its upload.
+ */
+export function liveFile(mesh: Replica | undefined, key: string | null | undefined): {
+    current: FileState;
+    subscribe(listener: (state: FileState) => void): () => void;
+};
+export type FileState = {
+    /**
+     * Missing if the key has no file.
+     */
+    file?: File | undefined;
+    /**
+     * An object URL. It is revoked when the file changes, or the
+     * last subscriber leaves.
+     */
+    url?: string | undefined;
+    /**
+     * The reason why the file cannot be read, such as
+     * `unreachable`. The store keeps trying.
+     */
+    error?: MeshworkError | undefined;
+    isLoading: boolean;
+};
+/**
+ * Fills the claims of a JWT into a pattern, as a node does for its grants. For the subject
+ * `auth0|17`, the pattern `users/{sub}/` gives `users/auth0%7C17/`.
+ */
+export function userPrefix(pattern: string, token: string): string;
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
     static "__#private@#listen"(channel: InstanceType<typeof BroadcastChannel> & {
@@ -1330,6 +1415,11 @@ export class SignIn {
      * The claims of the signed-in user, such as `sub`, or `undefined`.
      */
     get user(): Record<string, any> | undefined;
+    /**
+     * Returns the keys that a grant such as `write users/{sub}/` gives the user, also offline. The
+     * claims are those of the node's token, which can differ from those in `user`.
+     */
+    prefix(pattern: string): string;
     /**
      * Begins a sign-in, and returns the address of the provider's page for it.
      */

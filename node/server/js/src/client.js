@@ -1,23 +1,32 @@
 // The client of the HTTP API.
 
 import { AutomergeLink } from './automerge.js';
+import { Collection } from './collection.js';
 import { customKind } from './custom.js';
 import { bytesOf, checkFields, dataOf, entryOf, fromJson, keyPath, textOf, toJson, withQuery } from './data.js';
 import { MeshworkError, asFailure, isOffline } from './errors.js';
+import { ValueHandle } from './handles.js';
 import { LiveKeys } from './live-keys.js';
+import { LiveList } from './live-list.js';
+import { LockStream } from './lock.js';
 import { operationsOf, targetOf, targetsOf } from './order.js';
 import { Outbox } from './outbox.js';
 import { Replica } from './replica.js';
-import { Store, notify } from './store.js';
+import { Store, exemptFromProxies, notify } from './store.js';
 import { Stream, Watch } from './streams.js';
+import { SharedText } from './text.js';
 import { SILENCE_MS, Transport, nodeAddress } from './transport.js';
 import { isReversible } from './undo.js';
 /** @import { Change, ChangeRequest } from './change.js' */
 /** @import { CustomValue } from './custom.js' */
+/** @import { HeldLock, LockOptions } from './lock.js' */
 /** @import { ReplicaOptions } from './replica.js' */
 /** @import { Rows, WatchEvent, WatchOptions } from './streams.js' */
 /** @import { ClientState } from './transport.js' */
 /** @import { ChangeOptions, ClientOptions, Data, Entry, Input, Member, Operation, QueryOptions, ReadOptions, Reason, RequestOptions, Version } from './types.js' */
+
+// Each instance of these classes comes from a client, so no bundle has one without this line.
+exemptFromProxies(Store, Collection, LiveList, SharedText, ValueHandle);
 
 /**
  * A client of one node. `current` has the state of the connection, and the changes that are
@@ -447,6 +456,20 @@ export class Meshwork extends Store {
       if (event.type === 'changed') this.#outbox.seen?.learn(event);
       listener(event);
     }, options);
+  }
+
+  /**
+   * Runs a function under a lock, and releases the lock afterwards. The lock outlasts an orderly
+   * restart of the node. If it is lost, the function's `signal` aborts, and the call fails with
+   * `lock_lost`.
+   * @template T
+   * @param {Input} key
+   * @param {(lock: HeldLock) => T | Promise<T>} work
+   * @param {LockOptions} [options]
+   * @returns {Promise<T>}
+   */
+  async withLock(key, work, options = {}) {
+    return new LockStream(this.#transport, key, options).run(work);
   }
 
   /**

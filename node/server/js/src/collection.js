@@ -52,7 +52,7 @@ export class Collection {
   /** @type {(listed: Listed) => Record<string, any> | undefined} */
   #shown(listed) {
     const record = recordOf(listed);
-    return record && this.#shape.shown(this.#shape.withDefaults(record));
+    return record && this.#shape.read(record);
   }
 
   /** @type {(record: any, id: string) => Record<string, any>} */

@@ -117,7 +117,7 @@ export class Engine {
           this.#due.clock = true;
           this.core.call('disconnected');
         }
-        state.update({ connection, error, upToDate: false });
+        state.update({ connection, error, upToDate: false, caughtUp: false });
       },
     });
     if (this.log.factory) this.#followTabs(transport);
@@ -219,7 +219,7 @@ export class Engine {
     const subject = subjectOf(token);
     if (subject && !this.facts.subject) await this.commit(() => ({ records: [], facts: { ...this.facts, subject: this.facts.subject ?? subject } }));
     if (subject && subject !== this.facts.subject) throw new MeshworkError('other_user', 'Another user has signed in: open the replica again.');
-    return { secret: [...this.core.call('secret').bytes], keep: this.facts.keep };
+    return { secret: [...this.core.call('secret').bytes], keep: this.facts.keep, waits: true };
   }
 
   // ---- The log ----
@@ -460,8 +460,8 @@ export class Engine {
     if (waitMs < Infinity) this.#timer = setTimeout(() => this.syncSoon(), waitMs);
     this.publish();
     if (this.#inbox.length) return this.#syncLater();
-    const { connection, upToDate } = this.state.current;
-    if (this.log.isLong && (upToDate || connection !== 'online')) this.#compactSoon();
+    const { connection, caughtUp } = this.state.current;
+    if (this.log.isLong && (caughtUp || connection !== 'online')) this.#compactSoon();
   }
 
   /** Replaces the log by a snapshot, after the page has shown the latest data. */
@@ -496,9 +496,9 @@ export class Engine {
    */
   readNews(written = []) {
     const watched = [...this.lists].flatMap(list => list.needsListing ? [] : list.prefix);
-    const { answer: { events, hasChanged, dayMs, waitMs, ...sync }, bytes } = this.core.call('news', { watched });
+    const { answer: { events, hasChanged, dayMs, waitMs, ...sync }, bytes } = this.core.call('news', { watched, blocked: this.changes.blockedUpto });
     // A slow clock stays uncorrected, because the correction would hide keys early once that clock is set.
-    this.#aheadMs = sync.upToDate ? Math.max(0, Date.now() - dayMs) : undefined;
+    this.#aheadMs = sync.caughtUp ? Math.max(0, Date.now() - dayMs) : undefined;
     clearTimeout(this.#expiry);
     if (typeof waitMs === 'number') this.#expiry = setTimeout(() => this.syncSoon(), waitMs);
     if (hasChanged || events.length || written.length) this.revision += 1;
@@ -526,7 +526,8 @@ export class Engine {
    */
   publish(own) {
     const { changes, state } = this;
-    const [sync, events] = [this.readNews(), this.#events.splice(0)];
+    const { blocked, obstacle, ...sync } = this.readNews();
+    const events = this.#events.splice(0);
     for (const event of events) {
       const change = own?.get(event.number);
       if (change && !change.number) changes.add(change, event.number);
@@ -534,10 +535,16 @@ export class Engine {
       if (event.saved) this.log.outdate(4 * (toJson(changes.byNumber.get(event.saved)?.content)?.length ?? 0));
       changes.hear(event);
     }
+    changes.hearBlocked(blocked);
     this.refusals.publish();
     this.files?.publish(keys => this.readNews(keys));
-    const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.upToDate })
+
+    const reason = obstacle ?? this.files?.obstacle;
+    const fields = Object.entries({ ...sync, hasSynced: this.facts.hasSynced || sync.caughtUp, upToDate: sync.caughtUp && !reason })
       .filter(([name, value]) => toJson(value) !== toJson(/** @type {any} */ (state.current)[name]));
+    const message = reason && `Changes wait, because ${reason.message.replace(/\.$/, '')}.`;
+    if (message !== state.current.blocked?.message) fields.push(['blocked', reason && new MeshworkError(reason.code, message)]);
+
     // Keys that the user may no longer read leave the disk, too.
     const prefixes = sync.grants.map((/** @type {any} */ { prefix }) => textOf(prefix));
     if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
@@ -546,7 +553,7 @@ export class Engine {
     const touched = [...changes.touched];
     changes.touched.clear();
     if (this.ended) return;
-    for (const list of this.lists) list.learnStates(touched, this.facts.hasSynced || sync.upToDate);
+    for (const list of this.lists) list.learnStates(touched, this.facts.hasSynced || sync.caughtUp);
     this.announce();
     if (fields.length) state.update(Object.fromEntries(fields));
   }
@@ -581,7 +588,7 @@ export class Engine {
     for (const list of this.lists) list.needsListing ||= this.isHidden || this.pending.byKey.size > 0;
     this.pending.byKey.clear();
     this.announce();
-    this.state.update({ connection: 'closed', error, upToDate: false, ...this.isHidden && { changes: [] } });
+    this.state.update({ connection: 'closed', error, upToDate: false, caughtUp: false, ...this.isHidden && { changes: [] } });
   }
 
   /** Whether the user has left, so that the page must show no data of the replica. */

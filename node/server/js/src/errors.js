@@ -55,7 +55,7 @@ export const PASSING = new Set([
 /** The passing failures that may affect only some keys. The parts of a batch have no status to tell by. */
 const PASSING_FOR_KEY = new Set([
   'unavailable', 'not_here', 'behind', 'leaving', 'no_clock', 'no_majority', 'strong_unavailable', 'content_unreachable',
-  'store_full', 'disk_full', 'outbox_full',
+  'store_full', 'store_stalled', 'disk_full', 'outbox_full',
 ]);
 /** The codes of an unknown outcome. Programs rely on each spelling, so all stay. */
 export const UNKNOWN = ['store_unknown', 'unknown_outcome', 'outcome_unknown'];

@@ -43,6 +43,12 @@ const INLINE_BYTES = 64 << 10;
 const BATCH_MS = 1_000;
 /** The bytes that are hashed without a pause. */
 const HASHED_AT_ONCE = 1 << 18;
+/** The pause before files that wait for room are tried again, and its growth for each such file. */
+const BLOCKED_MS = 15_000, BLOCKED_MS_EACH = 100;
+/** The time after which an upload without progress is given up. It doubles, because a proxy may hide the progress. */
+const STALLED_MS = 30_000;
+/** Before a longer upload, the replica asks whether the file fits. */
+const ASKED_BYTES = 1 << 20;
 const FILE_MARK = 'ff6d7766696c6501';
 
 export class ReplicaFiles {
@@ -56,6 +62,12 @@ export class ReplicaFiles {
   /** @type {Set<string>} The uploads that this tab has queued, and not begun. */
   #fresh = new Set();
   #isSending = false;
+  /** @type {Map<string, Reason & { isDue?: boolean }>} The uploads for which the mesh had no room. */
+  #blocked = new Map();
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #retry;
+  /** @type {Map<string, number>} The number of attempts of each upload that have stalled. */
+  #stalls = new Map();
   /** The queue that `changes` shows, and the identity of its log. */
   #shown = { queue: /** @type {QueuedFile[] | undefined} */ (undefined), log: '' };
   /** @type {Map<string, QueuedFile>} The uploads that listings show, by their keys. */
@@ -76,7 +88,8 @@ export class ReplicaFiles {
       : log.factory ? new DatabaseBlobs(log.factory, log.name.replace(' ', '-files '), tools) : new FolderBlobs(/** @type {any} */ (log));
     /** @type {unknown} */
     let swept;
-    state.subscribe(({ grants }) => {
+    state.subscribe(({ grants, connection }) => {
+      if (connection === 'closed') clearTimeout(this.#retry);
       if (grants !== swept) this.#sweep().catch(() => {});
       swept = grants;
       this.#sendAll();
@@ -84,6 +97,18 @@ export class ReplicaFiles {
   }
 
   get #queue() { return this.#engine.facts.files ?? []; }
+
+  /** The reason why the first blocked upload waits. */
+  get obstacle() {
+    return this.#blocked.values().next().value;
+  }
+
+  /** Sends the files that wait for room again. */
+  retryBlocked() {
+    this.#retry = void clearTimeout(this.#retry);
+    for (const reason of this.#blocked.values()) reason.isDue = true;
+    this.#sendAll();
+  }
 
   /**
    * Returns the entry of a key that is not refused. There is at most one.
@@ -160,7 +185,9 @@ export class ReplicaFiles {
       const earlier = this.#entryOf(key);
       const others = queue.filter(entry => entry !== earlier && entry.id !== retried);
       if (others.filter(entry => !entry.isDone).length >= QUEUED_FILES_MAX) throw new MeshworkError('queue_full', `${QUEUED_FILES_MAX} files are unsent or refused: sync first.`);
-      return [...others, { id, key, version, size: blob.size, seen: earlier?.version ? earlier.seen : seen, folded: foldedHashes(earlier) }];
+      // Only the retry of a conflict replaces the versions that have arrived since the first attempt.
+      const origin = earlier?.version ? earlier : queue.find(entry => entry.id === retried && entry.error?.code !== 'conflict');
+      return [...others, { id, key, version, size: blob.size, seen: origin?.seen ?? seen, folded: foldedHashes(earlier) }];
     }, retried).catch(async error => {
       changes.files.delete(id);
       this.#fresh.delete(id);
@@ -213,6 +240,10 @@ export class ReplicaFiles {
    */
   publish(relist) {
     this.#publishChanges();
+    // A file waits for the other changes of its key, and so shares their obstacle.
+    for (const [id, change] of this.#engine.changes.files) {
+      if (!this.#blocked.has(id)) change.block(this.#engine.changes.ofCore(this.#tools.textOf(change.key)).find(({ state }) => state === 'stored')?.error);
+    }
     const [before, waiting] = [this.#listed, this.#queue.filter(entry => entry.version && !entry.error && !this.#isWithdrawn(entry))];
     this.#listed = new Map(waiting.map(entry => [this.#tools.textOf(entry.key), entry]));
     const changed = [...before, ...this.#listed].filter(([name]) => before.get(name)?.id !== this.#listed.get(name)?.id);
@@ -246,6 +277,7 @@ export class ReplicaFiles {
       const { id, key, version, error } = entry;
       const [change, state] = [gone.get(id) ?? new LocalChange(this.#engine, key, {}), /** @type {'refused' | 'stored'} */ (error ? 'refused' : 'stored')];
       gone.delete(id);
+      if (error) this.#blocked.delete(id);
       if (change.state === state) continue;
       change.content = version ? { upload: id, file: () => this.#contentOf(entry, version) } : { upload: id, ops: [{ op: 'delete' }] };
       changes.files.set(id, change);
@@ -255,11 +287,11 @@ export class ReplicaFiles {
     for (const [id, change] of gone) {
       changes.files.delete(id);
       changes.touched.add(textOf(change.key));
-      this.#fresh.delete(id);
+      for (const known of [this.#fresh, this.#blocked, this.#stalls]) known.delete(id);
       if (change.state === 'refused') continue;
       const later = [...changes.files.values()].filter(({ key }) => textOf(key) === textOf(change.key)).at(-1);
       if (before.log !== this.#shown.log) change.advance('refused', this.#evicted());
-      else if (facts.dismissed?.includes(id)) change.advance('refused', new MeshworkError('withdrawn', 'The file was refused, and another tab has handled it.'));
+      else if (facts.dismissed?.includes(id)) change.advance('refused', new MeshworkError('withdrawn', 'The file was dismissed, or another tab has retried it.'));
       else if (later?.state === 'stored') later.absorb([change]);
       else if (later && !before.queue?.some(entry => entry.id === later.content.upload)) change.advance('refused', later.error);
       else change.advance('saved');
@@ -288,7 +320,7 @@ export class ReplicaFiles {
   /** Returns the entries that can be sent now. Each waits for the other changes of its key. */
   #due() {
     const [{ state, changes }, { textOf }] = [this.#engine, this.#tools];
-    const open = state.current.upToDate ? this.#queue.filter(({ error, isDone }) => !error && !isDone) : [];
+    const open = state.current.caughtUp ? this.#queue.filter(({ id, error, isDone }) => !error && !isDone && (!this.#blocked.has(id) || this.#blocked.get(id)?.isDue)) : [];
     return open.filter(({ key }) => !changes.ofCore(textOf(key)).some(change => change.state === 'stored'));
   }
 
@@ -320,7 +352,11 @@ export class ReplicaFiles {
         await engine.step(() => engine.readLog());
         const entry = this.#due().find(due => due.id === id);
         if (entry?.deletedBy) await engine.step(() => engine.editFiles(queue => queue.map(other => other.deletedBy === entry.deletedBy ? this.#decided(other) : other)));
-        else if (entry) sent.set(entry, await this.#send(entry));
+        else if (entry) {
+          const reason = await this.#send(entry);
+          if (reason && entry.version && ['over_quota', 'disk_full'].includes(reason.code)) await this.#block(entry, reason);
+          else sent.set(entry, reason);
+        }
       }
     }));
     if (sent.size) await this.#finish(sent);
@@ -338,6 +374,41 @@ export class ReplicaFiles {
       if (isRefusal) return { code, message };
       throw new this.#tools.MeshworkError(code, message, { retryAfterMs });
     });
+  }
+
+  /** @type {(entry: QueuedFile, reason: Reason) => Promise<void>} */
+  #block({ id, key }, reason) {
+    const [engine, { MeshworkError, textOf }] = [this.#engine, this.#tools];
+    return engine.step(() => {
+      const change = engine.changes.files.get(id);
+      if (!change) return;
+      this.#blocked.set(id, reason);
+      this.#retry ??= setTimeout(() => this.retryBlocked(), BLOCKED_MS + BLOCKED_MS_EACH * this.#blocked.size);
+
+      change.block(new MeshworkError(reason.code, reason.message));
+      engine.changes.touched.add(textOf(key));
+      engine.publish();
+    });
+  }
+
+  /**
+   * Returns a function that tells whether bytes of an upload have reached the node lately. Other
+   * connections may work while the connection of the upload is stuck.
+   * @type {(id: string, place: string) => () => Promise<boolean>}
+   */
+  #watch(id, place) {
+    const stalls = this.#stalls.get(id) ?? 0;
+    let [arrived, arrivedAt] = [-1, performance.now()];
+    return async () => {
+      const answer = await this.#transport.json('GET', `uploads/${place}&progress=1`, { probes: false }).catch(error => error);
+      // A node of release 0.3.0 reports no progress.
+      if (answer.bytes === undefined) return answer.status === 400;
+      if (answer.bytes !== arrived) [arrived, arrivedAt] = [answer.bytes, performance.now()];
+
+      const goesOn = performance.now() - arrivedAt < STALLED_MS * 2 ** stalls;
+      if (!goesOn) this.#stalls.set(id, stalls + 1);
+      return goesOn;
+    };
   }
 
   /** @param {Map<QueuedFile, Reason | void>} sent */
@@ -376,11 +447,13 @@ export class ReplicaFiles {
       throw new MeshworkError('conflict', `${textOf(key)} has a newer version: retry to replace it, or dismiss this file.`);
     }
     const place = `${keyPath(key)}?upload=${id}`;
+    // This question is cheaper than a refused content. A node of release 0.3.0 does not know it.
+    if (this.#blocked.has(id) || (entry.size ?? 0) > ASKED_BYTES) await get(`uploads/${place}&bytes=${entry.size}`).catch(error => { if (error.status !== 400) throw error; });
     const [blob, from] = [await this.#contentOf(entry, version), isFresh ? 0 : (await get(`uploads/${place}`)).bytes];
     /** @type {Record<string, string>} */
     const headers = present[0] ? { 'If-Match': `"${present[0].hash}"` } : { 'If-None-Match': '*' };
     try {
-      await this.#transport.json('PUT', `files/${place}&from=${from}&modified_ms=${version.modified}&level=quorum`, { headers, body: blob.slice(from, blob.size, version.type) });
+      await this.#transport.json('PUT', `files/${place}&from=${from}&modified_ms=${version.modified}&level=quorum`, { headers, body: blob.slice(from, blob.size, version.type), goesOn: this.#watch(id, place) });
     } finally {
       // Another tab may have sent a deletion of this file before the file arrived.
       await engine.step(async () => {
@@ -418,7 +491,7 @@ export class ReplicaFiles {
     await this.#engine.step(() => this.#engine.refresh());
     let unsubscribe = () => {};
     await new Promise((resolve, reject) => {
-      unsubscribe = this.#engine.state.subscribe(({ upToDate, connection, error }) => upToDate ? resolve(undefined) : connection !== 'online' && error && reject(error));
+      unsubscribe = this.#engine.state.subscribe(({ caughtUp, connection, error }) => caughtUp ? resolve(undefined) : connection !== 'online' && error && reject(error));
     }).finally(() => unsubscribe());
   }
 

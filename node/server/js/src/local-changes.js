@@ -1,7 +1,7 @@
 // The changes of a replica, from this tab and from others.
 
 import { BaseChange } from './change.js';
-import { Core, UTF8, compileEditor } from './core.js';
+import { Core, UTF8, compileEditor, isRecord } from './core.js';
 import { jsonOr, textOf, toJson } from './data.js';
 import { MeshworkError } from './errors.js';
 import { Outcome } from './outcome.js';
@@ -12,7 +12,7 @@ import { isSameJson, ownField, withPaths } from './paths.js';
 
 /**
  * - `pending`: the change waits for the storage of this browser.
- * - `stored`: the change is durable here, and waits for the mesh.
+ * - `stored`: the change is durable here, and waits for the mesh. With an `error`, it waits for room.
  * - `saved`: a majority of the replicas in the mesh has the change.
  * - `refused`: the change was not made, or was rolled back.
  * @typedef {'pending' | 'stored' | 'saved' | 'refused'} LocalState
@@ -30,6 +30,7 @@ import { isSameJson, ownField, withPaths } from './paths.js';
  * @property {Data} [chunk] A commit of a text, until it is stored.
  * @property {Data[]} [chunks] A stored commit of a text, or the whole history of a deleted text.
  * @property {string} [fields] The JSON of the fields of an update that is not stored, and so has no `ops`.
+ * @property {Data} [origin] The state on which a write was made, if it was refused before the core had it.
  */
 
 /**
@@ -71,7 +72,8 @@ export class LocalChange extends BaseChange {
   }
 
   /**
-   * Resolves once the mesh has the change. It fails after a refusal, or when the replica is closed.
+   * Resolves once the mesh has the change. It fails after a refusal, when the replica is closed, and
+   * while the change waits for room.
    * @returns {Promise<void>}
    */
   get saved() {
@@ -85,13 +87,15 @@ export class LocalChange extends BaseChange {
   get operations() { return this.content.ops ?? []; }
 
   /**
-   * The top-level fields that an update changes, with their whole values. A removed one is `undefined`.
+   * The top-level fields that a write of a record changes, with their whole values. A removed one is `undefined`.
    * @returns {Record<string, any> | undefined}
    */
   get fields() {
     const { ops, paths, fields } = this.content;
-    const record = paths && jsonOr(fields ?? ops?.at(-1)?.value, undefined);
-    return paths && Object.fromEntries(paths.map(([, step = '']) => [step.slice(1), ownField(record, step.slice(1))]));
+    const isWhole = !paths && ops?.length === 1 && ops[0]?.op === 'put';
+    const record = (paths || isWhole) && jsonOr(fields ?? ops?.at(-1)?.value, undefined);
+    if (!paths) return isRecord(record) ? record : undefined;
+    return Object.fromEntries(paths.map(([, step = '']) => [step.slice(1), ownField(record, step.slice(1))]));
   }
 
   /** Returns the content of a `putFile` that is unsent or refused, and `undefined` for other kinds of changes. */
@@ -114,11 +118,17 @@ export class LocalChange extends BaseChange {
   }
 
   /**
-   * Makes a refused change again, on the present value, and then dismisses it. A transaction is made again as a whole.
+   * Makes a refused change again, and then dismisses it. A value that has arrived since then stays,
+   * and conflicts with it. A transaction is made again as a whole. A change that waits for room is
+   * only sent again at once.
    * @param {{ without?: readonly string[] }} [options] The names in `fields` to leave out, so that the other edits are saved.
    * @returns {LocalChange}
    */
   retry({ without = [] } = {}) {
+    if (this.#outcome.root.isBlocked && !without.length) {
+      this.#engine.changes.retryBlocked();
+      return this;
+    }
     if (this.state !== 'refused') throw new TypeError(`A change that is ${this.state} cannot be retried.`);
     const { absorber = this } = this.#outcome.root;
     if (absorber !== this) return absorber.retry({ without });
@@ -144,9 +154,14 @@ export class LocalChange extends BaseChange {
     return this.#retry = new LocalChange(this.#engine, this.key, without.length ? withoutFields(content, without) : content, this.id);
   }
 
-  /** Removes a refused change from the replica's `changes`, and from the storage, with the others of its transaction. */
+  /**
+   * Removes a refused change from the replica's `changes`, and from the storage, with the others of
+   * its transaction. It also withdraws a file that waits for room.
+   */
   async dismiss() {
-    if (this.state === 'refused') await this.#engine.writes.dismiss(this.#outcome.root.absorber ?? this);
+    const { absorber = this, isBlocked } = this.#outcome.root;
+    const isBlockedFile = isBlocked && Boolean(absorber.content.file);
+    if (this.state === 'refused' || isBlockedFile) await this.#engine.writes.dismiss(absorber);
   }
 
   /**
@@ -163,6 +178,14 @@ export class LocalChange extends BaseChange {
 
   /**
    * @internal
+   * @param {MeshworkError | undefined} error
+   */
+  block(error) {
+    this.#outcome.root.block(error);
+  }
+
+  /**
+   * @internal
    * @param {LocalChange[]} folded Stored changes, the oldest first.
    */
   absorb(folded) {
@@ -174,11 +197,11 @@ export class LocalChange extends BaseChange {
 }
 
 /** @type {(content: ChangeContent, names: readonly string[]) => ChangeContent} */
-function withoutFields({ paths = [], ops, lossAt, ...rest }, names) {
+function withoutFields({ paths, ops, lossAt, ...rest }, names) {
   const removals = names.map(name => /** @type {PathWrite} */ (['', `.${name}`]));
   return {
     ...rest,
-    paths: paths.filter(([, step = '']) => !names.includes(step.slice(1))),
+    ...paths && { paths: paths.filter(([, step = '']) => !names.includes(step.slice(1))) },
     ops: ops && [{ op: 'put', value: toJson(withPaths(jsonOr(ops.at(-1)?.value, {}), removals)) }],
     lossAt: lossAt?.filter(([name = '']) => !names.includes(name)),
   };
@@ -196,10 +219,30 @@ export class LocalChanges {
   #byKey = new Map();
   /** @type {Set<string>} The keys that may have another state than before. */
   touched = new Set();
+  /** The last change of the core that is known to wait for room. */
+  blockedUpto = 0;
 
   /** @param {Engine} engine */
   constructor(engine) {
     this.engine = engine;
+  }
+
+  /** @param {[number, { code: string, message: string }][]} blocked Changes that wait for room. */
+  hearBlocked(blocked) {
+    for (const [number, { code, message }] of blocked) {
+      const change = this.byNumber.get(this.blockedUpto = number);
+      change?.block(new MeshworkError(code, `The change waits, because ${message}.`));
+      if (change) this.touched.add(textOf(change.key));
+    }
+  }
+
+  /** Sends the changes that wait for room again. They have no error until the node has answered. */
+  retryBlocked() {
+    for (const change of [...this.byNumber.values(), ...this.files.values()]) change.block(undefined);
+    this.blockedUpto = 0;
+    this.engine.core.call('retry');
+    this.engine.files?.retryBlocked();
+    this.engine.syncSoon();
   }
 
   /** @param {string} name */

@@ -28,6 +28,7 @@ import { MeshworkError } from './errors.js';
  * @property {number} [sent] Another tab than their author may have sent the changes up to this one, so they are not folded.
  * @property {{ id: string, written: number }} [restored] The latest snapshot that a tab has stored after an eviction.
  * @property {string | undefined} [subject] The user at the identity provider.
+ * @property {Record<string, string> | undefined} [owners] The owner of each handed-over project.
  * @property {string} [rules] The schemas. Without this fact, those of the earlier entry apply.
  * @property {Record<string, string>} [refusals] The writes that were refused at their call. It is inherited like `rules`.
  * @property {boolean} [afterSignOut] Whether the replica before this one was erased, and not evicted.

@@ -46,15 +46,36 @@ export class Outcome {
     other.#listeners.clear();
   }
 
+  /** Whether the change is stored, and the mesh has no room for it. */
+  get isBlocked() { return this.current.state === 'stored' && Boolean(this.current.error); }
+
+  /**
+   * Reports that the mesh has no room for a stored change, or with `undefined` that it is tried again.
+   * @param {MeshworkError | undefined} error
+   */
+  block(error) {
+    if (this.current.state !== 'stored' || this.current.error?.message === error?.message) return;
+
+    // An application that only awaits `saved` has to learn of the obstacle, too.
+    if (this.isBlocked) this.#saved = undefined;
+    if (error) this.saved.reject(error);
+    this.#show({ state: 'stored', error });
+  }
+
   /**
    * @param {LocalState} state
    * @param {MeshworkError} [error]
    */
   advance(state, error) {
+    if (this.isBlocked && state !== 'stored') this.#saved = undefined;
     if (error) this.saved.reject(error);
     if (state === 'saved') this.saved.resolve(undefined);
-    if (state === this.current.state) return;
-    this.current = { state, error };
+    if (state !== this.current.state) this.#show({ state, error });
+  }
+
+  /** @param {Outcome['current']} current */
+  #show(current) {
+    this.current = current;
     for (const listener of new Set(this.#listeners)) if (this.#listeners.has(listener)) listener();
   }
 }

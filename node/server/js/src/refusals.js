@@ -5,8 +5,12 @@ import { MeshworkError } from './errors.js';
 import { LocalChange } from './local-changes.js';
 /** @import { Engine } from './engine.js' */
 
-/** Each refusal rewrites the list, so only the newest ones within these limits are stored. */
+/** Each refusal rewrites the list, so only the newest ones within these limits are stored. A notice counts the others. */
 const KEPT_REFUSALS_MAX = 100, KEPT_CHARACTERS_MAX = 1_000_000;
+
+const LIMITS = `only the newest ${KEPT_REFUSALS_MAX} refused writes survive a reload, up to ${KEPT_CHARACTERS_MAX} characters: retry or dismiss those in \`mesh.current.changes\`.`;
+/** The beginning of the name of the notice. */
+const NOTICE = 'dropped ';
 
 export class KeptRefusals {
   /** @type {Record<string, string>} The JSON of each write, the oldest first. The log has them in each snapshot, and after each change. */
@@ -29,19 +33,25 @@ export class KeptRefusals {
    */
   after(refused, handled, dismissed = this.engine.facts.dismissed ?? []) {
     const gone = handled.flatMap(change => this.#ids.get(change) ?? []);
-    const added = refused.filter(([{ content }]) => content.ops || content.paths).map(([change, { code, message, answer }]) => {
+    const added = refused.filter(([{ content }]) => content.ops || content.paths || content.chunk).map(([change, { code, message, answer }]) => {
       const [name, { key, id, content }] = [randomId(), change];
       this.#ids.set(change, name);
       return /** @type {const} */ ([name, toJson({ key, id, content, code, message, answer })]);
     });
     if (!gone.length && !added.length) return undefined;
+
     const all = [...Object.entries(this.stored).filter(([name]) => !gone.includes(name)), ...added];
+    const writes = all.filter(([name]) => !name.startsWith(NOTICE));
     let room = KEPT_CHARACTERS_MAX;
-    const newest = all.slice(-KEPT_REFUSALS_MAX).reverse().filter(([, { length }]) => length <= KEPT_CHARACTERS_MAX && (room -= length) >= 0).reverse();
-    const isOver = newest.length < all.length;
-    if (isOver && !this.#hasWarned) console.warn(`Meshwork: only the newest ${KEPT_REFUSALS_MAX} refused writes survive a reload, up to ${KEPT_CHARACTERS_MAX} characters: retry or dismiss those in \`mesh.current.changes\`.`);
-    this.#hasWarned = isOver;
-    return { refusals: Object.fromEntries(newest), dismissed: [...dismissed, ...gone].slice(-256) };
+    const newest = writes.slice(-KEPT_REFUSALS_MAX).reverse().filter(([, { length }]) => length <= KEPT_CHARACTERS_MAX && (room -= length) >= 0).reverse();
+
+    const notices = all.filter(([name]) => name.startsWith(NOTICE));
+    const dropped = writes.filter(write => !newest.includes(write));
+    if (dropped.length && !this.#hasWarned) console.warn(`Meshwork: ${LIMITS}`);
+    this.#hasWarned = dropped.length > 0;
+
+    const kept = [...dropped.length ? [noticeOf(dropped, notices[0]?.[1])] : notices, ...newest];
+    return { refusals: Object.fromEntries(kept), dismissed: [...dismissed, ...gone].slice(-256) };
   }
 
   /**
@@ -58,7 +68,11 @@ export class KeptRefusals {
     if (this.#published === this.stored) return;
     const { unstored, touched } = this.engine.changes;
     const known = new Set([...unstored].map(change => this.#ids.get(change)));
-    for (const change of unstored) if (this.withdrawal(change) && unstored.delete(change)) touched.add(textOf(change.key));
+    for (const change of unstored) {
+      const name = this.#ids.get(change) ?? '';
+      const isOver = this.withdrawal(change) || (name.startsWith(NOTICE) && !this.stored[name]);
+      if (isOver && unstored.delete(change)) touched.add(textOf(change.key));
+    }
     for (const [name, json] of Object.entries(this.#published = this.stored)) {
       if (known.has(name)) continue;
       const { key, id, content, code, message, answer } = fromJson(json);
@@ -69,4 +83,17 @@ export class KeptRefusals {
       touched.add(textOf(key));
     }
   }
+}
+
+/**
+ * Returns a refused change without content, which tells the application of the writes that do not survive a reload.
+ * @param {(readonly [string, string])[]} dropped
+ * @param {string | undefined} earlier The notice that it replaces.
+ * @returns {[string, string]}
+ */
+function noticeOf(dropped, earlier) {
+  const { key, id, answer } = fromJson(earlier ?? dropped[0]?.[1] ?? '{}');
+  const count = dropped.length + (earlier ? answer.count : 0);
+  const message = `The input of ${count} refused writes is not stored, because ${LIMITS}`;
+  return [NOTICE + randomId(), toJson({ key, id, content: { ops: [] }, code: 'refusals_dropped', message, answer: { count } })];
 }

@@ -39,7 +39,9 @@ import { Transactions } from './transaction.js';
  * @typedef {object} ReplicaState
  * @property {Connection | 'closed'} connection
  * @property {MeshworkError | undefined} [error] The reason why the replica is not online.
- * @property {boolean} upToDate Whether the replica is online, and has all changes that its node has reported.
+ * @property {boolean} caughtUp Whether the replica is online, and has all changes that its node has reported.
+ * @property {boolean} upToDate Whether the replica has caught up, and no change waits for room.
+ * @property {MeshworkError | undefined} [blocked] The reason why changes wait for room: `over_quota` or `disk_full`.
  * @property {boolean} hasSynced Whether the replica has ever had all keys. Before that, a missing key may exist.
  * @property {readonly LocalChange[]} changes The changes of all tabs that are stored or refused.
  * @property {{ prefix: Data, write: boolean }[]} grants The parts of `keep` that the token covers.
@@ -77,7 +79,7 @@ export class Replica extends Store {
    * @param {{ name: string, user: string, folder: string | undefined, fileCacheBytes: number | undefined }} place
    */
   constructor(remote, transport, urls, { name, user, ...place }) {
-    super({ connection: 'connecting', upToDate: false, hasSynced: false, changes: [], grants: [], oversized: [], storage: 'evictable', evicted: false });
+    super({ connection: 'connecting', caughtUp: false, upToDate: false, hasSynced: false, changes: [], grants: [], oversized: [], storage: 'evictable', evicted: false });
     /** A client of the present node, for queries, strong keys and other prefixes. */
     this.remote = remote;
     /** The option `user` that opens this replica. */
@@ -249,10 +251,11 @@ export class Replica extends Store {
    * Names each mistake in the setup once, because a replica without access looks like an empty one.
    * @param {ReplicaState} state
    */
-  #warn({ error, upToDate, grants, changes }) {
-    const missing = upToDate ? this.#engine.facts.keep.filter(kept => !grants.some(({ prefix }) => textOf(prefix).startsWith(kept))) : [];
-    const problems = missing.map(kept => `the token has no grant for ${kept}, or its namespace is a strong one: create a token with --write ${kept}`);
+  #warn({ error, blocked, caughtUp, grants, changes }) {
+    const missing = caughtUp ? this.#engine.facts.keep.filter(kept => !grants.some(({ prefix }) => textOf(prefix).startsWith(kept))) : [];
+    const problems = missing.map(kept => `the token has no grant for ${kept}, or its namespace is a strong one: create a token with --write ${kept}, or take the prefix of a user from signIn.prefix()`);
     if (error && ['token', 'origin', 'over_quota'].includes(error.code)) problems.push(error.message);
+    if (blocked) problems.push(blocked.message);
     const last = changes.at(-1);
     if (last?.error?.code === 'not_granted') problems.push(`a change in ${textOf(last.key).replace(/\/.*/s, '/')} was refused: ${last.error.message}`);
     for (const problem of problems.filter(text => !this.#warned.has(text))) {
@@ -327,19 +330,22 @@ export class Replica extends Store {
   }
 
   /**
-   * Waits until all earlier changes are saved or refused, and the replica has those of its node.
+   * Waits until all earlier changes are saved, refused or blocked, and the replica has those of its node.
    * @param {{ signal?: AbortSignal }} [options]
    * @returns {Promise<void>}
    */
   async synced({ signal } = {}) {
-    await this.#transactions.thenStep(() => this.#engine.refresh());
+    await this.#transactions.thenStep(async () => {
+      await this.#engine.refresh();
+      this.#engine.changes.retryBlocked();
+    });
     const [earlier, { promise, resolve, reject }] = [this.current.changes, deferred()];
     const abort = () => reject(signal?.reason);
     signal?.throwIfAborted();
     signal?.addEventListener('abort', abort);
-    const unsubscribe = this.subscribe(({ connection, error, upToDate }) => {
+    const unsubscribe = this.subscribe(({ connection, error, caughtUp }) => {
       if (connection === 'closed') reject(error);
-      if (upToDate && earlier.every(({ state }) => state !== 'stored')) resolve(undefined);
+      if (caughtUp && earlier.every(change => change.state !== 'stored' || change.error)) resolve(undefined);
     });
     this.remote.reconnect();
     await promise.finally(() => {

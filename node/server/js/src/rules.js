@@ -21,7 +21,7 @@ const matcherOf = pattern => new RegExp(`^${pattern.replace(/[\\^$.+?()[\]{}|]/g
 export class CachedRules {
   /** The message of the node. The log has it in each snapshot, and in the entry of each change of it. */
   text = '';
-  /** @type {{ schemas: { pattern: string, matcher: RegExp, schema: unknown }[], user: string | null, admin: boolean, roles: { prefix: string, role: string }[] } | undefined} */
+  /** @type {{ schemas: { pattern: string, matcher: RegExp, schema: unknown, extended?: unknown }[], user: string | null, admin: boolean, roles: { prefix: string, role: string }[] } | undefined} */
   #parsed;
   /** @type {Map<string, MeshworkError>} */
   #reasons = new Map();
@@ -37,7 +37,11 @@ export class CachedRules {
   adopt(text = this.text) {
     if (text === this.text) return;
     [this.text, this.#parsed] = [text, text ? fromJson(text) : undefined];
-    for (const entry of this.#parsed?.schemas ?? []) entry.matcher = matcherOf(entry.pattern);
+    for (const entry of this.#parsed?.schemas ?? []) {
+      entry.matcher = matcherOf(entry.pattern);
+      // Replicas of 0.3.0 would misread a schema with newer keywords, so it has a field of its own.
+      entry.schema = entry.extended ?? entry.schema;
+    }
   }
 
   /** @param {{ key: Data, message: string }} misfit */
@@ -74,7 +78,7 @@ export class CachedRules {
       const misfits = (/** @type {unknown} */ one) => misfitsOfWrite(one, before, after && recordOf(after), writer);
       for (const { field, rule, need } of misfits(schema)) {
         // A new version of the application can start before the new schema has arrived.
-        const own = this.engine.state.current.upToDate || rule.startsWith('x-') ? undefined : [...this.declared].find(([prefix]) => key.startsWith(prefix));
+        const own = this.engine.state.current.caughtUp || rule.startsWith('x-') ? undefined : [...this.declared].find(([prefix]) => key.startsWith(prefix));
         if (own && misfits(own[1]).next().done) continue;
         // The rest of the record may not have arrived yet.
         if (!before && !this.engine.facts.hasSynced && /^(required|x-)/.test(rule)) continue;

@@ -3,7 +3,7 @@
 import { isRecord } from './core.js';
 import { fromJson, toJson } from './data.js';
 import { canonicalJson, isSameJson, ownField } from './paths.js';
-import { hasJsonType } from './schema.js';
+import { hasJsonType, partsOfSchema, tupleOf } from './schema.js';
 /** @import { Collection } from './collection.js' */
 
 /**
@@ -70,7 +70,9 @@ import { hasJsonType } from './schema.js';
 /** The rules for one place of a record. The stored names never change, so all versions edit the same fields. */
 export class Shape {
   /** @type {Map<string, Shape>} The inner fields, by their stored names. */
-  #fields = new Map();
+  #learnedFields = new Map();
+  /** @type {[properties: object, root: object, above: unknown[]][]} */
+  #fieldSchemas = [];
   /** @type {Map<string, string>} */
   #storedNames = new Map();
   /** @type {Map<string, string>} */
@@ -79,15 +81,19 @@ export class Shape {
   #fallback;
   /** Whether other fields belong to other versions of the application. */
   #isClosed = false;
+  /** Whether the application has a `Date` in place of the stored text. */
+  #isDate = false;
   /** @type {Shape | undefined} The entries of a map. */
   #others;
   /** @type {Shape | undefined} */
   #learnedItems;
   /** @type {[schema: object, root: object][]} */
   #itemSchemas = [];
+  /** @type {Shape[]} The first elements of a tuple. */
+  #firstItems = [];
   /** @type {string[]} */
   #required = [];
-  /** @type {object | undefined} The JSON Schema of the whole record. */
+  /** @type {{ hasZodDates?: boolean } | undefined} The JSON Schema of the whole record. */
   schema;
 
   /** @param {CollectionOptions & { schema?: any }} options */
@@ -125,6 +131,16 @@ export class Shape {
     return this.#learnedItems;
   }
 
+  /** The inner fields. Their schemas are read on demand, because they can be recursive. */
+  get #fields() {
+    for (const [properties, root, above] of this.#fieldSchemas.splice(0)) {
+      for (const [name, inner] of Object.entries(properties)) {
+        this.#field(name).#learn(inner, root, [], above);
+      }
+    }
+    return this.#learnedFields;
+  }
+
   /** @param {string} stored */
   #field(stored) {
     const field = this.#fields.get(stored) ?? new Shape();
@@ -132,24 +148,43 @@ export class Shape {
     return field;
   }
 
-  /** @type {(schema: any, root: any, outer: unknown[]) => void} */
-  #learn(schema, root, outer) {
+  /**
+   * `outer` has the schemas that this call is within, and `above` those of the enclosing objects.
+   * @type {(schema: any, root: any, outer: unknown[], above?: unknown[]) => void}
+   */
+  #learn(schema, root, outer, above = []) {
     if (!isRecord(schema) || outer.includes(schema)) return;
     const within = [...outer, schema];
-    for (const one of [schema.$ref?.split('/').slice(1).reduce(ownField, root), schema.anyOf, schema.oneOf, schema.allOf].flat()) this.#learn(one, root, within);
-    for (const [name, inner] of Object.entries(schema.properties ?? {})) this.#field(name).#learn(inner, root, within);
-    const others = Object.values(schema.patternProperties ?? {})[0] ?? schema.additionalProperties ?? {};
-    if (Object.keys(others).length) (this.#others ??= new Shape()).#learn(others, root, within);
+    const parts = [partsOfSchema(schema, root), schema.anyOf, schema.oneOf].flat();
+    for (const part of parts) this.#learn(part, root, within, above);
+
+    const { properties, patternProperties = {}, additionalProperties = {} } = schema;
+    if (properties) this.#fieldSchemas.push([properties, root, [...above, ...within]]);
+    const others = Object.values(patternProperties)[0] ?? additionalProperties;
+    if (Object.keys(others).length) {
+      (this.#others ??= new Shape()).#learn(others, root, within, above);
+    }
+
     if (isRecord(schema.items)) this.#itemSchemas.push([schema.items, root]);
-    this.#isClosed ||= Boolean(schema.properties);
+    for (const [at, item] of tupleOf(schema).first.entries()) {
+      (this.#firstItems[at] ??= new Shape()).#learn(item, root, within, above);
+    }
+
+    this.#isClosed ||= Boolean(properties);
+    this.#isDate ||= Boolean(schema.zodDate);
     this.#required.push(...schema.required ?? []);
-    if (schema.default !== undefined && (!schema.type || hasJsonType(schema.default, schema.type))) this.#setDefault(root.zodDefaults?.[schema.zodDefault]?.defaultValue ?? schema.default);
+
+    // An object that is the default of its own field would never end.
+    const isEndless = isRecord(schema.default) && above.includes(schema);
+    if (schema.default === undefined || isEndless) return;
+    if (schema.type && !hasJsonType(schema.default, schema.type)) return;
+    this.#setDefault(root.zodDefaults?.[schema.zodDefault]?.defaultValue ?? schema.default);
   }
 
   /** @param {any} value */
   #setDefault(value) {
     // An entry that a user has removed from a map must not return.
-    const hasFields = isRecord(value) && !this.#others;
+    const hasFields = isRecord(value) && !(value instanceof Date) && !this.#others;
     this.#fallback = toJson(hasFields ? {} : value);
     if (hasFields) for (const name of Object.keys(value)) this.#field(name).#setDefault(value[name]);
   }
@@ -175,7 +210,8 @@ export class Shape {
 
   /** @type {(value: any, change: (name: string, inner: any, field: Shape) => [string, unknown] | false) => any} */
   #map(value, change) {
-    if (!(this.#fields.size || this.#others) || !isRecord(value)) return value;
+    if (!isRecord(value) || value instanceof Date) return value;
+    if (!this.#fields.size && !this.#others) return value;
     return Object.fromEntries(Object.entries(value).map(([name, inner]) => change(name, inner, this.#fields.get(name) ?? this.#others ?? ANY_SHAPE)).filter(entry => entry !== false));
   }
 
@@ -189,11 +225,36 @@ export class Shape {
     return this.#map(stored, (name, inner, field) => !this.#isShadowed(name) && [this.#shownNames.get(name) ?? name, field.shown(inner)]);
   }
 
+  /**
+   * Turns the texts of dates into the `Date` that the type of a Zod schema promises.
+   * @type {(stored: any) => any}
+   */
+  #withDates(stored) {
+    if (this.#isDate && typeof stored === 'string' && /^([+-]\d\d)?\d{4}-/.test(stored)) {
+      return Number.isNaN(Date.parse(stored)) ? stored : new Date(stored);
+    }
+
+    if (!Array.isArray(stored)) {
+      return this.#map(stored, (name, inner, field) => [name, field.#withDates(inner)]);
+    }
+    const shapeAt = (/** @type {number} */ at) => this.#firstItems[at] ?? this.#items ?? ANY_SHAPE;
+    return stored.map((item, at) => shapeAt(at).#withDates(item));
+  }
+
+  /**
+   * Returns a stored record as the application reads it.
+   * @type {(stored: object) => Record<string, any>}
+   */
+  read(stored) {
+    const record = this.withDefaults(stored);
+    return this.shown(this.schema?.hasZodDates ? this.#withDates(record) : record);
+  }
+
   /** @type {(stored: any) => any} */
   withDefaults(stored) {
     const value = stored === undefined && this.#fallback ? fromJson(this.#fallback) : stored;
     if (Array.isArray(value)) return value.map(item => (this.#items ?? ANY_SHAPE).withDefaults(item));
-    if (!(this.#fields.size || this.#others) || !isRecord(value)) return value;
+    if (!isRecord(value) || !(this.#fields.size || this.#others)) return value;
     const missing = [...this.#fields].filter(([name, field]) => field.#fallback && !Object.hasOwn(value, name));
     const all = { ...value, ...Object.fromEntries(missing.map(([name]) => [name, undefined])) };
     return this.#map(all, (name, inner, field) => [name, field.withDefaults(inner)]);
@@ -308,10 +369,17 @@ function jsonSchemaOf(schema) {
   if (vendor !== 'zod' || !converter) return converter?.input({ target }) ?? schema;
   if (!zodConversions.has(schema)) {
     const zodDefaults = /** @type {object[]} */ ([]);
+    let hasZodDates = false;
     const override = (/** @type {any} */ { zodSchema: { def }, jsonSchema }) => {
       if ('defaultValue' in def) jsonSchema.zodDefault = zodDefaults.push(def) - 1;
+      if (def.type !== 'date') return;
+      Object.assign(jsonSchema, { type: 'string', zodDate: true });
+      hasZodDates = true;
     };
-    zodConversions.set(schema, { ...converter.input({ target, libraryOptions: { override } }), zodDefaults });
+
+    // By default, Zod throws for each type that JSON Schema lacks.
+    const json = converter.input({ target, libraryOptions: { override, unrepresentable: 'any' } });
+    zodConversions.set(schema, { ...json, zodDefaults, hasZodDates });
   }
   return zodConversions.get(schema);
 }

@@ -3,6 +3,7 @@
 import { base64, claimsOf, jsonOr, randomId, toJson } from './data.js';
 import { browserApi } from './engine.js';
 import { MeshworkError } from './errors.js';
+import { exemptFromProxies } from './store.js';
 import { SILENCE_MS } from './transport.js';
 
 /**
@@ -96,6 +97,18 @@ export class SignIn {
    */
   get user() {
     return this.#load('tokens')?.user;
+  }
+
+  /**
+   * Returns the keys that a grant such as `write users/{sub}/` gives the user, also offline. The
+   * claims are those of the node's token, which can differ from those in `user`.
+   * @param {string} pattern
+   * @returns {string}
+   */
+  prefix(pattern) {
+    const held = this.#load('tokens');
+    if (!held) throw new MeshworkError('sign_in', 'No user is signed in.');
+    return userPrefix(pattern, held.token);
   }
 
   /**
@@ -323,6 +336,52 @@ export class SignIn {
     if (value) this.#storage.setItem(name, toJson(value));
     else this.#storage.removeItem(name);
   }
+}
+
+exemptFromProxies(SignIn);
+
+/**
+ * Fills the claims of a JWT into a pattern, as a node does for its grants. For the subject
+ * `auth0|17`, the pattern `users/{sub}/` gives `users/auth0%7C17/`.
+ * @param {string} pattern
+ * @param {string} token
+ * @returns {string}
+ */
+export function userPrefix(pattern, token) {
+  if (typeof pattern !== 'string' || !/\{[^{}]+\}/.test(pattern)) {
+    throw new TypeError('A pattern names a claim in braces, such as "users/{sub}/".');
+  }
+  const claims = typeof token === 'string' ? claimsOf(token) : undefined;
+  if (!claims) throw new MeshworkError('sign_in', 'The token is not a JWT, so it names no user.');
+
+  return pattern.replace(/\{([^{}]+)\}/g, (_braces, name) => {
+    // A node grants a prefix for each element of a list, so only a single element is unambiguous.
+    const values = [claimAt(claims, name)].flat().filter(isClaimForKeys);
+    if (values.length === 1) return encodeURIComponent(String(values[0]));
+
+    const found = values.length ? 'several values' : 'no text or number';
+    throw new MeshworkError('sign_in', `The token has ${found} in the claim \`${name}\`.`);
+  });
+}
+
+/** @param {unknown} value */
+const isClaimForKeys = value =>
+  value !== '' && ['string', 'number', 'bigint'].includes(typeof value);
+
+/**
+ * Finds a claim by its name, or by its path, such as `org.id`.
+ * @type {(claims: any, name: string) => unknown}
+ */
+function claimAt(claims, name) {
+  if (typeof claims !== 'object' || claims === null || Array.isArray(claims)) return undefined;
+  if (Object.hasOwn(claims, name)) return claims[name];
+
+  // The name of a claim can be a URL, which has dots of its own.
+  for (const { index } of name.matchAll(/\./g)) {
+    const found = claimAt(claims[name.slice(0, index)], name.slice(index + 1));
+    if (found !== undefined) return found;
+  }
+  return undefined;
 }
 
 /** @param {URL} url */

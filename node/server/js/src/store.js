@@ -15,6 +15,18 @@ export function notify(listener, value) {
 }
 
 /**
+ * Keeps Vue from wrapping the instances of some classes in proxies, through which their methods
+ * could not reach private fields. `markRaw` sets the same flag on single objects. Svelte wraps no
+ * instances of classes.
+ * @param {{ prototype: object }[]} classes
+ */
+export function exemptFromProxies(...classes) {
+  // `markRaw` defines the flag again on an instance, and older versions of Vue assign it.
+  const flag = { value: true, writable: true, configurable: true };
+  for (const { prototype } of classes) Object.defineProperty(prototype, '__v_skip', flag);
+}
+
+/**
  * A value that changes. Each change replaces `current`, as React, Svelte and Vue expect of a store.
  * @template T
  */

@@ -19,9 +19,10 @@ export const STABLE_MS = 5_000;
 /**
  * Parses server-sent events, and yields those of each piece of text together. `EventSource` cannot
  * send a token in a header.
+ * @internal
  * @param {AsyncIterable<string>} texts
  */
-async function* serverEvents(texts) {
+export async function* serverEvents(texts) {
   /** @type {ServerEvent} */
   let fields = {};
   let [rest, endedWithReturn] = ['', false];

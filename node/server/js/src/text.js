@@ -21,6 +21,9 @@ const [PIECE_UNITS, UNIT_BYTES] = [8_000, 12];
 /** The bytes up to which a long edit may fill a key. The rest is left for metadata and for typing. */
 const TEXT_BYTES_MAX = 30 << 20;
 
+/** The pause that ends a passage of typing. */
+const PASSAGE_PAUSE_MS = 3_000;
+
 /** A text that merges by character. Positions count UTF-16 code units, as those of strings do. */
 export class SharedText {
   #engine;
@@ -45,6 +48,17 @@ export class SharedText {
   #turn = deferred();
   /** @type {Map<LocalChange, Uint8Array>} The commits that are being stored. */
   #storing = new Map();
+  /** @type {LocalChange | undefined} The latest change with a commit. It is refused with any earlier one. */
+  #latest;
+  #typedAt = -Infinity;
+  /**
+   * Takes the rest of a passage whose beginning was refused. Letters that were each taken back at once
+   * would all be inserted at one position, in no order.
+   * @type {LocalChange | undefined}
+   */
+  #passage;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #passageEnd;
   /** Whether the editor has to read the whole document again. */
   #isSpoiled = true;
   /** @type {MeshworkError | undefined} The reason why the text can be neither read nor edited. */
@@ -218,6 +232,7 @@ export class SharedText {
       this.error ??= new MeshworkError('closed', 'The text is closed: call `text(key)` again.');
       this.#show(this.#selections());
     };
+    this.#endPassage();
     this.#engine.lists.delete(this);
     this.ready.then(end, end);
   }
@@ -264,7 +279,9 @@ export class SharedText {
    */
   #write(edit) {
     if (this.error) throw this.error;
-    const change = this.#waiting ??= this.#queue();
+    // The handler of a controlled input runs within its event.
+    if (globalThis.event?.type.endsWith('input') || globalThis.event?.type === 'compositionend') this.#typedAt = performance.now();
+    const change = this.#passage ?? (this.#waiting ??= this.#queue());
     if (this.#editor) edit(this.#editor);
     else this.#early.push(edit);
     return change;
@@ -334,13 +351,17 @@ export class SharedText {
     let left = 0;
     const fill = async () => {
       if (!part) left = await this.#endEdits();
-      else if (part.state === 'refused') this.#refuse(this.#commits.splice(0, left), last, part.error);
+      const error = part?.state === 'refused' ? part.error : this.#passage && earlierRefused();
+      if (error) {
+        this.#refuse(this.#commits.splice(0, left), last, error);
+        throw error;
+      }
       const commit = left && this.#commits.shift();
       if (!commit) return undefined;
       left -= 1;
       part = left ? new LocalChange(this.#engine, this.key, {}) : last;
       part.content = (!this.error && this.#editor?.call('pack', {}, [commit]).answer) || { chunk: dataOf(commit) };
-      this.#storing.set(part, commit);
+      this.#storing.set(this.#latest = part, commit);
       return { change: part };
     };
     return this.#engine.write(last, { fill });
@@ -348,18 +369,41 @@ export class SharedText {
 
   /**
    * Refuses the commits behind a refused one together, because each refusal makes the editor read the whole document.
-   * @type {(commits: Uint8Array[], last: LocalChange, error: MeshworkError | undefined) => never}
+   * @type {(commits: Uint8Array[], last: LocalChange, error: MeshworkError) => void}
    */
   #refuse(commits, last, error) {
-    for (const commit of commits) {
+    const changes = commits.map(commit => {
       const change = commit === commits.at(-1) ? last : new LocalChange(this.#engine, this.key, {});
       change.content = { chunk: dataOf(commit) };
-      this.#engine.changes.unstored.add(change);
       if (change !== last) change.advance('refused', error);
-    }
-    this.#engine.changes.touched.add(textOf(this.key));
+      return change;
+    });
+    this.#engine.writes.keepRefused(changes, error);
     this.#isSpoiled = true;
-    throw error;
+  }
+
+  /** Keeps refused edits on the screen while their author continues to type. Returns whether it does. */
+  #continuesPassage() {
+    const [latest, leftMs] = [this.#latest, this.#typedAt + PASSAGE_PAUSE_MS - performance.now()];
+    // The core takes an edit back before its change shows this.
+    const isRefused = () => latest?.state === 'refused' || (latest?.number && this.#engine.core.call('is_refused', { number: latest.number }).answer);
+    if (leftMs <= 0 || !(this.#passage || isRefused())) return false;
+
+    this.#passage ??= new LocalChange(this.#engine, this.key, {});
+    clearTimeout(this.#passageEnd);
+    this.#passageEnd = setTimeout(() => this.announce(), leftMs + 1);
+    return true;
+  }
+
+  #endPassage() {
+    const passage = this.#passage;
+    if (!passage) return;
+    clearTimeout(this.#passageEnd);
+    [this.#passage, this.#latest, this.#isSpoiled] = [undefined, undefined, true];
+
+    this.#commit();
+    passage.advance('refused', earlierRefused());
+    this.#refuse(this.#commits.splice(0), passage, earlierRefused());
   }
 
   /** Commits the edits of the waiting change, and returns the number of their commits. */
@@ -388,10 +432,15 @@ export class SharedText {
   announce() {
     const engine = this.#engine;
     if (engine.ended) {
+      this.#endPassage();
       [this.error, this.#text] = [engine.ended, engine.isHidden ? '' : this.#text];
       return this.#show(this.#selections());
     }
     if (!this.#editor || this.error?.code === 'closed' || this.#isComposing) return;
+    if (this.#continuesPassage()) return;
+    this.#endPassage();
+    if (this.#latest?.state === 'refused') this.#latest = undefined;
+
     for (const change of this.#storing.keys()) {
       this.#isSpoiled ||= change.state === 'refused';
       if (change.state !== 'pending') this.#storing.delete(change);
@@ -440,6 +489,8 @@ export class SharedText {
     if (!this.#editor || !this.#early.length) this.#store.update({});
   }
 }
+
+const earlierRefused = () => new MeshworkError('earlier_refused', 'The edit continues a refused one.');
 
 /** @param {string} text */
 function checkText(text) {

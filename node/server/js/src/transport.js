@@ -22,8 +22,9 @@ const PROLONGED_MS = 600_000;
 
 /**
  * @internal
- * @typedef {RequestOptions & { sending?: (token: string) => void, leftUnread?: boolean, probes?: boolean }} SendOptions
- * With `probes`, a request waits for its answer while the node answers other requests.
+ * @typedef {RequestOptions & { sending?: (token: string) => void, leftUnread?: boolean, probes?: boolean, goesOn?: () => Promise<boolean> }} SendOptions
+ * With `probes`, a request waits for its answer while the node answers other requests, or else
+ * while `goesOn` says so.
  */
 
 /** @param {string | URL} url */
@@ -219,11 +220,12 @@ export class Transport {
     const control = new AbortController();
     const abort = () => control.abort();
     const probesUntil = performance.now() + PROLONGED_MS + 2 * (Object(body).length ?? Object(body).size ?? 0);
+    const { goesOn = () => this.#isAlive(token) } = options;
     /** @type {<R>(step: Promise<R>, mayProbe?: boolean) => Promise<R>} */
     const inTime = async (step, mayProbe) => {
       let timer = silenceMs < 2 ** 31 ? setTimeout(abort, silenceMs) : undefined;
       const probing = timer && mayProbe ? setInterval(async () => {
-        if (performance.now() > probesUntil || !await this.#isAlive(token) || !timer) return;
+        if (performance.now() > probesUntil || !await goesOn() || !timer) return;
         clearTimeout(timer);
         timer = setTimeout(abort, silenceMs);
       }, silenceMs / 4) : undefined;

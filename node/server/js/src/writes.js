@@ -1,6 +1,6 @@
 // Takes the writes of one tab from their call to the log.
 
-import { textOf } from './data.js';
+import { dataOf, textOf } from './data.js';
 import { MeshworkError, asFailure } from './errors.js';
 import { LocalChange } from './local-changes.js';
 import { writesRegister } from './pending.js';
@@ -82,15 +82,18 @@ export class WriteQueue {
     let answers = [];
     await engine.commit(() => {
       this.#checkStorage();
-      const request = (/** @type {QueuedWrite} */ { change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...engine.pending.request(change) });
+      const request = (/** @type {QueuedWrite} */ { change, replaces }) => ({ key: change.key, replaces: replaces?.number || undefined, ...engine.pending.request(change), origin: change.content.origin });
       const { changes, answer, bytes } = (together ? stageTransaction : stageSingly)(engine, writes, request);
       answers = answer;
       const { records, facts } = this.#dismissing(changes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []));
       if (together) facts.transaction = answer[0];
       if (together || writes.some(({ change }) => change.content.chunk)) facts.isFenced = true;
       if (engine.files) facts.files = engine.files.after(changes.filter((_, at) => !answer[at].code), together ? answer : undefined);
-      const kept = engine.refusals.after(
-        writes.flatMap(({ change, replaces }, at) => answer[at].code && !replaces ? [[change, answer[at]]] : []),
+
+      /** @type {[LocalChange, MeshworkError][]} */
+      const refused = writes.flatMap(({ change, replaces }, at) => answer[at].code && !replaces ? [[change, answer[at]]] : []);
+      for (const [change] of refused) this.#noteOrigin(change);
+      const kept = engine.refusals.after(refused,
         writes.flatMap(({ replaces }, at) => replaces && !answer[at].code ? replaces : []), facts.dismissed);
       if (!bytes.length) return kept && { records: [], facts: { ...engine.facts, ...kept } };
       return { records: [bytes, ...records], facts: { ...facts, ...kept, written: Math.max(...answer.filter(Number)) } };
@@ -112,6 +115,39 @@ export class WriteQueue {
     }
     engine.publish(stored);
     engine.syncSoon();
+  }
+
+  /**
+   * Keeps the state on which a refused write was made, so that its retry replaces no later value.
+   * @param {LocalChange} change
+   */
+  #noteOrigin({ key, content }) {
+    try {
+      const { bytes } = this.engine.core.call('origin', { change: { key, ...content } });
+      if (bytes.length) content.origin = dataOf(bytes);
+    } catch (error) {
+      // The core cannot read the operations, so it will refuse their retry, too.
+      if (!(error instanceof MeshworkError)) throw error;
+    }
+  }
+
+  /**
+   * Keeps changes for the application that were refused before their turn.
+   * @type {(changes: LocalChange[], error: MeshworkError) => void}
+   */
+  keepRefused(changes, error) {
+    const { engine } = this;
+    for (const change of changes) {
+      engine.changes.unstored.add(change);
+      engine.changes.touched.add(textOf(change.key));
+    }
+
+    // If the storage fails, the changes stay in this tab.
+    engine.step(() => engine.commit(() => {
+      const listed = changes.filter(change => engine.changes.unstored.has(change));
+      const kept = engine.refusals.after(listed.map(change => [change, error]), []);
+      return kept && { records: [], facts: { ...engine.facts, ...kept } };
+    }).finally(() => engine.publish())).catch(() => {});
   }
 
   #checkStorage() {

@@ -24,7 +24,7 @@ export function scratch() {
 export async function serve(test, folder, texts = {}) {
   const server = createServer(({ url }, response) => {
     if (site.isCut) return response.destroy();
-    const file = join(folder, new URL(url, site.url).pathname.replace(/\/$/, '/index.html'));
+    const file = join(folder, decodeURI(new URL(url, site.url).pathname).replace(/\/$/, '/index.html'));
     const body = url === '/blank' ? '<!doctype html>' : texts[url] ?? (existsSync(file) && readFileSync(file));
     response.writeHead(body ? 200 : 404, { 'Content-Type': TYPES[extname(file)] ?? 'text/html' }).end(body || '');
   }).listen(0, '127.0.0.1');

@@ -241,3 +241,15 @@ test('tabs send the file of a killed tab, and a full quota evicts only the cache
     return !(await new (await import('/src/blobs.js')).DatabaseBlobs(indexedDB, name, await import('/src/log.js')).list()).length;
   }));
 });
+
+test('an upload on a stuck connection is repeated, while other connections answer', { timeout: 90_000 }, async t => {
+  const mesh = await open(t, 'stuck/');
+  let attempts = 0;
+  t.mock.method(globalThis, 'fetch', (url, request) => {
+    if (request.method !== 'PUT' || (attempts += 1) > 1) return realFetch(url, request);
+    return new Promise((_, reject) => request.signal.addEventListener('abort', reject));
+  });
+
+  await mesh.putFile('stuck/photo', new Blob([randomBytes(300_000)])).saved;
+  assert.equal(attempts, 2);
+});

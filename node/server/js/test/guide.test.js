@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { Meshwork, SignIn } from '../meshwork.js';
+import { Meshwork, SignIn, userPrefix } from '../meshwork.js';
 import { LIMIT, MemoryStorage, TestNode, until } from './node.js';
 
 const GUIDE = readFileSync(new URL('../../../../docs/javascript.md', import.meta.url), 'utf8');
@@ -137,6 +137,20 @@ example('new SignIn(', async (t, run) => {
   browser.isOffline = true;
   browser.alter({ expiresAt: 0 });
   assert.deepEqual([await run(scope, 'signIn.user.sub'), started.length], ['ann', 2]);
+});
+
+example('userPrefix(', async (_t, run) => {
+  const issuer = 'https://accounts.example';
+  // As at Okta, the access token has another subject than the ID token.
+  const provider = mockProvider(issuer, { access: () => ({ sub: 'auth0|17', org: { id: 7 } }) });
+  const signIn = new SignIn({ issuer, clientId: 'todo', redirectUri: PAGE, fetch: provider.fetch });
+  assert.throws(() => signIn.prefix('users/{sub}/'), { code: 'sign_in' });
+
+  await signIn.finish(provider.visit(await signIn.begin()));
+  const jwt = await signIn.token();
+  await run({ signIn, userPrefix, jwt });
+  assert.equal(signIn.prefix('users/{sub}/'), 'users/auth0%7C17/');
+  assert.equal(userPrefix('teams/{org.id}/{sub}/', jwt), 'teams/7/auth0%7C17/');
 });
 
 test('an expired sign-in without a refresh token lasts until the provider is reachable', LIMIT, async t => {

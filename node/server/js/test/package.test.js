@@ -70,5 +70,5 @@ test('the package works in Node.js, on a server, in a plain page, and in Vite wi
     .reduce((sum, name) => sum + gzipSync(readFileSync(join(assets, name))).length, 0));
   t.diagnostic(`${bytes} bytes with gzip, and ${textBytes} more for texts`);
   assert.ok(textBytes <= 150_000, `the editor has grown to ${textBytes} bytes`);
-  assert.ok(bytes <= 270_000, `the client has grown to ${bytes} bytes`);
+  assert.ok(bytes <= 300_000, `the client has grown to ${bytes} bytes`);
 });

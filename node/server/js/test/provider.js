@@ -7,7 +7,7 @@ import { createRequire } from 'node:module';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 
-export async function startProvider(t, clientId, page) {
+export async function startProvider(t, clientId, page, settings = {}) {
   const { Provider } = await import(pathToFileURL(createRequire(join(resolve(process.env.MESHWORK_SIGN_IN_MODULES), 'from-here.js')).resolve('oidc-provider')));
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -15,6 +15,7 @@ export async function startProvider(t, clientId, page) {
   const issuer = `http://127.0.0.1:${server.address().port}`;
   const key = generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({ format: 'jwk' });
   const provider = new Provider(issuer, {
+    ...settings,
     clients: [{
       client_id: clientId,
       token_endpoint_auth_method: 'none',

@@ -2,17 +2,30 @@
 
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { Meshwork, fromJson } from '../meshwork.js';
 import { misfitsOfWrite } from '../src/schema.js';
+import { Shape } from '../src/shape.js';
 import { scratch } from './chromium.js';
 import { LIMIT, TestNode, cable, until } from './node.js';
 
 const ANN = { user: 'ann', admin: false, roles: ['writer'] };
 const SUITE = `${process.env.MESHWORK_DATA}/json-schema`;
+const MODULES = process.env.MESHWORK_TYPES_MODULES;
+const CASES = new URL('../../../../crdt/schema/tests/schemas/', import.meta.url);
+
+const casesIn = name => readFileSync(new URL(name, CASES), 'utf8');
+
+function verdict(schema, f) {
+  const [misfit] = misfitsOfWrite(schema, undefined, { f }, ANN);
+  return misfit ? `${misfit.field} ${misfit.rule}` : null;
+}
+
+const nested = (levels, leaf, wrap) => levels ? wrap(nested(levels - 1, leaf, wrap)) : leaf;
 
 test('a replica names the same fields and rules as a member', () => {
-  const { schema, writes } = JSON.parse(readFileSync(new URL('../../../../crdt/schema/tests/schemas/cases.json', import.meta.url)));
+  const { schema, writes } = JSON.parse(casesIn('cases.json'));
   for (const [before, after, expected] of [...writes, [{}, { word: `${'a'.repeat(60)}!` }, null]]) {
     const [misfit = null] = misfitsOfWrite(schema, before ?? undefined, after, ANN);
     assert.equal(misfit && `${misfit.field} ${misfit.rule}`, expected, JSON.stringify(after));
@@ -22,11 +35,112 @@ test('a replica names the same fields and rules as a member', () => {
 test('the keywords agree with the JSON Schema Test Suite', { skip: !existsSync(SUITE) && 'MESHWORK_DATA has no json-schema' }, () => {
   const groups = readdirSync(SUITE).filter(name => name.endsWith('.json')).flatMap(name => fromJson(readFileSync(`${SUITE}/${name}`, 'utf8')));
   assert.ok(groups.length > 100);
-  for (const { schema, tests } of groups.filter(it => !it.schema.patternProperties && !it.schema.dependentSchemas)) {
+  for (const { schema, tests } of groups) {
     for (const { data, valid, description } of tests) {
       assert.equal(misfitsOfWrite({ $defs: schema.$defs, properties: { data: schema } }, undefined, { data }, ANN).next().done, valid, description);
     }
   }
+});
+
+test('each keyword names the same rule as on a member', () => {
+  for (const { schema, values } of JSON.parse(casesIn('keywords.json'))) {
+    for (const [value, expected] of values) {
+      const said = verdict({ properties: { f: schema } }, value);
+      assert.equal(said, expected, JSON.stringify([schema, value]));
+    }
+  }
+});
+
+test('the field types of real libraries have the same verdicts as on a member', () => {
+  for (const line of casesIn('libraries.jsonl').trim().split('\n')) {
+    const { type, schema, valid, invalid, breakable } = JSON.parse(line);
+    const shape = Shape.of({ schema });
+    for (const f of valid) {
+      assert.equal(verdict(schema, f), null, `${type} ${JSON.stringify(f)}`);
+      assert.equal(verdict(schema, shape.read({ f }).f), null, type);
+    }
+
+    // A replica leaves formats and slow or foreign patterns to its node.
+    if (breakable || /"format"|"pattern"/.test(line)) continue;
+    for (const f of invalid) assert.ok(verdict(schema, f), `${type} ${JSON.stringify(f)}`);
+  }
+});
+
+test('a recursive schema takes bounded time and stack', () => {
+  const children = { $ref: '#/properties/f' };
+  const oneOf = [...Array(10).keys()].map(n => ({ properties: { children, kind: { const: n } } }));
+  const union = { properties: { f: { items: { oneOf } } } };
+  const tree = kind => nested(45, [{ kind }], inner => [{ children: inner, kind: 9 }]);
+  assert.deepEqual([verdict(union, tree(3)), verdict(union, tree(10))], [null, 'f.0 oneOf']);
+
+  const lists = { properties: { f: { items: children } } };
+  assert.equal(verdict(lists, nested(99, [], inner => [inner])), null);
+  assert.match(verdict(lists, nested(100, [], inner => [inner])), /\$ref$/);
+
+  const doubling = { properties: { f: { allOf: [{ items: children }, { items: children }] } } };
+  assert.equal(verdict(doubling, nested(90, [], inner => [inner])), null);
+});
+
+test('models that all refer to each other have their defaults at each level', () => {
+  const names = [...Array(30).keys()].map(n => `m${n}`);
+  const links = Object.fromEntries(names.map(name => [name, { $ref: `#/$defs/${name}` }]));
+  const model = () => ({ type: 'object', properties: { ...links, n: { default: 1 } } });
+  const $defs = Object.fromEntries(names.map(name => [name, model()]));
+  const schema = { properties: { f: links.m0 }, $defs };
+
+  assert.equal(verdict(schema, { m7: { m7: 1 } }), 'f.m7.m7 type');
+  const read = Shape.of({ schema }).read({ f: { m0: { m0: {} } } });
+  assert.deepEqual(read, { f: { n: 1, m0: { n: 1, m0: { n: 1 } } } });
+
+  const endless = { properties: { next: { $ref: '#', default: { n: 1 } } } };
+  assert.deepEqual(Shape.of({ schema: endless }).read({}), { next: { n: 1 } });
+});
+
+const WITH_ZOD = { ...LIMIT, skip: !MODULES && 'MESHWORK_TYPES_MODULES is not set' };
+
+test('a date of Zod is stored as text, and read as a date', WITH_ZOD, async t => {
+  const { z } = createRequire(`${MODULES}/`)('zod');
+  const node = await TestNode.start();
+  t.after(() => node.stop());
+  const folder = `${scratch()}/replica`;
+  const mesh = await Meshwork.open({ url: node.url, token: node.token, keep: ['work/'], folder });
+  t.after(() => mesh.close());
+
+  const at = new Date('2027-01-03T10:00:00Z');
+  const schema = z.object({
+    at: z.date(),
+    created: z.date().default(() => at),
+    visits: z.array(z.object({ at: z.coerce.date().nullable() })),
+    span: z.tuple([z.date(), z.string()]),
+  });
+  const jobs = mesh.collection('work/', { schema, renamed: { due: 'at' } });
+  const job = { due: at, visits: [{ at }, { at: null }], span: [at, at.toJSON()] };
+  await jobs.set('a', job).saved;
+
+  assert.deepEqual(await jobs.get('a'), { id: 'a', created: at, ...job });
+  assert.equal((await mesh.collection('work/').get('a')).created, at.toJSON());
+
+  await jobs.set('b', { ...await jobs.get('a'), id: 'b', due: new Date(0) }).saved;
+  assert.deepEqual((await jobs.list({ orderBy: 'due' })).map(({ id }) => id), ['b', 'a']);
+});
+
+test('a replica refuses a write below a recursive schema at the call', LIMIT, async t => {
+  const node = await TestNode.start();
+  t.after(() => node.stop());
+  const folder = scratch();
+  const schema = { properties: { n: { type: 'number' }, next: { $ref: '#' } } };
+  writeFileSync(`${folder}/schema.json`, JSON.stringify(schema));
+  await node.run('schema', 'set', 'work/', `${folder}/schema.json`);
+
+  const options = { url: node.url, token: node.token, keep: ['work/'] };
+  const mesh = await Meshwork.open({ ...options, folder: `${folder}/replica` });
+  t.after(() => mesh.close());
+  await mesh.synced();
+
+  const links = mesh.collection('work/', { schema });
+  await links.set('a', { next: { next: { n: 1 } } }).saved;
+  const refusal = { code: 'schema', field: 'next.next.n' };
+  await assert.rejects(async () => links.set('a', { next: { next: { n: 'x' } } }), refusal);
 });
 
 test('a replica keeps the input that its node refuses, and then refuses at the call, also after an offline restart', LIMIT, async t => {

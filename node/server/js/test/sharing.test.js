@@ -55,7 +55,7 @@ test('replicas follow invitations, roles and removals', LIMIT, async t => {
   bob.projects.subscribe(projects => { shown = projects; });
 
   const { code, ...invitation } = await ann.projects.invite(prefix, 'reader');
-  assert.deepEqual(await ann.projects.members(prefix), { members: [], invitations: [invitation] });
+  assert.deepEqual(await ann.projects.members(prefix), { owner: 'auth0|ann', members: [], invitations: [invitation] });
   assert.deepEqual(await bob.projects.join(code), { prefix, role: 'reader' });
   assert.deepEqual(shown, [{ ...project, role: 'reader' }]);
   await assert.rejects(bob.mesh.put(`${prefix}tiles`, '1').saved, { code: 'not_granted' });
@@ -82,6 +82,68 @@ test('replicas follow invitations, roles and removals', LIMIT, async t => {
     await end(again.id);
     await until(() => !shown.length);
   }
+});
+
+test('all replicas follow a handover, and offline changes and invitations outlast it', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const all = await users(t, 'ann', 'auth0|bob', 'eve', 'cy');
+  const [ann, bob, eve, cy] = all;
+  for (const { link } of all) link.isCut = false;
+  const prefix = ann.projects.create({ title: 'Roof' });
+  await ann.mesh.synced();
+  await bob.projects.join((await ann.projects.invite(prefix, 'reader')).code);
+  await eve.projects.join((await ann.projects.invite(prefix, 'writer')).code);
+  const open = await ann.projects.invite(prefix, 'reader');
+  const shown = new Map();
+  for (const user of all) user.projects.subscribe(([first]) => shown.set(user, `${first?.owner} ${first?.role}`));
+
+  eve.link.cut();
+  const offline = eve.mesh.put(`${prefix}tiles`, '1');
+  assert.deepEqual(await ann.projects.setRole(prefix, 'auth0|bob', 'owner'), { confirmed: true });
+  assert.equal(shown.get(ann), 'auth0|bob writer');
+  await until(() => shown.get(bob) === 'auth0|bob owner');
+  eve.link.isCut = false;
+  await offline.saved;
+  await until(() => shown.get(eve) === 'auth0|bob writer');
+  await cy.projects.join(open.code);
+  assert.equal(shown.get(cy), 'auth0|bob reader');
+  await assert.rejects(ann.projects.invite(prefix, 'reader'), { code: 'not_granted' });
+  await assert.rejects(ann.projects.leave(prefix), { code: 'creator_stays' });
+
+  await bob.projects.setRole(prefix, 'eve', 'owner');
+  await until(() => shown.get(cy) === 'eve reader');
+  await eve.projects.remove(prefix, 'auth0|bob');
+  await until(() => !bob.projects.current.length);
+  const { owner, members } = await cy.projects.members(prefix);
+  assert.deepEqual([owner, ...members.map(({ user, role }) => `${user} ${role}`)], ['eve', 'ann writer', 'cy reader']);
+
+  assert.deepEqual(await eve.projects.delete(prefix), { confirmed: true });
+  await until(() => all.every(({ projects }) => !projects.current.length));
+  await ann.mesh.collection(prefix).set('project', { title: 'New' }).saved;
+  await until(() => shown.get(ann) === 'ann owner');
+});
+
+test('a replica that starts offline knows the owner of a handed-over project', LIMIT, async t => {
+  t.mock.method(console, 'warn', () => {});
+  const [ann, bob] = await users(t, 'ann', 'bob');
+  const folder = mkdtempSync(join(tmpdir(), 'meshwork-js-'));
+  t.after(() => rmSync(folder, { recursive: true, force: true, maxRetries: 5 }));
+  const options = { url: bob.link.url, token: bob.token, keep: ['projects/'], folder };
+  ann.link.isCut = bob.link.isCut = false;
+  const prefix = ann.projects.create({ title: 'Roof' });
+  await bob.projects.join((await ann.projects.invite(prefix, 'reader')).code);
+  await ann.projects.setRole(prefix, 'bob', 'owner');
+
+  const online = await Meshwork.open(options);
+  const projects = await online.projects('projects/');
+  await until(() => projects.current[0]?.role === 'owner');
+  await online.close();
+
+  bob.link.cut();
+  const offline = await Meshwork.open(options);
+  t.after(() => offline.close());
+  const stored = await offline.projects('projects/');
+  assert.deepEqual(stored.current, [{ prefix, owner: 'bob', role: 'owner', record: { title: 'Roof' } }]);
 });
 
 test('a deleted project leaves all replicas, and the value of its file brings no content back', LIMIT, async t => {

@@ -8,7 +8,7 @@ test('the types fit the module and a program', { skip: !process.env.MESHWORK_TYP
   const { compile, declarations } = await import('../write-types.js');
   assert.ok(declarations() === read('meshwork.d.ts'), 'meshwork.d.ts is outdated: run `npm run types`');
   compile('test/program.ts');
-  compile('react.js', { allowJs: true, checkJs: true, noEmit: true });
+  for (const name of ['react.js', 'vue.js']) compile(name, { allowJs: true, checkJs: true, noEmit: true });
   const modules = `${process.env.MESHWORK_TYPES_MODULES}/node_modules`;
   const inNode = { lib: ['lib.es2022.d.ts'], types: ['node'], typeRoots: [`${modules}/@types`] };
   compile('meshwork.d.ts', inNode);

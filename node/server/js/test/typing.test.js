@@ -207,3 +207,30 @@ test('a save with edits at both ends keeps a concurrent deletion between them', 
   await meet(ann, bob);
   assert.deepEqual([ann.note.current, bob.note.current], ['One two four!', 'One two four!']);
 });
+
+test('refused typing comes back as one passage, also after a reload', IN_BROWSER, async t => {
+  const { note } = await open(t, 'p/refused');
+  await note.set('Roof: noon').saved;
+  const token = await node.run('token', 'create', 'typist', '--read', 'p/');
+  const site = await serve(t, fileURLToPath(new URL('..', import.meta.url)), {
+    '/note': `<!doctype html><textarea id=area></textarea><script type=module>
+      import { Meshwork } from '/meshwork.js';
+      window.mesh = await Meshwork.open(${JSON.stringify({ url: node.url, token, keep: ['p/refused'] })});
+      mesh.text('p/refused').bind(area);</script>`,
+  });
+  const page = await new Profile(t).tab(`${site.url}/note`);
+  const shows = text => page.waitForFunction(expected => window.area.value === expected, text, { polling: 20 });
+  await shows('Roof: noon');
+
+  await page.evaluate('area.focus(), area.setSelectionRange(6, 6)');
+  await page.keyboard.type('at hix', { delay: 100 });
+  await page.keyboard.press('Backspace');
+  await page.keyboard.type('gh ', { delay: 100 });
+  await shows('Roof: noon');
+  await page.evaluate('mesh.synced()');
+
+  await page.reload();
+  await shows('Roof: noon');
+  assert.ok(await page.evaluate('mesh.current.changes.length') <= 3);
+  assert.equal(await page.evaluate('mesh.current.changes[0].text()'), 'Roof: at high noon');
+});
