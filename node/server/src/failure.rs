@@ -341,6 +341,7 @@ impl From<StoreFailure> for DoorFailure {
         let (class, code) = match error {
             StoreFailure::Full => (FailureClass::Full, "store_full"),
             StoreFailure::Late => (FailureClass::Late, "store_late"),
+            StoreFailure::Stalled => (FailureClass::Unavailable, "store_stalled"),
             StoreFailure::Broken { .. } => (FailureClass::Internal, "store_broken"),
             _ => (FailureClass::Internal, "internal"),
         };

@@ -11,6 +11,7 @@
 #[doc(hidden)]
 pub mod answers;
 mod automerge;
+mod client_package;
 mod failure;
 mod folders;
 #[cfg(test)]

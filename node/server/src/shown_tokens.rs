@@ -8,7 +8,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::access::{Access, look_up_token};
-use meshwork_store::encryption::DataFiles;
+use meshwork_node::internals::mesh::data_files;
 
 use super::failure::DoorFailure;
 use super::sign_in::{SignIn, SignInConfig, is_signed_in};
@@ -31,12 +31,8 @@ const DASHBOARD_MS: u64 = 24 * 3_600_000;
 const DASHBOARDS_MAX: usize = 64;
 
 impl ShownTokens {
-    pub(super) fn new(
-        owner: Token,
-        sign_in: Option<SignInConfig>,
-        folder: Option<&DataFiles>,
-    ) -> Self {
-        let sign_in = sign_in.map(|config| SignIn::new(config, folder));
+    pub(super) fn new(owner: Token, sign_in: Option<SignInConfig>, mesh: &Mesh) -> Self {
+        let sign_in = sign_in.map(|config| SignIn::new(config, data_files(mesh), mesh.shared()));
         Self {
             owner,
             sign_in,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::bytes::Bytes;
 pub use crate::folders::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 
 /// The synced folders of a node, in the order of their paths.
@@ -10,4 +11,38 @@ pub use crate::folders::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 pub struct SyncedFolderList {
     /// The folders.
     pub folders: Vec<FolderStatus>,
+}
+
+/// The changes that return a synced folder to an earlier time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FolderRewind"))]
+pub struct FolderRewind<F = RewoundFile> {
+    /// The files that differ from their state at that time, in the order of their names.
+    pub files: Vec<F>,
+}
+
+/// A file that differs from its state at an earlier time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RewoundFile {
+    /// The key of the file.
+    pub key: Bytes<'static>,
+    /// The change that the file needs.
+    pub action: RewindAction,
+    /// The version to pass to `POST /v1/undelete`. Absent for `delete`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// The change that returns a file to an earlier time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RewindAction {
+    /// The file has changed since.
+    Replace,
+    /// The file was deleted since.
+    Restore,
+    /// The file was created since.
+    Delete,
 }

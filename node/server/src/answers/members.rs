@@ -121,7 +121,7 @@ pub struct DeliveryStatus {
     /// servers count them. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files: Option<usize>,
-    /// The size of the changes of keys.
+    /// The size of the changes of keys. With `files`, the size of the contents that are not safe.
     pub bytes: u64,
     /// Partitions to sync with other replicas first.
     pub partitions: u64,

@@ -24,8 +24,11 @@ pub struct Liveness {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Ready"))]
 pub struct Readiness {
-    /// Whether it accepts them.
+    /// Whether it accepts them, and has the services in `need`.
     pub ready: bool,
+    /// The services in `need` that it lacks. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
     /// Partitions that this node still syncs with other replicas.
     pub filling: usize,
     /// `ok`, or the reason why the node refuses writes.
@@ -85,6 +88,10 @@ pub struct NodeReport {
     /// The number of keys with own or carried changes that no replica is known to have.
     #[serde(default)]
     pub unreplicated: usize,
+    /// The size of the contents on this node and in its synced folders that no server has yet. In a
+    /// mesh without servers, those that no other member has.
+    #[serde(default)]
+    pub undelivered_bytes: u64,
     /// A readable report, for a week after this node has turned out to be an old snapshot or a clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<String>,
@@ -94,6 +101,23 @@ pub struct NodeReport {
     /// The losses of machines that each part of the data survives.
     #[serde(default)]
     pub losses: Vec<LossAnswer>,
+    /// The parts for which the node waits in vain. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hanging: Vec<HangingPart>,
+}
+
+/// A disk, a folder or a service that does not answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct HangingPart {
+    /// `store`, `member` for the disk of another member, `folder`, `sign_in` or `log`. Later
+    /// releases may add others.
+    pub part: String,
+    /// The length of the wait, if this node knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds: Option<u64>,
+    /// A sentence with the next step.
+    pub text: String,
 }
 
 /// The bytes per second of the latest transfers on a link, after compression.

@@ -12,7 +12,7 @@ pub enum ProjectRole {
     /// Also writes and deletes its keys.
     #[serde(rename = "writer")]
     Writer,
-    /// Also invites and removes members. This role cannot be given.
+    /// Also invites and removes members, hands the project over, and deletes it.
     #[serde(rename = "owner")]
     Owner,
 }
@@ -21,9 +21,10 @@ pub enum ProjectRole {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProjectList {
-    /// The prefixes below which the user owns all projects, such as `projects/@ann/`.
+    /// The prefixes below which the user creates projects, such as `projects/@ann/`. The user owns
+    /// these projects, unless `joined` lists them.
     pub own: Vec<String>,
-    /// The projects of other owners.
+    /// The projects of other creators, and those that the user has handed over.
     pub joined: Vec<JoinedProject>,
 }
 
@@ -35,12 +36,17 @@ pub struct JoinedProject {
     pub project: String,
     /// The role of the user.
     pub role: ProjectRole,
+    /// The subject of the owner's token, unless the project belongs to its creator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// The users with access to a project.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProjectMembers {
+    /// The subject of the owner's token.
+    pub owner: String,
     /// The members, without the owner.
     pub members: Vec<ProjectMember>,
     /// The open invitations. Only the owner and administrators see them.

@@ -1,5 +1,7 @@
 //! Quotas, and their usage.
 
+use meshwork_node::Mesh;
+use meshwork_node::internals::quotas::count_matches;
 use serde::{Deserialize, Serialize};
 
 /// The quotas of the mesh.
@@ -12,6 +14,31 @@ pub struct QuotaList {
     /// Warnings of members that are too old to enforce the quotas.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// After a quota was set, the prefixes with data that match its pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub matches: Option<MatchCount>,
+}
+
+/// The prefixes with data that match a pattern.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct MatchCount {
+    /// Their number.
+    pub count: usize,
+    /// Whether there may be further ones.
+    pub partial: bool,
+}
+
+impl MatchCount {
+    /// Returns `None` if the keys cannot be listed.
+    pub(crate) async fn of(mesh: &Mesh, pattern: &str) -> Option<Self> {
+        let found = count_matches(mesh, pattern).await?;
+        Some(Self {
+            count: found.count,
+            partial: found.is_partial,
+        })
+    }
 }
 
 /// The limits for each prefix that matches a pattern.

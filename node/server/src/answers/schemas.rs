@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::quotas::MatchCount;
+
 /// The schemas of the mesh.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -29,6 +31,9 @@ pub struct SchemaAnswer {
 pub struct SchemaSet {
     /// Sentences about rules that are not enforced.
     pub warnings: Vec<String>,
+    /// The prefixes with data that match the pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub matches: Option<MatchCount>,
 }
 
 /// A page of the check of stored records.

@@ -135,6 +135,15 @@ pub struct LockGranted {
     pub token: u64,
 }
 
+/// The event `interrupted` in the stream of a lock.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LockInterrupted {
+    /// The ticket with which the holder continues at any node.
+    pub resume: String,
+    /// The time for which the lock stays held without a node, in milliseconds.
+    pub left_ms: u64,
+}
+
 /// The event `granted` in the stream of a lease.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeaseGranted {

@@ -15,6 +15,7 @@ use super::{Door, DoorFailure, Json, JsonResult};
 use crate::answers::members::NamedMember;
 use crate::answers::node::PlacementAnswer;
 use crate::answers::tokens::DashboardLink;
+use crate::client_package::{EXPORTS, MODULES, TEXT_WASM, WASM};
 
 /// The dashboard as one file, joined from its sources. All scripts share one scope, and `start.js`
 /// runs last.
@@ -34,6 +35,7 @@ const PAGE: &str = concat!(
     include_str!("dashboard/partitions.js"),
     include_str!("dashboard/strong.js"),
     include_str!("dashboard/names.js"),
+    include_str!("dashboard/records.js"),
     include_str!("dashboard/key.js"),
     include_str!("dashboard/past.js"),
     include_str!("dashboard/content.js"),
@@ -48,18 +50,6 @@ const PAGE: &str = concat!(
     include_str!("dashboard/usage.js"),
     include_str!("dashboard/start.js"),
     "</script>\n</body>\n</html>\n",
-);
-macro_rules! modules {
-    ($($name:literal)+) => { concat!($(include_str!(concat!("../../js/src/", $name, ".js"))),+) };
-}
-/// The modules of the JavaScript client, each after those that it imports.
-const MODULES: &str = modules!(
-    "types" "errors" "data" "store" "transport" "change" "order" "undo" "last-seen" "outbox" "streams"
-    "live-keys" "automerge" "core" "log" "socket" "paths" "pending" "outcome" "local-changes"
-    "eviction" "folder-log" "schema" "rules" "refusals" "writes" "engine" "live-list" "shape"
-    "collection" "splices" "text-merge" "text-history" "text-field" "text"
-    "blobs" "files" "sharing"
-    "handles" "custom" "transaction" "replica" "client" "sign-in"
 );
 /// The page loads nothing from other servers, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data: blob:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
@@ -77,11 +67,12 @@ pub(super) async fn page(request: HeaderMap) -> Response {
 /// Serves the JavaScript client as one module, which applications can copy as one file.
 pub(super) async fn client(request: HeaderMap) -> Response {
     static JOINED: LazyLock<Asset> = LazyLock::new(|| {
-        let own = MODULES.lines().filter(|it| !it.starts_with("import "));
+        let own = MODULES.iter().flat_map(|(_, text)| text.lines());
+        let own = own.filter(|it| !it.starts_with("import "));
         // The modules that bundles load on demand are part of this file, too.
         let own = own.filter(|it| !it.contains("} = await import('./"));
         let own = own.map(|it| it.strip_prefix("export ").unwrap_or(it));
-        let exports = include_str!("../../js/meshwork.js")
+        let exports = EXPORTS
             .lines()
             .filter_map(|it| it.split(" from './").next());
         Asset::new(SCRIPT, Vec::from_iter(exports.chain(own)).join("\n"))
@@ -90,14 +81,12 @@ pub(super) async fn client(request: HeaderMap) -> Response {
 }
 
 pub(super) async fn wasm(request: HeaderMap) -> Response {
-    static ASSET: LazyLock<Asset> =
-        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-wasm.js")));
+    static ASSET: LazyLock<Asset> = LazyLock::new(|| Asset::new(SCRIPT, WASM));
     ASSET.answer(&request)
 }
 
 pub(super) async fn text_wasm(request: HeaderMap) -> Response {
-    static ASSET: LazyLock<Asset> =
-        LazyLock::new(|| Asset::new(SCRIPT, include_str!("../../js/src/meshwork-text-wasm.js")));
+    static ASSET: LazyLock<Asset> = LazyLock::new(|| Asset::new(SCRIPT, TEXT_WASM));
     ASSET.answer(&request)
 }
 

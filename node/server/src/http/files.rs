@@ -1,8 +1,11 @@
 //! `/v1/files`: files of any size.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -11,7 +14,8 @@ use data_encoding::HEXLOWER;
 use futures::stream;
 use http_body_util::BodyExt;
 use meshwork_base::wall_clock;
-use meshwork_node::internals::files::{FileEntry, FileUpload};
+use meshwork_node::internals::access::Access;
+use meshwork_node::internals::files::{FileEntry, FileRule, FileUpload, FoundFile};
 use meshwork_node::{FileError, FileInfo, FileReader, Mesh, NewFile};
 use meshwork_sync::Key;
 use serde::Deserialize;
@@ -21,6 +25,7 @@ use super::conditions::{FileState, WantedPart, hash, rule};
 use super::headers::MESHWORK_STALE;
 use super::request::{is_one, options};
 use super::session::SessionMesh;
+use super::versions::version_id;
 use super::{DoorFailure, Json, JsonResult, KeyPath, Parameters};
 use crate::answers::files::{FileWritten, UploadState};
 use crate::answers::keys::Acknowledged;
@@ -33,6 +38,9 @@ pub(super) struct FileQuery {
     /// The BLAKE3 hash of the wanted version, for files with several concurrent ones. Browsers may
     /// cache this answer for ever.
     hash: Option<String>,
+    /// An earlier version of the file, as listed by `GET /v1/versions`.
+    #[cfg_attr(test, schemars(regex(pattern = "^[0-9a-f]{1,16}$")))]
+    version: Option<String>,
     /// The time of the last change, in milliseconds since 1970. By default, the present time.
     modified_ms: Option<i64>,
     /// `1` marks the file as a program.
@@ -45,6 +53,11 @@ pub(super) struct FileQuery {
     /// The number of bytes that earlier requests of this upload have sent. The body has those
     /// behind them.
     from: Option<u64>,
+    /// Makes `GET /v1/uploads/KEY` fail as an upload would, unless this number of bytes fits.
+    bytes: Option<u64>,
+    /// With `1`, `GET /v1/uploads/KEY` returns a number that grows while a request brings bytes.
+    #[cfg_attr(test, schemars(with = "Option<crate::forms::ZeroOrOne>"))]
+    progress: Option<u8>,
     level: Option<String>,
     timeout_ms: Option<u64>,
 }
@@ -63,6 +76,15 @@ const ASK_AGAIN: HeaderValue = HeaderValue::from_static("private, no-cache");
 const FOR_EVER: HeaderValue = HeaderValue::from_static("private, max-age=31536000, immutable");
 
 impl FileQuery {
+    /// Refuses a change that names an earlier version, which it would not apply to.
+    fn check_change(&self) -> Result<(), DoorFailure> {
+        let message = "only GET takes a version: restore one with POST /v1/undelete";
+        match self.version {
+            Some(_) => Err(DoorFailure::bad("bad_query", message)),
+            None => Ok(()),
+        }
+    }
+
     fn entry(&self, mesh: Mesh, key: Key) -> Result<FileEntry, DoorFailure> {
         let options = options(self.level.as_deref(), self.timeout_ms)?;
         Ok(FileEntry::new(mesh, key, options))
@@ -100,13 +122,28 @@ impl FileQuery {
 
 pub(super) async fn get(
     SessionMesh(mesh): SessionMesh,
+    Extension(access): Extension<Access>,
     KeyPath(key): KeyPath,
     Parameters(asked): Parameters<FileQuery>,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, DoorFailure> {
-    let entry = asked.entry(mesh, key)?;
-    let found = entry.read().await?.ok_or_else(DoorFailure::not_found)?;
+    let entry = asked.entry(mesh.clone(), key)?;
+    let found = match &asked.version {
+        None => entry.read().await?.ok_or_else(DoorFailure::not_found)?,
+        Some(version) => {
+            let (id, timeout) = (
+                version_id(version)?,
+                options(None, asked.timeout_ms)?.timeout,
+            );
+            let past = access
+                .past()
+                .version(&mesh, entry.key(), id, timeout)
+                .await?;
+            let state = past.object().unwrap_or_default();
+            FoundFile::within(entry.key(), &state).ok_or(FileError::NotAFile)?
+        }
+    };
     let file = match &asked.hash {
         None => found.latest(),
         Some(text) => {
@@ -192,18 +229,21 @@ pub(super) async fn put(
     headers: HeaderMap,
     body: Body,
 ) -> JsonResult<FileWritten> {
+    asked.check_change()?;
     let (properties, rule) = (asked.properties(&headers)?, rule(&headers));
     let name = asked.upload(&key)?;
     let entry = asked.entry(mesh, key)?;
     // A client that waits for "100 Continue" sends no content that would be refused.
     let bytes = announced(&headers).unwrap_or_default();
     entry.check(&rule, bytes).await?;
-    let upload = match name {
+
+    let (upload, body) = match name {
         Some(name) => {
+            let body = counted(body, entry.arrivals(&name));
             let begun = asked.from.unwrap_or_default();
-            entry.upload()?.named(name, begun).await?
+            (entry.upload()?.named(name, begun).await?, body)
         }
-        None => entry.upload()?,
+        None => (entry.upload()?, body),
     };
     let content = receive(upload, body).await?.finish().await?;
     let (info, written) = entry.put(content, &properties, rule).await?;
@@ -214,12 +254,22 @@ pub(super) async fn put(
     }))
 }
 
+/// Counts the bytes of a body while they arrive.
+fn counted(body: Body, arrived: Arc<AtomicU64>) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        arrived.fetch_add(bytes as u64, Ordering::Relaxed);
+        frame
+    }))
+}
+
 pub(super) async fn delete(
     SessionMesh(mesh): SessionMesh,
     KeyPath(key): KeyPath,
     Parameters(asked): Parameters<FileQuery>,
     headers: HeaderMap,
 ) -> JsonResult<Acknowledged> {
+    asked.check_change()?;
     let deleted = asked.entry(mesh, key)?.delete(rule(&headers)).await?;
     let written = deleted.ok_or_else(DoorFailure::not_found)?;
     Ok(Json(Acknowledged {
@@ -238,7 +288,16 @@ pub(super) async fn upload(
         let message = "name the upload: upload=NAME";
         return Err(DoorFailure::bad("bad_query", message));
     };
-    let contents = asked.entry(mesh, key)?.contents()?;
+    let entry = asked.entry(mesh, key)?;
+    if is_one("progress", asked.progress)? {
+        let bytes = entry.arrivals(&name).load(Ordering::Relaxed);
+        return Ok(Json(UploadState { bytes }));
+    }
+    if let Some(bytes) = asked.bytes {
+        entry.check(&FileRule::None, bytes).await?;
+    }
+
+    let contents = entry.contents()?;
     let received = contents.received(name).await.map_err(FileError::from)?;
     Ok(Json(UploadState { bytes: received }))
 }

@@ -6,10 +6,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use meshwork_node::internals::files::FileRewind;
 use serde::Deserialize;
 
-use super::{Door, DoorFailure, Json, JsonResult, Parsed, Path};
-use crate::answers::folders::{FolderStatus, SyncedFolderList};
+use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path};
+use crate::answers::bytes::Bytes;
+use crate::answers::folders::{
+    FolderRewind, FolderStatus, RewindAction, RewoundFile, SyncedFolderList,
+};
 use crate::folders::{FolderChange, FolderFailure, NewFolder, SyncedFolders};
 
 #[derive(Deserialize)]
@@ -39,6 +43,19 @@ pub(super) struct ChangeBody {
     /// For `resolve`, the versions to keep.
     #[serde(default)]
     files: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct RewindQuery {
+    /// The full path of the folder.
+    folder: PathBuf,
+    /// The path of a file or folder in it. By default, all files count.
+    #[serde(default)]
+    file: String,
+    /// The time, in milliseconds since 1970.
+    at_ms: u64,
 }
 
 /// The last parts of the paths of changes.
@@ -91,6 +108,32 @@ pub(super) async fn change(
     Ok(Json(changed.await?))
 }
 
+pub(super) async fn rewind(
+    door: Door,
+    Parameters(asked): Parameters<RewindQuery>,
+) -> JsonResult<FolderRewind> {
+    let folders = folders_of(&door)?;
+    let changes = folders.rewind(&door.mesh, &asked.folder, &asked.file, asked.at_ms);
+
+    let files = changes.await?.into_iter().filter_map(|(key, change)| {
+        let (action, version) = match change {
+            FileRewind::Stays => return None,
+            FileRewind::Replace(id) => (RewindAction::Replace, Some(id)),
+            FileRewind::Restore(id) => (RewindAction::Restore, Some(id)),
+            FileRewind::Delete => (RewindAction::Delete, None),
+        };
+        let name = [key.namespace().as_bytes(), b"/", key.name()].concat();
+        Some(RewoundFile {
+            key: Bytes(name.into()),
+            action,
+            version: version.map(|id| format!("{id:016x}")),
+        })
+    });
+    Ok(Json(FolderRewind {
+        files: files.collect(),
+    }))
+}
+
 fn folders_of(door: &Door) -> Result<Arc<SyncedFolders>, DoorFailure> {
     match door.gate.has_page() {
         false => Ok(SyncedFolders::of(&door.mesh)),
@@ -122,6 +165,9 @@ impl From<FolderFailure> for DoorFailure {
             FolderFailure::NoQuestion
             | FolderFailure::NoConflict(_)
             | FolderFailure::HasAllFiles => Self::conflict("nothing_to_do", error),
+            FolderFailure::Closed | FolderFailure::BeforeHistory(_) | FolderFailure::NoHistory => {
+                Self::conflict("no_history", error)
+            }
             FolderFailure::Io(_) | FolderFailure::Replaced => Self::internal(error),
         }
     }

@@ -38,6 +38,8 @@ pub(super) async fn doctor(door: Door) -> JsonResult<DoctorReport> {
     let links = super::links::statuses(&door).await;
     let failing = links.iter().filter(|it| it.is_failing());
     found.advice.extend(failing.map(|it| format!("The {it}")));
+    let hanging = super::hangs::find(&door).await;
+    found.advice.extend(hanging.into_iter().map(|it| it.text));
     for (zone, backlog) in zone_backlogs(&door.mesh).await {
         let age_s = backlog.age_ms / 1_000;
         if age_s >= ZONE_BEHIND_S {

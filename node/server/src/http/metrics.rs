@@ -17,7 +17,7 @@ use meshwork_protocol::{FilesStatus, Status};
 
 use super::tally::{AnsweredRequests, RequestTally, reason_name};
 use crate::answers::links::MeshLinkStatus;
-use crate::answers::node::ArchiveStatus;
+use crate::answers::node::{ArchiveStatus, HangingPart};
 
 /// The content type of the page.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -86,6 +86,17 @@ pub(super) fn archives(archives: &[ArchiveStatus]) -> String {
         gauge meshwork_archives_failing: archives.iter().filter(|it| it.problem.is_some()).count();
         /// The longest period of recent writes that an archive may lack; 0 without archives.
         gauge meshwork_archive_lag_seconds: Duration::from_millis(lag_ms).as_secs_f64();
+    }
+    page.text
+}
+
+/// Returns the part of the page about disks, folders and services that do not answer.
+pub(super) fn hanging(found: &[HangingPart]) -> String {
+    let mut page = Page::default();
+    let count = |part: &str| found.iter().filter(|it| it.part == part).count();
+    metrics! { page
+        /// Parts for which the node waits in vain. `meshwork status` names them.
+        gauge meshwork_hanging by part: super::hangs::PARTS.map(|part| (part, count(part)));
     }
     page.text
 }
@@ -605,6 +616,7 @@ mod tests {
             &LeafCounts::default(),
             0,
         ) + &archives(&[])
+            + &hanging(&[])
             + &losses(&[Default::default()])
             + &mesh_links(&[])
             + &zones(&[(String::new(), ZoneBacklog::default())].into());

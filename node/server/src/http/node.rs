@@ -14,13 +14,15 @@ use meshwork_node::internals::admin::{
 };
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::internals::fleet::bind_ticket;
+use meshwork_node::internals::mesh::unsafe_contents;
+use meshwork_protocol::Status;
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
 use super::status::JSON;
 use super::tally::reason_name;
 use super::tokens::grants;
-use super::{Door, DoorFailure, Json, JsonResult, Parsed, metrics};
+use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, hangs, metrics};
 use crate::answers::Done;
 use crate::answers::node::{
     InviteAnswer, LinkRates, Liveness, NetTraffic, NodeLeft, NodeReport, NodeStays, Readiness,
@@ -31,26 +33,68 @@ pub(super) async fn health() -> Json<Liveness> {
     Json(Liveness { status })
 }
 
+/// Probes have always been free to add parameters, so unknown ones are ignored.
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub(super) struct ReadyQuery {
+    /// Further conditions, separated by commas. `quorum`: this node reaches a quorum of the
+    /// replicas of all keys. `strong`: it reaches a majority of the voters.
+    need: String,
+}
+
 /// Reports whether the node accepts writes. Partitions that are still being backfilled do not
 /// matter, because the node answers for them with the data of other replicas.
-pub(super) async fn ready(door: Door) -> Response {
+pub(super) async fn ready(
+    door: Door,
+    Parameters(query): Parameters<ReadyQuery>,
+) -> Result<Response, DoorFailure> {
     let status = door.mesh.status().await;
     let store = match &status {
         None => Some("the node has stopped".to_owned()),
         Some(status) => status.store_failure.clone(),
     };
+
+    let mut lacks = Vec::new();
+    for service in query.need.split(',').filter(|it| !it.is_empty()) {
+        if !has_service(&door, status.as_ref(), service).await? {
+            lacks.push(service.to_owned());
+        }
+    }
+
     let ready = Readiness {
-        ready: store.is_none(),
+        ready: store.is_none() && lacks.is_empty(),
+        lacks,
         filling: status.as_ref().map_or(0, |it| it.partitions_filling),
         store: store.unwrap_or_else(|| "ok".to_owned()),
-        // The strong group does not affect readiness, because ordinary keys need no majority.
+        // By default the strong group does not count, because ordinary keys need no majority.
         strong: status.and_then(|status| status.strong.no_majority),
     };
     let code = match ready.ready {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
-    (code, Json(ready)).into_response()
+    Ok((code, Json(ready)).into_response())
+}
+
+async fn has_service(
+    door: &Door,
+    status: Option<&Status>,
+    service: &str,
+) -> Result<bool, DoorFailure> {
+    match service {
+        "quorum" => {
+            // A node that has just started may still believe that all members run.
+            let has_members = status.is_some_and(|it| !it.seeks_members && !it.isolated);
+            let replicas = door.mesh.availability().await;
+            Ok(has_members && replicas.is_some_and(|it| it.partitions_without_quorum == 0))
+        }
+        "strong" => Ok(status.is_some_and(|it| it.strong.majority == Some(true))),
+        _ => Err(DoorFailure::bad(
+            "bad_query",
+            "`need` takes `quorum`, `strong` or `quorum,strong`",
+        )),
+    }
 }
 
 pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
@@ -61,6 +105,8 @@ pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
     let availability = mesh.availability().await.unwrap_or_default();
     Ok(Json(NodeReport {
         losses: loss_answers(mesh, &status, &availability).await,
+        hanging: hangs::find(&door).await,
+        undelivered_bytes: unsafe_contents(mesh).bytes,
         id: mesh.id().to_string(),
         name: me.map(|me| me.name.clone()).unwrap_or_default(),
         mesh: mesh.mesh_name().to_owned(),
@@ -125,7 +171,8 @@ pub(super) async fn metrics(door: Door) -> Response {
         &door.mesh.shared(),
         door.started_s,
     ) + &metrics::archives(&archive_statuses(&door.mesh))
-        + &metrics::mesh_links(&links);
+        + &metrics::mesh_links(&links)
+        + &metrics::hanging(&hangs::find(&door).await);
     let mut page = page + &metrics::zones(&zone_backlogs(&door.mesh).await);
     if let Some((status, replicas)) = status.zip(door.mesh.availability().await) {
         page += &metrics::losses(&loss_answers(&door.mesh, &status, &replicas).await);

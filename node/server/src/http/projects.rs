@@ -13,6 +13,7 @@ use meshwork_node::internals::fleet::{
     JoinedProjects, ProjectRequests, ProjectUser, ShareProject, delete_project,
 };
 use meshwork_node::{Mesh, Names, Options};
+use meshwork_sync::internals::RefuseHandover;
 use meshwork_sync::{Grant, Key, Level, Prefix, Right};
 use serde::Deserialize;
 
@@ -81,7 +82,7 @@ pub(super) struct WantedProjectRole {
     project: String,
     /// The subject of the member's token.
     user: String,
-    /// `reader` or `writer`.
+    /// `reader` or `writer`, or `owner` to hand the project over.
     role: ProjectRole,
 }
 
@@ -99,16 +100,22 @@ pub(super) async fn list(
     Extension(access): Extension<Access>,
 ) -> JsonResult<ProjectList> {
     let found = JoinedProjects::read(&door.mesh, user(&access)?, None).await?;
-    let joined = found
-        .rights
-        .into_iter()
-        .map(|(project, right)| JoinedProject {
-            project,
-            role: role_of(right),
+    let mut joined = Vec::new();
+    for it in found.rights {
+        let role = match it.owner.as_ref() == Some(&found.user.id) {
+            true => ProjectRole::Owner,
+            false => role_of(it.right),
+        };
+        joined.push(JoinedProject {
+            project: it.project,
+            role,
+            owner: it.owner,
         });
+    }
+
     Ok(Json(ProjectList {
         own: found.user.homes,
-        joined: joined.collect(),
+        joined,
     }))
 }
 
@@ -117,12 +124,11 @@ pub(super) async fn members(
     Extension(access): Extension<Access>,
     Parameters(named): Parameters<NamedProject>,
 ) -> JsonResult<ProjectMembers> {
-    let mut all = if access.allows(&EVERYTHING) {
-        check_node(&door.mesh, &EVERYTHING).await?;
-        ProjectRequests::list_for_admin(&door.mesh, &named.project).await?
-    } else {
-        begin(&door, &access, &named.project).await?.list()?
-    };
+    let requests = begin(&door, &access, &named.project).await?;
+    let owner = requests.owner().to_owned();
+    let creator = requests.former_creator();
+    let mut all = requests.list()?;
+
     // A user with several invitations has the highest of their rights.
     all.sort_by_key(|it| it.right());
     let (mut members, mut invitations) = (BTreeMap::new(), Vec::new());
@@ -145,7 +151,18 @@ pub(super) async fn members(
             });
         }
     }
+
+    members.remove(owner.as_str());
+    if let Some(creator) = &creator {
+        let member = ProjectMember {
+            user: creator.clone(),
+            name: creator.clone(),
+            role: ProjectRole::Writer,
+        };
+        members.insert(creator.as_str(), member);
+    }
     Ok(Json(ProjectMembers {
+        owner: owner.clone(),
         members: members.into_values().collect(),
         invitations,
     }))
@@ -216,11 +233,17 @@ pub(super) async fn join(
         Err(ShareProject::NoProject) => Err(ShareProject::NoInvitation),
         begun => begun,
     };
-    let role = requests?
-        .join(secret)
-        .await?
-        .map_or(ProjectRole::Owner, role_of);
-    Ok(Json(JoinedProject { project, role }))
+    let requests = requests?;
+
+    let owner = requests
+        .former_creator()
+        .map(|_| requests.owner().to_owned());
+    let right = requests.join(secret).await?;
+    Ok(Json(JoinedProject {
+        project,
+        role: right.map_or(ProjectRole::Owner, role_of),
+        owner,
+    }))
 }
 
 pub(super) async fn set_role(
@@ -228,8 +251,12 @@ pub(super) async fn set_role(
     Extension(access): Extension<Access>,
     Parsed(wanted): Parsed<WantedProjectRole>,
 ) -> JsonResult<ProjectChanged> {
-    let right = right_of(&wanted.role)?;
     let requests = begin(&door, &access, &wanted.project).await?;
+    if matches!(wanted.role, ProjectRole::Owner) {
+        return Ok(changed(Box::pin(requests.hand_over(&wanted.user)).await?));
+    }
+
+    let right = right_of(&wanted.role)?;
     Ok(changed(requests.set_right(&wanted.user, right).await?))
 }
 
@@ -238,7 +265,10 @@ pub(super) async fn remove(
     Extension(access): Extension<Access>,
     Parameters(named): Parameters<NamedProjectMember>,
 ) -> JsonResult<ProjectChanged> {
-    let member = named.user.as_ref().unwrap_or(&user(&access)?.id);
+    let member = match &named.user {
+        Some(member) => member,
+        None => &user(&access)?.id,
+    };
     let requests = begin(&door, &access, &named.project).await?;
     Ok(changed(requests.remove(member).await?))
 }
@@ -262,6 +292,10 @@ async fn begin<'a>(
     access: &'a Access,
     project: &'a str,
 ) -> Result<ProjectRequests<'a>, DoorFailure> {
+    if access.allows(&EVERYTHING) {
+        check_node(&door.mesh, &EVERYTHING).await?;
+        return Ok(ProjectRequests::begin_as_admin(&door.mesh, project).await?);
+    }
     Ok(ProjectRequests::begin(&door.mesh, user(access)?, project).await?)
 }
 
@@ -289,7 +323,7 @@ fn right_of(role: &ProjectRole) -> Result<Right, DoorFailure> {
         ProjectRole::Writer => Ok(Right::Write),
         ProjectRole::Owner => Err(DoorFailure::bad(
             "bad_role",
-            "a project has one owner: choose `reader` or `writer`",
+            "invite a `reader` or `writer`, and then give that member the role `owner`",
         )),
     }
 }
@@ -299,13 +333,30 @@ impl From<ShareProject> for DoorFailure {
         match error {
             ShareProject::NoProject => Self::bad("bad_project", error),
             ShareProject::NotOwner => Self::forbidden("not_granted", error),
-            ShareProject::NoMember => Self::missing("no_such_member", error),
+            ShareProject::NoUser => Self::bad("bad_user", error),
+            ShareProject::NoMember | ShareProject::IsOwner => {
+                Self::missing("no_such_member", error)
+            }
+            ShareProject::IsCreator => Self::conflict("creator_stays", error),
+            ShareProject::Handover(error) => error.into(),
             ShareProject::NoInvitation => Self::missing("no_invitation", error),
             ShareProject::TooManyMembers | ShareProject::TooManyProjects => {
                 Self::full("too_many", error)
             }
             ShareProject::Read(error) => error.into(),
             ShareProject::Write(error) => error.into(),
+        }
+    }
+}
+
+impl From<RefuseHandover> for DoorFailure {
+    fn from(error: RefuseHandover) -> Self {
+        match error {
+            RefuseHandover::Names => Self::bad("bad_project", error),
+            RefuseHandover::Erased(_) => Self::conflict("erased", error),
+            RefuseHandover::NeedsUpgrade => Self::conflict("needs_upgrade", error),
+            RefuseHandover::TooMany => Self::full("too_many", error),
+            RefuseHandover::Setting(error) => error.into(),
         }
     }
 }

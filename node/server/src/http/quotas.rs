@@ -1,13 +1,15 @@
 //! `/v1/quotas` and `/v1/usage`: the quotas on stored data.
 
 use meshwork_node::internals::admin::EnforcedSetting;
-use meshwork_node::internals::quotas::{await_usage, largest_accounts, quota_rules, set_quota};
+use meshwork_node::internals::quotas::{
+    await_usage, largest_accounts, quota_rules, quotas_before, set_quota, with_braces,
+};
 use meshwork_sync::internals::{QuotaLimits, QuotaRule};
 use meshwork_sync::{OverQuota, QuotaKind};
 use serde::Deserialize;
 
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed};
-use crate::answers::quotas::{PrefixUsage, PrefixUsageList, QuotaAnswer, QuotaList};
+use crate::answers::quotas::{MatchCount, PrefixUsage, PrefixUsageList, QuotaAnswer, QuotaList};
 use crate::failure::FailureClass;
 
 /// The limits for each prefix that matches a pattern. Without any, the quota is removed.
@@ -15,7 +17,7 @@ use crate::failure::FailureClass;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewQuota {
-    /// A prefix in which a name in braces stands for any text up to the next slash: `users/{sub}/`.
+    /// A prefix in which `*`, or a name in braces, stands for any text up to the next slash.
     prefix: String,
     /// The bytes of values and files.
     bytes: Option<u64>,
@@ -23,6 +25,9 @@ pub(super) struct NewQuota {
     keys: Option<u64>,
     /// The number of projects, for a prefix such as `projects/@{sub}/`.
     projects: Option<u64>,
+    /// With `true`, the answer lists only this quota instead of all.
+    #[serde(default)]
+    brief: bool,
 }
 
 #[derive(Deserialize)]
@@ -37,13 +42,18 @@ pub(super) struct UsageQuery {
 }
 
 /// Each write is compared with all patterns.
-const QUOTAS_MAX: usize = 256;
+const PATTERNS_MAX: usize = 256;
+/// The quotas for single folders. The remaining records are those of removed quotas.
+const FOLDERS_MAX: usize = 50_000;
 
 pub(super) async fn list(door: Door) -> JsonResult<QuotaList> {
     let rules = quota_rules(&door.mesh)
         .await
         .ok_or_else(DoorFailure::stopped)?;
+    Ok(Json(described(&door, rules).await))
+}
 
+async fn described(door: &Door, rules: Vec<QuotaRule>) -> QuotaList {
     let mut warnings = Vec::new();
     if !rules.is_empty() {
         warnings.extend(EnforcedSetting::QUOTAS.warning(&door.mesh).await);
@@ -56,10 +66,11 @@ pub(super) async fn list(door: Door) -> JsonResult<QuotaList> {
         projects: rule.limits.projects,
         granted: rule.is_granted,
     });
-    Ok(Json(QuotaList {
+    QuotaList {
         quotas: quotas.collect(),
         warnings,
-    }))
+        matches: None,
+    }
 }
 
 pub(super) async fn set(door: Door, Parsed(asked): Parsed<NewQuota>) -> JsonResult<QuotaList> {
@@ -68,10 +79,14 @@ pub(super) async fn set(door: Door, Parsed(asked): Parsed<NewQuota>) -> JsonResu
         bytes,
         keys,
         projects,
+        brief,
     } = asked;
-    let mut rule = QuotaRule::parse(&prefix).ok_or_else(|| {
-        let message =
-            "write a namespace, a slash, and a slash after each name in braces, as in users/{sub}/";
+    let literal = QuotaRule::parse(&prefix).filter(|_| prefix.contains('*'));
+    let is_removal = [bytes, keys, projects] == [None; 3];
+    let parsed = QuotaRule::parse(&with_braces(&prefix));
+    let parsed = parsed.or_else(|| literal.clone().filter(|_| is_removal));
+    let mut rule = parsed.ok_or_else(|| {
+        let message = "write a namespace, a slash, and a slash after each `*` or name in braces, as in users/*/";
         DoorFailure::bad("bad_quota", message)
     })?;
     if projects.is_some() && !rule.has_projects() {
@@ -83,16 +98,44 @@ pub(super) async fn set(door: Door, Parsed(asked): Parsed<NewQuota>) -> JsonResu
         keys,
         projects,
     };
-    let known = quota_rules(&door.mesh).await.unwrap_or_default();
-    if rule.limits != QuotaLimits::default()
-        && known.iter().filter(|it| it.pattern != prefix).count() >= QUOTAS_MAX
-    {
-        let message = format!("a mesh can have {QUOTAS_MAX} quotas: remove some");
-        return Err(DoorFailure::full("too_many", message));
+    check_room(&door, &rule).await?;
+
+    // Release 0.3.0 has stored a star as a part of a name.
+    for rule in literal.into_iter().chain([rule.clone()]) {
+        set_quota(&door.mesh, rule).await?;
     }
-    set_quota(&door.mesh, rule).await?;
     await_usage(&door.mesh).await;
-    list(door).await
+
+    let listed = match brief {
+        true => Vec::from_iter(rule.has_effect().then_some(rule)),
+        false => quota_rules(&door.mesh).await.unwrap_or_default(),
+    };
+    let mut list = described(&door, listed).await;
+    if !is_removal {
+        list.matches = MatchCount::of(&door.mesh, &prefix).await;
+    }
+    Ok(Json(list))
+}
+
+async fn check_room(door: &Door, rule: &QuotaRule) -> Result<(), DoorFailure> {
+    let Some([folders, patterns]) = quotas_before(&door.mesh, rule.clone()).await else {
+        return Ok(());
+    };
+
+    let refusal = if rule.is_folder() && folders >= FOLDERS_MAX {
+        Some(format!(
+            "{FOLDERS_MAX} folders can have a quota of their own: remove some"
+        ))
+    } else if !rule.is_folder() && patterns >= PATTERNS_MAX {
+        Some(format!(
+            "a mesh can have {PATTERNS_MAX} patterns with a quota: remove some"
+        ))
+    } else if folders + patterns >= PATTERNS_MAX {
+        EnforcedSetting::MANY_QUOTAS.warning(&door.mesh).await
+    } else {
+        None
+    };
+    refusal.map_or(Ok(()), |it| Err(DoorFailure::full("too_many", it)))
 }
 
 pub(super) async fn usage(

@@ -6,7 +6,8 @@ use axum::Extension;
 use meshwork_membership::NodeId;
 use meshwork_node::internals::access::Access;
 use meshwork_node::internals::keys::{await_second_copy, locate_versions};
-use meshwork_node::internals::mesh::copies_least;
+use meshwork_node::internals::mesh::{copies_least, file_contents, unsafe_contents};
+use meshwork_node::internals::transfer::Contents;
 use meshwork_node::{RequestError, SyncError};
 use meshwork_protocol::{MemberStatus, Status};
 use meshwork_sync::{Copy, Key, Undelivered};
@@ -83,10 +84,20 @@ pub(super) async fn sync(
             copies: copies_least(&door.mesh, prefix).await,
             ..DeliveryStatus::default()
         },
-        Err(RequestError::Refused(SyncError::Files(files))) => DeliveryStatus {
-            files: Some(files),
-            ..DeliveryStatus::default()
-        },
+        Err(RequestError::Refused(SyncError::Files(files))) => {
+            let status = door.status().await?;
+            let servers = file_contents(&door.mesh).map(Contents::servers);
+            let servers = servers
+                .into_iter()
+                .flatten()
+                .filter(|it| *it != door.mesh.id());
+            DeliveryStatus {
+                files: Some(files),
+                bytes: unsafe_contents(&door.mesh).bytes,
+                waits_for: servers.map(|id| replica(id, &status)).collect(),
+                ..DeliveryStatus::default()
+            }
+        }
         Err(RequestError::Refused(SyncError::Alone)) => DeliveryStatus {
             alone: true,
             ..DeliveryStatus::default()

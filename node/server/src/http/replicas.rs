@@ -39,6 +39,9 @@ struct ReplicaHello {
     /// Whether the client reads schemas, and the rules that its changes break.
     #[serde(default)]
     schemas: bool,
+    /// Whether the client reads the refusal for a full disk, and lets the change wait.
+    #[serde(default)]
+    waits: bool,
 }
 
 const PREFIXES_MAX: usize = 64;
@@ -119,7 +122,7 @@ async fn sync(
     let mut session = open_session(door, access, id, &keep).await?;
     let mut replica = door.users.connect(access, id);
     (session.user, session.knows_quotas) = (door.user().map(Into::into), hello.quotas);
-    session.writer = access.writer();
+    (session.writer, session.awaits_room) = (access.writer(), hello.waits);
     let (mut schemas, mut has_rules) = (follow_schemas(&door.mesh), false);
     let mut heartbeat = interval(HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);

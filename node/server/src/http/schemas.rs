@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use meshwork_node::internals::access::Access;
-use meshwork_node::internals::schemas::{SchemaWriter, WriterIdentity};
+use meshwork_node::internals::schemas::{SchemaWriter, WriterIdentity, rules_of};
 use meshwork_node::{MeshSchema, SetSchema, decode_text};
 use meshwork_sync::{Grant, SchemaViolation};
 use serde::Deserialize;
@@ -10,13 +10,14 @@ use serde_json::json;
 
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Whole};
 use crate::answers::Done;
+use crate::answers::quotas::MatchCount;
 use crate::answers::schemas::{MisfitAnswer, MisfitList, SchemaAnswer, SchemaList, SchemaSet};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct SchemaQuery {
-    /// A prefix in which `*` stands for any text up to the next slash.
+    /// A prefix in which `*`, or a name in braces, stands for any text up to the next slash.
     pattern: String,
 }
 
@@ -42,7 +43,8 @@ pub(super) async fn set(
 ) -> JsonResult<SchemaSet> {
     let json = decode_text(body).map_err(|it| DoorFailure::bad("bad_schema", it))?;
     let warnings = door.mesh.set_schema(&asked.pattern, &json).await?;
-    Ok(Json(SchemaSet { warnings }))
+    let matches = MatchCount::of(&door.mesh, &asked.pattern).await;
+    Ok(Json(SchemaSet { warnings, matches }))
 }
 
 pub(super) async fn remove(
@@ -82,7 +84,7 @@ pub(super) fn rules_message(door: &Door, access: &Access, grants: &[Grant]) -> S
             .flat_map(|it| &it.within)
             .any(|it| schema.concerns(it))
     });
-    let schemas = Vec::from_iter(schemas.iter().map(|it| shown(it)));
+    let schemas = Vec::from_iter(schemas.iter().map(|it| for_replica(it)));
     let (client, admin) = match access.writer() {
         SchemaWriter::Client(client) => (client, false),
         SchemaWriter::Administrator | SchemaWriter::Judged => {
@@ -110,6 +112,16 @@ fn misfit(violation: SchemaViolation) -> MisfitAnswer {
         rule: violation.rule,
         message: violation.message,
     }
+}
+
+/// A replica of 0.3.0 would refuse valid writes by an extended schema, or recurse without end. It
+/// therefore finds an empty schema, and leaves the verdict to the node.
+fn for_replica(schema: &MeshSchema) -> serde_json::Value {
+    let answer = shown(schema);
+    if rules_of(schema).is_extended() {
+        return json!({"pattern": answer.pattern, "schema": {}, "extended": answer.schema});
+    }
+    json!(answer)
 }
 
 fn shown(schema: &MeshSchema) -> SchemaAnswer {

@@ -12,7 +12,7 @@ use meshwork_base::admission::{NoEntropy, random};
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::driver::Limits;
-use meshwork_node::internals::mesh::{Departure, client_limits, data_files, depart, user_of};
+use meshwork_node::internals::mesh::{Departure, client_limits, depart, user_of};
 use meshwork_node::internals::sagas::CallRunner;
 use meshwork_node::strong::Ids;
 use meshwork_protocol::Status;
@@ -32,6 +32,7 @@ use super::webdav::DavState;
 use crate::automerge::OpenDocuments;
 use crate::failure::DoorFailure;
 use crate::shown_tokens::ShownTokens;
+use crate::sign_in::IssuerProblem;
 use crate::sign_in::SignInConfig;
 use crate::tasks::DoorTasks;
 use crate::token::Token;
@@ -68,6 +69,8 @@ pub(super) struct DoorState {
     /// The documents that clients with their own automerge have open.
     pub(super) documents: Arc<OpenDocuments>,
     pub(super) history: Arc<UsageHistory>,
+    /// Shared, so that the API without sign-in reports it, too.
+    pub(super) issuer_problem: Arc<IssuerProblem>,
     /// Keeps the reports of followers, which the node drops if no caller holds them.
     _archives: Arc<meshwork_node::internals::backup::ArchiveReports>,
     pub(super) answers: Arc<GivenAnswers>,
@@ -114,7 +117,7 @@ impl Door {
         let mesh = mesh.without_session();
         let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
         let state = Arc::new(DoorState {
-            tokens: ShownTokens::new(plan.token, plan.sign_in, data_files(&mesh)),
+            tokens: ShownTokens::new(plan.token, plan.sign_in, &mesh),
             url: plan.url,
             faults: plan.faults,
             started_s: wall_clock::now_s(),
@@ -129,6 +132,7 @@ impl Door {
             gate: plan.gate,
             documents: Arc::new(documents),
             history: mesh.shared(),
+            issuer_problem: mesh.shared(),
             _archives: mesh.shared(),
             answers: GivenAnswers::of(&mesh),
             webdav: DavState::default(),

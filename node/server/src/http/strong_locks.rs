@@ -2,6 +2,7 @@
 //! stream is open.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -9,9 +10,12 @@ use axum::response::sse::Event;
 use futures::{FutureExt, TryFutureExt};
 use meshwork_node::internals::driver::PoolPermit;
 use meshwork_node::strong::{AcquireError, Finding, Lease, LockGuard, LockHolder, Mode, Query};
+use meshwork_sync::Key;
 use serde::Deserialize;
+use tokio::sync::oneshot;
 
-use super::events::{KEEP_ALIVE, LINGER, event, hold_place, stream};
+use super::events::{Events, KEEP_ALIVE, LINGER, event, hold_place, stream};
+use super::lock_tickets::LockTicket;
 use super::request::is_one;
 use super::strong_request::{StrongOptions, unexpected};
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters};
@@ -34,6 +38,12 @@ pub(super) struct LockQuery {
     shared: u8,
     /// A text that other clients can read while the lock is held.
     note: String,
+    /// `1` keeps the lock when the node stops. The stream then ends with `interrupted`.
+    #[cfg_attr(test, schemars(with = "crate::forms::ZeroOrOne"))]
+    resumable: u8,
+    /// The ticket from the event `interrupted`. The lock continues with its token and its options,
+    /// and is resumable again. If it has ended, the answer is 409 `lock_lost`.
+    resume: Option<String>,
 }
 
 impl Default for LockQuery {
@@ -43,6 +53,8 @@ impl Default for LockQuery {
             wait_ms: None,
             shared: 0,
             note: String::new(),
+            resumable: 0,
+            resume: None,
         }
     }
 }
@@ -65,6 +77,8 @@ impl Default for WantedLease {
 /// The lock or lease that a client holds.
 enum Grant {
     Lock(LockGuard),
+    /// A lock that outlasts a stop of this node.
+    Resumable(LockGuard, LockTicket),
     Lease(Lease),
 }
 
@@ -73,7 +87,12 @@ pub(super) async fn lock(
     KeyPath(key): KeyPath,
     Parameters(wanted): Parameters<LockQuery>,
 ) -> Result<Response, DoorFailure> {
+    if let Some(ticket) = &wanted.resume {
+        return resume(&door, key, ticket.parse()?).await;
+    }
+
     let ttl = ttl(wanted.ttl_ms)?;
+    let is_resumable = is_one("resumable", Some(wanted.resumable))?;
     let place = hold_place(&door)?;
     let lock = door.mesh.lock(&key).ttl(ttl).note(wanted.note);
     let lock = match is_one("shared", Some(wanted.shared))? {
@@ -89,7 +108,37 @@ pub(super) async fn lock(
         Some(ms) => lock.acquire_within(Duration::from_millis(ms)).boxed(),
         None => lock.acquire().boxed(),
     };
-    Ok(hold(&door, place, ttl, acquired.map_ok(Grant::Lock)))
+    let grant = move |guard: LockGuard| {
+        let ticket = is_resumable.then(|| LockTicket::draw(guard.fencing_token(), ttl));
+        match ticket.flatten() {
+            Some(ticket) => Grant::Resumable(guard, ticket),
+            None => Grant::Lock(guard),
+        }
+    };
+    Ok(hold(&door, place, ttl, acquired.map_ok(grant)))
+}
+
+/// Continues a lock that a stopping node has left to its holder.
+async fn resume(door: &Door, key: Key, ticket: LockTicket) -> Result<Response, DoorFailure> {
+    let place = hold_place(door)?;
+    let guard = ticket.resume(&door.mesh, key).await?;
+
+    // The processes of a command have inherited only the first connection. They get time to end
+    // after this one has closed.
+    let grant = Arc::new(Grant::Resumable(guard, ticket));
+    let (in_use, unused) = oneshot::channel::<()>();
+    let lingering = Arc::clone(&grant);
+    tokio::spawn(async move {
+        drop(unused.await);
+        tokio::time::sleep(LINGER).await;
+        drop(lingering);
+    });
+
+    let door = door.clone();
+    Ok(stream(keep_alive(ticket.ttl), |events| async move {
+        let _held = (place, in_use);
+        keep(&door, &grant, &events).await;
+    }))
 }
 
 pub(super) async fn lease(
@@ -109,35 +158,51 @@ fn hold(
     ttl: Duration,
     acquired: impl Future<Output = Result<Grant, AcquireError>> + Send + 'static,
 ) -> Response {
-    let stop = door.stop.clone();
-    // The interval is short enough for a client to notice in time that this node has stalled.
-    stream(KEEP_ALIVE.min(ttl / 4), |events| async move {
+    let door = door.clone();
+    stream(keep_alive(ttl), |events| async move {
         let _place = place;
-        let grant = match stop.run_until_cancelled(acquired).await {
-            Some(Ok(grant)) => grant,
-            Some(Err(error)) => return events.fail(error).await,
-            None => return,
-        };
-        events.send(grant.event()).await;
-        let is_lost = stop.run_until_cancelled(grant.lost()).await.is_some();
-        events.send(event("lost", &Done {})).await;
-        if !is_lost {
-            tokio::time::sleep(LINGER).await;
+        match door.stop.run_until_cancelled(acquired).await {
+            Some(Ok(grant)) => keep(&door, &grant, &events).await,
+            Some(Err(error)) => events.fail(error).await,
+            None => {}
         }
     })
+}
+
+/// Returns an interval that lets a client notice in time that this node is frozen.
+fn keep_alive(ttl: Duration) -> Duration {
+    KEEP_ALIVE.min(ttl / 4)
+}
+
+/// Reports a grant, and then its end.
+async fn keep(door: &Door, grant: &Grant, events: &Events) {
+    events.send(grant.event()).await;
+    let is_lost = door.stop.run_until_cancelled(grant.lost()).await.is_some();
+
+    if !is_lost
+        && let Grant::Resumable(guard, ticket) = grant
+        && let Some(interrupted) = ticket.suspend(&door.mesh, guard).await
+    {
+        return events.send(event("interrupted", &interrupted)).await;
+    }
+
+    events.send(event("lost", &Done {})).await;
+    if !is_lost {
+        tokio::time::sleep(LINGER).await;
+    }
 }
 
 impl Grant {
     async fn lost(&self) {
         match self {
-            Self::Lock(guard) => guard.lost().await,
+            Self::Lock(guard) | Self::Resumable(guard, _) => guard.lost().await,
             Self::Lease(lease) => lease.lost().await,
         }
     }
 
     fn event(&self) -> Event {
         match self {
-            Self::Lock(guard) => {
+            Self::Lock(guard) | Self::Resumable(guard, _) => {
                 let token = guard.fencing_token().0;
                 event("granted", &LockGranted { token })
             }

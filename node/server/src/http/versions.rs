@@ -187,7 +187,7 @@ pub(super) async fn undelete(
     }))
 }
 
-fn version_id(text: &str) -> Result<u64, DoorFailure> {
+pub(super) fn version_id(text: &str) -> Result<u64, DoorFailure> {
     u64::from_str_radix(text, 16).map_err(|_no_number| {
         let message = "version must be that of an entry in GET /v1/versions";
         DoorFailure::bad("bad_version", message)

@@ -19,7 +19,7 @@ use meshwork_store::encryption::{DataFile, DataFiles};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::config::{SignInConfig, is_private};
 
@@ -33,6 +33,19 @@ pub(super) struct IssuerKeys {
     known: Locked<Arc<KnownKeys>>,
     /// Held by the request that fetches the keys.
     fetching: tokio::sync::Mutex<()>,
+    problem: Arc<IssuerProblem>,
+}
+
+/// The failure of the last request to an issuer, with its time, for the status of the node.
+#[derive(Debug, Default)]
+pub(crate) struct IssuerProblem(Locked<Option<(Instant, String)>>);
+
+impl IssuerProblem {
+    /// Only tokens cause requests, so an old failure says nothing about the issuer's present state.
+    pub(crate) fn recent(&self) -> Option<String> {
+        let (asked, why) = self.0.lock().clone()?;
+        (asked.elapsed() < 5 * ASK_EVERY).then_some(why)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -100,7 +113,11 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 const KEYS_MAX: usize = 64;
 
 impl IssuerKeys {
-    pub(super) fn new(config: &SignInConfig, folder: Option<&DataFiles>) -> Self {
+    pub(super) fn new(
+        config: &SignInConfig,
+        folder: Option<&DataFiles>,
+        problem: Arc<IssuerProblem>,
+    ) -> Self {
         let file = folder.map(|folder| folder.file(FILE));
         let stored = file
             .as_ref()
@@ -113,6 +130,7 @@ impl IssuerKeys {
             file,
             known: Locked::new(Arc::new(stored.map(KnownKeys::of).unwrap_or_default())),
             fetching: tokio::sync::Mutex::default(),
+            problem,
         }
     }
 
@@ -176,14 +194,19 @@ impl IssuerKeys {
                 }
             }
         };
+        *self.problem.0.lock() = known.problem.clone().map(|why| (asked, why));
         *self.known.lock() = Arc::new(known);
     }
 
     async fn store(&self, set: &StoredKeySet) {
         let text = serde_json::to_vec(set);
-        if let Some(file) = self.file.clone()
-            && let Ok(Err(error)) | Err(error) = blocking(move || file.write(&text?)).await
-        {
+        let Some(file) = self.file.clone() else {
+            return;
+        };
+
+        // Users wait for these keys, so a hanging disk must not hold them up for long.
+        let written = timeout(PATIENCE, blocking(move || file.write(&text?))).await;
+        if let Ok(Ok(Err(error)) | Err(error)) = written {
             tracing::warn!(%error, "the keys of an identity provider were not stored");
         }
     }

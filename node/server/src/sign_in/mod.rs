@@ -18,6 +18,7 @@ pub use config::{InvalidSignIn, SignInConfig};
 use jsonwebtoken::crypto::{CryptoProvider, aws_lc};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation, decode, decode_header};
+pub(crate) use keys::IssuerProblem;
 use keys::{FindKey, IssuerKeys};
 use meshwork_node::internals::access::Access;
 use meshwork_node::internals::fleet::{JoinedProjects, ProjectUser};
@@ -47,9 +48,13 @@ const LEEWAY_S: u64 = 30;
 const SUBJECT_BYTES_MAX: usize = 255;
 
 impl SignIn {
-    pub(super) fn new(config: SignInConfig, folder: Option<&DataFiles>) -> Self {
+    pub(super) fn new(
+        config: SignInConfig,
+        folder: Option<&DataFiles>,
+        problem: Arc<IssuerProblem>,
+    ) -> Self {
         choose_cryptography();
-        let keys = IssuerKeys::new(&config, folder);
+        let keys = IssuerKeys::new(&config, folder, problem);
         Self { config, keys }
     }
 

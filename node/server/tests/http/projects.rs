@@ -60,6 +60,11 @@ impl<'a> User<'a> {
         .await
     }
 
+    async fn hand_over(&self, user: &str) -> Reply {
+        let wanted = json!({"project": ROOF, "user": user, "role": "owner"});
+        self.send(SET_ROLE, wanted).await
+    }
+
     async fn stream(&self, path: &str) -> Stream {
         let address = self.apps.0.address();
         let head = client::head(address, &self.token, "GET", path, "");
@@ -186,8 +191,8 @@ async fn only_the_owner_gives_rights_and_a_code_admits_one_user() {
     for (user, role) in [(&ann, "owner"), (&bob, "writer"), (&bob, "writer")] {
         assert_eq!(user.join(&used).await.good()["role"], role);
     }
-    let members =
-        json!({"members": [{"user": "bob", "name": "bob", "role": "writer"}], "invitations": []});
+    let members = json!([{"user": "bob", "name": "bob", "role": "writer"}]);
+    let members = json!({"owner": "ann", "members": members, "invitations": []});
     assert_eq!(bob.ask(MEMBERS).await.good(), members);
     assert_eq!(eve.ask(MEMBERS).await.refusal(), "404 no_such_member");
     let id = unused["id"].as_str().unwrap();
@@ -278,4 +283,103 @@ async fn a_removal_in_a_split_ends_the_streams_of_the_other_side_afterwards() {
         apps.0.stop().await;
         home.close().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_powers_of_the_owner_move_with_a_project() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let [ann, bob, eve] = ["ann", "bob", "auth0|eve"].map(|it| User::at(&apps, it));
+    let schema = json!({"properties": {"paid": {"x-role": "owner"}}});
+    home.put("/v1/schemas?pattern=p/*/*/", schema.to_string())
+        .await;
+    let pay = async |user: &User<'_>, project: &str| {
+        let request = format!("PATCH /v1/keys/{project}bill");
+        user.send(&request, json!({"paid": user.token}))
+            .await
+            .status
+    };
+    let for_eve = ann.invite(ROOF, "reader").await.good();
+    bob.join(&ann.invite(ROOF, "reader").await.good())
+        .await
+        .good();
+
+    assert_eq!(bob.hand_over("bob").await.refusal(), "403 not_granted");
+    assert_eq!(ann.hand_over("cy").await.refusal(), "404 no_such_member");
+    assert_eq!(ann.hand_over("bob").await.good()["confirmed"], true);
+    assert_eq!(eve.join(&for_eve).await.good()["owner"], "bob");
+    for (user, role) in [(&ann, "writer"), (&bob, "owner"), (&eve, "reader")] {
+        let joined = json!([{"project": ROOF, "role": role, "owner": "bob"}]);
+        assert_eq!(user.ask("GET /v1/projects").await.good()["joined"], joined);
+    }
+
+    let delete = format!("DELETE /v1/projects?project={ROOF}");
+    for refused in [
+        ann.invite(ROOF, "reader").await,
+        ann.hand_over("ann").await,
+        ann.ask(REMOVE_BOB).await,
+        ann.ask(&delete).await,
+    ] {
+        assert_eq!(refused.refusal(), "403 not_granted");
+    }
+    assert_ne!(pay(&ann, ROOF).await, 200);
+    assert_eq!(pay(&ann, "p/@ann/shed/").await, 200);
+    assert_eq!(pay(&bob, ROOF).await, 200);
+    assert_eq!(bob.ask(REMOVE_BOB).await.refusal(), "404 no_such_member");
+    let remove_ann = REMOVE_BOB.replace("bob", "ann");
+    assert_eq!(bob.ask(&remove_ann).await.refusal(), "409 creator_stays");
+
+    bob.hand_over("auth0|eve").await.good();
+    let write = "PUT /v1/keys/p/@ann/roof/tiles";
+    bob.send(write, json!({})).await.good();
+    eve.ask(REMOVE_BOB).await.good();
+    assert_eq!(bob.send(write, json!({})).await.status, 403);
+
+    assert_eq!(eve.ask(&delete).await.good()["confirmed"], true);
+    assert_eq!(eve.send(write, json!({})).await.status, 403);
+    ann.invite(ROOF, "reader").await.good();
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_administrator_hands_a_project_over_and_it_outlasts_its_erased_creator() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let [ann, bob] = ["ann", "bob"].map(|it| User::at(&apps, it));
+    let hand_over = async |project: &str, user: &str| {
+        let wanted = json!({"project": project, "user": user, "role": "owner"});
+        home.send("PUT", "/v1/projects/members", wanted.to_string())
+            .await
+    };
+    for project in [ROOF, "p/@ann/shed/"] {
+        let write = format!("PUT /v1/keys/{project}tiles");
+        ann.send(&write, json!({})).await.good();
+    }
+
+    assert_eq!(hand_over(ROOF, "").await.refusal(), "400 bad_user");
+    hand_over(ROOF, "bob").await.good();
+    let erasure = json!({"prefixes": ["p/@ann/"]}).to_string();
+    home.send("POST", "/v1/erasures", erasure).await.good();
+
+    assert_eq!(home.get("/v1/keys/p/@ann/shed/tiles").await.status, 404);
+    assert_eq!(bob.ask("GET /v1/keys/p/@ann/roof/tiles").await.status, 200);
+    bob.ask("PUT /v1/keys/p/@ann/roof/new").await.good();
+    for (project, user) in [(ROOF, "ann"), ("p/@ann/shed/", "bob")] {
+        assert_eq!(hand_over(project, user).await.refusal(), "409 erased");
+    }
+    let deleted = bob.ask("DELETE /v1/projects?project=p/@ann/roof/").await;
+    assert_eq!(deleted.good()["confirmed"], true);
+    apps.0.stop().await;
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_spelling_of_a_home_belongs_to_no_user() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let refused = User::at(&apps, "ann").invite("p/@%61nn/a/", "writer").await;
+    assert_eq!(refused.refusal(), "403 not_granted");
+    apps.0.stop().await;
+    home.close().await;
 }

@@ -121,6 +121,7 @@ async fn a_quota_with_a_wrong_pattern_is_refused() {
     let home = Home::open().await;
     for wrong in [
         r#"{"prefix": "p/{sub}"}"#,
+        r#"{"prefix": "p/*", "keys": 1}"#,
         r#"{"prefix": "p/", "projects": 1}"#,
     ] {
         assert_eq!(
@@ -128,6 +129,41 @@ async fn a_quota_with_a_wrong_pattern_is_refused() {
             "400 bad_quota"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_and_schemas_take_stars_and_braces_and_count_their_prefixes() {
+    let home = Home::open().await;
+    for key in ["ann/v/1", "ann/v/2", "bob/v/1", "eve/other", "loose"] {
+        home.put(&format!("/v1/keys/u/{key}"), "{}").await;
+    }
+
+    let quota = json!({"prefix": "u/*/", "keys": 2}).to_string();
+    let set = home.send("PUT", "/v1/quotas", &quota).await.json();
+    assert_eq!(set["matches"], json!({"count": 3, "partial": false}));
+    exceeds(
+        &home.send("PUT", "/v1/keys/u/ann/v/3", "{}").await,
+        "2 keys",
+    );
+
+    let own = json!({"prefix": "u/ann/", "keys": 3, "brief": true}).to_string();
+    let set = home.send("PUT", "/v1/quotas", &own).await.json();
+    assert_eq!(set["quotas"].as_array().unwrap().len(), 1);
+    home.put("/v1/keys/u/ann/v/3", "{}").await;
+
+    home.put("/v1/quotas", r#"{"prefix": "u/{sub}/"}"#).await;
+    let left = home.read("/v1/quotas").await;
+    assert_eq!(left["quotas"].as_array().unwrap().len(), 1);
+
+    let path = "/v1/schemas?pattern=u/%7Bsub%7D/v/";
+    let set = home
+        .send("PUT", path, r#"{"required": ["a"]}"#)
+        .await
+        .json();
+    assert_eq!(set["matches"]["count"], 2);
+    let refused = home.send("PUT", "/v1/keys/u/eve/v/1", "{}").await;
+    assert_eq!(refused.refusal(), "400 schema");
+    home.delete("/v1/schemas?pattern=u/*/v/").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,18 +182,18 @@ async fn files_count_with_their_earlier_versions_and_unfinished_uploads() {
     exceeds(&put("other", "b").await, "300000 bytes:");
     put("photo", "b").await.good();
     put("photo", "c").await.good();
-    exceeds(&put("photo", "d").await, "600000 bytes with history");
-    for route in ["files", "versions"] {
-        send(
-            &apps,
-            "ann",
-            &format!("DELETE /v1/{route}/p/@ann/a/photo"),
-            "",
-        )
-        .await
-        .good();
+
+    // Earlier versions yield to a live file, and so does a deleted file.
+    for text in ["d", "e", "f"] {
+        put("photo", text).await.good();
     }
-    put("other", "d").await.good();
+    let deleted = send(&apps, "ann", "DELETE /v1/files/p/@ann/a/photo", "");
+    deleted.await.good();
+    put("other", "g").await.good();
+
+    let usage = home.read("/v1/usage?prefix=p/@ann/a/").await;
+    let [bytes, past] = ["bytes", "history_bytes"].map(|it| usage["usage"][0][it].as_u64());
+    assert!(bytes > Some(180_000) && past < Some(420_000), "{usage}");
 
     // These uploads announce no length, and break off.
     let body = format!("{:x}\r\n{}\r\nbroken\r\n", 250_000, "x".repeat(250_000));
@@ -209,7 +245,7 @@ async fn a_move_within_a_quota_needs_no_room_for_a_copy() {
         ("MOVE", "d", "small", 507),
         ("MOVE", "d", "e", 201),
         ("MOVE", "e/x", "2", 201),
-        ("MOVE", "2", "3", 507),
+        ("MOVE", "2", "3", 201),
     ] {
         assert_eq!(
             transfer(method, from, to).await.status,
@@ -217,11 +253,9 @@ async fn a_move_within_a_quota_needs_no_room_for_a_copy() {
             "{method} {to}"
         );
     }
-    exceeds(&transfer("MOVE", "2", "3").await, "DELETE /v1/versions/KEY");
+
+    // The oldest name has yielded its room to the last move.
     let deleted = send(&apps, "ann", "GET /v1/deleted?prefix=p/@ann/", "").await;
-    assert!(deleted.good().to_string().contains("p/@ann/a/d/1"));
-    send(&apps, "ann", "DELETE /v1/versions/p/@ann/a/d/1", "")
-        .await
-        .good();
-    assert_eq!(transfer("MOVE", "2", "3").await.status, 201);
+    let deleted = deleted.good().to_string();
+    assert!(!deleted.contains("p/@ann/a/d/1") && deleted.contains("p/@ann/a/2"));
 }

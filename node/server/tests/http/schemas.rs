@@ -121,8 +121,8 @@ async fn an_unusable_schema_changes_nothing() {
     let noise =
         Vec::from_iter((0..2_900_u64).map(|it| it.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     let noise = json!({"examples": noise}).to_string();
-    let schemas = ["{", r#"{"not":{}}"#, &noise].map(|it| ("v/", it));
-    let patterns = ["v", "v/*", "*/a/", "v/%7Bsub%7D/", "meshwork.fleet/"].map(|it| (it, "{}"));
+    let schemas = ["{", r#"{"minProperties":"a"}"#, &noise].map(|it| ("v/", it));
+    let patterns = ["v", "v/*", "*/a/", "v/%7Bsub/", "meshwork.fleet/"].map(|it| (it, "{}"));
     for (pattern, schema) in schemas.into_iter().chain(patterns) {
         let reply = home
             .send("PUT", &format!("/v1/schemas?pattern={pattern}"), schema)

@@ -1,6 +1,7 @@
 // ---- JSON, bytes and keys ----
 // `start.js` imports these from `/meshwork.js`.
-let Meshwork, fromJson, toJson, bytesOf, encoded, address;
+let Meshwork, bytesOf, encoded, address;
+let /** @type {(text: string) => any} */ fromJson, /** @type {(value: unknown) => string} */ toJson;
 
 // Names and values are strings, or `{base64}` where the bytes are not UTF-8.
 const hex = byte => byte.toString(16).padStart(2, '0');
@@ -53,7 +54,7 @@ const parts = {
   'work': { every: 5000, within: 'work', read: readWork, show: showWork },
   'tokens': { every: 10000, within: 'access', show: showTokens, needs: 'admin' },
   'leaves': { every: 10000, within: 'fleet', read: readLeaves, show: showLeaves, needs: 'admin' },
-  'usage?limit=8': { every: 30000, within: 'users', show: showLargest, needs: 'admin' },
+  'usage': { every: 30000, within: 'users', read: readAccounts, show: showLargest, needs: 'admin' },
   'users': { every: 5000, within: 'signed-in', read: readUsers, show: showUsers, needs: 'admin' },
   'names': { within: 'data' },
 };

@@ -26,7 +26,7 @@ function follow(space) {
 
 function hear({ type, ...one }) {
   if (type === 'missed') {
-    shelf.previews = new Map();
+    forgetPreviews();
     list();
     reread();
   }
@@ -38,8 +38,11 @@ function hear({ type, ...one }) {
   if (name === identity(pane.key)) stream.touched = one;
   if (one.values || one.deleted) shelf.previews.set(name, shorten(brief(one), 120));
   else shelf.previews.delete(name);
+  if (one.values || one.deleted) noteRecord(one.key, one.values);
   const entry = entryOf(one.key);
   const isListed = shelf.names.some(shown => identity(shown) === identity(entry));
+  // A key that is not listed yet is read again with the listing, which then notes its record.
+  if (!isListed) shelf.previews.delete(name);
   if (entry && Boolean(one.deleted) === isListed) stream.listing ??= setTimeout(() => { stream.listing = null; list(); }, 2000);
   stream.timer ??= setTimeout(showChanges, 200);
 }

@@ -5,7 +5,7 @@ const SAVED_BYTES_MAX = 500e6;
 /** Whether the value begins with the mark of files. `docs/formats.md` describes the bytes. */
 const isFile = value => value?.base64?.startsWith('/213ZmlsZQ') ?? false;
 
-/** Returns the hash, the length and the media type that the value of a file contains. */
+/** Returns the hash, the length, the date and the media type that the value of a file contains. */
 function fileFacts({ base64 }) {
   const head = bytesOf({ base64: base64.slice(0, 280) });
   let at = 56;
@@ -14,13 +14,18 @@ function fileFacts({ base64 }) {
     do { value += (head[at] & 127) * scale; scale *= 128; } while (head[at++] > 127);
     return value;
   };
-  const [hash, bytes, , , length] = [[...head.subarray(24, 56)].map(hex).join(''), number(), number(), number(), number()];
-  return { hash, bytes, type: new TextDecoder().decode(head.subarray(at, at + length)) };
+  const [hash, bytes, zigzag, , length] = [[...head.subarray(24, 56)].map(hex).join(''), number(), number(), number(), number()];
+  return { hash, bytes, modified: zigzag % 2 ? -(zigzag + 1) / 2 : zigzag / 2, type: new TextDecoder().decode(head.subarray(at, at + length)) };
 }
 const describeFile = value => {
   const { bytes, type } = fileFacts(value);
   return `${type || 'file'}, ${size(bytes)}`;
 };
+
+function saveAs(href, name) {
+  el('a', { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}
 
 /** Shows an image, or a button that saves the file. */
 function showFile(value) {
@@ -37,10 +42,7 @@ function showFile(value) {
       setText(said, `${describeFile(value)}: ${error.message}`);
     }
   };
-  const save = () => load(href => {
-    el('a', { href, download: name }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60000);
-  });
+  const save = () => load(href => saveAs(href, name));
   const image = el('img', { alt: `The image ${name}`, load: ({ target }) => URL.revokeObjectURL(target.src) });
   const isShown = type.startsWith('image/') && bytes <= SHOWN_BYTES_MAX;
   if (isShown) load(href => { image.src = href; });

@@ -6,7 +6,7 @@ const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], neighbours = {}, unreplicated = 0, losses = [] }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], hanging = [], neighbours = {}, unreplicated = 0, undelivered_bytes: undelivered = 0, losses = [] }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
@@ -14,7 +14,7 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
   shares = availability?.members ?? {};
-  const problems = [...findProblems(status, there, failing, availability, archives), ...neighbourNotes(there, neighbours, unreplicated), ...lossProblems(losses)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  const problems = [...findProblems(status, there, failing, availability, archives), ...hanging.map(({ text }) => ({ level: 'warn', text: `Hanging: ${text}.` })), ...neighbourNotes(there, neighbours, unreplicated), ...contentNotes(there, undelivered), ...lossProblems(losses)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;
@@ -91,6 +91,12 @@ function neighbourNotes(there, neighbours, unreplicated) {
     return names.length ? { level: 'note', text: `${words} with the ${names.length > 1 ? 'neighbours' : 'neighbour'} ${listed(names)}.` } : [];
   });
   return unreplicated ? [...notes, { level: 'busy', text: `No replica has the changes of ${many(unreplicated, 'key')} yet.` }] : notes;
+}
+
+/** The contents of files that would be lost with the laptops. The only member of a mesh waits for nothing. */
+function contentNotes(there, bytes) {
+  const servers = there.filter(({ id }) => shares[id]?.role === 'server').map(({ name }) => name);
+  return bytes && there.length > 1 ? [{ level: 'busy', text: `${size(bytes)} of files have yet to reach ${servers.length ? listed(servers) : 'another member'}.` }] : [];
 }
 
 /** The time since which changes wait for each member. The page reports only those that wait for more than 3 s. */

@@ -45,29 +45,45 @@ async function list() {
     refuse(parts.names, null);
     showNames();
     showProject(turn);
+    readSchemas();
     if (pane.key === null) await preview(turn);
   } catch (error) {
     if (turn === shelf.turn) refuse(parts.names, error);
   }
 }
 
-/** Reads the first values of a namespace, or the first keys of each namespace, to show them beside the names. Live changes keep them current. */
+function forgetPreviews() {
+  shelf.previews = new Map();
+  folderTable.records = new Map();
+}
+
+/** Reads the listed values of a namespace, or the first keys of each namespace, to show them beside the names. Live changes keep them current. */
 async function preview(turn) {
-  const names = shelf.names.filter(name => !isFolder(name)).slice(0, 50).filter(name => !shelf.previews.has(identity(name)));
-  if (!names.length || !shelf.find.includes('/') && !may('read')) return;
-  const found = shelf.find.includes('/')
-    ? await client.getMany(names).then(found => found.map(one => one.error && !one.values ? '' : brief(one)))
+  const inside = shelf.find.includes('/');
+  const names = shelf.names.filter(name => !isFolder(name) && !shelf.previews.has(identity(name)));
+  if (!names.length || !inside && !may('read')) return;
+
+  const entries = inside ? await client.getMany(names) : [];
+  const found = inside
+    ? entries.map(one => one.error && !one.values ? '' : brief(one))
     : await Promise.all(names.slice(0, 16).map(space => call('GET', `names?limit=6&folders=1&prefix=${space}/`).then(inner => inner.names.map(nameOf).join(', '))));
   if (turn !== shelf.turn) return;
-  names.forEach((name, at) => shelf.previews.set(identity(name), shorten(found[at] ?? '', 120)));
+
+  names.forEach((name, at) => {
+    // A live change that has arrived meanwhile is newer than this answer.
+    if (shelf.previews.has(identity(name))) return;
+    shelf.previews.set(identity(name), shorten(found[at] ?? '', 120));
+    noteRecord(name, entries[at]?.values);
+  });
   showNames();
 }
 
-/** Names the members of the project that contains the listed folder. @param {number} turn */
+/** Names the owner and the members of the project that contains the listed folder. @param {number} turn */
 async function showProject(turn) {
   const [project] = may('admin') && shelf.find.match(/^[^@]+\/@[^/]+\/[\w-]{1,64}\//) || [];
   const text = project && await call('GET', `projects/members?project=${encodeURIComponent(project)}`).then(
-    ({ members }) => members.length && `Shared with ${listed(members.map(member => `${userTitle(member)} as ${member.role}`))}.`,
+    ({ owner, members }) => members.length && `Owned by ${oneLine(owner)}. Shared with ${
+      listed(members.map(member => `${userTitle(member)} as ${member.role}`))}.`,
     error => `The members of this project are unknown: ${error.message}`);
   if (turn === shelf.turn) setText($('project'), text || '');
 }
@@ -89,7 +105,9 @@ function showNames() {
   const focused = $('names').contains(document.activeElement);
   $('names').setAttribute('aria-label', inside ? `Keys that begin with ${shelf.find}` : 'Namespaces');
   const open = name => inside && !isFolder(name) ? openKey(name).then(() => innerWidth < 700 && $('value').scrollIntoView({ block: 'start' })) : browse(name.includes('/') ? name : `${name}/`);
-  keep($('names'), shelf.names, name => `${inside}${identity(name)}`, name => el('li', {}, el('button', { type: 'button', click: () => open(name), className: 'plain', tabIndex: -1 }, el('span'), el('small'))), (item, name) => {
+  const inTable = showRecords();
+  const others = shelf.names.filter(name => !inTable.has(identity(name)));
+  keep($('names'), others, name => `${inside}${identity(name)}`, name => el('li', {}, el('button', { type: 'button', click: () => open(name), className: 'plain', tabIndex: -1 }, el('span'), el('small'))), (item, name) => {
     const isKey = inside && !isFolder(name);
     const folder = folderOf(shelf.find);
     const rest = typeof name === 'string' ? name.slice(folder.length) : { base64: btoa(atob(name.base64).slice(bytesOf(folder).length)) };
@@ -121,7 +139,7 @@ function browse(find, afters = [null]) {
   Object.assign(shelf, { find, afters });
   showTrail();
   $('deleted').open = false;
-  shelf.previews = new Map();
+  forgetPreviews();
   remember();
   const [, space = stream.space] = find.match(/^([\w.-]{1,64})\//) ?? [];
   if (pane.key !== null && namespaceOf(pane.key) !== space && !drafts().length) changeKey(null);

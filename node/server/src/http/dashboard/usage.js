@@ -50,14 +50,78 @@ function chart(title, points, every, show) {
     el('svg', { class: 'chart', viewBox: '0 0 300 52', preserveAspectRatio: 'none', role: 'img', 'aria-label': `${title} over the last ${span(reach / 1000)}: ${range}, ${show(latest.value)} now${restarts}` }, lines));
 }
 
-// ---- The prefixes with a quota that hold the most data ----
-function showLargest({ usage }) {
-  $('users').hidden = !usage.length;
-  const share = (used, max, show) => max === null ? show(used) : `${show(used)} of ${show(max)}`;
-  $('largest').replaceChildren(...usage.map(user => el('li', {}, el('span', {}, el('b', {}, breakable(user.prefix)), el('small', {}, [
-    share(user.bytes, user.bytes_max, size),
-    `${share(user.keys, user.keys_max, count)} keys`,
-    user.projects !== null && `${share(user.projects, user.projects_max, count)} projects`,
-    `${size(user.history_bytes)} of history`,
-  ].filter(Boolean).join(' · '))))));
+// ---- The prefixes with a quota that are full, or hold the most data ----
+/** The most that a node lists. A small account may be over a small quota, so the page reads all. */
+const ACCOUNTS_READ_MAX = 1000;
+const LARGEST_SHOWN = 8;
+const MARKED_SHOWN_MAX = 50;
+/** A node refuses the write that would pass a limit, so a full account stays just below it. */
+const NEARLY_FULL = 0.9;
+
+function readAccounts() {
+  return call('GET', `usage?limit=${ACCOUNTS_READ_MAX}`);
+}
+
+/**
+ * Returns an account with the used part of its tightest limit, and with its mark if it needs one.
+ * @param {Record<string, any>} account an element of `GET /v1/usage`
+ */
+function withFill(account) {
+  const limits = [
+    ['bytes', account.bytes, account.bytes_max],
+    ['keys', account.keys, account.keys_max],
+    ['projects', account.projects, account.projects_max],
+  ];
+  const fills = limits.filter(([, , max]) => max !== null).map(([unit, used, max]) =>
+    ({ unit, fill: used === max ? 1 : Number(used) / Number(max) }));
+  const { unit, fill } = fills.toSorted((a, b) => b.fill - a.fill)[0] ?? { fill: 0 };
+
+  const state = fill > 1 ? 'over quota' : fill === 1 ? 'full' : 'nearly full';
+  return { ...account, fill, mark: fill < NEARLY_FULL ? '' : `${state}: ${unit}` };
+}
+
+/** @param {{ usage: object[], counting: boolean }} answer */
+function showLargest({ usage, counting }) {
+  const accounts = usage.map(withFill);
+  const marked = accounts.filter(({ mark }) => mark).toSorted((a, b) => b.fill - a.fill);
+  const largest = accounts.slice(0, LARGEST_SHOWN).filter(({ mark }) => !mark);
+  $('users').hidden = !accounts.length;
+  const shown = [...marked.slice(0, MARKED_SHOWN_MAX), ...largest];
+  $('largest').replaceChildren(...shown.map(accountItem));
+
+  const over = marked.filter(({ fill }) => fill > 1).length;
+  const overText = over ? `${count(over)} over quota` : '';
+  $('to-quotas').hidden = !over;
+  setText($('to-quotas'), overText);
+  setText($('quotas-said'), [
+    overText,
+    marked.length > over && `${count(marked.length - over)} full or nearly full`,
+    marked.length > MARKED_SHOWN_MAX && `the ${MARKED_SHOWN_MAX} fullest are shown`,
+    usage.length === ACCOUNTS_READ_MAX && `the ${count(usage.length)} largest were checked`,
+    counting && 'nodes are still counting',
+  ].filter(Boolean).join(' · '));
+}
+
+/** @param {ReturnType<typeof withFill>} account */
+function accountItem(account) {
+  const { prefix, fill, mark } = account;
+  const counted = (used, max, noun) =>
+    max === null ? many(used, noun) : `${count(used)} of ${many(max, noun)}`;
+  const facts = [
+    account.bytes_max === null
+      ? size(account.bytes)
+      : `${size(account.bytes)} of ${size(account.bytes_max)}`,
+    counted(account.keys, account.keys_max, 'key'),
+    account.projects !== null && counted(account.projects, account.projects_max, 'project'),
+    `${size(account.history_bytes)} of history`,
+  ];
+
+  const bar = el('i');
+  bar.style.width = `${100 * Math.min(1, fill)}%`;
+  return el('li', { className: fill > 1 ? 'over' : mark && 'nearly' },
+    el('span', {},
+      el('b', {}, breakable(oneLine(prefix))),
+      el('small', {}, facts.filter(Boolean).join(' · ')),
+      el('span', { className: 'share', 'aria-hidden': 'true' }, bar)),
+    mark ? el('span', { className: 'chip' }, mark) : null);
 }

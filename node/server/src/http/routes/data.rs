@@ -144,7 +144,7 @@ routes! {
     /// this upload. 507 `disk_full`: the disk of the node has too little room, which the node
     /// reports before it receives a body of known length.
     PUT "/v1/files/{namespace}/{name}" => files::put, Keys, Key(Write), About::default()
-        .query::<files::FileQuery>().without(&["hash"]).session()
+        .query::<files::FileQuery>().without(&["hash", "version"]).session()
         .bytes("")
         .answer::<FileWritten>("The file is written.")
         .fails(&[412, 504, 507]);
@@ -155,14 +155,14 @@ routes! {
     /// another value.
     DELETE "/v1/files/{namespace}/{name}" => files::delete, Keys, Key(Write), About::default()
         .query::<files::FileQuery>()
-        .without(&["hash", "modified_ms", "executable", "upload", "from"]).session()
+        .without(&["hash", "version", "modified_ms", "executable", "upload", "from"]).session()
         .answer::<Acknowledged>("The change is made. The answer counts the replicas that have it.")
         .fails(&[404, 412, 504, 507]);
 
     /// Ask from which byte an interrupted upload can continue
     GET "/v1/uploads/{namespace}/{name}" => files::upload, Keys, Key(Write), About::default()
         .query::<files::FileQuery>()
-        .without(&["hash", "modified_ms", "executable", "from", "level", "timeout_ms"])
+        .without(&["hash", "version", "modified_ms", "executable", "from", "level", "timeout_ms"])
         .answer::<UploadState>("The progress; 0 bytes if this node knows no such upload.");
 
     /// List files in the order of their names

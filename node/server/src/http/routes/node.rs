@@ -21,7 +21,7 @@ use crate::answers::files::UploadList;
 #[cfg(test)]
 use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 #[cfg(test)]
-use crate::answers::folders::{FolderStatus, SyncedFolderList};
+use crate::answers::folders::{FolderRewind, FolderStatus, SyncedFolderList};
 #[cfg(test)]
 use crate::answers::links::{MeshLinkList, MeshLinkStatus};
 #[cfg(test)]
@@ -52,8 +52,9 @@ routes! {
 
     /// Check whether the node accepts writes
     GET "/ready" => node::ready, Ready, AnyToken, About::default()
-        .answer::<Readiness>("The node accepts writes.")
-        .answer_with::<Readiness>(503, "The node does not accept writes.");
+        .query::<node::ReadyQuery>()
+        .answer::<Readiness>("The node accepts writes, and has the services in `need`.")
+        .answer_with::<Readiness>(503, "The node does not accept writes, or lacks a service.");
 
     /// Metrics in the text format of Prometheus
     GET "/metrics" => node::metrics, Metrics, Everywhere(Read), About::default()
@@ -399,6 +400,15 @@ routes! {
         .body::<folders::FolderBody>()
         .answer::<FolderStatus>("The node compares the folder with the files in the mesh.")
         .fails(&[404, 504, 507]);
+
+    /// List the changes that return a synced folder to an earlier time
+    ///
+    /// This changes nothing. 409 `no_history`: the folder is paused, the time is older than the
+    /// history, or no server answers.
+    GET "/v1/folders/rewind" => folders::rewind, Node, Machine, About::default()
+        .query::<folders::RewindQuery>()
+        .answer::<FolderRewind>("The changes.")
+        .fails(&[404, 409, 504]);
 
     /// Change the sync of a folder, or the files in it
     POST "/v1/folders/{word}" => folders::change, Node, Machine, About::default()

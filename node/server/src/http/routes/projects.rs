@@ -28,14 +28,14 @@ routes! {
 
     /// Invite a user to a project
     ///
-    /// Only the owner may do this. The code admits one user within seven days.
+    /// The owner or an administrator may do this. The code admits one user within seven days.
     POST "/v1/projects/invitations" => projects::invite, Node, AnyToken, About::default()
         .body::<projects::WantedInvitation>()
         .answer::<OpenInvitation>("The invitation with its code.").fails(&[503, 504, 507]);
 
     /// Withdraw an invitation to a project
     ///
-    /// Only the owner may do this. A user that has accepted it meanwhile is removed.
+    /// The owner or an administrator may do this. A user that has accepted it meanwhile is removed.
     DELETE "/v1/projects/invitations" => projects::withdraw, Node, AnyToken, About::default()
         .query::<projects::NamedInvitation>()
         .answer::<ProjectChanged>("The invitation is withdrawn.").fails(&[404, 503, 504]);
@@ -54,17 +54,21 @@ routes! {
         .body::<projects::InvitationCode>()
         .answer::<JoinedProject>("The project.").fails(&[404, 503, 504, 507]);
 
-    /// Change the role of a member of a project
+    /// Change the role of a member of a project, or hand the project over
     ///
-    /// Only the owner may do this.
+    /// The owner or an administrator may do this. The role `owner` hands the project over with its
+    /// quota, and makes the former owner a writer. An administrator may name a user that is no
+    /// member. 409 `erased`: the project or the user is erased. 409 `needs_upgrade`: a node runs a
+    /// release before 0.4.0. 409 `creator_stays`: the role of the creator cannot be lowered.
     PUT "/v1/projects/members" => projects::set_role, Node, AnyToken, About::default()
         .body::<projects::WantedProjectRole>()
-        .answer::<ProjectChanged>("The member has the role.").fails(&[404, 503, 504]);
+        .answer::<ProjectChanged>("The member has the role.").fails(&[404, 409, 503, 504, 507]);
 
     /// Remove a member from a project, or leave it
     ///
-    /// Only the owner may remove others. Open streams of the member end with `rights_changed`.
+    /// The owner or an administrator may remove others. Open streams of the member end with
+    /// `rights_changed`. 409 `creator_stays`: the creator cannot be removed.
     DELETE "/v1/projects/members" => projects::remove, Node, AnyToken, About::default()
         .query::<projects::NamedProjectMember>()
-        .answer::<ProjectChanged>("The member is removed.").fails(&[404, 503, 504]);
+        .answer::<ProjectChanged>("The member is removed.").fails(&[404, 409, 503, 504]);
 }

@@ -132,8 +132,10 @@ routes! {
         .events("`granted` has `{\"token\": …}`, the fencing token, which is greater than that of \
             every earlier grant. `lost`: the lock is not held any more, or soon will not be \
             because the node stops. `failed` has `{\"error\": …}` in the form of other errors, \
-            with codes such as `held` (the lock was not free in time) and `deadlock`. The stream \
-            ends after `lost` and `failed`.")
+            with codes such as `held` (the lock was not free in time) and `deadlock`. `interrupted` \
+            has `{\"resume\": …, \"left_ms\": …}`: the node stops, and the lock stays held for this \
+            time, so repeat the request with `resume` at any node. The stream ends after `lost`, \
+            `failed` and `interrupted`.")
         .fails(&[409, 413, 504, 507]);
 
     /// Stream the leaders of an election, as server-sent events

@@ -370,7 +370,9 @@ impl DavTransfer {
             .ok_or_else(DoorFailure::not_found)?;
         let entry = client.entry(DavClient::file_key(to)?);
         for version in found.versions().iter().rev() {
-            client.entry(from.key()?).check_source(version).await?;
+            let source = client.entry(from.key()?);
+            source.check_source(version).await?;
+            source.announce_move(version).await;
             let mut copy = entry.copy_of(version);
             // Programs save under a temporary name.
             if ["", "application/octet-stream", type_of(from)].contains(&&*version.content_type) {
@@ -393,6 +395,7 @@ async fn copy_key(client: &DavClient, key: Key, copy: Key) -> Result<(), DoorFai
     if let Some(found) = read(client, key).await? {
         for version in found.versions().iter().rev() {
             source.check_source(version).await?;
+            source.announce_move(version).await;
             entry
                 .write(entry.copy_of(version), FileRule::None.over([version.root]))
                 .await?;
