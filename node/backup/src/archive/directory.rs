@@ -106,6 +106,19 @@ impl ObjectStorage for DirectoryStorage {
         self.at(path, "read", Path::try_exists)
     }
 
+    /// The clients of NFS and SMB cache lookups, even failed ones. Opening a folder asks the server.
+    fn has_now(&self, path: &str) -> Result<bool, BackupError> {
+        self.at(path, "read", |path| {
+            let folder = path.parent().unwrap_or(path);
+            for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
+                if path.file_name() == Some(&entry?.file_name()) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        })
+    }
+
     fn list(&self, folder: &str) -> Result<Vec<ListedObject>, BackupError> {
         self.at(folder, "listed", |folder| {
             let mut listed = Vec::new();

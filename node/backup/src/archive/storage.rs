@@ -34,6 +34,10 @@ pub(crate) trait ObjectStorage: Send + Sync {
     /// Reads an object. An irregular or oversized object is refused as damaged, and is not read.
     fn get(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError>;
     fn has(&self, path: &str) -> Result<bool, BackupError>;
+    /// Like `has`, but sees the changes of other machines at once. Its folder has to be small.
+    fn has_now(&self, path: &str) -> Result<bool, BackupError> {
+        self.has(path)
+    }
     /// Lists a folder in any order. An absent folder is empty.
     fn list(&self, folder: &str) -> Result<Vec<ListedObject>, BackupError>;
     /// Lists the first `limit` names that begin with `prefix` and sort after `after`, in byte order.

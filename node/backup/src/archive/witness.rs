@@ -173,8 +173,10 @@ impl FollowerSign {
     }
 
     pub(super) fn answer(&self, archive: &Archive) -> Result<(), BackupError> {
-        if archive.storage.has(&self.question)? {
+        if archive.storage.has_now(&self.question)? {
             tracing::warn!(archive = %archive.name, "a clone of this node has started, and is refused");
+            // A share may have cached that the name is absent, and would then skip the deletion.
+            archive.storage.put(&self.question, &[])?;
             archive.storage.delete(&self.question)?;
         }
         Ok(())
@@ -212,7 +214,7 @@ fn is_answered(storage: Arc<dyn ObjectStorage>, question: String) -> Result<bool
             .iter()
             .try_for_each(|it| storage.put(it, &[]))?;
         sleep(ANSWERED_WITHIN);
-        let is_answered = !storage.has(&question)? && storage.has(&control)?;
+        let is_answered = !storage.has_now(&question)? && storage.has_now(&control)?;
         [&control, &question]
             .iter()
             .try_for_each(|it| storage.delete(it))?;

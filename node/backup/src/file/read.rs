@@ -91,9 +91,9 @@ fn check_shape(
         ));
     }
     match first.get("version").and_then(Json::as_u64) {
-        Some(1..=VERSION) if has_endless_line(&mut text) => {
-            Err(refused("is damaged: a line is longer than 512 MiB"))
-        }
+        Some(1..=VERSION) if has_endless_line(&mut text) => Err(refused(
+            "is damaged: a line is longer than 512 MiB, or has more elements than any value",
+        )),
         Some(1..=VERSION) => Ok(()),
         None => Err(refused(
             "is damaged: the version in its first line is not an integer",

@@ -7,6 +7,10 @@ use meshwork_node::decode_text;
 
 /// More than the line of the largest value that a node stores.
 pub(super) const LINE_BYTES_MAX: usize = 512 << 20;
+/// More than the JSON of a value with a million elements has. A parsed line takes memory for each
+/// of them, however short its text is.
+const LINE_VALUES_MAX: usize = 12 << 20;
+const LINE_CONTAINERS_MAX: usize = 3 << 20;
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 
 /// Converts UTF-16 or UTF-32 to UTF-8, piece by piece.
@@ -75,6 +79,8 @@ pub(super) fn first_line(text: &mut dyn BufRead) -> Option<serde_json::Value> {
 /// It is read up to its end, or up to damage that the parser will report.
 pub(super) fn has_endless_line(text: &mut dyn BufRead) -> bool {
     let (mut bytes, mut depth, mut is_quoted, mut is_escaped) = (0, 0_u8, false, false);
+    let mut values = 0;
+    let mut containers = 0;
     while let Ok(piece @ [_, ..]) = text.fill_buf() {
         let (length, mut rest) = (piece.len(), piece);
         bytes += length;
@@ -90,17 +96,37 @@ pub(super) fn has_endless_line(text: &mut dyn BufRead) -> bool {
                         .split_at(memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len()))
                         .1
                 }
-                (false, b'{' | b'[') if depth < u8::MAX => depth += 1,
-                (false, b'}') if depth == 1 => (depth, bytes) = (0, 0),
+                (false, b'{' | b'[') if depth < u8::MAX => {
+                    depth += 1;
+                    containers += 1;
+                }
+                (false, b',') => values += 1,
+                (false, b'}') if depth == 1 => (depth, bytes, values, containers) = (0, 0, 0, 0),
                 (false, b'}' | b']') if depth > 0 => depth -= 1,
                 (false, b'{' | b'[' | b'}' | b']' | 0) => return false,
                 (false, _) => {}
             }
         }
-        if bytes > LINE_BYTES_MAX {
+        if bytes > LINE_BYTES_MAX || values > LINE_VALUES_MAX || containers > LINE_CONTAINERS_MAX {
             return true;
         }
         text.consume(length);
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_line_with_too_many_elements_counts_as_endless() {
+        let is_endless = |element: &str, count| {
+            let line = format!("{{\"values\":[{}0]}}\n", element.repeat(count));
+            has_endless_line(&mut BufReader::new(line.as_bytes()))
+        };
+        assert!(!is_endless("{\"a\":\",\"},", 1_000_000));
+        assert!(is_endless("0,", 13 << 20));
+        assert!(is_endless("[],", 4 << 20));
+    }
 }

@@ -104,8 +104,12 @@ impl MeshKey {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let Some(digits) = text.trim_end().strip_prefix(HEADER) else {
-            return KeyPurpose::Mesh.parse(text).map(Self::root);
+        // Editors add a byte-order mark, and mail wraps or indents the line.
+        let mut joined = Zeroizing::new(text.to_owned());
+        joined.retain(|it| !it.is_whitespace() && it != '\u{feff}');
+
+        let Some(digits) = joined.strip_prefix(HEADER) else {
+            return KeyPurpose::Mesh.parse(&joined).map(Self::root);
         };
         let bytes = Zeroizing::new(BASE64URL_NOPAD.decode(digits.as_bytes()).ok()?);
         let (secret, chain) = bytes.split_first_chunk()?;
@@ -122,6 +126,15 @@ const FILE_BYTES_MAX: usize = 2 * Credential::BYTES_MAX;
 mod tests {
     use super::*;
     use crate::admission::{CONTINUES_MESH, MAY_ADMIT};
+
+    #[test]
+    fn a_key_is_read_after_an_editor_and_a_mail() {
+        let key = MeshKey::root(Keypair::from_secret(&[1; 32]));
+        let text = key.text();
+        let (start, end) = text.split_at(30);
+        let read = MeshKey::parse(&format!("\u{feff}{start}\r\n  {end}")).unwrap();
+        assert_eq!(read.text(), text);
+    }
 
     #[test]
     fn only_the_whole_file_of_a_later_key_admits_nodes() {

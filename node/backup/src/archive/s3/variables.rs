@@ -59,25 +59,46 @@ impl BucketVariables {
         {
             variables.0.extend(Self::parse(&read_text(&file)?, "").0);
         }
+
+        let usual = || env::home_dir().unwrap_or_default().join(".aws/config");
+        let config = variables.get(CONFIG_FILE).map_or_else(usual, PathBuf::from);
+        if variables.uses_profile() && config.exists() {
+            variables.add_profile(&read_text(&config)?);
+        }
         Ok(variables)
+    }
+
+    fn uses_profile(&self) -> bool {
+        self.has_credentials() && self.get(KEY).is_none() && self.get(ROLE).is_none()
+    }
+
+    /// Takes the region and the server from the profile, unless variables name them. The key of
+    /// another provider must not sign requests to Amazon.
+    fn add_profile(&mut self, config: &str) {
+        let title = match self.get(PROFILE) {
+            None | Some("default") => "default".to_owned(),
+            Some(name) => format!("profile {name}"),
+        };
+        let mut settings = entries(config, &title);
+        if let Some(name) = settings.get("SERVICES") {
+            settings.extend(entries(config, &format!("services {name}")));
+        }
+
+        let endpoint = settings
+            .get("S3.ENDPOINT_URL")
+            .or(settings.get("ENDPOINT_URL"));
+        for (names, value) in [(REGIONS, settings.get("REGION")), (ENDPOINTS, endpoint)] {
+            if let Some(value) = value
+                && names.iter().all(|name| self.get(name).is_none())
+            {
+                self.0.insert(names[0], (*value).to_owned());
+            }
+        }
     }
 
     /// Parses the lines `NAME=value` of a `[section]`. The first lines have the empty section.
     pub(super) fn parse(text: &str, section: &str) -> Self {
-        let (mut current, mut found) = ("", BTreeMap::new());
-        for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
-            if let Some(title) = line.strip_prefix('[') {
-                current = title.split(']').next().unwrap_or_default().trim();
-            } else if let Some((name, value)) = line.trim_start_matches("export ").split_once('=')
-                && current == section
-            {
-                let value = value.trim();
-                let unquoted = ['"', '\'']
-                    .into_iter()
-                    .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-                found.insert(name.trim().to_uppercase(), unquoted.unwrap_or(value));
-            }
-        }
+        let found = entries(text, section);
         Self::collect(|name| found.get(name).map(|it| (*it).to_owned()))
     }
 
@@ -129,6 +150,45 @@ impl fmt::Debug for BucketVariables {
     }
 }
 
+/// Returns the settings of a section, by their names in capitals. An indented setting below `s3 =`
+/// gets the name `S3.NAME`.
+fn entries<'a>(text: &'a str, section: &str) -> BTreeMap<String, &'a str> {
+    let mut found = BTreeMap::new();
+    let mut current = "";
+    let mut parent = None;
+
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        let content = line.trim().trim_start_matches("export ");
+        if let Some(title) = content.strip_prefix('[') {
+            current = title.split(']').next().unwrap_or_default().trim();
+            parent = None;
+        } else if let Some((name, value)) = content.split_once('=')
+            && current == section
+        {
+            let name = name.trim().to_uppercase();
+            let value = plain_value(value);
+            match parent.as_ref().filter(|_| line.starts_with([' ', '\t'])) {
+                Some(parent) => found.insert(format!("{parent}.{name}"), value),
+                None => {
+                    parent = (value.is_empty() && !section.is_empty()).then(|| name.clone());
+                    found.insert(name, value)
+                }
+            };
+        }
+    }
+    found
+}
+
+/// Removes the quotes of a value, and a comment behind it. As in a shell, a `#` within a word stays.
+fn plain_value(text: &str) -> &str {
+    let quoted = ['"', '\''].into_iter().find_map(|quote| {
+        let (value, _) = text.trim_start().strip_prefix(quote)?.split_once(quote)?;
+        Some(value)
+    });
+    let comment = [" #", "\t#"].iter().filter_map(|it| text.find(it)).min();
+    quoted.unwrap_or_else(|| text.split_at(comment.unwrap_or(text.len())).0.trim())
+}
+
 /// Reads a small file with credentials.
 pub(super) fn read_text(path: &Path) -> Result<String, BackupError> {
     let text =
@@ -152,7 +212,9 @@ const STYLE: &str = "MESHWORK_BUCKET_STYLE";
 const TRUSTED: &str = "SSL_CERT_FILE";
 const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 const ENDPOINTS: [&str; 2] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
-const NAMES: [&str; 13] = [
+const CONFIG_FILE: &str = "AWS_CONFIG_FILE";
+const NAMES: [&str; 14] = [
+    CONFIG_FILE,
     KEY,
     SECRET,
     TOKEN,
@@ -171,6 +233,30 @@ const NAMES: [&str; 13] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_profile_names_the_region_and_the_server_unless_variables_do() {
+        let config = "[default]\nregion = us-west-2\n[profile nas]\nregion = home # attic\nservices = own\n\
+            [services own]\ns3 =\n  endpoint_url = https://nas.example\nsts =\n  endpoint_url = https://other";
+        for (text, region, address) in [
+            ("AWS_PROFILE=nas", "home", "https://nas.example/b/"),
+            (
+                "AWS_PROFILE=nas\nAWS_REGION='eu' # Ireland",
+                "eu",
+                "https://nas.example/b/",
+            ),
+            (
+                "AWS_PROFILE=default",
+                "us-west-2",
+                "https://b.s3.us-west-2.amazonaws.com/",
+            ),
+        ] {
+            let mut variables = BucketVariables::parse(text, "");
+            variables.add_profile(config);
+            assert_eq!(variables.region(), region);
+            assert_eq!(variables.bucket("b").unwrap().base_url().as_str(), address);
+        }
+    }
 
     #[test]
     fn the_server_and_the_style_decide_the_address() {
