@@ -290,6 +290,10 @@ fn refusal(status: u16, body: &[u8]) -> Failure {
 pub(crate) fn told(FailureReason { code, message }: FailureReason, otherwise: Exit) -> Failure {
     let (exit, hint) = match &*code {
         "no_strong_group" | "held" | "busy" => (Exit::Unavailable, None),
+        "store_stalled" => (
+            Exit::Unavailable,
+            Some("see how long it hangs: `meshwork status`"),
+        ),
         "store_unknown" => (Exit::Unknown, None),
         "filling" | "stalled" => (Exit::Unavailable, Some(SEE_VIEWS)),
         "slow_query" | "behind" => (Exit::Unavailable, Some(WAIT_LONGER)),

@@ -1,8 +1,10 @@
 //! `meshwork dev`: a node for the development of web apps.
 
+mod starter;
+
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use meshwork::Mesh;
@@ -27,8 +29,12 @@ the printed token, which may write all keys. Its data and its token stay for the
 Examples:
   meshwork dev                  prints a page with a shared text
   meshwork dev > index.html     saves the page, to open it in two tabs
-  meshwork dev --user ann --user bob    also prints tokens of two users, to try sharing")]
+  meshwork dev --user ann --user bob    also prints tokens of two users, to try sharing
+  meshwork dev --new visits     writes an app with sign-in that also starts offline")]
 pub(crate) struct DevArgs {
+    /// Write a starter app for Vite into this new or empty folder, and start no node
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["port", "user", "grant"])]
+    new: Option<PathBuf>,
     /// The port for web pages, or 0 for any free one
     #[arg(long, default_value_t = 7119)]
     port: u16,
@@ -44,6 +50,10 @@ pub(crate) struct DevArgs {
 const NAME: &str = "meshwork-dev";
 
 pub(crate) fn run(named: Option<&Path>, args: &DevArgs) -> Result<(), Failure> {
+    if let Some(app) = &args.new {
+        return starter::write(app);
+    }
+
     let chosen = super::folder::choose(named)?;
     let folder = &if named.is_some() {
         chosen

@@ -75,7 +75,7 @@ pub(crate) fn run(folder: &Path, args: &ElectArgs) -> Result<ExitCode, Failure> 
         shared: false,
         note: &name,
     };
-    let held = Held::take(&door, &wanted)?;
+    let held = Held::take(folder, &wanted)?;
     let (name, token) = (output::one_line(&name), held.token);
     let leads = format!("{name} leads {} (token {token})", args.office);
     if args.command.is_empty() {

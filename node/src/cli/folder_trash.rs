@@ -2,6 +2,7 @@
 //!
 //! The trash is a part of the synced folder, so these commands need no running node.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -86,9 +87,12 @@ pub(super) fn restore(args: &RestoreFilesArgs) -> Result<(), Failure> {
         files.dedup_by(|later, first| later.path == first.path);
         if files.is_empty() {
             let message = format!("{} is not in the trash", path.display());
-            return Err(Failure::new(Exit::NotFound, message)
-                .hint("see `meshwork folder trash`, or `meshwork undelete` for other machines"));
+            return Err(Failure::new(Exit::NotFound, message).hint(
+                "see `meshwork folder trash`; `meshwork folder rewind` undoes your own deletions",
+            ));
         }
+        // A name may have been a file and a folder. The later of them returns.
+        files.sort_by(|a, b| b.order().cmp(&a.order()));
         for file in files {
             if !restore_file(&trash, &file)? {
                 taken.push(file.path);
@@ -111,9 +115,10 @@ pub(super) fn restore(args: &RestoreFilesArgs) -> Result<(), Failure> {
 
 /// Restores a file. Returns `false` if there is another one now.
 fn restore_file(trash: &FolderTrash, file: &TrashedFile) -> Result<bool, Failure> {
+    let in_the_way = [ErrorKind::AlreadyExists, ErrorKind::NotADirectory];
     match trash.restore(file) {
         Ok(()) => Ok(true),
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
+        Err(error) if in_the_way.contains(&error.kind()) => Ok(false),
         Err(error) => Err(error.into()),
     }
 }

@@ -10,8 +10,11 @@ use meshwork::internals::doors::answers::bytes::Bytes;
 use meshwork::internals::doors::answers::history::{
     DeletedKey, DeletedPage, KeyVersion, PurgedVersions, VersionsPage,
 };
+use meshwork::internals::doors::answers::keys::KeyValue;
 use meshwork::internals::doors::answers::members::NamedMember;
+use meshwork_store::file_value::FileValue;
 use meshwork_sync::{Key, Prefix};
+use serde::Deserialize;
 use ureq::http::Method;
 
 use super::api_path::ApiPath;
@@ -24,8 +27,8 @@ use super::{confirm, output, show};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Deleted and overwritten values are kept for a week by the replicas of their key; to change that, \
-use `meshwork namespace set notes --history 30d`. A value that is overwritten often is kept in its \
-first four states, then once a minute. A set, list, map, counter or document that is edited is \
+use `meshwork namespace set notes --history 30d`. The last ten versions of a file stay, and the \
+state before the latest overwrite of any other value. Older ones are thinned out. A set, list, map, counter or document that is edited is \
 kept once an hour. `meshwork undelete` restores them.
 
 Examples:
@@ -137,7 +140,9 @@ fn print_versions(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<()
     silent.tell(", and may have more values");
     if versions.is_empty() {
         let message = format!("{key} has no earlier values");
-        return Err(Failure::new(Exit::NotFound, message));
+        return Err(Failure::new(Exit::NotFound, message).hint(
+            "see its old name if it was renamed, or the history in `meshwork namespace show`",
+        ));
     }
     if args.json {
         return versions.iter().try_for_each(output::json);
@@ -153,24 +158,36 @@ fn print_versions(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<()
             format!("{number}"),
             format!("{fate} {}", moment(version.until_ms)),
             HumanBytes(version.bytes).to_string(),
-            preview(version),
+            preview(key, version),
         ]);
     }
     output::line(table.trim_fmt())
 }
 
 /// The beginning of an earlier value on one line.
-fn preview(version: &KeyVersion) -> String {
+fn preview(key: &Key, version: &KeyVersion) -> String {
     const CHARS_MAX: usize = 60;
     let Some(values) = &version.values else {
         return "(too long to show)".to_owned();
     };
-    let values: Vec<String> = values.iter().map(show::brief).collect();
+    let describe = |it| describe_file(key, it).unwrap_or_else(|| show::brief(it));
+    let values: Vec<String> = values.iter().map(describe).collect();
     let shown = values.join(" | ");
     match shown.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", shown.get(..end).unwrap_or_default()),
         None => shown,
     }
+}
+
+/// Returns the size and the date of a file, or `None` for any other value.
+fn describe_file(key: &Key, value: &KeyValue<'_>) -> Option<String> {
+    let bytes = Bytes::deserialize(value.value.as_ref()?).ok()?;
+    let file = FileValue::decode(key, &bytes.0)?;
+    let saved = moment(file.modified_ms);
+    Some(format!(
+        "a file of {}, saved {saved}",
+        HumanBytes(file.bytes)
+    ))
 }
 
 fn print_deleted(door: &NodeClient, prefix: &Prefix, args: &HistoryArgs) -> Result<(), Failure> {
@@ -230,7 +247,7 @@ fn purge(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<(), Failure
 }
 
 /// Formats a time in milliseconds since 1970.
-pub(super) fn moment(at_ms: u64) -> String {
+pub(super) fn moment(at_ms: impl TryInto<i64>) -> String {
     output::date(at_ms).replace('T', " ")
 }
 
@@ -242,6 +259,7 @@ mod tests {
 
     #[test]
     fn a_preview_is_short() {
+        let key = Key::new("notes", b"paper").unwrap();
         let value = json!({"kind": "register", "value": "é".repeat(100)});
         let mut version = KeyVersion {
             version: String::new(),
@@ -250,8 +268,8 @@ mod tests {
             bytes: 0,
             values: Some(vec![serde_json::from_value(value).unwrap()]),
         };
-        assert_eq!(preview(&version).chars().count(), 61);
+        assert_eq!(preview(&key, &version).chars().count(), 61);
         version.values = None;
-        assert_eq!(preview(&version), "(too long to show)");
+        assert_eq!(preview(&key, &version), "(too long to show)");
     }
 }

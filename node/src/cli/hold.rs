@@ -1,20 +1,18 @@
 //! Holds a lock for as long as this program runs.
 
 use std::ffi::OsString;
-use std::io::Read;
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-use meshwork::internals::doors::answers::strong::LockGranted;
 use meshwork_sync::Key;
 
 use super::api_path::ApiPath;
 use super::child::{Given, Running, spawn};
-use super::client::NodeClient;
-use super::events::{Frame, forward};
 use super::exit::{Exit, Failure};
+use super::lock_stream::LockStream;
 use super::output;
 use super::signals::Signals;
 use meshwork::internals::platform::uptime;
@@ -43,8 +41,8 @@ pub(crate) struct Held {
     pub(crate) token: u64,
     /// After this time without an event from the node, the lock counts as lost.
     silence_max: Duration,
-    /// The time of that event, on the clock that counts sleep.
-    heard: Duration,
+    /// When the lock counts as lost without a further event, on the clock that counts sleep.
+    lost_at: Duration,
     /// The stream's connection.
     line: Option<TcpStream>,
     tell: SyncSender<News>,
@@ -52,11 +50,16 @@ pub(crate) struct Held {
 }
 
 /// An event during the wait for a lock, or while it is held.
-enum News {
-    Granted(u64),
+pub(super) enum News {
+    Granted {
+        token: u64,
+        line: Option<TcpStream>,
+    },
     Failed(Failure),
-    /// The node still holds the lock, or still waits for it.
+    /// The node still holds the lock.
     Alive,
+    /// The node stops, and the lock stays held for this time.
+    Interrupted(Duration),
     /// The lock is lost, for this reason.
     Lost(&'static str),
     /// The command has ended.
@@ -67,22 +70,30 @@ enum News {
 
 impl Held {
     /// Requests a lock, and waits until it is granted.
-    pub(crate) fn take(door: &NodeClient, wanted: &Wanted<'_>) -> Result<Self, Failure> {
+    pub(crate) fn take(folder: &Path, wanted: &Wanted<'_>) -> Result<Self, Failure> {
         let (tell, news) = sync_channel(NEWS_MAX);
         let asked = tell.clone();
         Signals::each(Signals::listen_to_hangups, move || {
             asked.send(News::Asked).is_ok()
         })?;
-        let (line, stream) = door.hold(wanted.path(), b"")?;
-        let told = tell.clone();
-        spawn("lock", move || listen(stream, &told))?;
-        let token = wait(&news, wanted.lock)?;
+
+        let stream = LockStream {
+            folder: folder.to_owned(),
+            path: wanted.path(),
+            wait: wanted.wait,
+            ttl: wanted.ttl,
+            tell: tell.clone(),
+        };
+        spawn("lock", move || stream.run())?;
+        let (token, line) = wait(&news, wanted.lock)?;
+
+        // The node renews the lock after each third of the TTL. Its last renewal may therefore be
+        // that much older than its last event here.
+        let silence_max = wanted.ttl * 2 / 3;
         Ok(Self {
             token,
-            // The node renews the lock after each third of the TTL. Its last renewal may therefore
-            // be that much older than its last event here.
-            silence_max: wanted.ttl * 2 / 3,
-            heard: uptime(),
+            silence_max,
+            lost_at: uptime() + silence_max,
             line,
             tell,
             news,
@@ -95,7 +106,11 @@ impl Held {
             match self.next() {
                 News::Asked => return Ok(ExitCode::SUCCESS),
                 News::Lost(why) => return Err(lost(why)),
-                News::Granted(_) | News::Failed(_) | News::Alive | News::Ended => {}
+                News::Granted { .. }
+                | News::Failed(_)
+                | News::Alive
+                | News::Interrupted(_)
+                | News::Ended => {}
             }
         }
     }
@@ -125,47 +140,62 @@ impl Held {
                     running.end(GRACE, &[])?;
                     return Err(lost(&format!("{why}. The command was stopped")));
                 }
-                News::Granted(_) | News::Failed(_) | News::Alive => {}
+                News::Granted { .. } | News::Failed(_) | News::Alive | News::Interrupted(_) => {}
             }
         }
     }
 
     fn next(&mut self) -> News {
         let news = loop {
-            let left = self
-                .heard
-                .saturating_add(self.silence_max)
-                .saturating_sub(uptime());
+            let left = self.lost_at.saturating_sub(uptime());
             match self.news.recv_timeout(left.min(WAKE_CHECK)) {
                 Err(RecvTimeoutError::Timeout) if left > WAKE_CHECK => {}
                 news => break news,
             }
         };
         if matches!(news, Ok(News::Alive)) {
-            self.heard = uptime();
+            self.lost_at = uptime() + self.silence_max;
+        }
+        if let Ok(News::Interrupted(left)) = news {
+            // The command has to be gone before the lock ends, so its grace is set aside.
+            self.lost_at = uptime() + left - GRACE.min(left / 3);
+            output::person("the node stops; the lock waits for its return");
         }
         news.unwrap_or(News::Lost("the node does not answer"))
     }
 }
 
+impl Wait {
+    /// Returns the rest of the wait after some time.
+    pub(super) const fn after(self, waited: Duration) -> Self {
+        match self {
+            Self::For(time) => Self::For(time.saturating_sub(waited)),
+            Self::No | Self::Forever => self,
+        }
+    }
+
+    /// Returns the value of `wait_ms`.
+    pub(super) fn parameter(self) -> Option<String> {
+        match self {
+            Self::No => Some("0".into()),
+            // The API does not wait at all if this is 0.
+            Self::For(time) => Some(time.as_millis().max(1).to_string()),
+            Self::Forever => None,
+        }
+    }
+}
+
 impl Wanted<'_> {
     fn path(&self) -> ApiPath {
-        let wait_ms = match self.wait {
-            Wait::No => Some(0),
-            // The API does not wait at all if this is 0.
-            Wait::For(time) => Some(time.as_millis().max(1)),
-            Wait::Forever => None,
-        };
         ApiPath::of("strong/locks", self.lock)
             .with("ttl_ms", self.ttl.as_millis().to_string())
-            .with_some("wait_ms", wait_ms.map(|ms| ms.to_string()))
             .with_some("shared", self.shared.then_some("1"))
             .with_some("note", Some(self.note).filter(|note| !note.is_empty()))
     }
 }
 
-/// Waits until the lock is granted, and returns its fencing token.
-fn wait(news: &Receiver<News>, lock: &Key) -> Result<u64, Failure> {
+/// Waits until the lock is granted, and returns its fencing token and its connection.
+fn wait(news: &Receiver<News>, lock: &Key) -> Result<(u64, Option<TcpStream>), Failure> {
     let mut quiet = Some(QUIET);
     loop {
         let next = match quiet {
@@ -173,13 +203,13 @@ fn wait(news: &Receiver<News>, lock: &Key) -> Result<u64, Failure> {
             None => news.recv().map_err(RecvTimeoutError::from),
         };
         match next {
-            Ok(News::Granted(token)) => return Ok(token),
+            Ok(News::Granted { token, line }) => return Ok((token, line)),
             Ok(News::Failed(failure)) => return Err(failure),
             Ok(News::Asked) => {
                 let message = "cancelled while waiting for the lock";
                 return Err(Failure::new(Exit::Unavailable, message));
             }
-            Ok(News::Alive | News::Ended) => {}
+            Ok(News::Alive | News::Interrupted(_) | News::Ended) => {}
             Ok(News::Lost(_)) | Err(RecvTimeoutError::Disconnected) => {
                 return Err(Failure::new(Exit::NoNode, "the node stopped"));
             }
@@ -188,24 +218,6 @@ fn wait(news: &Receiver<News>, lock: &Key) -> Result<u64, Failure> {
                 output::person(format_args!("waiting for {lock}; Ctrl-C cancels"));
             }
         }
-    }
-}
-
-/// Forwards the node's events until the stream ends.
-fn listen(stream: impl Read, tell: &SyncSender<News>) {
-    let end = News::Lost("the node stopped");
-    forward(stream, tell, |frame| Some(news(frame)), end);
-}
-
-fn news(frame: &Frame) -> News {
-    match frame.event.as_str() {
-        "granted" => match frame.read() {
-            Ok(LockGranted { token }) => News::Granted(token),
-            Err(unreadable) => News::Failed(unreadable),
-        },
-        "failed" => News::Failed(frame.failure()),
-        "lost" => News::Lost("too few voters answered, or the node is stopping"),
-        _ => News::Alive,
     }
 }
 
@@ -240,12 +252,12 @@ mod tests {
     #[test]
     fn only_no_wait_is_asked_for_with_nothing() {
         let lock = Key::parse("jobs/a b").unwrap();
-        let path = |wait| wanted(&lock, wait).path().text;
         let base = "strong/locks/jobs/a%20b?ttl_ms=15000";
-        assert_eq!(path(Wait::Forever), base);
-        assert_eq!(path(Wait::No), format!("{base}&wait_ms=0"));
-        let short = Wait::For(Duration::from_micros(1));
-        assert_eq!(path(short), format!("{base}&wait_ms=1"));
+        assert_eq!(wanted(&lock, Wait::Forever).path().text, base);
+        assert_eq!(Wait::Forever.parameter(), None);
+        assert_eq!(Wait::No.parameter().unwrap(), "0");
+        let over = Wait::For(Duration::from_secs(1)).after(Duration::from_secs(2));
+        assert_eq!(over.parameter().unwrap(), "1");
         let shared = Wanted {
             shared: true,
             note: "me & you",
@@ -258,30 +270,12 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_ends_has_lost_the_lock() {
-        let (tell, news) = sync_channel(NEWS_MAX);
-        listen(&b":\n\nevent: granted\ndata: {\"token\":7}\n\n"[..], &tell);
-        assert_eq!(wait(&news, &Key::parse("n/a").unwrap()).unwrap(), 7);
-        assert!(matches!(news.recv(), Ok(News::Lost(_))));
-    }
-
-    #[test]
-    fn who_waited_in_vain_is_told_so() {
-        let (tell, news) = sync_channel(NEWS_MAX);
-        let failed = "event: failed\ndata: {\"error\":{\"code\":\"held\",\"message\":\"others held it\"}}\n\n";
-        listen(failed.as_bytes(), &tell);
-        let failure = wait(&news, &Key::parse("n/a").unwrap()).unwrap_err();
-        assert_eq!(failure.exit, Exit::Unavailable);
-        assert_eq!(failure.message, "others held it");
-    }
-
-    #[test]
     fn a_node_that_says_nothing_has_lost_the_lock() {
         let (tell, news) = sync_channel(NEWS_MAX);
         let mut held = Held {
             token: 7,
             silence_max: Duration::from_millis(20),
-            heard: uptime(),
+            lost_at: uptime() + Duration::from_millis(20),
             line: None,
             tell,
             news,

@@ -1,5 +1,7 @@
 //! The files of `meshwork put --from`: JSON lines, a JSON array, or CSV.
 
+mod schemas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
@@ -13,6 +15,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
+use self::schemas::{ImportSchemas, RecordSchemas};
+use super::client::NodeClient;
 use super::csv_rows::Quotes;
 use super::exit::{Exit, Failure};
 use super::spreadsheet::{CsvColumn, CsvHeader, read_rows, unguarded};
@@ -25,6 +29,7 @@ pub(super) struct KeyFile<'a> {
     keys: KeySource<'a>,
     /// The types of the columns of CSV, which are complete after the first pass.
     types: Vec<CsvColumn>,
+    schemas: ImportSchemas,
 }
 
 /// The parts of the key of a record, and the syntax of its row.
@@ -36,6 +41,17 @@ pub(super) struct KeySource<'a> {
     pub(super) column: Option<&'a str>,
     pub(super) quotes: Quotes,
 }
+
+/// A key with its value, as it will be written.
+struct FileRecord<'a> {
+    place: fmt::Arguments<'a>,
+    key: Key,
+    value: String,
+    schemas: Option<RecordSchemas<'a>>,
+}
+
+/// Returns the value of a record under the schemas of its key.
+type ValueFor<'a> = dyn FnMut(Option<&RecordSchemas<'_>>) -> Result<String, Failure> + 'a;
 
 /// A record that consists of a key and its value.
 #[derive(Deserialize)]
@@ -50,7 +66,9 @@ struct EachElement<T, F>(F, PhantomData<T>);
 
 const FORMAT: &str = "each record looks like {\"key\": \"notes/a\", \"value\": {\"owner\": \"ann\"}}; \
     for other records, name the namespace and the field with the key: `meshwork put notes/ --from FILE --key id`";
-/// The number of doubled keys that are named.
+const MISFITS: &str = "correct the file or the schema: `meshwork schema show` lists the schemas. \
+    A number has no unit and no separator for thousands, a boolean is true or false, and a list is JSON";
+/// The number of doubled keys, and of records that break a schema, that are named.
 const NAMED_MAX: usize = 10;
 
 impl<'a> KeyFile<'a> {
@@ -61,51 +79,109 @@ impl<'a> KeyFile<'a> {
             name,
             keys,
             types: Vec::new(),
+            schemas: ImportSchemas::default(),
         })
+    }
+
+    /// Makes the records follow the schemas that the node knows.
+    pub(super) fn fetch_schemas(&mut self, client: &NodeClient) -> Result<(), Failure> {
+        self.schemas = ImportSchemas::fetch(client, self.keys.prefix)?;
+        Ok(())
     }
 
     /// Checks the whole file, reports doubled keys, and returns the number of records.
     pub(super) fn check(&mut self) -> Result<u64, Failure> {
-        let (mut total, mut known, mut doubled) = (0, BTreeSet::new(), BTreeSet::new());
-        let read = self.read(|key, _| {
-            total += 1;
-            if !known.insert(xxhash_rust::xxh3::xxh3_128(key.to_string().as_bytes())) {
-                doubled.insert(output::one_line(&key.to_string()));
-            }
-            Ok(())
-        });
-        CsvColumn::resolve_ambiguous(&mut self.types);
+        let checked = self.check_passes();
         self.types
             .iter()
             .filter_map(CsvColumn::note)
             .for_each(output::note);
+
+        checked.map_err(|failure| {
+            let message = format!("{}: {}; nothing was written", self.name, failure.message);
+            Failure { message, ..failure }
+        })
+    }
+
+    fn check_passes(&mut self) -> Result<u64, Failure> {
+        let mut total = 0;
+        let mut has_schemas = false;
+        let mut known = BTreeSet::new();
+        let mut doubled = BTreeSet::new();
+        self.read_records(|record| {
+            total += 1;
+            has_schemas |= record.schemas.is_some();
+            let key = record.key.to_string();
+            if !known.insert(xxhash_rust::xxh3::xxh3_128(key.as_bytes())) {
+                doubled.insert(output::one_line(&key));
+            }
+            Ok(())
+        })?;
+        CsvColumn::resolve_ambiguous(&mut self.types);
+        self.report_doubled(&doubled)?;
+
+        // Only now are the values of CSV final, because a later cell can change a column's type.
+        if has_schemas {
+            self.check_schemas(total)?;
+        }
+        Ok(total)
+    }
+
+    fn report_doubled(&self, doubled: &BTreeSet<String>) -> Result<(), Failure> {
+        if doubled.is_empty() {
+            return Ok(());
+        }
+
         let named: Vec<&str> = doubled.iter().take(NAMED_MAX).map(String::as_str).collect();
         let report = format!(
             "{} more than once: {}",
             output::counted(doubled.len(), "key"),
             named.join(", ")
         );
-        let failure = match read {
-            Ok(()) if doubled.is_empty() => return Ok(total),
-            Ok(()) if self.keys.column.is_none() => {
-                output::note(format_args!(
-                    "# {} has {report}; the last value counts",
-                    self.name
-                ));
-                return Ok(total);
+        if self.keys.column.is_some() {
+            return Err(refused(format_args!("the file has {report}"))
+                .hint("remove the duplicates, or choose another column with --key"));
+        }
+
+        output::note(format_args!(
+            "# {} has {report}; the last value counts",
+            self.name
+        ));
+        Ok(())
+    }
+
+    fn check_schemas(&mut self, total: u64) -> Result<(), Failure> {
+        let mut misfits = 0;
+        self.read_records(|record| {
+            if let Some(misfit) = record.schemas.and_then(|it| it.misfit(&record.value)) {
+                misfits += 1;
+                if misfits <= NAMED_MAX {
+                    output::note(output::one_line(&format!("{}: {misfit}", record.place)));
+                }
             }
-            Ok(()) => refused(format_args!("the file has {report}"))
-                .hint("remove the duplicates, or choose another column with --key"),
-            Err(failure) => failure,
-        };
-        let message = format!("{}: {}; nothing was written", self.name, failure.message);
-        Err(Failure { message, ..failure })
+            Ok(())
+        })?;
+
+        if misfits > 0 {
+            let records = output::counted(total, "record");
+            return Err(
+                refused(format_args!("a schema refuses {misfits} of {records}")).hint(MISFITS),
+            );
+        }
+        Ok(())
     }
 
     /// Passes each key with its value to `take`, from the beginning of the file.
     pub(super) fn read(
         &mut self,
         mut take: impl FnMut(Key, String) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.read_records(|record| take(record.key, record.value))
+    }
+
+    fn read_records(
+        &mut self,
+        mut take: impl FnMut(FileRecord<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let KeySource {
             prefix,
@@ -114,32 +190,37 @@ impl<'a> KeyFile<'a> {
         } = self.keys;
         let mut text = BufReader::new(decoded(&mut self.file, &self.name)?);
         let bytes_max = meshwork_sync::Config::default().value_bytes_max;
-        let mut take = |place: fmt::Arguments<'_>, name: &str, value: String| {
+        let mut take = |place: fmt::Arguments<'_>, name: &str, value_for: &mut ValueFor<'_>| {
             if name.is_empty() {
                 return Err(refused(format_args!("{place} has no key")));
             }
+            let key = Key::parse(&format!("{prefix}{name}"));
+            let key = key.map_err(|it| refused(format_args!("{place}: {it}")).hint(FORMAT))?;
+
+            let schemas = self.schemas.for_key(&key);
+            let value = value_for(schemas.as_ref())?;
             if value.len() > bytes_max {
                 let most = bytes_max >> 20;
                 return Err(refused(format_args!(
                     "{place}: a value can have at most {most} MiB"
                 )));
             }
-            let key = Key::parse(&format!("{prefix}{name}"));
-            take(
-                key.map_err(|error| refused(format_args!("{place}: {error}")).hint(FORMAT))?,
+            take(FileRecord {
+                place,
+                key,
                 value,
-            )
+                schemas,
+            })
         };
+
         match (text.fill_buf()?.trim_ascii_start(), column) {
             ([b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, ..], _) => {
                 Err(refused("this is a workbook or an archive").hint("save the sheet as CSV"))
             }
             ([] | [b'{' | b'[', ..], None) => read_json(text, |number, line: KeyLine| {
-                take(
-                    format_args!("record {number}"),
-                    &line.key,
-                    plain(&line.value)?,
-                )
+                take(format_args!("record {number}"), &line.key, &mut |_| {
+                    plain(&line.value)
+                })
             }),
             ([] | [b'{' | b'[', ..], Some(column)) => {
                 read_json(text, |number, record: Box<RawValue>| {
@@ -148,16 +229,17 @@ impl<'a> KeyFile<'a> {
                             "record {number} has no text or number in the field {column:?}"
                         ))
                     })?;
-                    take(
-                        format_args!("record {number}"),
-                        &name,
-                        record.get().to_owned(),
-                    )
+                    take(format_args!("record {number}"), &name, &mut |schemas| {
+                        let shorter = schemas.and_then(|it| it.without_key(record.get(), column));
+                        Ok(shorter.unwrap_or_else(|| record.get().to_owned()))
+                    })
                 })
             }
             _ => read_rows(text, quotes, |place, header, row| {
-                let (name, value) = record_of(header, row, column, &mut self.types)?;
-                take(format_args!("{place}"), name, value)
+                let name = key_of(header, row, column)?;
+                take(format_args!("{place}"), name, &mut |schemas| {
+                    Ok(value_of(header, row, column, &mut self.types, schemas))
+                })
             }),
         }
     }
@@ -180,45 +262,64 @@ fn decoded<'a>(file: &'a mut File, name: &str) -> Result<Box<dyn Read + 'a>, Fai
     })
 }
 
-/// Returns the key and the value in a row of CSV.
-fn record_of<'a>(
+/// Returns the key in a row of CSV.
+fn key_of<'a>(
     header: &CsvHeader,
     row: &'a csv::StringRecord,
     column: Option<&str>,
-    types: &mut Vec<CsvColumn>,
-) -> Result<(&'a str, String), Failure> {
-    let cell = |name: &str| row.get(header.position(name)?).map(unguarded);
+) -> Result<&'a str, Failure> {
     let wanted = column.unwrap_or("key");
-    let name = cell(wanted).ok_or_else(|| {
+    let cell = header.position(wanted).and_then(|at| row.get(at));
+    cell.map(unguarded).ok_or_else(|| {
         let names: Vec<&str> = header.names.iter().take(50).collect();
         refused(format_args!("the first row has no column {wanted:?}, only {names:?}"))
             .hint("name the namespace and the column with the key: `meshwork put notes/ --from FILE --key id`")
-    })?;
-    if let (None, 2, Some(value)) = (column, header.names.len(), cell("value")) {
-        return Ok((name, value.to_owned()));
+    })
+}
+
+/// Returns the value in a row of CSV.
+fn value_of(
+    header: &CsvHeader,
+    row: &csv::StringRecord,
+    column: Option<&str>,
+    types: &mut Vec<CsvColumn>,
+    schemas: Option<&RecordSchemas<'_>>,
+) -> String {
+    let value = header.position("value").and_then(|at| row.get(at));
+    if let (None, 2, Some(value)) = (column, header.names.len(), value) {
+        return unguarded(value).to_owned();
     }
+
     types.resize(header.names.len(), CsvColumn::default());
-    // As numbers, the keys `1.1` and `1.10` would be equal.
-    if name.parse::<i64>().is_err()
-        && let Some(keys) = header.position(wanted).and_then(|at| types.get_mut(at))
-    {
-        keys.keep_text();
-    }
-    let cells = (1..).zip(&header.names).zip(row).zip(types);
-    let fields = cells.filter_map(|(((number, name), cell), column)| {
+    let key_at = header.position(column.unwrap_or("key"));
+    let cells = header.names.iter().zip(row).zip(types).enumerate();
+    let fields = cells.filter_map(|(at, ((name, cell), column))| {
         // R and pandas write the numbers of the rows in a column without a name.
         let name = match (name, cell) {
             ("", "") => return None,
-            ("", _) => format!("column {number}"),
-            _ => unguarded(name).to_owned(),
+            ("", _) => format!("column {}", at + 1),
+            _ => {
+                let field = schemas.and_then(|it| it.field_of(header, at));
+                field.unwrap_or(unguarded(name)).to_owned()
+            }
         };
-        let json = column.json(&name, cell, header);
+
+        // As numbers, the keys `1.1` and `1.10` would be equal.
+        let is_key = Some(at) == key_at;
+        if is_key && unguarded(cell).parse::<i64>().is_err() {
+            column.keep_text();
+        }
+
+        let json = match schemas {
+            Some(schemas) => schemas.cell((&name, cell), column, header)?,
+            None => column.json(&name, cell, header),
+        };
+        if is_key && schemas.is_some_and(|it| it.excludes_key(&name, &json)) {
+            return None;
+        }
         Some(format!("{}:{json}", Json::from(name)))
     });
-    Ok((
-        name,
-        format!("{{{}}}", fields.collect::<Vec<_>>().join(",")),
-    ))
+    format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
 }
 
 fn key_in(record: &RawValue, field: &str) -> Option<String> {

@@ -1,4 +1,4 @@
-//! Warns before a removal from which the strong group cannot recover by itself.
+//! Warns before a command that would end the majority of the voters, or their last copy.
 
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::protocol::{MemberStatus, Status};
@@ -56,6 +56,10 @@ fn warning_of(status: &Status, node: &str) -> Option<String> {
         ));
     }
     let needed = voters.len() / 2 + 1;
+    if let Some(warning) = ends_majority(status, removed) {
+        return Some(warning);
+    }
+
     // A group with a majority replaces a removed voter, or continues without it.
     let works = status.strong.majority == Some(true);
     let is_last = voters.contains(&&*removed.id) && stay >= needed && stay - 1 < needed;
@@ -67,6 +71,41 @@ fn warning_of(status: &Status, node: &str) -> Option<String> {
             voters.len(),
         )
     })
+}
+
+/// Returns a warning if this node's departure would end the majority. The node first hands its vote
+/// over, which works with a running learner, or if all other voters answer.
+pub(super) fn warning_of_leave(status: &Status) -> Option<String> {
+    let group = &status.strong.members;
+    let has_successor = group.iter().any(|it| it.role == "learner" && it.answers);
+    let lacks_voter = group.iter().any(|it| it.role == "voter" && !it.answers);
+
+    let me = status.members.iter().find(|it| it.me)?;
+    ends_majority(status, me).filter(|_| lacks_voter && !has_successor)
+}
+
+/// Returns a warning if the voters that answer are a majority only with this member.
+fn ends_majority(status: &Status, member: &MemberStatus) -> Option<String> {
+    let voters = status.strong.members.iter().filter(|it| it.role == "voter");
+    let (running, absent): (Vec<_>, Vec<_>) = voters.partition(|it| it.answers);
+    let count = running.len() + absent.len();
+    let needed = count / 2 + 1;
+    if running.len() != needed || running.iter().all(|it| it.node != member.id) {
+        return None;
+    }
+
+    let returning = absent.iter().filter_map(|it| status.find(&it.node).ok());
+    let names = Vec::from_iter(returning.filter(is_present).map(|it| &*it.name));
+    let until = match names.is_empty() {
+        true => "you run `meshwork strong recover` on a remaining voter".to_owned(),
+        false => format!("{} returns", names.join(" or ")),
+    };
+    Some(output::one_line(&format!(
+        "This ends the majority: without {}, {} of {count} voters would answer, and {needed} are needed. \
+         Strong keys, locks and queues then stop until {until}.",
+        member.name,
+        needed - 1,
+    )))
 }
 
 fn is_present(member: &&MemberStatus) -> bool {
@@ -109,6 +148,21 @@ mod tests {
         assert_eq!(warning_of(&status, "d"), None, "it does not vote");
         status.strong.majority = Some(true);
         assert_eq!(warning_of(&status, "c"), None, "the group replaces it");
+
+        status.members[1].state = "alive";
+        status.members[0].me = true;
+        status.strong.members[0].answers = true;
+        status.strong.members[1].answers = true;
+        for said in [warning_of(&status, "b"), warning_of_leave(&status)] {
+            let said = said.unwrap();
+            assert!(said.contains("ends the majority") && said.ends_with("until c returns."));
+        }
+        status.strong.members[2].answers = true;
+        assert_eq!(
+            (warning_of(&status, "b"), warning_of_leave(&status)),
+            (None, None)
+        );
+
         status.strong.members.truncate(1);
         assert!(warning_of(&status, "a").is_some_and(|it| it.contains("lose its strong keys")));
     }

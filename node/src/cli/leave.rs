@@ -54,6 +54,9 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     let report: NodeReport = door.get("status")?;
     super::losses::warn_of_removal(&report, &report.id);
+    if let Some(warning) = super::last_majority::warning_of_leave(&report.status) {
+        output::note(warning);
+    }
     let heirs = Heirs::of(&report.status);
     let mut question = question(&report.mesh, heirs, folder);
     if heirs == Heirs::Some {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::Args;
 use meshwork_sync::Key;
 
-use super::client::NodeClient;
 use super::exit::Failure;
 use super::hold::{Held, Wait, Wanted};
 use super::{output, span};
@@ -23,6 +22,7 @@ printed. The token is a number that grows with each grant. Have the protected re
 tokens lower than the highest that it has seen, or check the token in `meshwork txn`: then a \
 holder that lost the lock without noticing does no harm.
 
+The lock and its token outlast an orderly restart of this node, if the node is back within the TTL. \
 When the lock is lost, the command and all processes that it started get SIGTERM, and SIGKILL \
 after 2 s. Ctrl-C, SIGTERM and a closed terminal end the command first, then release the lock. The \
 command cannot read from the terminal. Processes that it leaves in the background end with the \
@@ -70,7 +70,7 @@ pub(crate) fn run(folder: &Path, args: &LockArgs) -> Result<ExitCode, Failure> {
         shared: args.shared,
         note: &args.note,
     };
-    let held = Held::take(&NodeClient::open(folder)?, &wanted)?;
+    let held = Held::take(folder, &wanted)?;
     if !args.command.is_empty() {
         return held.run(&args.command);
     }

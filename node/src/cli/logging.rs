@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 
 use super::exit::{Exit, Failure};
+use super::log_output::LogOutput;
 
 /// The default filter. It is quiet enough for a terminal: on a laptop, the loss of the network is
 /// normal and needs no warnings from `quinn_udp`.
@@ -26,9 +27,10 @@ pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
         Failure::from_error(Exit::Usage, &error)
             .hint("a filter looks like `info` or `warn,meshwork=debug`")
     })?;
+    LogOutput::start()?;
     let format = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(|| LogOutput)
         .with_ansi(io::stderr().is_terminal());
     let started = match form {
         LogForm::Text => format.try_init(),

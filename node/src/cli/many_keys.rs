@@ -81,6 +81,7 @@ impl<'a> ChangeSender<'a> {
 
     /// Writes the keys in a file. It checks the whole file first, so a mistake changes nothing.
     pub(super) fn put_file(mut self, mut file: KeyFile<'_>) -> Result<(), Failure> {
+        file.fetch_schemas(self.door)?;
         self.show_progress(file.check()?);
         file.read(|key, value| {
             self.push(
@@ -203,7 +204,8 @@ impl<'a> ChangeSender<'a> {
         self.progress.inc(answers.len() as u64);
         // A cause such as a full disk would refuse all further keys, too.
         let error = answers.into_iter().filter_map(|it| it.error).next_back();
-        let is_general = |code: &str| ["store_full", "unavailable", "stopped"].contains(&code);
+        let is_general =
+            |code: &str| ["store_full", "store_stalled", "unavailable", "stopped"].contains(&code);
         match error.filter(|error| self.done == done_before && is_general(&error.code)) {
             Some(error) if error.code == "store_full" => Err(told(error, Exit::Refused)),
             Some(error) => Err(told(error, Exit::Unavailable)),

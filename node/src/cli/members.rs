@@ -1,5 +1,6 @@
 //! `meshwork members`: lists, limits and removes members, and assigns their roles.
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -95,6 +96,9 @@ struct LimitArgs {
     /// Remove all limits
     #[arg(long, conflicts_with_all = ["write", "read"])]
     everything: bool,
+    /// Do not ask, even if this stops the strong group
+    #[arg(long, short)]
+    yes: bool,
     /// Print its rights as JSON
     #[arg(long)]
     json: bool,
@@ -292,6 +296,7 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     if !args.everything {
         warn_of_revocation(&door, &args.node);
+        confirm_loss_of_vote(&door, args)?;
     }
     let limited: WithJson<MemberRights> = door
         .post("members/limit", &body)
@@ -304,6 +309,20 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
         true => format!("{name} may read and write everything."),
         false => format!("{name} may only {may}."),
     }))
+}
+
+/// A limited member has no vote. Scripts are only warned, because the command has never asked them.
+fn confirm_loss_of_vote(door: &NodeClient, args: &LimitArgs) -> Result<(), Failure> {
+    let Some(warning) = last_majority::warning(door, &args.node) else {
+        return Ok(());
+    };
+    output::note(warning);
+
+    if args.yes || !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let question = format!("Limit {} anyway?", output::one_line(&args.node));
+    confirm::ask_first(question, "this stops the strong group")
 }
 
 fn warn_of_revocation(door: &NodeClient, node: &str) {

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::{ArgGroup, Args, Subcommand};
 use indicatif::HumanBytes;
 use meshwork::ByteSize;
-use meshwork::internals::doors::answers::quotas::{PrefixUsageList, QuotaList};
+use meshwork::internals::doors::answers::quotas::{MatchCount, PrefixUsageList, QuotaList};
 use serde_json::{Value, json};
 use ureq::http::Method;
 
@@ -48,7 +48,7 @@ Examples:
   meshwork quota set 'projects/@{sub}/' --bytes 5G --projects 20
   meshwork quota set 'projects/@{sub}/{project}/' --keys 100000")]
 pub(crate) struct SetQuotaArgs {
-    /// A prefix, in which a name in braces stands for any text up to the next slash
+    /// A prefix, in which * or a name in braces stands for any text up to the next slash
     prefix: String,
     /// The size of values and files, such as 1G
     #[arg(long, group = "limits", value_name = "SIZE")]
@@ -86,8 +86,9 @@ pub(crate) fn run(folder: &Path, command: &QuotaCommand) -> Result<(), Failure> 
             "bytes": args.bytes.map(|it| it.0),
             "keys": args.keys,
             "projects": args.projects,
+            "brief": true,
         }))?,
-        QuotaCommand::Remove { prefix } => put(json!({"prefix": prefix}))?,
+        QuotaCommand::Remove { prefix } => put(json!({"prefix": prefix, "brief": true}))?,
         QuotaCommand::List { .. } => door.get("quotas")?,
     };
     if matches!(command, QuotaCommand::List { json: true }) {
@@ -96,8 +97,12 @@ pub(crate) fn run(folder: &Path, command: &QuotaCommand) -> Result<(), Failure> 
     for warning in &list.warnings {
         output::note(format_args!("warning: {}", output::one_line(warning)));
     }
+    report_matches(list.matches);
     if list.quotas.is_empty() {
-        output::note("The mesh has no quotas.");
+        output::note(match command {
+            QuotaCommand::Remove { .. } => "This prefix has no limits of its own now.",
+            QuotaCommand::Set(_) | QuotaCommand::List { .. } => "The mesh has no quotas.",
+        });
         return Ok(());
     }
     let mut table = output::table(["PREFIX", "SIZE", "KEYS", "PROJECTS"]);
@@ -112,6 +117,19 @@ pub(crate) fn run(folder: &Path, command: &QuotaCommand) -> Result<(), Failure> 
         table.add_row([output::one_line(&quota.prefix), bytes, keys, projects]);
     }
     output::line(output::spaced(table))
+}
+
+/// Prints the number of prefixes that a pattern matches, which reveals a mistyped pattern.
+pub(super) fn report_matches(matches: Option<MatchCount>) {
+    let Some(MatchCount { count, partial, .. }) = matches else {
+        return;
+    };
+
+    let least = if partial { "at least " } else { "" };
+    let prefixes = if count == 1 { "prefix" } else { "prefixes" };
+    output::note(format_args!(
+        "The pattern matches {least}{count} {prefixes} with data."
+    ));
 }
 
 pub(crate) fn usage(folder: &Path, args: &UsageArgs) -> Result<(), Failure> {

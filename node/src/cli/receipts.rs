@@ -18,7 +18,8 @@ use super::{key, ls, namespace, output, progress, span, synced_folder};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exits with 0 as soon as every key written on this node is stored on more than half of its \
-replicas. In a mesh with one server, that server and the replicas that are awake are enough. \
+replicas. In a mesh with one server, that server and the replicas that are awake are enough, and \
+no laptop stands in for it. \
 Synced folders are scanned first, and have to be in sync. \
 If that takes too long, it lists the missing members and exits with 5. Nothing is lost \
 then: the changes stay on this node, and are sent when those members are online.
@@ -111,24 +112,33 @@ pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
         },
         false if is_sending => Err(Failure::new(Exit::Unavailable, waiting(&answer))
             .hint("the node is still sending: allow more time, as with `--wait 10m`")),
+        false if answer.files.is_some() && answer.waits_for.iter().any(|it| it.connected) => {
+            Err(Failure::new(Exit::Unavailable, waiting(&answer))
+                .hint("allow more time, or give the server more room, as with `meshwork up --room 2T`"))
+        }
         false => Err(Failure::new(Exit::Unavailable, waiting(&answer))
             .hint("no data is lost: the changes stay on this node, and are sent when those members are online")),
     }
 }
 
 fn waiting(answer: &DeliveryStatus) -> String {
-    if let Some(files) = answer.files {
-        return format!(
-            "not copied yet: the content of {}",
-            output::counted(files, "file")
-        );
-    }
     if answer.alone {
         return "this node has not reached another member since it joined".into();
     }
     let named =
         |member: &ReplicaState| format!("{} ({})", output::one_line(&member.name), state(member));
     let members: Vec<String> = answer.waits_for.iter().map(named).collect();
+    if let Some(files) = answer.files {
+        let mut what = format!("the content of {}", output::counted(files, "file"));
+        if answer.bytes > 0 {
+            what += &format!(" ({})", HumanBytes(answer.bytes));
+        }
+        if !members.is_empty() {
+            what += &format!(", to {}", members.join(", "));
+        }
+        return format!("not copied yet: {what}");
+    }
+
     let keys = output::counted(answer.keys, "key");
     let mut what = format!("{keys} ({})", HumanBytes(answer.bytes));
     if answer.partitions > 0 {

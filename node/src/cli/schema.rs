@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use meshwork::internals::doors::answers::Done;
 use meshwork::internals::doors::answers::schemas::{MisfitList, SchemaList, SchemaSet};
+use meshwork_node::internals::quotas::with_stars;
 use ureq::http::Method;
 
 use super::api_path::ApiPath;
@@ -21,7 +22,7 @@ Examples:
 pub(crate) enum SchemaCommand {
     /// Set a schema on all nodes, and list the stored records that do not fit
     Set {
-        /// A prefix, in which * stands for any text up to the next slash
+        /// A prefix, in which * or a name in braces stands for any text up to the next slash
         pattern: String,
         /// A file with a JSON Schema; - is standard input
         file: PathBuf,
@@ -50,6 +51,7 @@ pub(crate) fn run(folder: &Path, command: &SchemaCommand) -> Result<(), Failure>
                 output::note(format_args!("warning: {}", output::one_line(&warning)));
             }
             output::note("The schema is set.");
+            super::quota::report_matches(set.matches);
             report(&door, pattern)
         }
         SchemaCommand::Show { pattern } => {
@@ -62,7 +64,7 @@ pub(crate) fn run(folder: &Path, command: &SchemaCommand) -> Result<(), Failure>
                     .iter()
                     .try_for_each(|it| output::line(output::one_line(&it.pattern)));
             };
-            match schemas.iter().find(|it| it.pattern == *pattern) {
+            match schemas.iter().find(|it| it.pattern == with_stars(pattern)) {
                 Some(found) => output::json(&found.schema),
                 None => Err(Failure::new(Exit::NotFound, "this pattern has no schema")
                     .hint("list the patterns: `meshwork schema show`")),

@@ -10,7 +10,11 @@ use super::exit::Failure;
 use meshwork::internals::platform::StopSignals;
 
 /// Receives these signals from its creation on. Before that, they end the program.
-pub(crate) struct Signals(StopSignals);
+pub(crate) struct Signals {
+    system: StopSignals,
+    /// Whether [`Signals::raise`] counts. Only one listener receives it.
+    hears_program: bool,
+}
 
 /// A request to stop from within this program.
 static RAISED: Notify = Notify::const_new();
@@ -18,12 +22,26 @@ static RAISED: Notify = Notify::const_new();
 impl Signals {
     /// Listens to Ctrl-C and to the service manager. Has to be called within a tokio runtime.
     pub(crate) fn listen() -> io::Result<Self> {
-        StopSignals::listen().map(Self)
+        StopSignals::listen().map(Self::of)
+    }
+
+    /// Listens to the same signals, and leaves [`Signals::raise`] to another listener.
+    pub(crate) fn listen_to_system() -> io::Result<Self> {
+        let mut signals = Self::listen()?;
+        signals.hears_program = false;
+        Ok(signals)
+    }
+
+    const fn of(system: StopSignals) -> Self {
+        Self {
+            system,
+            hears_program: true,
+        }
     }
 
     /// Also listens to the end of the terminal.
     pub(crate) fn listen_to_hangups() -> io::Result<Self> {
-        StopSignals::listen_to_hangups().map(Self)
+        StopSignals::listen_to_hangups().map(Self::of)
     }
 
     /// Acts like a signal to this program.
@@ -33,8 +51,8 @@ impl Signals {
 
     pub(crate) async fn next(&mut self) {
         tokio::select! {
-            () = self.0.next() => {}
-            () = RAISED.notified() => {}
+            () = self.system.next() => {}
+            () = RAISED.notified(), if self.hears_program => {}
         }
     }
 

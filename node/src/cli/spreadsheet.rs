@@ -35,6 +35,10 @@ pub(super) struct CsvColumn {
     has_comma: bool,
     /// Whether the separator is also usual in countries with a decimal comma.
     is_international: bool,
+    /// Whether the whole file shows that `1.500` is one and a half.
+    is_point_clear: bool,
+    /// Whether a schema gives the type.
+    is_typed: bool,
 }
 
 /// The first row of a file.
@@ -90,6 +94,7 @@ impl CsvColumn {
         for column in columns {
             let is_clear =
                 column.has_point && !column.has_comma || !column.is_international && !has_commas;
+            column.is_point_clear = is_clear;
             if column.kind == ColumnType::Number && column.ambiguous.is_some() && !is_clear {
                 (column.kind, column.text_since) = (ColumnType::Text, column.ambiguous.take());
             }
@@ -101,9 +106,49 @@ impl CsvColumn {
         self.kind = ColumnType::Text;
     }
 
+    /// Returns a cell as the number that a schema demands, unless it has two meanings or none.
+    ///
+    /// The cell is known to be no code, so `007` and `12E5` are numbers, too.
+    pub(super) fn number(&self, cell: &str, header: &CsvHeader) -> Option<String> {
+        let cell = unguarded(cell).trim();
+        let (sign, digits) = match cell.strip_prefix('-') {
+            Some(digits) => ("-", digits),
+            None => ("", cell.strip_prefix('+').unwrap_or(cell)),
+        };
+
+        let is_comma_clear = (self.has_comma || header.delimiter == b';') && !self.has_point;
+        if is_grouped(digits, '.') && !self.is_point_clear
+            || is_grouped(digits, ',') && !is_comma_clear
+        {
+            return None;
+        }
+
+        let digits = digits.replace(',', ".");
+        if !digits.starts_with(|it: char| it.is_ascii_digit() || it == '.') {
+            return None;
+        }
+
+        // JSON needs a digit before the point, and allows no further zeros there.
+        let digits = digits.trim_start_matches('0');
+        let zero = match digits.starts_with(|it: char| it.is_ascii_digit()) {
+            true => "",
+            false => "0",
+        };
+        let number = format!("{sign}{zero}{digits}");
+        serde_json::from_str::<f64>(&number).ok().map(|_| number)
+    }
+
+    /// Drops the note of a column that takes its type from a schema.
+    pub(super) fn drop_note(&mut self) {
+        self.is_typed = true;
+    }
+
     /// Returns a note for the user if the column stays text although it has amounts.
     pub(super) fn note(&self) -> Option<String> {
-        let (name, cell) = self.text_since.as_ref().filter(|_| self.has_amounts)?;
+        let (name, cell) = self
+            .text_since
+            .as_ref()
+            .filter(|_| self.has_amounts && !self.is_typed)?;
         Some(format!(
             "# the column {name:?} is written as text, because it has {cell:?}"
         ))

@@ -66,6 +66,9 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
     let version = format!("version {}{}", answer.version, commit.unwrap_or_default());
     output::line(output::one_line(&version))?;
     summary(&answer.status)?;
+    for part in &answer.hanging {
+        output::line(format_args!("HANGING: {}", output::one_line(&part.text)))?;
+    }
     super::files_uploads::print_summary(folder)?;
     neighbours(&answer)?;
     for report in answer.rollback.iter().chain(&answer.late_renewals) {

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
+use super::folder_rewind::{self, RewindArgs};
 use super::folder_trash::{self, RestoreFilesArgs, TrashArgs};
 use super::output::{self, counted, one_line};
 use super::{progress, span};
@@ -38,7 +39,8 @@ Examples:
   meshwork folder fetch ~/Album/holiday.mp4
   meshwork folder free ~/Album/holiday.mp4
   meshwork folder trash ~/Album
-  meshwork folder restore ~/Album/holiday.mp4")]
+  meshwork folder restore ~/Album/holiday.mp4
+  meshwork folder rewind ~/Album --to 2h")]
 pub(crate) enum FolderCommand {
     /// Keep a folder in sync with files in the mesh
     Sync(FolderSyncArgs),
@@ -67,6 +69,8 @@ pub(crate) enum FolderCommand {
     Trash(TrashArgs),
     /// Bring files back from the trash
     Restore(RestoreFilesArgs),
+    /// Return a folder to its state at an earlier time, on all machines
+    Rewind(RewindArgs),
 }
 
 #[derive(Debug, Args)]
@@ -139,6 +143,18 @@ pub(crate) struct FolderFilesArgs {
     patience: SyncPatience,
 }
 
+/// A path in a synced folder.
+#[derive(Debug)]
+pub(super) struct SyncedPath {
+    pub(super) folder: FolderStatus,
+    /// The rest of the path, with slashes. It is empty for the folder itself.
+    pub(super) name: String,
+}
+
+const RESTORE_NOTICED: &str = "a backup was restored here: its outdated files are in the trash";
+const RESTORE_ADVICE: &str =
+    "to go back on all machines, run `meshwork folder rewind`, or copy without dates: `cp -r`";
+
 /// The interval at which a state is asked for.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -146,6 +162,7 @@ pub(crate) fn run(folder: &Path, command: &FolderCommand) -> Result<(), Failure>
     match command {
         FolderCommand::Trash(args) => folder_trash::show(args),
         FolderCommand::Restore(args) => folder_trash::restore(args),
+        FolderCommand::Rewind(args) => folder_rewind::run(&NodeClient::open(folder)?, args),
         FolderCommand::Sync(args) => sync(&NodeClient::open(folder)?, args),
         FolderCommand::Status(args) => status(&NodeClient::open(folder)?, args),
         FolderCommand::Ls(args) => list(&NodeClient::open(folder)?, args),
@@ -193,20 +210,12 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
     let SyncedFolderList { folders } = door.get("folders")?;
     let mut changed = Vec::new();
     for file in &args.files {
-        let file = resolved(&absolute(file)?);
-        let found = folders.iter().find_map(|folder| {
-            let rest = file.strip_prefix(&folder.folder).ok()?;
-            Some((folder.folder.clone(), rest))
-        });
-        let Some((folder, rest)) = found else {
-            let message = format!("{} is in no synced folder", file.display());
-            return Err(Failure::new(Exit::NotFound, message).hint("see `meshwork folder ls`"));
-        };
+        let SyncedPath { folder, name } = locate_among(&folders, file)?;
+        let (folder, file) = (folder.folder, resolved(&absolute(file)?));
         if !is_shown(&file) {
             let message = format!("there is no file {}", file.display());
             return Err(Failure::new(Exit::NotFound, message));
         }
-        let name = text(rest)?.replace(std::path::MAIN_SEPARATOR, "/");
         let body = json!({"folder": folder, "files": [name]});
         door.post::<Value>(format!("folders/{change}"), &body)?;
         if !changed.contains(&folder) {
@@ -221,9 +230,45 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
     }
 }
 
+/// Finds the synced folder that contains a path.
+pub(super) fn locate(door: &NodeClient, path: &Path) -> Result<SyncedPath, Failure> {
+    let SyncedFolderList { folders } = door.get("folders")?;
+    locate_among(&folders, path)
+}
+
+fn locate_among(folders: &[FolderStatus], path: &Path) -> Result<SyncedPath, Failure> {
+    let path = resolved(&absolute(path)?);
+    let found = folders.iter().find_map(|folder| {
+        let rest = path.strip_prefix(&folder.folder).ok()?;
+        Some((folder.clone(), rest))
+    });
+    let Some((folder, rest)) = found else {
+        let message = format!("{} is in no synced folder", path.display());
+        return Err(Failure::new(Exit::NotFound, message).hint("see `meshwork folder ls`"));
+    };
+
+    let name = text(rest)?.replace(std::path::MAIN_SEPARATOR, "/");
+    Ok(SyncedPath { folder, name })
+}
+
+/// Scans a folder, and waits until it agrees with its node, or until a time.
+pub(super) fn send_edits(
+    door: &NodeClient,
+    place: &SyncedPath,
+    until: Instant,
+) -> Result<(), Failure> {
+    scan(door, &place.folder)?;
+    let is_working =
+        |it: &FolderStatus| it.folder == place.folder.folder && it.state == SyncState::Working;
+    while Instant::now() < until && folders(door)?.iter().any(|it| is_working(it)) {
+        sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
 /// Whether a file exists, or its placeholder. The node may have rights that this user lacks, so an
 /// unreadable file counts as present.
-fn is_shown(file: &Path) -> bool {
+pub(super) fn is_shown(file: &Path) -> bool {
     let exists = |path: &Path| path.try_exists().unwrap_or(true);
     let name = file.file_name().map(OsStr::as_encoded_bytes);
     let name = name.and_then(|name| FolderPath::new(name).ok());
@@ -338,9 +383,8 @@ fn summary(folder: &FolderStatus) -> String {
             let left = counted(folder.left, "file");
             format!("{left} left, {}", HumanBytes(folder.left_bytes))
         }
-        SyncState::Waiting if folder.undelivered => {
-            "waits to exchange changes with another machine".to_owned()
-        }
+        SyncState::Waiting if folder.undelivered => awaited(folder),
+        SyncState::Waiting if folder.problem.is_some() => "waits for its disk".to_owned(),
         SyncState::Waiting => "waits for other members".to_owned(),
         SyncState::Asking => "asks about deleted files".to_owned(),
         SyncState::Paused => "paused".to_owned(),
@@ -348,6 +392,18 @@ fn summary(folder: &FolderStatus) -> String {
     };
     let path = one_line(&folder.folder);
     format!("{path}  {}  {state}", one_line(&folder.target))
+}
+
+/// Names the machines that a folder waits for, and the bytes that they lack.
+fn awaited(folder: &FolderStatus) -> String {
+    let machines = match folder.waits_for.as_slice() {
+        [] => "another machine".to_owned(),
+        names => one_line(&names.join(", ")),
+    };
+    match folder.undelivered_bytes {
+        0 => format!("waits to exchange changes with {machines}"),
+        bytes => format!("waits to send {} to {machines}", HumanBytes(bytes)),
+    }
 }
 
 /// Returns the further lines about a folder.
@@ -373,8 +429,8 @@ fn details(folder: &FolderStatus) -> Vec<String> {
         ));
     }
     if folder.restored {
-        lines.push("  a backup was restored here: its outdated files are in the trash".to_owned());
-        lines.push("  to use them on all machines, copy them in without dates: `cp -r`".to_owned());
+        lines.push(format!("  {RESTORE_NOTICED}"));
+        lines.push(format!("  {RESTORE_ADVICE}"));
     }
     if let Some(deleted) = &folder.deleted {
         lines.push(format!(
@@ -419,8 +475,15 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
             return Err(Failure::new(Exit::NotFound, message));
         };
         if folder.state == SyncState::Synced {
+            line.finish_and_clear();
+            if folder.restored {
+                output::note(format_args!("# {RESTORE_NOTICED}\n# {RESTORE_ADVICE}"));
+            }
             return match folder.problem_count {
-                0 => Ok(()),
+                0 => {
+                    output::person(summary(folder));
+                    Ok(())
+                }
                 count => {
                     let message = format!("{path} has {} not in sync", counted(count, "file"));
                     Err(Failure::new(Exit::Incomplete, message)

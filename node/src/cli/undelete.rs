@@ -63,7 +63,8 @@ pub(crate) fn run(folder: &Path, args: &UndeleteArgs) -> Result<(), Failure> {
         }
         Selection::Prefix(_) => {
             let message = "--version and --replace need a single key";
-            Err(Failure::new(Exit::Usage, message))
+            Err(Failure::new(Exit::Usage, message)
+                .hint("to return a synced folder to an earlier time: `meshwork folder rewind`"))
         }
     }
 }

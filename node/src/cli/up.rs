@@ -26,6 +26,7 @@ use super::collector_choice::choose;
 use super::exit::{Exit, Failure};
 use super::first_start::{self, FirstStart};
 use super::folder_key::FolderKeyArgs;
+use super::log_output::LogOutput;
 use super::logging::LogForm;
 use super::otlp::Collector;
 use super::signals::Signals;
@@ -34,8 +35,8 @@ use meshwork::internals::platform;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Ctrl-C or SIGTERM stops the node cleanly; a second Ctrl-C stops it at once. A node that is killed \
-loses no acknowledged write. Options given here override settings.toml, for this run only.
+Ctrl-C or SIGTERM stops the node cleanly; a second Ctrl-C stops it at once. A stop that hangs ends \
+after 45 s. A node that is killed loses no acknowledged write. Options given here override settings.toml, for this run only.
 
 An ephemeral node first delivers its writes, for up to 25 s, and exits with code 5 if it cannot.
 
@@ -152,7 +153,9 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
         .worker_threads(workers())
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(start(folder, args, key));
+    let signals = runtime.block_on(async { Signals::listen() })?;
+    bound_the_stop()?;
+    let ended = runtime.block_on(start(folder, args, key, signals));
     // The node has stopped. Only the lookup of a name may still be running, and could take long.
     runtime.shutdown_background();
     match ended {
@@ -164,8 +167,12 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     }
 }
 
-async fn start(folder: &Path, args: &UpArgs, key: Option<FolderKey>) -> Result<(), Failure> {
-    let mut signals = Signals::listen()?;
+async fn start(
+    folder: &Path,
+    args: &UpArgs,
+    key: Option<FolderKey>,
+    mut signals: Signals,
+) -> Result<(), Failure> {
     if !args
         .first
         .prepare(folder, key.as_ref(), &mut signals)
@@ -269,7 +276,7 @@ async fn serve(
     warn(&mesh, member).await;
     let ended = tokio::select! {
         () = signals.next() => {
-            output::note("stopping; press Ctrl-C again to stop at once");
+            LogOutput::note("stopping; press Ctrl-C again to stop at once");
             Ended::Stopped
         }
         ended = mesh.ended() => ended,
@@ -420,6 +427,19 @@ fn wanted_apps(
     };
     Ok(Some(config))
 }
+
+/// Ends the process if a stop takes too long. A thread of its own listens to the signal, because a
+/// hanging disk or share can block all others. No acknowledged write depends on an orderly stop.
+fn bound_the_stop() -> Result<(), Failure> {
+    Signals::each(Signals::listen_to_system, || {
+        std::thread::sleep(STOP_TIMEOUT);
+        LogOutput::note("the node ends without an orderly stop, because a disk or a share hangs");
+        std::process::exit(1)
+    })
+}
+
+/// Longer than the delivery of an ephemeral node together with the last backup.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Stops the node when standard input ends.
 fn stop_at_eof() -> Result<(), Failure> {

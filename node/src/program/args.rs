@@ -102,7 +102,7 @@ pub(crate) enum Command {
     History(history::HistoryArgs),
     /// Erase keys with their history on all machines, for good
     Erase(erase::EraseArgs),
-    /// Delete a project that users share
+    /// Hand over or delete a shared project, and manage its members
     Project(Sub<project::ProjectCommand>),
     /// Copy, list and delete files of any size
     Files(Sub<files::FilesCommand>),

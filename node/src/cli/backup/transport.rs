@@ -93,6 +93,9 @@ impl HttpTransport {
 impl BackupTransport for HttpTransport {
     fn reconnect(&self) -> Result<(), BackupError> {
         *self.client.lock() = Arc::new(NodeClient::open(&self.folder)?);
+
+        // The node may have returned with a newer release.
+        self.is_release_0_3.store(false, Ordering::Relaxed);
         Ok(())
     }
 
