@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub(crate) flush_us: Range<u64>,
     room: Arc<DiskRoom>,
     full: bool,
+    /// While this is set, no flush ends.
+    pub(crate) is_stalled: bool,
     pub(crate) fail_next_flush: bool,
     /// Set by the first failed flush, until the process ends.
     broken: bool,
@@ -72,6 +74,7 @@ impl Disk {
             flush_us,
             room: Arc::default(),
             full: false,
+            is_stalled: false,
             fail_next_flush: false,
             broken: false,
         }

@@ -2,5 +2,6 @@
 
 pub use crate::access_line::AccessLine;
 pub use crate::proof::{
-    BulkJob, BulkWork, LinkedPlan, knows_limits, lift_limits, run_sites, start_with_tills,
+    BulkJob, BulkWork, LinkedPlan, knows_limits, lift_limits, run_household, run_sites,
+    start_with_tills,
 };

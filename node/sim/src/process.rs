@@ -189,7 +189,7 @@ impl Inner {
         self.on(machine, |process| process.node.handle_stop(now));
         // The last batches of the node are written before its process ends.
         while !self.machines[machine].disk.is_idle() {
-            self.disk_done(machine);
+            self.end_flush(machine);
         }
         self.end_process(machine, Ended::Stopped);
         self.lose_links_of(machine, ms(1));
@@ -396,6 +396,14 @@ impl Inner {
     }
 
     pub(crate) fn disk_done(&mut self, machine: usize) {
+        let target = &self.machines[machine];
+        match target.disk.is_stalled {
+            true => self.later_on(machine, target.run, ms(100), Local::DiskDone),
+            false => self.end_flush(machine),
+        }
+    }
+
+    fn end_flush(&mut self, machine: usize) {
         let now = self.now;
         let claims = self.machines[machine].disk.is_writing(says_complete);
         let ended = self.machines[machine].disk.end();

@@ -5,10 +5,12 @@
 // MESHWORK_TOKEN            a token of the node that may do everything
 // MESHWORK_USERS            the tokens of the users ann and bob, with a comma; they have the grant `share p/`
 // MESHWORK_LINK             an address from `meshwork open --print`
+// MESHWORK_SCREENSHOTS      optional: a folder for pictures of the versions of a file
 // MESHWORK_BROWSER_MODULES  the folder in which `npm install playwright-core` was run
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { close, launch, setting } from './chromium.mjs';
 import { MARKUP, PIXEL, meshOf } from './mesh.mjs';
@@ -115,6 +117,36 @@ const checks = {
     await signIn(page);
     await shows(page, '#list li', name);
     assert.ok(!page.url().includes(token), 'the token stays in the address');
+  },
+
+  async 'the versions of a file are found by their times, downloaded and restored'(page) {
+    const key = `${space}/thesis.odt`;
+    const saves = ['first draft', 'x'.repeat(300_000), 'last good save '.repeat(2000), ''];
+    for (const [at, content] of saves.entries()) await api('PUT', `files/${key}?modified_ms=${Date.UTC(2026, 11, 20 + at, 12)}`, content);
+    await signIn(page);
+    await openKey(page, key);
+    await page.click('#past summary');
+    await shows(page, '#past .version', /20 Dec 2026.*11 bytes/);
+    assert.equal(await page.locator('#past .version').count(), 3);
+
+    for (const [width, colorScheme] of [[390, 'dark'], [1280, 'light']]) {
+      await page.setViewportSize({ width, height: 900 });
+      await page.emulateMedia({ colorScheme });
+      assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} pixels scroll sideways`);
+      if (process.env.MESHWORK_SCREENSHOTS) await page.locator('#data').screenshot({ path: `${process.env.MESHWORK_SCREENSHOTS}/versions-${width}.png` });
+    }
+    assert.deepEqual(await namelessParts(page), []);
+
+    for (const day of [21, 22]) {
+      const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: `Download the version of ${day} Dec 2026` }).click()]);
+      assert.match(download.suggestedFilename(), new RegExp(`^thesis \\(2026-12-${day} .*\\)\\.odt$`));
+      assert.equal(await readFile(await download.path(), 'utf8'), saves[day - 20]);
+    }
+
+    await page.getByRole('button', { name: 'Restore the version of 22 Dec 2026' }).click();
+    await shows(page, '#past .version', /23 Dec 2026.*0 bytes/);
+    const restored = await fetch(new URL(`/v1/files/${key}`, url), { headers: { Authorization: `Bearer ${token}` } });
+    assert.equal(await restored.text(), saves[2]);
   },
 
   async 'a key is written, followed, deleted and restored'(page) {
@@ -273,7 +305,7 @@ const checks = {
     await page.locator('#people summary', { hasText: /ann 2 refused writes1 replica connected/ }).click();
     await page.locator('#people summary', { hasText: 'bob 3 refused writes' }).click();
     for (const row of [/roof\/socket.*quota.*replica/, /roof\/once.*quota.*HTTP/, /roof\/tür.*may write/, /roof\/batch.*may write/, /items\/tea.*price.*minimum/]) await shows(page, '#people ol li', row);
-    await shows(page, '#largest li', /p\/@ann\/.*1 of 1 keys/);
+    await shows(page, '#largest li', /p\/@ann\/.*1 of 1 key/);
     await openKey(page, `${project}first`);
     await shows(page, '#project', 'Shared with bob as reader.');
     await app.close();

@@ -10,7 +10,7 @@ const NAMESPACE: &[&str] = &["--write", "photos/"];
 const ALBUM: &[&str] = &["--write", "photos/album/"];
 
 /// Sets up a node that keeps its address across restarts.
-fn set_up(args: &[&str]) -> Site {
+pub(crate) fn set_up(args: &[&str]) -> Site {
     let (site, address) = (Site::empty(), free_address().to_string());
     site.ok(&[args, &["--listen", &address, "--http", "127.0.0.1:0"]].concat());
     site
@@ -36,7 +36,7 @@ fn laptop(server: &Site, name: &str, rights: &[&str]) -> Site {
     site
 }
 
-fn desks<const N: usize>(server: &Site, rights: &[&str]) -> [Desk; N] {
+pub(crate) fn desks<const N: usize>(server: &Site, rights: &[&str]) -> [Desk; N] {
     let desks = std::array::from_fn(|at| Desk::new(laptop(server, &format!("l{at}"), rights), &[]));
     eventually("the laptops meet", || {
         desks.iter().all(|it| it.site.alive() > N).then_some(())
@@ -44,7 +44,7 @@ fn desks<const N: usize>(server: &Site, rights: &[&str]) -> [Desk; N] {
     desks
 }
 
-fn photo(number: u8) -> Vec<u8> {
+pub(crate) fn photo(number: u8) -> Vec<u8> {
     vec![number; 100_000]
 }
 
@@ -54,7 +54,7 @@ fn put(site: &Site, name: &str, number: u8) {
 }
 
 /// Whether a node has a photo in its own store. A read would make it fetch the photo.
-fn has(site: &Site, number: u8) -> bool {
+pub(crate) fn has(site: &Site, number: u8) -> bool {
     let hash = blake3::hash(&photo(number)).to_hex();
     site.folder()
         .join(format!("content/{}/{hash}-100000", &hash[..2]))

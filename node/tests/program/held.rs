@@ -145,6 +145,53 @@ fn what_a_command_leaves_behind_ends_with_the_lock_and_its_exit_code_stays() {
 }
 
 #[test]
+fn a_holder_and_a_candidate_outlast_restarts_of_their_node() {
+    let mut site = Site::voter();
+    let (script, pids) = family(&site, "holder");
+    let mut holder = holds(&site, "lock", "jobs/a", &script);
+    let pids = all_run(&pids);
+    let leader = || site.json(&["elect", "jobs/a", "--observe", "--json"]);
+    let token = leader()["token"].clone();
+    let mut candidate = holds(&site, "elect", "jobs/a", "exit 7");
+
+    for _ in 0..2 {
+        until_waiting(&site, "jobs/a");
+        assert!(site.stop().success());
+        site.up();
+    }
+    until_waiting(&site, "jobs/a");
+    let after = site.json(&["elect", "jobs/a", "--observe", "--json"]);
+    assert_eq!(after["token"], token);
+    assert!(pids.iter().all(|pid| is_running(pid)));
+
+    kill("-KILL", &holder.id().to_string());
+    holder.wait().unwrap();
+    assert_eq!(candidate.wait().unwrap().code(), Some(7));
+    assert!(!pids.iter().any(|pid| is_running(pid)));
+}
+
+/// Waits until the holder and one candidate have their streams, and the candidate is in the queue.
+fn until_waiting(site: &Site, lock: &str) {
+    eventually("the candidate waits", || {
+        let (_, answer) = crate::hangs::get(site, &format!("/v1/strong/locks/{lock}"));
+        (answer["waiters"] == 1).then_some(())
+    });
+}
+
+#[test]
+fn a_command_ends_within_its_lease_if_the_node_does_not_return() {
+    let mut site = Site::voter();
+    let (script, pids) = family(&site, "holder");
+    let lock = ["lock", "jobs/a", "--ttl", "5s", "--", "sh", "-c", &script];
+    let mut holder = site.command(&lock).spawn().unwrap();
+    let pids = all_run(&pids);
+
+    site.stop();
+    assert_eq!(holder.wait().unwrap().code(), Some(1));
+    assert!(!pids.iter().any(|pid| is_running(pid)));
+}
+
+#[test]
 fn a_closed_terminal_ends_the_command() {
     if ignores(HUP) {
         return eprintln!("SKIPPED: under nohup, commands do not end with their terminal");

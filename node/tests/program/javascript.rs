@@ -14,6 +14,7 @@ fn the_javascript_client_passes_its_tests() {
             "outbox",
             "last-seen",
             "guide",
+            "starter",
             "types",
             "dashboard",
         ],
@@ -41,7 +42,10 @@ fn replicas_keep_records_and_transactions() {
 #[test]
 #[ignore = "long"]
 fn replicas_share_texts_and_files() {
-    run_tests(&["text", "folder", "files", "sign-in", "sharing"], None);
+    run_tests(
+        &["text", "folder", "files", "sign-in", "sharing", "locks"],
+        None,
+    );
 }
 
 #[test]
@@ -76,6 +80,12 @@ fn replicas_work_in_webkit() {
 #[ignore = "long"]
 fn the_guide_takes_an_app_to_production() {
     run_tests(&["production"], None);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_components_of_each_framework_follow_a_replica() {
+    run_tests(&["frameworks"], None);
 }
 
 fn run_tests(names: &[&str], nginx: Option<&str>) {

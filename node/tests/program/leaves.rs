@@ -312,6 +312,27 @@ fn a_leaf_moves_to_a_new_ticket_and_names_a_key_that_is_too_large() {
 }
 
 #[test]
+fn a_change_over_a_quota_waits_and_lets_others_pass() {
+    let site = Site::founded("hub");
+    site.ok(&["quota", "set", "shared/", "--keys", "1"]);
+    let (leaf, _folder) = joined(&invite(&site, &[]));
+    leaf.put("shared/first", 1).unwrap();
+    leaf.sync(PATIENCE).unwrap();
+
+    leaf.put("shared/second", 2).unwrap();
+    leaf.own().put("state", 3).unwrap();
+    let synced = leaf.sync(PATIENCE);
+    assert!(matches!(synced, Err(LeafError::Blocked(Refusal::KeyQuota))));
+    assert_eq!((leaf.status().waiting, leaf.refused().len()), (1, 0));
+
+    site.ok(&["del", "shared/first"]);
+    eventually("the change arrives by itself", || {
+        (leaf.status().waiting == 0).then_some(())
+    });
+    assert_eq!(value(&site, "shared/second"), "2");
+}
+
+#[test]
 fn a_clone_without_any_local_sign_becomes_a_new_leaf() {
     let site = Site::founded("hub");
     let (_, image) = joined(&invite(&site, &["--uses", "2"]));

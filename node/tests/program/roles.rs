@@ -148,7 +148,7 @@ fn new_members_continue_after_the_removal_of_an_issuer_that_they_never_met() {
 
 #[test]
 #[ignore = "long"]
-fn a_sleeping_laptop_is_no_copy_of_a_new_file_after_a_restart() {
+fn no_laptop_stands_in_for_a_server_without_room() {
     let mut server = Site::with(&["init", "--mesh", "home", "--name", "nas", "--server"]);
     server.stop();
     server.up_with(&["--room", "1M"]);
@@ -171,6 +171,10 @@ fn a_sleeping_laptop_is_no_copy_of_a_new_file_after_a_restart() {
     laptop.up();
     assert_eq!(laptop.fails(&["sync", "--wait", "8s"]).0, 5);
     asleep.up();
+    laptop.refuses(&["sync", "--wait", "8s"], 5, "to nas");
+
+    server.stop();
+    server.up_with(&["--room", "1G"]);
     laptop.ok(&["sync", "--wait", "1m"]);
 }
 

@@ -75,3 +75,27 @@ fn a_leaf_keeps_a_refused_change_and_its_earlier_changes_count() {
     assert_eq!(site.json(&["get", "shared/a"]), json!({"price": 1}));
     site.fails(&["get", "shared/b"]);
 }
+
+#[test]
+fn an_import_takes_its_types_from_the_schema_and_writes_all_rows_or_none() {
+    let site = Site::founded("hub");
+    let schema = json!({"required": ["name"], "properties": {
+        "name": {"type": "string"},
+        "zip": {"type": "string"},
+        "discount": {"type": "number", "minimum": 0},
+    }});
+    site.given(&words("schema set u/*/v/ -"), schema.to_string().as_bytes());
+
+    let command = words("put u/ann/v/ --from - --key id");
+    let table = "id,name,zip,discount\na,Ann,10115,\nb,Ben,80331,-5\n";
+    let refused = site.given(&command, table.as_bytes());
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(6), "{said}");
+    assert!(said.contains("row 3: the field \"discount\""), "{said}");
+    site.fails(&["get", "u/ann/v/a"]);
+
+    site.given(&command, table.replace('-', "").as_bytes());
+    let ann = json!({"id": "a", "name": "Ann", "zip": "10115"});
+    assert_eq!(site.json(&["get", "u/ann/v/a"]), ann);
+    assert_eq!(site.json(&["get", "u/ann/v/b"])["discount"], 5);
+}

@@ -77,3 +77,16 @@ fn a_deletion_that_is_revived_after_its_collection_is_found() {
         "{found:?}"
     );
 }
+
+#[test]
+#[ignore = "long"]
+fn a_rollback_in_a_full_account_is_found() {
+    let found = with(Some(NodeBug::LeafObstacleRefused), || violation(2, &[]));
+
+    // The quota also fills during the transactions, whose check comes first.
+    let signs = ["full account", "a transaction of a leaf has the outcomes"];
+    let is_found = found
+        .iter()
+        .any(|it| signs.iter().any(|sign| it.contains(sign)));
+    assert!(is_found, "{found:?}");
+}

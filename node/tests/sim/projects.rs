@@ -30,10 +30,8 @@ impl User {
     }
 
     async fn rights(&self) -> Vec<(String, Right)> {
-        JoinedProjects::read(&self.0, &self.1, None)
-            .await
-            .unwrap()
-            .rights
+        let joined = JoinedProjects::read(&self.0, &self.1, None).await.unwrap();
+        Vec::from_iter(joined.rights.into_iter().map(|it| (it.project, it.right)))
     }
 }
 
@@ -199,5 +197,39 @@ fn a_deletion_wins_over_a_split_and_its_repetition_purges_the_other_side() {
             bob.0.history(&key, None, secs(5)).await.unwrap().versions,
             []
         );
+    });
+}
+
+#[test]
+fn a_new_owner_outlasts_its_removal_on_the_other_side_of_a_split() {
+    run(6, 3, |world| async move {
+        start_all(&world, secs(10)).await;
+        let project = "p/@ann/a/";
+        let ann = User::at(&world, 0, "ann");
+        let bob = User::at(&world, 1, "bob");
+        let requests = ann.on(project).await;
+        requests.invite(b"code", Right::Read).await.unwrap();
+        bob.on(project).await.join(b"code").await.unwrap();
+        world.sleep(secs(2)).await;
+
+        world.split(&[&[0, 1], &[2]]);
+        world.sleep(secs(40)).await;
+        let level = ann.on(project).await.hand_over("bob").await.unwrap();
+        assert_eq!(level, Level::Quorum);
+        let far = User::at(&world, 2, "ann");
+        far.on(project).await.remove("bob").await.unwrap();
+        world.heal();
+        world.sleep(secs(60)).await;
+
+        for machine in 0..3 {
+            let bob = User::at(&world, machine, "bob");
+            assert_eq!(bob.rights().await, [(project.into(), Right::Write)]);
+            let requests = bob.on(project).await;
+            requests.invite(b"next", Right::Read).await.unwrap();
+
+            let ann = User::at(&world, machine, "ann");
+            let refused = ann.on(project).await.hand_over("ann").await;
+            assert!(matches!(refused, Err(ShareProject::NotOwner)));
+        }
     });
 }

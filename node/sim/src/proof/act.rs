@@ -118,6 +118,7 @@ impl Inner {
                 flush,
                 lasts,
             } => self.slow_down(machine, flush, lasts),
+            Fault::StalledDisk { machine, lasts } => self.stall_disk(machine, lasts),
             Fault::FullDisk { machine, lasts } => self.fill_disk(machine, lasts),
             Fault::FailedFlush { machine, lasts } => {
                 self.machines[machine].disk.fail_next_flush = true;
@@ -261,6 +262,13 @@ impl Inner {
         let before = std::mem::replace(&mut disk.flush_us, us / 2..us + 1);
         self.later(lasts, move |inner| {
             inner.machines[machine].disk.flush_us = before;
+        });
+    }
+
+    fn stall_disk(&mut self, machine: usize, lasts: Duration) {
+        self.machines[machine].disk.is_stalled = true;
+        self.later(lasts, move |inner| {
+            inner.machines[machine].disk.is_stalled = false;
         });
     }
 
@@ -557,6 +565,7 @@ impl Inner {
             let target = &mut self.machines[machine];
             target.clock = MachineClock::default();
             target.disk.flush_us = flush_us;
+            target.disk.is_stalled = false;
             target.disk.make_room();
             target.disk.fail_next_flush = false;
             // Damage is found by reading, and a start reads everything. A store that failed is

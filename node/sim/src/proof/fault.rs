@@ -154,6 +154,10 @@ pub enum Fault {
         "all but n{machine} die, the strong group continues there, they return after {lasts:?}"
     )]
     LostVoters { machine: usize, lasts: Duration },
+    /// A disk ends no flush, while its process and its network work. The kind of this fault is
+    /// that of a slow disk.
+    #[error("the disk of n{machine} hangs for {lasts:?}")]
+    StalledDisk { machine: usize, lasts: Duration },
 }
 
 /// The harm that a fault may do to data, other than delays.
@@ -192,6 +196,7 @@ impl Fault {
             | Self::Far { .. }
             | Self::Move { .. }
             | Self::SlowDisk { .. }
+            | Self::StalledDisk { .. }
             | Self::FullDisk { .. }
             | Self::FailedFlush { .. }
             | Self::LostVoters { .. }

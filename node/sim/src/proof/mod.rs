@@ -30,6 +30,7 @@ mod transfers;
 pub(crate) use act::Act;
 pub use bulk::{BulkJob, BulkWork};
 pub use fault::Fault;
+pub use files::household::run_household;
 #[cfg(feature = "planted")]
 pub use hunt::{Caught, Hunt, hunt};
 pub(crate) use leaves::has_reused_dots;

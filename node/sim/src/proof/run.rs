@@ -235,7 +235,9 @@ impl Plan {
     /// Names the times at which disks refuse writes.
     fn report_full_disks(&self, begin: Duration, oracle: &Oracle) {
         for Planned { at, fault } in &self.faults {
-            let (machine, until) = if let Fault::FullDisk { machine, lasts } = fault {
+            let (machine, until) = if let Fault::FullDisk { machine, lasts }
+            | Fault::StalledDisk { machine, lasts } = fault
+            {
                 (*machine, *at + *lasts)
             } else if let Fault::FailedFlush { machine, .. } = fault {
                 // The machine may be off now, and its next flush fails after it has started.

@@ -41,6 +41,7 @@ macro_rules! kinds {
                 match self {
                     $(Self::$kind { .. } => FaultKind::$kind,)+
                     Self::Rollback { .. } => FaultKind::OldCopy,
+                    Self::StalledDisk { .. } => FaultKind::SlowDisk,
                 }
             }
         }
@@ -223,11 +224,7 @@ fn draw(rng: &mut ChaCha8Rng, kind: FaultKind, machines: usize) -> Fault {
             lasts: lasts * 2,
         },
         FaultKind::Move => Fault::Move { machine },
-        FaultKind::SlowDisk => Fault::SlowDisk {
-            machine,
-            flush: Duration::from_millis(rng.random_range(20..3_000)),
-            lasts,
-        },
+        FaultKind::SlowDisk => slow_disk(rng, machine, lasts),
         FaultKind::FullDisk => Fault::FullDisk { machine, lasts },
         FaultKind::FailedFlush => Fault::FailedFlush { machine, lasts },
         FaultKind::BitFlip => Fault::BitFlip {
@@ -263,6 +260,20 @@ fn some_of(rng: &mut ChaCha8Rng, machine: usize, machines: usize) -> Vec<usize> 
     match side.is_empty() || side.len() == machines {
         true => vec![machine],
         false => side,
+    }
+}
+
+/// A slow disk, or in one of six cases a disk that hangs.
+fn slow_disk(rng: &mut ChaCha8Rng, machine: usize, lasts: Duration) -> Fault {
+    let flush = Duration::from_millis(rng.random_range(20..3_000));
+    if flush >= Duration::from_millis(2_500) {
+        let lasts = lasts * 3;
+        return Fault::StalledDisk { machine, lasts };
+    }
+    Fault::SlowDisk {
+        machine,
+        flush,
+        lasts,
     }
 }
 

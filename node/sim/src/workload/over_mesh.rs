@@ -98,7 +98,9 @@ fn failed(error: WriteError) -> Failure {
     match error {
         WriteError::Timeout { .. } => Failure::Kept(error.to_string()),
         WriteError::Store(StoreFailure::Late) | WriteError::Unknown { .. } => unknown(error),
-        WriteError::Store(StoreFailure::Full | StoreFailure::Broken { .. })
+        WriteError::Store(
+            StoreFailure::Full | StoreFailure::Stalled | StoreFailure::Broken { .. },
+        )
         | WriteError::Apply(_)
         | WriteError::ValueTooLarge { .. }
         | WriteError::ObjectTooLarge { .. }

@@ -1,7 +1,7 @@
 //! Leaves: each change takes effect once, a refused one never, and all leaves end up like the mesh.
 //!
 //! Each change adds another power of 4 to a counter, so a digit of the sum counts its effects. During
-//! the faults of the mesh, leaves crash, lose answers and lose rights, and one sends garbage.
+//! the faults of the mesh, leaves crash, lose answers, rights and room, and one sends garbage.
 //! Afterwards their stores are also restored and cloned.
 
 mod collection;
@@ -9,6 +9,7 @@ mod copies;
 mod erasure;
 mod link;
 mod names;
+mod obstacles;
 mod readings;
 mod records;
 mod split_copies;
@@ -149,6 +150,7 @@ impl World {
                 book.contend(until),
                 work,
                 book.administer(until),
+                book.vary_quota(until, 0),
                 book.attack(until),
                 book.write_records_on_members(until)
             );
@@ -177,7 +179,8 @@ impl LeafRun {
             }
             devices.extend(clones);
             let until = book.world.now() + 8 * SECOND;
-            join_all(devices.iter_mut().map(|it| book.work(it, until))).await;
+            let work = join_all(devices.iter_mut().map(|it| book.work(it, until)));
+            futures::join!(work, book.vary_quota(until, 1 + round));
         }
         book.settle(&mut devices).await?;
         book.lose_confirmed(&mut devices).await?;
@@ -194,6 +197,9 @@ impl LeafRun {
         }
         Box::pin(book.check_collection()).await?;
         Box::pin(book.check_visibility()).await?;
+        if book.seed / 16 % 4 == 2 {
+            Box::pin(book.check_obstacles()).await?;
+        }
         Box::pin(book.check_copies_across_split()).await?;
         Box::pin(book.check_erasure(&mut devices)).await
     }
@@ -417,6 +423,7 @@ impl LeafBook {
     async fn settle(&self, devices: &mut [LeafDevice]) -> Result<(), Violation> {
         let mut difference = None;
         for round in 0..600 {
+            self.lift_quota().await;
             self.world.sleep(SECOND).await;
             for device in &mut *devices {
                 device.leaf.loss = 0.0;

@@ -4,6 +4,8 @@
 //! The plan of the holders, the references and the store of contents are those of real nodes. The
 //! simulation replaces the service around them, and copies contents without a network protocol.
 
+pub(super) mod household;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -45,6 +47,7 @@ pub(super) struct FileBook {
     /// The contents of files that never change, once enough machines have them.
     safe: RefCell<BTreeSet<ContentId>>,
     lasting: RefCell<BTreeSet<ContentId>>,
+    servers: BTreeSet<NodeId>,
 }
 
 /// The contents on one machine.
@@ -52,6 +55,10 @@ pub(super) struct FileBook {
 struct FileHost {
     disk: SimContentDisk,
     store: Arc<ContentStore>,
+    /// The files of a synced folder. The node can send them, and promises nothing about them.
+    lent: BTreeMap<ContentId, Arc<StoredContent>>,
+    /// The contents that the plan has reported as safe in this run of the process.
+    safe: BTreeSet<ContentId>,
     plan: HolderPlan,
     /// The run of the process that uses them.
     run: u64,
@@ -114,6 +121,16 @@ fn options(level: Level) -> Options {
 }
 
 impl FileBook {
+    fn new(seed: u64, servers: BTreeSet<NodeId>) -> Self {
+        Self {
+            hosts: RefCell::default(),
+            rng: RefCell::new(random_stream(seed, 120)),
+            safe: RefCell::default(),
+            lasting: RefCell::default(),
+            servers,
+        }
+    }
+
     fn below(&self, end: u64) -> u64 {
         self.rng.borrow_mut().random_range(0..end)
     }
@@ -147,6 +164,8 @@ impl FileHost {
         Self {
             disk,
             store: Arc::new(store),
+            lent: BTreeMap::new(),
+            safe: BTreeSet::new(),
             plan,
             run,
         }
@@ -158,10 +177,11 @@ impl FileHost {
             .collect()
     }
 
-    /// Returns the content if the disk has all of it.
+    /// Returns the content if the store or a synced folder has all of it.
     fn whole(&self, id: ContentId) -> Option<Arc<StoredContent>> {
         let found = self.store.find(id).ok().flatten();
-        found.filter(|found| found.has_all())
+        let stored = found.filter(|found| found.has_all());
+        stored.or_else(|| self.lent.get(&id).cloned())
     }
 
     /// Returns a content of which the disk lacks parts that it names.
@@ -198,12 +218,7 @@ impl World {
         if !faults.iter().all(suits) {
             return None;
         }
-        let book = Rc::new(FileBook {
-            hosts: RefCell::default(),
-            rng: RefCell::new(random_stream(seed, 120)),
-            safe: RefCell::default(),
-            lasting: RefCell::default(),
-        });
+        let book = Rc::new(FileBook::new(seed, BTreeSet::new()));
         let until = self.now() + lasts;
         // Without a history, contents are deleted soon after their last file.
         let settings = [NamespaceSetting::History(Some(Duration::ZERO))];
@@ -259,13 +274,16 @@ impl World {
         if let Some(content) = host.damaged() {
             self.wrong_content(content, format!("is damaged on n{machine} after a crash"));
         }
-        host.plan
-            .set_map(HolderMap::new(ids.into_iter().map(|id| HolderSeat {
-                id,
-                seat: Seat::new("", 1),
-                is_away: false,
-                is_full: false,
-            })));
+        let map = HolderMap::new(ids.into_iter().map(|id| HolderSeat {
+            id,
+            seat: Seat::new("", 1),
+            is_away: false,
+            is_full: false,
+        }));
+        host.plan.set_map(map.with_servers(book.servers.clone()));
+        if let Some(before) = hosts.remove(&machine) {
+            host.lent = before.lent;
+        }
         hosts.insert(machine, host);
         Some(at)
     }
@@ -324,21 +342,20 @@ impl World {
         }
     }
 
-    /// Writes a file. Sometimes the machine crashes meanwhile.
-    async fn write_file(
+    /// Stores a content on a machine, and returns a file that refers to it.
+    async fn upload_file(
         &self,
-        book: &Rc<FileBook>,
-        machine: usize,
+        book: &FileBook,
+        at: HostRun,
         [name, content]: [u8; 2],
-    ) -> Option<ContentId> {
-        let at = self.host(book, machine)?;
+    ) -> Option<(FileValue, PinnedContent)> {
         let upload = move |store: &Arc<ContentStore>| {
             let mut new = store.receive(Some(&[name])).ok()?;
             new.write(&bytes_of(content)).ok()?;
             new.finish().ok()
         };
         let pinned: PinnedContent = self.on_disk(book, at, upload).await??;
-        let (id, mesh) = (pinned.id(), self.mesh(machine)?);
+        let (id, mesh) = (pinned.id(), self.mesh(at.machine)?);
         let file = FileValue {
             root: id.root,
             bytes: id.bytes,
@@ -348,6 +365,19 @@ impl World {
             body: FileBody::Stored(new_reference(&mesh)),
             properties: Vec::new(),
         };
+        Some((file, pinned))
+    }
+
+    /// Writes a file. Sometimes the machine crashes meanwhile.
+    async fn write_file(
+        &self,
+        book: &Rc<FileBook>,
+        machine: usize,
+        [name, content]: [u8; 2],
+    ) -> Option<ContentId> {
+        let at = self.host(book, machine)?;
+        let (file, pinned) = self.upload_file(book, at, [name, content]).await?;
+        let (id, mesh) = (pinned.id(), self.mesh(machine)?);
         // Holders may not keep a lasting file before a quorum has its reference.
         let level = match name < NAMES {
             true => Level::Any,
@@ -387,7 +417,9 @@ impl World {
     /// Copies a content from a machine that has it, in two parts. Sometimes the target crashes
     /// meanwhile.
     async fn copy(&self, book: &Rc<FileBook>, to: HostRun, id: ContentId) -> Option<()> {
-        if book.at(to, |host| host.whole(id))?.is_some() {
+        let is_stored =
+            |host: &mut FileHost| !host.lent.contains_key(&id) && host.whole(id).is_some();
+        if book.at(to, is_stored)? {
             return Some(());
         }
         let (source, from) = (0..self.machines()).find_map(|machine| {
@@ -506,8 +538,11 @@ impl World {
                 self.judge_copies(book);
                 self.tell(book, at, |plan| plan.handle_deleted(id, result));
             }
-            HolderOutput::Done { id, .. } => {
+            HolderOutput::Done { id, result } => {
                 book.at(at, |host| host.store.expect_no_removal(id));
+                if let CareResult::Safe | CareResult::Short { is_safe: true, .. } = result {
+                    book.at(at, |host| host.safe.insert(id));
+                }
                 self.judge_copies(book);
             }
         }

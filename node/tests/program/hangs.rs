@@ -1,0 +1,152 @@
+//! Tests nodes with a part that hangs: a frozen file system, and a log without a reader.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use serde_json::Value as Json;
+
+use crate::site::{Site, eventually, kill};
+
+/// Returns the status and the body of an answer of the local API.
+pub(crate) fn get(site: &Site, path: &str) -> (u16, Json) {
+    let read = |name| fs::read_to_string(site.folder().join(name)).unwrap();
+    let address = read("door.addr");
+    let token = read("door.token");
+    let mut stream = TcpStream::connect(address.trim().trim_start_matches("http://")).unwrap();
+    let headers = format!("Host: localhost\r\nAuthorization: Bearer {}", token.trim());
+    write!(stream, "GET {path} HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
+
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+    (status, serde_json::from_str(body).unwrap_or(body.into()))
+}
+
+/// A file system on a loop device of its own.
+struct LoopDisk(PathBuf);
+
+impl LoopDisk {
+    /// Mounts the disk as the data folder of a site. Returns `None` if that is not permitted.
+    fn mount(site: &Site) -> Option<Self> {
+        let image = site.path("disk.img");
+        File::create(&image).unwrap().set_len(512 << 20).unwrap();
+        fs::create_dir(site.folder()).unwrap();
+
+        let script = "PATH=$PATH:/usr/sbin:/sbin; command -v fsfreeze && mkfs.ext4 -q \"$0\" && \
+            mount -o loop \"$0\" \"$1\" && rmdir \"$1/lost+found\"";
+        let mut mount = Command::new("sh");
+        mount.args(["-c", script, &image]).arg(site.folder());
+        mount
+            .output()
+            .ok()?
+            .status
+            .success()
+            .then(|| Self(site.folder()))
+    }
+
+    fn run(&self, command: &str) -> bool {
+        let script = format!("PATH=$PATH:/usr/sbin:/sbin; {command} \"$0\"");
+        let done = Command::new("sh")
+            .args(["-c", &script])
+            .arg(&self.0)
+            .output();
+        done.is_ok_and(|it| it.status.success())
+    }
+}
+
+impl Drop for LoopDisk {
+    fn drop(&mut self) {
+        self.run("fsfreeze -u");
+        self.run("umount -l");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn two_servers_go_on_while_the_disk_of_the_leader_is_frozen() {
+    let mut a = Site::empty();
+    let Some(disk) = LoopDisk::mount(&a) else {
+        return eprintln!("SKIPPED: mounting a loop device is not permitted here");
+    };
+    let init = [
+        "init", "--mesh", "home", "--name", "a", "--server", "--voter",
+    ];
+    assert!(a.set_up(&init).status.success());
+    a.up();
+    let join = |name| Site::with(&["join", &a.invite(), "--name", name, "--server", "--voter"]);
+    let [b, _c] = ["b", "c"].map(join);
+    eventually("three members vote", || {
+        let status = a.json(&["strong", "status", "--json"]);
+        let voters = status["members"].as_array()?.iter();
+        (voters.filter(|it| it["role"] == "voter").count() == 3).then_some(())
+    });
+    b.until_ok(
+        "a strong namespace",
+        &["namespace", "create", "bank", "--strong"],
+    );
+
+    assert!(disk.run("fsfreeze -f"));
+    b.until_ok("a strong write", &["put", "bank/ann", "1"]);
+    b.until_ok(
+        "a quorum write",
+        &["put", "notes/a", "1", "--level", "quorum"],
+    );
+    b.until_shown(&["status"], "HANGING: the disk of a hangs");
+    a.shows(&["doctor"], "the disk of this node has ended no write");
+    a.refuses(&["put", "notes/b", "1"], 5, "the disk hangs");
+    assert_eq!(get(&a, "/ready").0, 503);
+    assert_eq!(get(&b, "/ready?need=quorum,strong").0, 200);
+    let metrics = get(&a, "/metrics").1;
+    assert!(
+        metrics
+            .as_str()
+            .unwrap()
+            .contains("meshwork_hanging{part=\"store\"} 1")
+    );
+
+    assert!(disk.run("fsfreeze -u"));
+    a.until_ok("a write to all", &["put", "notes/c", "1", "--level", "all"]);
+    assert_eq!(get(&a, "/ready").0, 200);
+}
+
+#[test]
+fn a_balancer_can_demand_quorums_and_strong_keys() {
+    let one = Site::founded("one");
+    let mut two = Site::joined("two", &one.invite());
+    let until = |path: &str, code| {
+        eventually(path, || (get(&one, path).0 == code).then_some(()));
+    };
+    eventually("both members run", || (one.alive() == 2).then_some(()));
+    until("/ready?need=quorum&probe=1", 200);
+    assert_eq!(get(&one, "/ready?need=quorom").0, 400);
+
+    two.kill();
+    until("/ready?need=quorum", 503);
+    let lacks = get(&one, "/ready?need=strong,quorum").1["lacks"].clone();
+    assert_eq!(lacks, serde_json::json!(["strong", "quorum"]));
+    assert_eq!(get(&one, "/ready").0, 200);
+}
+
+#[test]
+fn a_node_works_and_stops_while_its_log_has_no_reader() {
+    let site = Site::empty();
+    assert!(site.set_up(&["init", "--mesh", "home"]).status.success());
+
+    // The pipe is full from the start, because a second writer has filled it.
+    let (_unread, pipe) = std::io::pipe().unwrap();
+    let mut filler = pipe.try_clone().unwrap();
+    std::thread::spawn(move || while filler.write_all(&[b'\n'; 4_096]).is_ok() {});
+    let mut up = site.command(&["up", "--log", "debug"]);
+    let mut node = up.stdout(Stdio::piped()).stderr(pipe).spawn().unwrap();
+    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("Ctrl-C")));
+
+    site.ok(&["put", "notes/a", "1"]);
+    site.until_shown(&["status"], "HANGING: the reader of the log");
+    kill("-TERM", &node.id().to_string());
+    assert!(node.wait().unwrap().success());
+}
