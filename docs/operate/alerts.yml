@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md lists the action for each alert.
+# Alert rules for Prometheus. docs/troubleshooting.md lists the action for each alert.
 groups:
   - name: meshwork
     rules:
@@ -10,7 +10,12 @@ groups:
       - alert: MeshworkStoreFailed
         expr: meshwork_store_failed == 1
         annotations:
-          summary: "The store of {{ $labels.instance }} refuses writes: its disk is full or failed."
+          summary: "The store of {{ $labels.instance }} refuses writes: its disk is full, hangs or has failed."
+      - alert: MeshworkPartHangs
+        expr: meshwork_hanging{part!="member"} > 0
+        for: 2m
+        annotations:
+          summary: "The part {{ $labels.part }} of {{ $labels.instance }} does not answer."
       - alert: MeshworkStoreSlow
         expr: meshwork_store_flush_age_seconds > 60
         for: 5m

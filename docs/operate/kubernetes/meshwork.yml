@@ -60,8 +60,9 @@ spec:
             - { containerPort: 7117, protocol: TCP }
             - { containerPort: 7119, protocol: TCP }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
-          # A node that waits to be let in runs, and is not ready.
-          readinessProbe: { exec: { command: [meshwork, status] }, periodSeconds: 10, timeoutSeconds: 5 }
+          # A node that waits for its admission runs, and is not ready. The pods start in parallel, so `need` blocks no start.
+          # Remove `need` if a single node should serve local reads and writes while the others are down.
+          readinessProbe: { httpGet: { path: "/ready?need=quorum", port: 7119 }, periodSeconds: 5, timeoutSeconds: 5 }
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 512Mi } }
           volumeMounts: [{ name: data, mountPath: /var/lib/meshwork/data }]
           env: [{ name: MESHWORK_DIR, value: /var/lib/meshwork/data/node }]
