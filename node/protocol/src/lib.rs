@@ -13,6 +13,7 @@ mod disk;
 mod enrolment;
 mod erasures;
 mod follow;
+mod frames;
 #[doc(hidden)]
 pub mod internals;
 mod last_copies;

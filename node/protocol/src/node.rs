@@ -619,22 +619,8 @@ impl Node {
     )]
     fn poll_replication(&mut self) -> Option<Output> {
         Some(match self.replication.poll_output()? {
-            meshwork_sync::Output::Send { to, mut message } => {
-                // Messages that belong together share a stream, which keeps their order.
-                let mut frames = vec![message.encode()];
-                while message.is_continued()
-                    && let Some(next) = self.replication.poll_continuation(to)
-                {
-                    frames.push(next.encode());
-                    message = next;
-                }
-                let bytes = frames.iter().map(Vec::len).sum();
-                let class = match self.replication.is_bulk(to, &message, bytes) {
-                    true => Class::Bulk,
-                    false => Class::Data,
-                };
-                let send = |frame| Output::Send { to, class, frame };
-                self.outputs.extend(frames.into_iter().map(send));
+            meshwork_sync::Output::Send { to, message } => {
+                self.queue_frames(to, message);
                 self.outputs.pop_front()?
             }
             meshwork_sync::Output::Store { id, batch } => Output::Store {

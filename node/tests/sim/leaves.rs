@@ -24,6 +24,14 @@ fn each_change_of_a_leaf_takes_effect_once() {
     crate::check_seeds("MESHWORK_LEAF_SEEDS", "0..4", run);
 }
 
+/// After a crash in this run, the changes of a transaction take the bulk stream.
+#[test]
+#[ignore = "long"]
+fn a_backlog_does_not_overtake_the_manifest_of_its_transaction() {
+    let plan = Plan::of_seed(80_161_119, 3, Duration::from_secs(120), &[FaultKind::Crash]);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
 #[test]
 #[ignore = "long"]
 fn the_planted_bugs_of_leaves_are_found() {

@@ -1,8 +1,9 @@
 //! The keys of recent transactions, by which sessions recognize a part of a transaction.
 //!
 //! A member publishes the manifest of a transaction after its checks, and before its first write.
-//! The manifest waits for no disk, so it reaches other members before they report a change. It is
-//! not stored: without it, a member passes the changes on singly.
+//! The manifest waits for no disk, and travels on both streams that carry changes, so it reaches
+//! other members before they report a change. It is not stored: without it, a member passes the
+//! changes on singly.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
