@@ -146,9 +146,16 @@ impl Ledger {
     }
 
     /// Whether each quota of the second key also covers the first key, and is not exceeded yet.
-    pub(crate) fn admits_move(&mut self, keys: &[Key; 2], free: Option<u64>) -> bool {
+    /// Fails if the history of such an account has outgrown its room, which a purge can mend.
+    pub(crate) fn admits_move(
+        &mut self,
+        keys: &[Key; 2],
+        free: Option<u64>,
+    ) -> Result<bool, OverQuota> {
         self.consult();
-        let ([from, to], mut is_limited) = (keys.each_ref().map(path_of), false);
+        let [from, to] = keys.each_ref().map(path_of);
+        let mut is_limited = false;
+
         for above in self.rules.accounts_of(&to) {
             let account = self.payer(above, &to);
             let is_same = from.starts_with(above) && self.payer(above, &from) == account;
@@ -156,19 +163,26 @@ impl Ledger {
             let limits = self.limits(account, used, free);
             let is_new = project_of(above, &to).is_some_and(|it| self.total(it).keys <= 0);
             let projects = signed(self.projects(account).unwrap_or(0)) + i64::from(is_new);
+
             let bounds = [
-                (limits.bytes, used.bytes.max(used.with_remains() / 2)),
+                (limits.bytes, used.bytes),
                 (limits.keys, used.keys),
                 (limits.projects, projects),
             ];
             for (max, used) in bounds {
                 if max.is_some_and(|max| unsigned(used) > max || !is_same) {
-                    return false;
+                    return Ok(false);
                 }
                 is_limited |= max.is_some();
             }
+
+            let twice = limits.bytes.map(|it| it.saturating_mul(2));
+            if let Some(max) = twice.filter(|max| unsigned(used.with_remains()) > *max) {
+                let owner = String::from_utf8_lossy(account);
+                return Err(OverQuota::new(QuotaKind::History, owner, max));
+            }
         }
-        is_limited && !self.rules.reaches_below(&to)
+        Ok(is_limited && !self.rules.reaches_below(&to))
     }
 
     /// Counts bytes that a user adds or removes outside of all accounts.

@@ -288,7 +288,15 @@ pub fn judge_pending(
 }
 
 /// Whether a move between two files, or the markers of two folders, needs no room for its copy.
-pub fn judge_move(engine: &mut Replication, author: &Author, keys: &[Key; 2]) -> bool {
+///
+/// # Errors
+///
+/// Fails if the history of the account has outgrown its room.
+pub fn judge_move(
+    engine: &mut Replication,
+    author: &Author,
+    keys: &[Key; 2],
+) -> Result<bool, OverQuota> {
     let free = author.user().map(|_| engine.node.io.store().bytes_free());
     engine.node.io.ledger.admits_move(keys, free)
 }

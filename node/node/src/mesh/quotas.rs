@@ -93,19 +93,25 @@ pub async fn admit_move(mesh: &Mesh, keys: [Key; 2]) -> Option<(Mesh, PoolPermit
         .try_take(mesh.user.as_deref())
         .ok()?;
 
-    // Each move leaves its file in the history. The past yields to a move as to any other write.
-    let one_byte = PendingData {
-        growth: [0, 0],
-        charged: 1,
-        uploads: Vec::new(),
-    };
-    let [_, to] = &keys;
-    drop(mesh.judge_pending(to, one_byte).await);
+    loop {
+        let (author, asked) = (mesh.author(), keys.clone());
+        let verdict =
+            mesh.call(move |node, _| engine::judge_move(node.replication_mut(), &author, &asked));
+        let over = match verdict.await? {
+            Ok(fits) => {
+                let mut admitted = mesh.clone();
+                admitted.is_admitted = true;
+                return fits.then_some((admitted, turn));
+            }
+            Err(over) => WriteError::from(over),
+        };
 
-    let (author, mut admitted) = (mesh.author(), mesh.clone());
-    admitted.is_admitted = true;
-    let fits = mesh.call(move |node, _| engine::judge_move(node.replication_mut(), &author, &keys));
-    fits.await?.then_some((admitted, turn))
+        // Each move leaves its file in the history, which yields to a move as to any other write.
+        let [_, to] = &keys;
+        if !mesh.make_room(to, &over).await {
+            return None;
+        }
+    }
 }
 
 /// Replaces the limits for a pattern on all nodes. A rule that `is_granted` only enables the defaults.
