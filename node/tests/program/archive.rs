@@ -344,22 +344,23 @@ fn clone_of(site: &Site) -> Site {
     clone
 }
 
+/// Returns a node that follows into its archive.
+fn following() -> Site {
+    let mut site = Site::founded("one");
+    site.stop();
+    let file = site.folder().join("settings.toml");
+    let settings = fs::read_to_string(&file).unwrap();
+    fs::write(&file, format!("backup_to = {:?}\n{settings}", path(&site))).unwrap();
+    site.up();
+    until_saved(&site);
+    site
+}
+
 #[test]
 #[ignore = "long"]
 fn no_copy_of_a_node_overwrites_its_archive_until_it_takes_over() {
-    let mut site = Site::founded("one");
-    site.stop();
-    let (file, nas) = (site.folder().join("settings.toml"), path(&site));
-    fs::write(
-        &file,
-        format!(
-            "backup_to = {nas:?}\n{}",
-            fs::read_to_string(&file).unwrap()
-        ),
-    )
-    .unwrap();
-    site.up();
-    until_saved(&site);
+    let mut site = following();
+    let nas = path(&site);
     let mut clone = clone_of(&site);
     fails(&clone, "up", 6, "this node is a clone");
     // A crash is no copy.
@@ -385,6 +386,63 @@ fn no_copy_of_a_node_overwrites_its_archive_until_it_takes_over() {
     clone.stop();
     site.up();
     site.until_shown(&["status"], "was cloned or rolled back");
+}
+
+#[test]
+#[ignore = "long"]
+fn an_original_that_hears_of_its_clone_late_takes_the_archive_back() {
+    let mut site = following();
+    ok(&site, "put orders/real 1");
+    until_saved(&site);
+
+    // The clone gets no answer, and continues the archive.
+    let mut clone = clone_of(&site);
+    site.signal("-STOP");
+    clone.up();
+    ok(&clone, "put orders/test 1");
+    until_saved(&clone);
+    let snapshots = objects(&site, "snapshots").len();
+
+    // The original is idle, so no write of its own reveals the clone.
+    site.signal("-CONT");
+    eventually("the original saves a snapshot", || {
+        (objects(&site, "snapshots").len() > snapshots).then_some(())
+    });
+    ok(&clone, "put orders/later 1");
+    clone.until_shown(&["status"], "was cloned or rolled back");
+    let nas = path(&site).display().to_string();
+    let other = Site::founded("other");
+    ok(&other, &format!("restore --from {nas}"));
+    assert_eq!(ok(&other, "ls orders/"), "orders/real\n");
+
+    // The decision of an operator stands.
+    ok(&clone, &format!("backup --to {nas} --take-over"));
+    ok(&site, "put orders/last 1");
+    site.until_shown(&["status"], "was cloned or rolled back");
+    until_saved(&clone);
+    site.kill();
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_reports_and_replaces_deleted_contents() {
+    let site = Site::founded("one");
+    let _follower = start(&site, "backup --to nas --follow");
+    until_saved(&site);
+    let bytes = put_photo(&site, 2 << 20);
+    until_saved(&site);
+
+    let parts = objects(&site, "contents");
+    assert!(!parts.is_empty());
+    parts.iter().for_each(|it| fs::remove_file(it).unwrap());
+    crate::site::within(Duration::from_secs(90), "the parts return", || {
+        (objects(&site, "contents") == parts).then_some(())
+    });
+    until_saved(&site);
+
+    let other = Site::founded("other");
+    ok(&other, &format!("restore --from {}", path(&site).display()));
+    assert_eq!(photo(&other), bytes);
 }
 
 #[test]

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use rusty_s3::{Bucket, Credentials, Method, S3Action, UrlStyle, signing};
 
-use crate::archive::{Background, fails, ok, photo, put_photo, start};
+use crate::archive::{Background, fails, ok, photo, put_photo, start, until_saved};
 use crate::site::{PATIENCE, Site, free_address, within};
 
 const USER: &str = "tester";
@@ -172,6 +172,55 @@ fn an_archive_survives_a_busy_and_full_bucket_and_two_writers() {
     ok(&other, "restore --from s3://backups/Büro+1");
     assert!(photo(&other) == bytes);
     assert!(proxy.later_pages.load(Relaxed) > 0);
+}
+
+/// Sends a request about the bucket itself, and returns the answer if it succeeds.
+fn ask_bucket(server: SocketAddr, method: Method, name: &str, body: &str) -> Option<String> {
+    let url = signing::sign(
+        &jiff::Timestamp::now(),
+        method,
+        bucket(server).base_url().clone(),
+        USER,
+        SECRET,
+        None,
+        "us-east-1",
+        300,
+        [(name, "")].into_iter(),
+        std::iter::empty(),
+    );
+    let mut stream = TcpStream::connect(server).ok()?;
+    let line = format!("{} {}?{}", method.to_str(), url.path(), url.query()?);
+    let headers = format!("host: {server}\r\ncontent-length: {}", body.len());
+    write!(stream, "{line} HTTP/1.0\r\n{headers}\r\n\r\n{body}").ok()?;
+
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).ok()?;
+    (answer.split(' ').nth(1) == Some("200")).then_some(answer)
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_leaves_one_version_of_its_position() {
+    let folder = tempfile::tempdir().unwrap();
+    let Some((_server, server)) = minio(folder.path()) else {
+        return;
+    };
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    within(3 * PATIENCE, "the bucket has versioning", || {
+        ask_bucket(server, Method::Put, "versioning", enabled)
+    });
+
+    let site = client(format!("http://{server}"));
+    let _follower = start(&site, "backup --to s3://backups/home --follow");
+    for value in 0..3 {
+        ok(&site, &format!("put notes/a {value}"));
+        until_saved(&site);
+    }
+
+    within(PATIENCE, "the earlier positions are deleted", || {
+        let versions = ask_bucket(server, Method::Get, "versions", "")?;
+        (versions.matches("<Key>home/witnesses/").count() == 1).then_some(())
+    });
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! The contents of long files. Each is stored once, in parts, which bound memory and retries.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use data_encoding::HEXLOWER;
 use meshwork_sync::Key;
 
-use super::objects::Archive;
+use super::objects::{Archive, short_hash};
 use super::storage::CONTENTS;
 use crate::error::BackupError;
 use crate::saved::SavedContent;
@@ -16,6 +17,44 @@ pub(super) fn parts(content: SavedContent) -> impl DoubleEndedIterator<Item = St
     let root = HEXLOWER.encode(&content.root);
     (0..content.bytes.div_ceil(PART_BYTES))
         .map(move |part| format!("{CONTENTS}/{root}.{}.{part}", content.bytes))
+}
+
+/// A set of parts. It keeps 8 bytes for each, because an archive may have millions.
+#[derive(Clone, Default)]
+pub(super) struct PartSet(BTreeSet<u64>);
+
+impl PartSet {
+    /// Takes the names in the folder of contents.
+    pub(super) fn of_names(names: BTreeSet<String>) -> Self {
+        let hash = |name: String| short_hash(format!("{CONTENTS}/{name}").as_bytes());
+        Self(names.into_iter().map(hash).collect())
+    }
+
+    pub(super) fn has_all(&self, content: SavedContent) -> bool {
+        parts(content).all(|path| self.0.contains(&short_hash(path.as_bytes())))
+    }
+
+    pub(super) fn add_all(&mut self, content: SavedContent) {
+        let hashes = parts(content).map(|path| short_hash(path.as_bytes()));
+        self.0.extend(hashes);
+    }
+
+    pub(super) fn append(&mut self, mut other: Self) {
+        self.0.append(&mut other.0);
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Lists the archive, and returns the number of these parts that it lacks.
+    pub(super) fn count_lost(&self, archive: &Archive) -> Result<usize, BackupError> {
+        if self.0.is_empty() {
+            return Ok(0);
+        }
+        let stored = Self::of_names(archive.names(CONTENTS)?);
+        Ok(self.0.difference(&stored.0).count())
+    }
 }
 
 /// Whether an upload has ended. The last part is written last, after the check of the hash.

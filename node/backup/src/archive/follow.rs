@@ -4,7 +4,7 @@
 //! also after a failure. The follower is an ordinary client, so it cannot hold up its node.
 
 use std::collections::BTreeMap;
-
+use std::mem::take;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::catalog::{LogPlace, SnapshotName};
-use super::contents;
+use super::contents::{self, PartSet};
 use super::lock::ArchiveLock;
 use super::objects::Archive;
 use super::plan::ArchivePlan;
@@ -73,6 +73,10 @@ struct FollowerState {
     problems: BTreeMap<&'static str, String>,
     /// The first part that the last snapshot lacks.
     lack: Option<String>,
+    /// The parts of contents that were saved, and that a restore of the present state needs.
+    parts: PartSet,
+    /// Whether a clone has written to the archive since the last snapshot began.
+    is_overwritten: bool,
     is_stopped: bool,
 }
 
@@ -116,6 +120,7 @@ struct LastSnapshot {
     backoff: Duration,
     is_pruned: bool,
     checked: Instant,
+    parts_checked: Instant,
 }
 
 impl ArchiveFollower {
@@ -139,12 +144,7 @@ impl ArchiveFollower {
         follower.repeat("records", SECOND, move |it, node| {
             it.fetch_records(node, &mut mark)
         })?;
-        follower.repeat("witness", SECOND, |it, _| {
-            it.plan
-                .sign
-                .iter()
-                .try_for_each(|sign| sign.answer(&it.plan.archive))
-        })?;
+        follower.repeat("witness", SECOND, FollowerShared::keep_from_clones)?;
         follower.repeat("contents", SECOND, FollowerShared::upload)?;
         follower.repeat("snapshot", SECOND, move |it, node| {
             it.snapshot(node, &mut last)
@@ -269,9 +269,10 @@ impl FollowerShared {
                 .logged
                 .map(|logged| waiting.fold(logged, Instant::min));
         }
+        let of_witness = state.end.witness.as_ref().and_then(ArchiveWitness::warning);
         ArchiveProgress {
             archive: self.plan.archive.name.clone(),
-            warning: self.plan.archive.storage.warning(),
+            warning: of_witness.or_else(|| self.plan.archive.storage.warning()),
             lag_ms: state
                 .saved
                 .and_then(|it| it.elapsed().as_millis().try_into().ok()),
@@ -286,6 +287,25 @@ impl FollowerShared {
 
     fn report(&self, node: &BackupNode) -> Result<(), BackupError> {
         node.transport.report(self.progress())
+    }
+
+    /// Answers the question of a clone, and takes the archive back if the answer came too late.
+    fn keep_from_clones(&self, node: &BackupNode) -> Result<(), BackupError> {
+        let archive = &self.plan.archive;
+        let witness = self.state.lock().end.witness.clone();
+        if let Some(sign) = &self.plan.sign
+            && sign.answer(archive)?
+        {
+            witness.iter().for_each(ArchiveWitness::note_cloned);
+        }
+
+        // A restore takes the newest state, so a snapshot has to follow the writes of the clone.
+        if let Some(witness) = witness
+            && witness.reclaim(archive, node)?
+        {
+            self.state.lock().is_overwritten = true;
+        }
+        Ok(())
     }
 
     /// Writes the deltas since the last call, and reports to the node.
@@ -468,9 +488,11 @@ impl FollowerShared {
                 }
             }
             lock.check()?;
-            let uploads = &mut self.state.lock().uploads;
-            if lack.is_none() && uploads.get(content).is_some_and(|it| it.log == upload.log) {
-                uploads.remove(content);
+            let mut state = self.state.lock();
+            let is_latest = state.uploads.get(content).map(|it| it.log) == Some(upload.log);
+            if lack.is_none() && is_latest {
+                state.uploads.remove(content);
+                state.parts.add_all(*content);
             }
             Ok(lack)
         })?;
@@ -498,17 +520,19 @@ impl FollowerShared {
             && !last.is_due(&end)
             && !self.state.lock().needs_scan()
         {
-            if last.checked.elapsed() > 30 * SECOND {
-                if !last.is_intact(archive, &end)? {
-                    last.due = Instant::now();
-                }
-                last.is_pruned = last.is_pruned || prune(archive, *keep)?;
-                last.checked = Instant::now();
-            }
-            return Ok(());
+            return self.check_snapshot(last, &end);
         }
+
         archive.check_owner(node)?;
         end.advance(archive, node)?;
+        let mut state = self.state.lock();
+        state.parts = PartSet::default();
+        // The snapshot stays due if this scan fails.
+        if take(&mut state.is_overwritten) {
+            last.iter_mut().for_each(|it| it.due = Instant::now());
+        }
+        drop(state);
+
         let scan = SnapshotScan {
             archive,
             node,
@@ -529,6 +553,10 @@ impl FollowerShared {
         };
         let mut state = self.state.lock();
         state.lack = report.lacks.first().map(|lack| format!("it lacks {lack}"));
+        // An incomplete snapshot is repeated anyway.
+        if report.lacks.is_empty() {
+            state.parts.append(report.parts);
+        }
         if report.missing == 0 {
             state.closed_gaps = end.gaps;
             state.uploads.retain(|_, upload| upload.log >= end.next);
@@ -541,6 +569,7 @@ impl FollowerShared {
             backoff,
             is_pruned: false,
             checked: Instant::now(),
+            parts_checked: Instant::now(),
         });
         last.is_pruned = prune(archive, *keep)?;
         if report.missing > 0 {
@@ -549,17 +578,46 @@ impl FollowerShared {
         }
         Ok(())
     }
+
+    /// Makes the next snapshot due if the archive has lost objects, and repeats a postponed pruning.
+    fn check_snapshot(&self, last: &mut LastSnapshot, end: &LogEnd) -> Result<(), BackupError> {
+        let ArchivePlan { archive, keep, .. } = &self.plan;
+        if last.checked.elapsed() < CHECK_EVERY {
+            return Ok(());
+        }
+        if !last.is_intact(archive, end)? {
+            last.due = Instant::now();
+        }
+
+        let count = u32::try_from(self.state.lock().parts.count()).unwrap_or(u32::MAX);
+        if last.parts_checked.elapsed() >= PAUSE_PER_PART * count {
+            let parts = self.state.lock().parts.clone();
+            if let lost @ 1.. = parts.count_lost(archive)? {
+                tracing::warn!(archive = %archive.name, lost, "parts of files were deleted from the archive, and are saved again");
+                let lack = format!("it has lost {lost} parts of files, which are saved again");
+                self.state.lock().lack = Some(lack);
+                last.due = Instant::now();
+            }
+            last.parts_checked = Instant::now();
+        }
+
+        last.is_pruned = last.is_pruned || prune(archive, *keep)?;
+        last.checked = Instant::now();
+        Ok(())
+    }
 }
 
 impl FollowerState {
-    /// Whether the log has a gap, or refers to a content that the mesh may have dropped by now.
+    /// Whether the log has a gap, refers to a content that the mesh may have dropped by now, or is
+    /// older than the writes of a clone.
     fn needs_scan(&self) -> bool {
         let is_stuck = self.problems.contains_key("contents")
             && self
                 .uploads
                 .values()
                 .any(|it| it.since.elapsed() > 300 * SECOND);
-        (is_stuck || self.end.gaps > self.closed_gaps) && !self.problems.contains_key("log")
+        let has_gap = self.end.gaps > self.closed_gaps;
+        (is_stuck || has_gap || self.is_overwritten) && !self.problems.contains_key("log")
     }
 }
 
@@ -601,6 +659,9 @@ const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_hours(24);
 /// A restore needs a request for each log segment since the snapshot.
 const LOG_SEGMENTS_MAX: u64 = 2_000;
+const CHECK_EVERY: Duration = Duration::from_secs(30);
+/// A large archive is listed less often, because providers charge for each 1,000 names.
+const PAUSE_PER_PART: Duration = Duration::from_millis(100);
 const UPLOADS_MAX: usize = 100_000;
 
 #[cfg(test)]

@@ -183,6 +183,17 @@ impl Archive {
         self.put(path, compress(postcard::to_allocvec(value)?)?)
     }
 
+    /// Overwrites an object whose earlier states no restore needs.
+    pub(super) fn replace_plain(
+        &self,
+        path: &str,
+        value: &impl Serialize,
+    ) -> Result<(), BackupError> {
+        let mut bytes = compress(postcard::to_allocvec(value)?)?;
+        bytes.extend(checksum(path, &bytes));
+        self.storage.replace(path, &bytes)
+    }
+
     pub(super) fn get_plain<T: DeserializeOwned>(&self, path: &str) -> Result<T, BackupError> {
         Ok(postcard::from_bytes(&expand(self.get(path)?)?)?)
     }

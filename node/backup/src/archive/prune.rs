@@ -11,6 +11,7 @@ use super::lock::ArchiveLock;
 use super::objects::{Archive, if_intact};
 use super::snapshot::{SegmentIndex, SnapshotManifest};
 use super::storage::{CONTENTS, INDEXES, LOGS, SEGMENTS, USES};
+use super::witness::prune_questions;
 use crate::error::BackupError;
 use crate::parallel;
 
@@ -87,6 +88,7 @@ pub(super) fn prune(archive: &Archive, keep: Duration) -> Result<bool, BackupErr
         }
     }
     delete(expired)?;
+    prune_questions(archive, now_ms)?;
     Ok(true)
 }
 

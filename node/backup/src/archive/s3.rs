@@ -6,8 +6,10 @@ pub(crate) mod variables;
 mod versions;
 mod xml;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use meshwork_base::locked::Locked;
 use rusty_s3::Method;
 
 use self::client::{BucketClient, BucketRequest};
@@ -20,6 +22,17 @@ pub(super) struct BucketStorage {
     /// Empty, or a path that ends with a slash.
     prefix: String,
     versions: OldVersions,
+    replaced: Locked<ReplacedObjects>,
+}
+
+/// The objects that are overwritten every few seconds. Servers slow down with each version of an
+/// object, and some accept at most 10,000.
+#[derive(Default)]
+struct ReplacedObjects {
+    /// The last version of each object that this process has written.
+    versions: BTreeMap<String, String>,
+    /// Whether the rights of the key, or Object Lock, forbid the deletion of versions.
+    is_forbidden: bool,
 }
 
 impl BucketStorage {
@@ -40,6 +53,7 @@ impl BucketStorage {
             client: BucketClient::new(name, folder),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
             versions: OldVersions::default(),
+            replaced: Locked::default(),
         })
     }
 
@@ -47,12 +61,25 @@ impl BucketStorage {
         BucketRequest::new(method, format!("{}{path}", self.prefix))
     }
 
-    fn change(&self, request: &BucketRequest<'_>) -> Result<(), BackupError> {
-        if let Some(answer) = self.client.send(request)? {
-            self.versions
-                .observe(answer.headers(), &self.client, &self.prefix);
-        }
-        Ok(())
+    /// Sends a change, and returns the version that it has created in a bucket with versioning.
+    fn change(&self, request: &BucketRequest<'_>) -> Result<Option<String>, BackupError> {
+        let Some(answer) = self.client.send(request)? else {
+            return Ok(None);
+        };
+        let headers = answer.headers();
+        self.versions.observe(headers, &self.client, &self.prefix);
+
+        let version = headers.get("x-amz-version-id");
+        let version = version.and_then(|it| it.to_str().ok());
+        // While versioning is suspended, this id names the present object.
+        Ok(version.filter(|it| *it != "null").map(str::to_owned))
+    }
+
+    fn put_version(&self, path: &str, bytes: &[u8]) -> Result<Option<String>, BackupError> {
+        self.change(&BucketRequest {
+            body: Some(bytes),
+            ..self.request(Method::Put, path)
+        })
     }
 
     /// Reads the pages of a listing until it has at least `limit` objects.
@@ -110,10 +137,25 @@ impl ObjectStorage for BucketStorage {
     }
 
     fn put(&self, path: &str, bytes: &[u8]) -> Result<(), BackupError> {
-        self.change(&BucketRequest {
-            body: Some(bytes),
-            ..self.request(Method::Put, path)
-        })
+        self.put_version(path, bytes).map(drop)
+    }
+
+    fn replace(&self, path: &str, bytes: &[u8]) -> Result<(), BackupError> {
+        let Some(new) = self.put_version(path, bytes)? else {
+            return Ok(());
+        };
+        let mut replaced = self.replaced.lock();
+        let old = replaced.versions.insert(path.to_owned(), new.clone());
+        let Some(old) = old.filter(|it| *it != new && !replaced.is_forbidden) else {
+            return Ok(());
+        };
+
+        // A version that stays is left to the lifecycle rule of the bucket.
+        let mut deletion = self.request(Method::Delete, path);
+        deletion.query.insert("versionId", old);
+        let failure = self.client.send(&deletion).err();
+        replaced.is_forbidden = failure.is_some_and(|it| it.kind == FailureKind::Refused);
+        Ok(())
     }
 
     fn get(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError> {
@@ -147,7 +189,7 @@ impl ObjectStorage for BucketStorage {
     }
 
     fn delete(&self, path: &str) -> Result<(), BackupError> {
-        self.change(&self.request(Method::Delete, path))
+        self.change(&self.request(Method::Delete, path)).map(drop)
     }
 
     fn warning(&self) -> Option<String> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::catalog::{LogPlace, SnapshotCoverage, SnapshotName};
-use super::contents;
+use super::contents::{self, PartSet};
 use super::lock::ArchiveLock;
 use super::objects::{Archive, if_intact, short_hash};
 use super::records::{ChunkedRecords, RecordsOutline};
@@ -78,6 +78,8 @@ pub(super) struct ScanReport {
     /// Partitions without a source.
     pub(super) missing: usize,
     pub(super) stale: bool,
+    /// The parts of all contents that the keys refer to.
+    pub(super) parts: PartSet,
 }
 
 impl SnapshotScan<'_> {
@@ -168,10 +170,7 @@ impl SnapshotScan<'_> {
     /// Saves the keys and their contents. Also returns the encoded `SeenRecord`s.
     fn scan(&self, states: &mut SegmentWriter<'_>) -> Result<(ScanReport, Vec<u8>), BackupError> {
         let (stored, damaged) = self.scrub(CONTENTS)?;
-        let stored: BTreeSet<u64> = stored
-            .into_iter()
-            .map(|it| short_hash(format!("{CONTENTS}/{it}").as_bytes()))
-            .collect();
+        let stored = PartSet::of_names(stored);
         let (mut report, mut seen, mut wanted) =
             (ScanReport::default(), Vec::new(), BTreeMap::new());
         let bar = Progress::of_keys(self.observer, None);
@@ -181,9 +180,8 @@ impl SnapshotScan<'_> {
             for item in &page.items {
                 let used = source::contents_of(item);
                 for content in &used {
-                    if !contents::parts(*content)
-                        .all(|path| stored.contains(&short_hash(path.as_bytes())))
-                    {
+                    report.parts.add_all(*content);
+                    if !stored.has_all(*content) {
                         wanted.insert(*content, item.key.clone());
                     }
                 }

@@ -31,6 +31,10 @@ pub(crate) trait ObjectStorage: Send + Sync {
     fn create(&self) -> Result<(), BackupError>;
     /// Writes an object atomically and durably.
     fn put(&self, path: &str, bytes: &[u8]) -> Result<(), BackupError>;
+    /// Like `put`, and also deletes the old version that the last call has left in a bucket.
+    fn replace(&self, path: &str, bytes: &[u8]) -> Result<(), BackupError> {
+        self.put(path, bytes)
+    }
     /// Reads an object. An irregular or oversized object is refused as damaged, and is not read.
     fn get(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError>;
     fn has(&self, path: &str) -> Result<bool, BackupError>;

@@ -128,6 +128,7 @@ impl BucketClient {
         let config = Agent::config_builder()
             .max_redirects(0)
             .max_idle_connections_per_host(8)
+            .timeout_resolve(Some(Duration::from_secs(10)))
             .timeout_connect(Some(Duration::from_secs(10)))
             .timeout_per_read(Some(SILENCE_MAX))
             .timeout_per_write(Some(SILENCE_MAX));
