@@ -49,8 +49,8 @@ pub use system::{
 pub use system::{
     CAN_UNCACHE, PID_FILE, allocated, birth_time, changed, close_to_others, create_private,
     create_with_mode, distinct_name, exposed_mode, file_number, flush_file, free_inodes,
-    how_to_protect, is_executable, make_executable, open_to_flush, owner_warning, read_at,
-    real_path, rename, retry_held, uncache, write_at,
+    has_own_mode, how_to_protect, is_executable, make_executable, open_to_flush, owner_warning,
+    read_at, real_path, rename, retry_held, uncache, write_at,
 };
 
 // Synced folders.

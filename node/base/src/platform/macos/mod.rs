@@ -9,6 +9,8 @@ mod service;
 #[cfg(feature = "folders")]
 mod writers;
 
+use std::fs::File;
+
 #[cfg(feature = "folders")]
 pub(super) use disks::*;
 #[cfg(feature = "program")]
@@ -26,6 +28,12 @@ pub(super) const CLOCK_WITH_SLEEP: ClockId = ClockId::Monotonic;
 /// The program that passes an address to the user's browser, and its first arguments.
 #[cfg(feature = "program")]
 pub const URL_OPENER: (&str, &[&str]) = ("open", &[]);
+
+/// Whether `chmod` has an effect on a file. FAT and exFAT show one mode for all files.
+pub fn has_own_mode(file: &File) -> bool {
+    let name = rustix::fs::fstatfs(file).map(|found| found.f_fstypename.map(i8::cast_unsigned));
+    !name.is_ok_and(|name| name.starts_with(b"msdos\0") || name.starts_with(b"exfat\0"))
+}
 
 /// Returns the id of the hardware, which no copy of a disk carries to another machine.
 pub fn machine_id() -> Option<String> {

@@ -138,6 +138,11 @@ pub fn exposed_mode(file: &File) -> io::Result<Option<u32>> {
     Ok(has_reader(&found, &ALL_USERS)?.then_some(0o644))
 }
 
+/// Returns `true`, because [`exposed_mode`] reports nothing on a disk without access lists.
+pub const fn has_own_mode(_: &File) -> bool {
+    true
+}
+
 /// Whether a list lets any of these users or groups read.
 fn has_reader(found: &SecurityDescriptor, readers: &[&str]) -> io::Result<bool> {
     Ok(text_of(found)?.is_none()
