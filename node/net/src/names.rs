@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::address::Address;
+use meshwork_base::locked::Locked;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::web::{WEB_PORT, WebProxies};
 
@@ -77,6 +78,12 @@ impl Resolver {
             LOOKUP_TIMEOUT
         };
         let found = timeout(patience, asked).await;
+        if found.is_ok() {
+            note_answered(host);
+        } else if !is_proxied {
+            *UNANSWERED.lock() = Some((host.to_owned(), Instant::now()));
+        }
+
         match found.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into())) {
             Err(_) if is_proxied => Ok(vec![(Ipv4Addr::UNSPECIFIED, port).into()]),
             found => Ok(found?.collect()),
@@ -84,6 +91,22 @@ impl Resolver {
     }
 }
 
+/// The latest name whose lookup has timed out, and the time of that. Name servers belong to the
+/// machine, so all resolvers of a process share this.
+static UNANSWERED: Locked<Option<(String, Instant)>> = Locked::new(None);
+
+fn note_answered(host: &str) {
+    UNANSWERED.lock().take_if(|(name, _)| name == host);
+}
+
+/// Returns a name for which no name server has answered at the last attempt.
+pub fn unanswered_name() -> Option<String> {
+    let (name, at) = UNANSWERED.lock().clone()?;
+    (at.elapsed() < REPORTED_FOR).then_some(name)
+}
+
+/// A name that is not tried again within this time is no longer needed.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
 const LOOKUPS_MAX: usize = 16;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses, because a name may have many.
@@ -104,5 +127,19 @@ mod tests {
         assert!(found.iter().any(local), "{found:?}");
         let plain = NamedPlace::from(SocketAddr::from(([192, 0, 2, 1], 6)));
         assert_eq!(found.last(), Some(&plain));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lookup_without_an_answer_ends_and_is_reported_until_the_next_answer() {
+        // Without permits, no lookup leaves the process.
+        let stuck = Resolver(Arc::new(Semaphore::new(0)));
+        let addresses = ["cellar.example:5".parse().unwrap()];
+        let error = stuck.resolve(&addresses).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+
+        note_answered("attic.example");
+        assert_eq!(unanswered_name().as_deref(), Some("cellar.example"));
+        note_answered("cellar.example");
+        assert_eq!(unanswered_name(), None);
     }
 }

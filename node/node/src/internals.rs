@@ -116,10 +116,10 @@ pub mod linked {
 pub mod mesh {
     pub use crate::driver::lifetimes::EndedLifetimes;
     pub use crate::mesh::serving::{
-        ClaimsStatus, DiskStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
-        compare_with_servers, copies_least, data_files, derive_key, disk_stalls, export_span,
-        exports_spans, file_contents, has_ended_lifetime, has_writes, is_encrypted, member_names,
-        mirror_for, other_members, responds, set_user, store_failure, undelivered_keys,
+        ClaimsStatus, NodeStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
+        compare_with_servers, copies_least, data_files, derive_key, export_span, exports_spans,
+        file_contents, has_ended_lifetime, has_writes, is_encrypted, member_names, mirror_for,
+        node_stalls, other_members, responds, set_user, store_failure, undelivered_keys,
         unsafe_contents, unused_name, user_of, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};

@@ -6,7 +6,7 @@ pub use crate::mesh_keys::{
     ReplaceMeshKey, ValidMeshKey, adopt_mesh_key, confirm_mesh_key, enrol_mesh_key, mesh_keys,
 };
 pub use crate::sites::announce_mirrors;
-pub use crate::stall::{disk_wait, stalled_members};
+pub use crate::stall::{disk_wait, silent_members, stalled_members};
 pub use crate::takeover::{SavedMember, SavedMembers, Takeover};
 pub use crate::voter_fields::is_strong_crowded;
 pub use crate::zones::{RemoveZones, ZoneBacklog, ZoneLoss, ZoneRisk, content_copies};

@@ -1,4 +1,4 @@
-//! Notices a disk that has stopped answering.
+//! Notices a disk or a member that has stopped answering.
 //!
 //! A disk is *stalled* if it ends no batch for a while. The length of the queue does not matter, so
 //! a slow disk that makes progress is never stalled.
@@ -6,6 +6,7 @@
 use core::time::Duration;
 
 use meshwork_membership::{Meta, NodeId, State, Time};
+use meshwork_sync::internals::silent_peers;
 
 use super::node::Node;
 
@@ -27,6 +28,10 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The rate that even a slow memory card reaches. Large batches get the time for it.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
+
+/// The time without an answer after which a running member is reported. Requests avoid such a
+/// member much earlier. A member with a stalled disk has said so by then.
+const SILENT_AFTER: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -84,6 +89,17 @@ pub fn stalled_members(node: &Node) -> Vec<(NodeId, String)> {
         .filter(|member| member.state == State::Alive && is_stalled(&member.meta))
         .map(|member| (member.id, member.meta.name.clone()))
         .collect()
+}
+
+/// Returns the names of the members that answer probes but no requests, with the length of the wait.
+pub fn silent_members(node: &Node) -> Vec<(String, Duration)> {
+    let silent = silent_peers(&node.replication, SILENT_AFTER);
+    let named = |(id, waited): (NodeId, Duration)| {
+        let member = node.all_members().find(|it| it.id == id)?;
+        let is_unexplained = member.state == State::Alive && !is_stalled(&member.meta);
+        is_unexplained.then(|| (member.meta.name.clone(), waited))
+    };
+    silent.into_iter().filter_map(named).collect()
 }
 
 pub(super) fn is_stalled(meta: &Meta) -> bool {

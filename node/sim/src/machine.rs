@@ -34,6 +34,8 @@ pub(crate) struct Machine {
     pub(crate) writer: Option<ReplicaId>,
     /// Clients cannot reach its node before this time.
     pub(crate) serves_from: Time,
+    /// Its node sends only gossip before this time.
+    pub(crate) only_probes_until: Time,
     pub(crate) address: String,
     pub(crate) zone: String,
     /// The prefixes that its node announces from its start.

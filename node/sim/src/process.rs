@@ -350,6 +350,9 @@ impl Inner {
         if bytes > NetLimits::DEFAULT.payload_bytes_max as usize {
             return self.violate(Violation::FrameTooLarge { machine, bytes });
         }
+        if class != Class::Gossip && self.now < self.machines[machine].only_probes_until {
+            return;
+        }
         let Some(to) = self.number(to) else { return };
         let Some(link) = self.network.up(machine, to) else {
             return;

@@ -310,6 +310,7 @@ impl Inner {
             name: format!("n{machine}"),
             replica: ReplicaId::from_bytes(self.process_rng.random()),
             is_rolled_back: false,
+            only_probes_until: Time(0),
             serves_from: Time::ZERO,
             mirrors: Default::default(),
             writer: None,

@@ -1,8 +1,9 @@
-//! Three servers with disks that hang or are slow.
+//! Three servers of which one hangs, or with slow disks.
 
 use std::time::Duration;
 
 use meshwork::sim::{Fault, Setup, Simulation, World};
+use meshwork_node::internals::mesh::node_stalls;
 use meshwork_sync::Level;
 
 use super::{at, run, secs, start_all};
@@ -56,6 +57,36 @@ fn a_healthy_majority_works_while_any_disk_hangs() {
             let all = at(Level::All, &world, machine, "notes");
             all.register("c").put("1").await.unwrap();
             assert!(all.register("b").siblings().await.unwrap().is_empty());
+        });
+    }
+}
+
+#[test]
+fn a_member_that_answers_only_probes_is_named_and_stops_no_other() {
+    for machine in 0..3 {
+        run(machine as u64, 3, move |world| async move {
+            start(&world).await;
+            let healthy = (machine + 1) % 3;
+            let mesh = world.mesh(healthy).unwrap();
+            let bank = mesh.strong("bank").unwrap();
+            let notes = at(Level::Quorum, &world, healthy, "notes");
+
+            let lasts = secs(50);
+            world.inflict(Fault::OnlyProbes { machine, lasts });
+            let began = world.now();
+            while world.now() - began < secs(45) {
+                let may_fail = world.now() - began < secs(6);
+                assert!(bank.put("ann", "1").await.is_ok() || may_fail);
+                notes.register("a").put("1").await.unwrap();
+                assert_eq!(notes.register("a").siblings().await.unwrap(), [b"1"]);
+                world.sleep(Duration::from_millis(500)).await;
+            }
+            let silent = node_stalls(&mesh).await.unwrap().silent;
+            let names = Vec::from_iter(silent.into_iter().map(|it| it.0));
+            assert_eq!(names, [format!("n{machine}")]);
+
+            world.sleep(secs(60)).await;
+            assert_eq!(node_stalls(&mesh).await.unwrap().silent, []);
         });
     }
 }

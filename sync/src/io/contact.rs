@@ -33,6 +33,15 @@ impl Io {
         })
     }
 
+    /// Returns the connected peers that are silent, with the age of the first unanswered request.
+    pub(crate) fn silent_peers(&self, patience: Duration) -> Vec<(NodeId, Duration)> {
+        let links = self.peers.links.iter();
+        links
+            .filter(|(peer, _)| self.is_silent(peer, patience))
+            .filter_map(|(peer, link)| Some((*peer, self.now.since(link.awaited_since?))))
+            .collect()
+    }
+
     /// Whether a member is this node, or can be expected to answer soon.
     pub(crate) fn answers(&self, member: &NodeId) -> bool {
         *member == self.me || !self.is_silent(member, STALLED_AFTER)

@@ -1,5 +1,6 @@
 //! Figures about the engine.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::CausalContext;
@@ -21,6 +22,12 @@ use crate::replication::Replication;
 pub fn has_second_copy(replication: &Replication, wait: &mut SecondCopy) -> Option<bool> {
     let node = &replication.node;
     wait.check(&node.delivery, &node.io, &node.holdings)
+}
+
+/// Returns the connected peers that have sent nothing for some time after a request, with the wait.
+#[must_use]
+pub fn silent_peers(replication: &Replication, patience: Duration) -> Vec<(NodeId, Duration)> {
+    replication.node.io.silent_peers(patience)
 }
 
 impl Replication {

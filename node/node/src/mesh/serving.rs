@@ -9,7 +9,7 @@ use std::time::Duration;
 use meshwork_crdt::CausalContext;
 use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
-use meshwork_protocol::internals::{disk_wait, stalled_members};
+use meshwork_protocol::internals::{disk_wait, silent_members, stalled_members};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::{Key, Prefix, Right, StoreFailure};
 
@@ -56,23 +56,32 @@ pub async fn store_failure(mesh: &Mesh) -> Option<StoreFailure> {
     mesh.call(|node, _| node.store_failure().cloned()).await?
 }
 
-/// The stalled disks that this node knows of.
+/// The disks and the members for which this node waits in vain.
 #[derive(Debug, Default)]
-pub struct DiskStalls {
-    /// The age of the oldest unfinished write, if the disk of this node is stalled.
-    pub own: Option<Duration>,
+pub struct NodeStalls {
+    /// The age of the oldest unfinished write, if the store of this node is stalled.
+    pub store: Option<Duration>,
+    /// The age of the oldest unfinished operation on the contents of files, if it is too old.
+    pub contents: Option<Duration>,
     /// The names of the other members with a stalled disk.
-    pub members: Vec<String>,
+    pub disks: Vec<String>,
+    /// The names of the members that answer probes but no requests, with the length of the wait.
+    pub silent: Vec<(String, Duration)>,
 }
 
-pub async fn disk_stalls(mesh: &Mesh) -> Option<DiskStalls> {
+pub async fn node_stalls(mesh: &Mesh) -> Option<NodeStalls> {
     let me = mesh.id();
+    let contents = mesh.running.contents.as_ref();
+    let contents = contents.and_then(|it| it.store().hangs_for());
+
     mesh.call(move |node, _| {
         let is_stalled = node.store_failure() == Some(&StoreFailure::Stalled);
         let others = stalled_members(node).into_iter().filter(|it| it.0 != me);
-        DiskStalls {
-            own: is_stalled.then(|| disk_wait(node)),
-            members: others.map(|(_, name)| name).collect(),
+        NodeStalls {
+            store: is_stalled.then(|| disk_wait(node)),
+            contents,
+            disks: others.map(|(_, name)| name).collect(),
+            silent: silent_members(node),
         }
     })
     .await

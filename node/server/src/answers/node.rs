@@ -110,8 +110,8 @@ pub struct NodeReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HangingPart {
-    /// `store`, `member` for the disk of another member, `folder`, `sign_in` or `log`. Later
-    /// releases may add others.
+    /// `store`, `contents`, `member` for the disk of another member, `peer` for a member that
+    /// answers only probes, `folder`, `dns`, `sign_in` or `log`. Later releases may add others.
     pub part: String,
     /// The length of the wait, if this node knows it.
     #[serde(skip_serializing_if = "Option::is_none")]

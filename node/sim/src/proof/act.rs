@@ -119,6 +119,9 @@ impl Inner {
                 lasts,
             } => self.slow_down(machine, flush, lasts),
             Fault::StalledDisk { machine, lasts } => self.stall_disk(machine, lasts),
+            Fault::OnlyProbes { machine, lasts } => {
+                self.machines[machine].only_probes_until = self.now + lasts;
+            }
             Fault::FullDisk { machine, lasts } => self.fill_disk(machine, lasts),
             Fault::FailedFlush { machine, lasts } => {
                 self.machines[machine].disk.fail_next_flush = true;

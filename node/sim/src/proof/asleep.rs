@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Writes a key after the leader has failed.
-    async fn write_without(
+    pub(super) async fn write_without(
         &self,
         key: &Key,
         there: &Reach,
@@ -115,7 +115,7 @@ impl World {
                 return Ok(());
             }
             if self.now() - begun > patience {
-                let what = "the strong group does not wake without its leader".into();
+                let what = "the strong group does not answer without its leader".into();
                 return Err(Violation::Unanswered { what });
             }
         }
@@ -184,7 +184,7 @@ impl Inner {
     }
 
     /// The machines with a voter.
-    fn voting(&self) -> Vec<usize> {
+    pub(super) fn voting(&self) -> Vec<usize> {
         let all = 0..self.machines.len();
         all.filter(|number| self.votes(*number)).collect()
     }

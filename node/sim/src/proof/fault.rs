@@ -158,6 +158,10 @@ pub enum Fault {
     /// that of a slow disk.
     #[error("the disk of n{machine} hangs for {lasts:?}")]
     StalledDisk { machine: usize, lasts: Duration },
+    /// A node sends the messages of the membership protocol, and no others. The kind of this fault
+    /// is that of a pause.
+    #[error("n{machine} answers only probes for {lasts:?}")]
+    OnlyProbes { machine: usize, lasts: Duration },
 }
 
 /// The harm that a fault may do to data, other than delays.
@@ -197,6 +201,7 @@ impl Fault {
             | Self::Move { .. }
             | Self::SlowDisk { .. }
             | Self::StalledDisk { .. }
+            | Self::OnlyProbes { .. }
             | Self::FullDisk { .. }
             | Self::FailedFlush { .. }
             | Self::LostVoters { .. }

@@ -270,7 +270,7 @@ fn holds(found: &Found, element: &str) -> bool {
     set.is_some_and(|set| set.contains(element.as_bytes()))
 }
 
-fn namespace(mesh: &Mesh, level: Level) -> Result<Namespace, Violation> {
+pub(super) fn namespace(mesh: &Mesh, level: Level) -> Result<Namespace, Violation> {
     let namespace = mesh.namespace(NAMESPACE);
     let namespace = namespace.map_err(|error| failed(&error))?;
     Ok(namespace.with(Options::level(level)))

@@ -24,6 +24,7 @@ mod sagas;
 mod schedule;
 mod shrink;
 mod sites;
+mod stalled;
 mod tokens;
 mod transfers;
 

@@ -379,6 +379,8 @@ impl Plan {
             beside.reckon(world).await?;
             if self.seed.is_multiple_of(2) {
                 world.reckon_asleep(&judges.strong).await?;
+            } else {
+                Box::pin(world.reckon_stalled(&judges.strong)).await?;
             }
         }
         self.reckon_fire(world, archive, &judges.oracle).await?;

@@ -42,6 +42,7 @@ macro_rules! kinds {
                     $(Self::$kind { .. } => FaultKind::$kind,)+
                     Self::Rollback { .. } => FaultKind::OldCopy,
                     Self::StalledDisk { .. } => FaultKind::SlowDisk,
+                    Self::OnlyProbes { .. } => FaultKind::Pause,
                 }
             }
         }

@@ -23,6 +23,7 @@ mod stored;
 mod timed_plan;
 mod tree;
 mod upload;
+mod watched;
 
 pub use disk::{ContentDisk, ContentFile};
 pub use id::ContentId;

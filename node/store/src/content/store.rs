@@ -22,6 +22,7 @@ use super::stored::{
     ContentPaths, DamagedContents, OpenContent, StoredContent, decode_map, forget_damage,
 };
 use super::upload::{NewContent, UploadFiles};
+use super::watched::{DiskWatch, Watched};
 use crate::encryption::{Cipher, DataFiles};
 
 /// The contents on the disk of this node.
@@ -41,6 +42,7 @@ pub struct ContentStore {
     cipher: Option<Cipher>,
     /// The flush of the running copies, or `None` on a simulated disk.
     shared_flush: Option<Locked<Weak<SharedFlush>>>,
+    watch: Arc<DiskWatch>,
 }
 
 /// The contents that must not be removed, and those that may be.
@@ -101,10 +103,21 @@ impl ContentStore {
             let bytes = meshwork_base::platform::available_space(folder)?;
             Ok(inodes.map_or(bytes, |it| bytes.min(it << 20)))
         };
+        let watch = Arc::<DiskWatch>::default();
+        let disk = Watched {
+            inner: MachineDisk,
+            watch: Arc::clone(&watch),
+        };
         Self {
             shared_flush: Some(Locked::default()),
-            ..Self::on(Arc::new(MachineDisk), data_folder, measure)
+            watch,
+            ..Self::on(Arc::new(disk), data_folder, measure)
         }
+    }
+
+    /// Returns the age of the oldest unfinished operation, if the disk hangs.
+    pub fn hangs_for(&self) -> Option<Duration> {
+        self.watch.hangs_for()
     }
 
     /// Uses the contents in a data folder that may be encrypted.
@@ -129,6 +142,7 @@ impl ContentStore {
             measure,
             cipher: None,
             shared_flush: None,
+            watch: Arc::default(),
         }
     }
 
