@@ -271,7 +271,7 @@ impl Drill {
 /// Returns the records of a backup if they describe the whole mesh, and otherwise the reason.
 fn whole(records: Option<MeshRecords>) -> Result<MeshRecords, &'static str> {
     records.filter(|records| records.is_whole).ok_or(
-        "this backup has no members and tokens, because it is from an earlier release or has only selected keys",
+        "this backup has no members and tokens, because it is damaged, is from an earlier release, or has only selected keys",
     )
 }
 

@@ -447,6 +447,23 @@ fn a_follower_reports_and_replaces_deleted_contents() {
 
 #[test]
 #[ignore = "long"]
+fn a_follower_replaces_deleted_segments() {
+    let site = Site::founded("one");
+    ok(&site, "put notes/a saved");
+    let _follower = start(&site, "backup --to nas --follow");
+    until_saved(&site);
+
+    for segment in objects(&site, "segments") {
+        fs::remove_file(segment).unwrap();
+    }
+    crate::site::within(Duration::from_secs(90), "a further snapshot", || {
+        (objects(&site, "snapshots").len() > 1).then_some(())
+    });
+    ok(&site, "restore --from nas notes/a");
+}
+
+#[test]
+#[ignore = "long"]
 fn a_follower_replaces_a_log_that_has_lost_a_segment() {
     let site = Site::founded("one");
     let _follower = start(&site, "backup --to nas --follow");

@@ -19,6 +19,9 @@ pub(super) struct DirectoryStorage {
     block_bytes: OnceLock<u64>,
 }
 
+/// A failed run prunes afterwards, so the next run has the room.
+const FULL_ADVICE: &str = "run the backup twice with a shorter --keep. The last snapshot always stays, so the disk needs room for it and for all new files";
+
 impl DirectoryStorage {
     pub(super) const fn new(root: PathBuf) -> Self {
         Self {
@@ -61,15 +64,11 @@ impl DirectoryStorage {
                 error.kind(),
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
             );
-            let kind = if is_full {
-                FailureKind::Refused
-            } else {
-                FailureKind::Failed
-            };
-            BackupError::new(
-                kind,
-                format!("{} cannot be {verb}: {error}", path.display()),
-            )
+            let message = format!("{} cannot be {verb}: {error}", path.display());
+            match is_full {
+                true => BackupError::new(FailureKind::Refused, message).hint(FULL_ADVICE),
+                false => BackupError::new(FailureKind::Failed, message),
+            }
         })
     }
 }

@@ -24,7 +24,7 @@ use super::objects::Archive;
 use super::plan::ArchivePlan;
 use super::prune::prune;
 use super::records::{ChunkedRecords, RecordsOutline};
-use super::snapshot::SnapshotScan;
+use super::snapshot::{SnapshotScan, count_lost_segments};
 use super::storage::{LOGS, USES};
 use super::witness::{ArchiveWitness, is_copy};
 use crate::error::{BackupError, FailureKind};
@@ -120,7 +120,9 @@ struct LastSnapshot {
     backoff: Duration,
     is_pruned: bool,
     checked: Instant,
-    parts_checked: Instant,
+    /// The number of its segments, and the last search for lost segments and contents.
+    segments: usize,
+    objects_checked: Instant,
 }
 
 impl ArchiveFollower {
@@ -269,7 +271,11 @@ impl FollowerShared {
                 .logged
                 .map(|logged| waiting.fold(logged, Instant::min));
         }
-        let of_witness = state.end.witness.as_ref().and_then(ArchiveWitness::warning);
+        // A storage that refuses all writes is reported once.
+        let witness = state.end.witness.as_ref();
+        let of_witness = witness
+            .filter(|_| state.problems.is_empty())
+            .and_then(ArchiveWitness::warning);
         ArchiveProgress {
             archive: self.plan.archive.name.clone(),
             warning: of_witness.or_else(|| self.plan.archive.storage.warning()),
@@ -569,7 +575,8 @@ impl FollowerShared {
             backoff,
             is_pruned: false,
             checked: Instant::now(),
-            parts_checked: Instant::now(),
+            segments: report.segments,
+            objects_checked: Instant::now(),
         });
         last.is_pruned = prune(archive, *keep)?;
         if report.missing > 0 {
@@ -589,16 +596,18 @@ impl FollowerShared {
             last.due = Instant::now();
         }
 
-        let count = u32::try_from(self.state.lock().parts.count()).unwrap_or(u32::MAX);
-        if last.parts_checked.elapsed() >= PAUSE_PER_PART * count {
+        let count = self.state.lock().parts.count() + last.segments;
+        let pause = PAUSE_PER_OBJECT * u32::try_from(count).unwrap_or(u32::MAX);
+        if last.objects_checked.elapsed() >= pause {
             let parts = self.state.lock().parts.clone();
-            if let lost @ 1.. = parts.count_lost(archive)? {
-                tracing::warn!(archive = %archive.name, lost, "parts of files were deleted from the archive, and are saved again");
-                let lack = format!("it has lost {lost} parts of files, which are saved again");
+            let lost = parts.count_lost(archive)? + count_lost_segments(archive, &last.name)?;
+            if lost > 0 {
+                tracing::warn!(archive = %archive.name, lost, "the archive has lost objects, which are saved again");
+                let lack = format!("it has lost {lost} objects, which are saved again");
                 self.state.lock().lack = Some(lack);
                 last.due = Instant::now();
             }
-            last.parts_checked = Instant::now();
+            last.objects_checked = Instant::now();
         }
 
         last.is_pruned = last.is_pruned || prune(archive, *keep)?;
@@ -661,7 +670,7 @@ const DAY: Duration = Duration::from_hours(24);
 const LOG_SEGMENTS_MAX: u64 = 2_000;
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// A large archive is listed less often, because providers charge for each 1,000 names.
-const PAUSE_PER_PART: Duration = Duration::from_millis(100);
+const PAUSE_PER_OBJECT: Duration = Duration::from_millis(100);
 const UPLOADS_MAX: usize = 100_000;
 
 #[cfg(test)]

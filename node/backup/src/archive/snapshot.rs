@@ -80,6 +80,22 @@ pub(super) struct ScanReport {
     pub(super) stale: bool,
     /// The parts of all contents that the keys refer to.
     pub(super) parts: PartSet,
+    pub(super) segments: usize,
+}
+
+/// Returns the number of segments that a snapshot lacks, or 1 if its manifest is lost or damaged.
+pub(super) fn count_lost_segments(
+    archive: &Archive,
+    name: &SnapshotName,
+) -> Result<usize, BackupError> {
+    let manifest: Option<SnapshotManifest> = if_intact(archive.get_plain(&name.path()))?;
+    let Some(manifest) = manifest else {
+        return Ok(1);
+    };
+
+    let stored = archive.names(SEGMENTS)?;
+    let used = manifest.states.iter().chain(&manifest.chunks);
+    Ok(used.filter(|it| !stored.contains(&it.name)).count())
 }
 
 impl SnapshotScan<'_> {
@@ -115,6 +131,7 @@ impl SnapshotScan<'_> {
             chunks: chunks.finish()?,
             head: archive.seal(postcard::to_allocvec(&head)?)?.into(),
         };
+        report.segments = manifest.states.len() + manifest.chunks.len();
         let name = SnapshotName {
             generation: earlier
                 .last()
