@@ -1,7 +1,7 @@
 //! Measures the age of the oldest unfinished operation on the contents of files.
 //!
-//! No thread can interrupt an operation on a disk that hangs. The node therefore begins no further
-//! operation, so that requests fail at once, and do not use up its threads.
+//! No thread can interrupt an operation on a disk that hangs. The node therefore creates and
+//! removes no further files, so that requests fail at once, and do not use up its threads.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -67,7 +67,7 @@ impl DiskWatch {
         operation()
     }
 
-    /// Runs an operation that begins new work, unless an earlier operation hangs.
+    /// Runs an operation unless an earlier one hangs. A refused upload also removes its files.
     fn admit<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let Some(age) = self.hangs_for() else {
             return self.measure(operation);
@@ -117,7 +117,7 @@ impl<T: ContentDisk> ContentDisk for Watched<T> {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.watch.measure(|| self.inner.remove(path))
+        self.watch.admit(|| self.inner.remove(path))
     }
 
     fn list(&self, folder: &Path) -> Vec<PathBuf> {
@@ -198,6 +198,7 @@ mod tests {
             assert!(watch.hangs_for().is_some());
             let refusal = disk.create(&path).unwrap_err();
             assert!(refusal.to_string().contains("another member"), "{refusal}");
+            disk.remove(&path).unwrap_err();
         });
 
         assert_eq!(watch.hangs_for(), None);
