@@ -1,13 +1,15 @@
 # Three nodes, each with a disk of its own. All of them wait until they are members. Found the mesh on the first one, once, and let the others in:
 #
 #   kubectl apply -f meshwork.yml
-#   kubectl exec meshwork-0 -- meshwork init --mesh home --listen 0.0.0.0:7117 --http 127.0.0.1:7118
-#   for n in 1 2; do kubectl exec meshwork-0 -- meshwork invite | kubectl exec -i meshwork-$n -- meshwork join - --listen 0.0.0.0:7117 --http 127.0.0.1:7118; done
+#   kubectl exec meshwork-0 -- meshwork init --mesh home --server --voter --listen 0.0.0.0:7117 --http 127.0.0.1:7118
+#   for n in 1 2; do kubectl exec meshwork-0 -- meshwork invite | kubectl exec -i meshwork-$n -- meshwork join - --server --voter --listen 0.0.0.0:7117 --http 127.0.0.1:7118; done
 #   kubectl exec meshwork-0 -- meshwork status
 #
 # A pod that lost its disk waits again. Let it in with a ticket from any other pod, also if it is the first one:
 #
-#   kubectl exec meshwork-1 -- meshwork invite | kubectl exec -i meshwork-0 -- meshwork join - --listen 0.0.0.0:7117 --http 127.0.0.1:7118
+#   kubectl exec meshwork-1 -- meshwork invite | kubectl exec -i meshwork-0 -- meshwork join - --server --voter --listen 0.0.0.0:7117 --http 127.0.0.1:7118
+#
+# That pod is ready before it has its data and its vote. Restart no other pod until `meshwork strong status` shows three voters that answer.
 #
 # Applications use http://meshwork-apps:7119, which leads to nodes that are ready.
 apiVersion: v1

@@ -294,6 +294,7 @@ pub(crate) fn told(FailureReason { code, message }: FailureReason, otherwise: Ex
             Exit::Unavailable,
             Some("see how long it hangs: `meshwork status`"),
         ),
+        "store_late" => (otherwise, Some(SLOW_DISK)),
         "store_unknown" => (Exit::Unknown, None),
         "filling" | "stalled" => (Exit::Unavailable, Some(SEE_VIEWS)),
         "slow_query" | "behind" => (Exit::Unavailable, Some(WAIT_LONGER)),
@@ -311,6 +312,7 @@ pub(crate) fn told(FailureReason { code, message }: FailureReason, otherwise: Ex
 }
 
 const SEE_VIEWS: &str = "see the state of the view: `meshwork view ls`";
+const SLOW_DISK: &str = "use another member, or wait longer with `--timeout 30s`";
 const WAIT_LONGER: &str = "to wait longer, add `--timeout 60s`";
 const SEE_GROUP: &str = "see which voters answer: `meshwork strong status`";
 

@@ -4,19 +4,22 @@
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
+use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::doors::answers::strong::{LockAnswer, LockHolding};
+use meshwork::internals::platform::uptime;
 use meshwork_sync::Key;
 use serde_json::Value as Json;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
-use super::events::Events;
+use super::events::{Events, Frame};
 use super::exit::{Exit, Failure};
 use super::hold::{Held, Wait, Wanted};
+use super::lock_stream::{RETRY_AFTER, may_pass};
 use super::{lock, output};
 
 #[derive(Debug, Args)]
@@ -62,7 +65,7 @@ pub(crate) fn run(folder: &Path, args: &ElectArgs) -> Result<ExitCode, Failure> 
         return Ok(ExitCode::SUCCESS);
     }
     if args.follow {
-        return follow(&door, args);
+        return follow(folder, args);
     }
     let name = match &args.name {
         Some(name) => name.clone(),
@@ -97,17 +100,41 @@ fn observe(door: &NodeClient, args: &ElectArgs) -> Result<(), Failure> {
     tell(leader, args)
 }
 
-fn follow(door: &NodeClient, args: &ElectArgs) -> Result<ExitCode, Failure> {
-    let stream = door.stream(ApiPath::of("strong/elections", &args.office))?;
-    for frame in Events::new(stream) {
+/// Prints each change of the leader. If the node stops, it has the TTL to return.
+fn follow(folder: &Path, args: &ElectArgs) -> Result<ExitCode, Failure> {
+    let mut shown = None;
+    let mut retries_until = Duration::ZERO;
+    loop {
+        let path = ApiPath::of("strong/elections", &args.office);
+        match NodeClient::open(folder).and_then(|door| door.stream(path)) {
+            Ok(stream) => {
+                tell_changes(Events::new(stream), &mut shown, args)?;
+                retries_until = uptime() + args.ttl;
+            }
+            Err(failure) if may_pass(&failure) && uptime() < retries_until => {}
+            Err(failure) => return Err(failure),
+        }
+        sleep(RETRY_AFTER);
+    }
+}
+
+/// Prints the events of one stream. A new stream begins with the leader that was `shown` last.
+fn tell_changes(
+    events: impl Iterator<Item = Frame>,
+    shown: &mut Option<Frame>,
+    args: &ElectArgs,
+) -> Result<(), Failure> {
+    for frame in events {
         match frame.event.as_str() {
+            _ if shown.as_ref() == Some(&frame) => continue,
             "leads" => tell(&frame.read()?, args)?,
             "vacant" if args.json => output::json(&Json::Null)?,
             "vacant" => output::line(format_args!("{} has no leader", args.office))?,
-            _ => {}
+            _ => continue,
         }
+        *shown = Some(frame);
     }
-    Err(Failure::new(Exit::NoNode, "the node stopped"))
+    Ok(())
 }
 
 fn tell(leader: &WithJson<LockHolding<'_>>, args: &ElectArgs) -> Result<(), Failure> {

@@ -43,6 +43,8 @@ pub(crate) struct Held {
     silence_max: Duration,
     /// When the lock counts as lost without a further event, on the clock that counts sleep.
     lost_at: Duration,
+    /// Whether the node has stopped, and the stream waits for its return.
+    is_interrupted: bool,
     /// The stream's connection.
     line: Option<TcpStream>,
     tell: SyncSender<News>,
@@ -94,6 +96,7 @@ impl Held {
             token,
             silence_max,
             lost_at: uptime() + silence_max,
+            is_interrupted: false,
             line,
             tell,
             news,
@@ -128,7 +131,11 @@ impl Held {
         loop {
             match self.next() {
                 News::Ended if asked => return running.end(GRACE, &[]),
-                News::Ended => return running.finish(&[]),
+                News::Ended => {
+                    let code = running.finish(&[]);
+                    self.await_resumption();
+                    return code;
+                }
                 News::Asked if asked => running.kill(),
                 News::Asked => {
                     // The command still holds the lock, and may take its time.
@@ -145,6 +152,11 @@ impl Held {
         }
     }
 
+    /// Waits for a restarting node, because only a resumed lock is released before its TTL ends.
+    fn await_resumption(&mut self) {
+        while self.is_interrupted && !matches!(self.next(), News::Lost(_) | News::Asked) {}
+    }
+
     fn next(&mut self) -> News {
         let news = loop {
             let left = self.lost_at.saturating_sub(uptime());
@@ -155,10 +167,12 @@ impl Held {
         };
         if matches!(news, Ok(News::Alive)) {
             self.lost_at = uptime() + self.silence_max;
+            self.is_interrupted = false;
         }
         if let Ok(News::Interrupted(left)) = news {
             // The command has to be gone before the lock ends, so its grace is set aside.
             self.lost_at = uptime() + left - GRACE.min(left / 3);
+            self.is_interrupted = true;
             output::person("the node stops; the lock waits for its return");
         }
         news.unwrap_or(News::Lost("the node does not answer"))
@@ -276,6 +290,7 @@ mod tests {
             token: 7,
             silence_max: Duration::from_millis(20),
             lost_at: uptime() + Duration::from_millis(20),
+            is_interrupted: false,
             line: None,
             tell,
             news,

@@ -29,7 +29,7 @@ pub(super) struct LockStream {
 type LockEvents = Events<BodyReader<'static>>;
 
 /// The pause between two attempts to reach a restarting node.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl LockStream {
     /// Reports the events of the lock until it is refused or lost.
@@ -119,7 +119,7 @@ impl LockStream {
 }
 
 /// Whether a failure is usual for a node that stops or starts.
-fn may_pass(failure: &Failure) -> bool {
+pub(super) fn may_pass(failure: &Failure) -> bool {
     let is_held = failure.code.as_deref() == Some("held");
     !is_held && [Exit::NoNode, Exit::Unavailable, Exit::Failed].contains(&failure.exit)
 }

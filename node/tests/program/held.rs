@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::site::{SETSID, Site, eventually, is_running, kill};
+use crate::site::{PATIENCE, SETSID, Site, eventually, is_running, kill};
+use crate::strong_cli::follow;
 
 const HUP: u32 = 1;
 const QUIT: u32 = 3;
@@ -168,6 +169,32 @@ fn a_holder_and_a_candidate_outlast_restarts_of_their_node() {
     holder.wait().unwrap();
     assert_eq!(candidate.wait().unwrap().code(), Some(7));
     assert!(!pids.iter().any(|pid| is_running(pid)));
+}
+
+#[test]
+fn a_command_that_ends_during_a_restart_leaves_no_lock_behind() {
+    let mut site = Site::voter();
+    let pid_file = site.path("pid");
+    let script = format!("echo $$ > {pid_file}; exec sleep 600");
+    let lock = ["lock", "jobs/a", "--ttl", "1h", "--", "sh", "-c", &script];
+    let mut holder = site.command(&lock).spawn().unwrap();
+    let pid = eventually("the command runs", || {
+        let text = fs::read_to_string(&pid_file).ok()?;
+        Some(text.strip_suffix('\n')?.to_owned())
+    });
+    let (mut follower, leaders) = follow(&site, &["elect", "jobs/a", "--follow"]);
+    assert!(leaders.recv_timeout(PATIENCE).unwrap().contains("leads"));
+
+    site.stop();
+    kill("-TERM", &pid);
+    eventually("the command ends", || (!is_running(&pid)).then_some(()));
+    site.up();
+
+    holder.wait().unwrap();
+    let next = leaders.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(next, "jobs/a has no leader");
+    follower.kill().unwrap();
+    follower.wait().unwrap();
 }
 
 /// Waits until the holder and one candidate have their streams, and the candidate is in the queue.

@@ -207,7 +207,7 @@ fn changes_of_strong_keys_and_leaders_are_followed() {
 }
 
 /// Starts a command that continues, and returns its lines as they arrive.
-fn follow(site: &Site, args: &[&str]) -> (Child, Receiver<String>) {
+pub(crate) fn follow(site: &Site, args: &[&str]) -> (Child, Receiver<String>) {
     let mut child = site.command(args).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let (tell, told) = sync_channel(64);

@@ -92,6 +92,25 @@ fn a_member_that_answers_only_probes_is_named_and_stops_no_other() {
 }
 
 #[test]
+fn a_waiting_client_queues_again_after_its_node_was_frozen() {
+    run(1, 3, |world| async move {
+        start(&world).await;
+        let lock = |machine| world.mesh(machine).unwrap().lock_named("jobs/a").unwrap();
+        let held = lock(0).acquire().await.unwrap();
+
+        let operator = world.clone();
+        world.spawn(async move {
+            operator.sleep(secs(2)).await;
+            let lasts = secs(40);
+            operator.inflict(Fault::Pause { machine: 2, lasts });
+            operator.sleep(secs(60)).await;
+            drop(held);
+        });
+        assert!(!lock(2).acquire().await.unwrap().is_lost());
+    });
+}
+
+#[test]
 fn a_slow_disk_that_makes_progress_is_not_stalled() {
     run(1, 3, |world| async move {
         start(&world).await;

@@ -64,6 +64,15 @@ pub enum AcquireError {
     Request(#[from] StrongFailure),
 }
 
+/// Whether the session of a waiting request has expired, as it does while its node is frozen.
+const fn has_lost_place(error: &AcquireError) -> bool {
+    matches!(
+        error,
+        AcquireError::TimedOut
+            | AcquireError::Request(RequestError::Refused(StrongError::Unavailable))
+    )
+}
+
 /// The default `ttl` of a lock.
 const TTL: Duration = Duration::from_secs(15);
 
@@ -165,8 +174,8 @@ impl LockBuilder {
     /// Acquires the lock, and waits for it as long as necessary.
     ///
     /// Locks are granted in the order of the requests. A request that has its place in the queue
-    /// keeps it while the group is unreachable, until the `ttl` ends. Dropping the future gives up
-    /// the place.
+    /// keeps it while the group is unreachable, until the `ttl` ends. It then queues again if a
+    /// majority answers. Dropping the future gives up the place.
     ///
     /// # Errors
     /// [`AcquireError`]. If no majority answers within 5 s at the start, the method does not wait
@@ -187,11 +196,25 @@ impl LockBuilder {
     }
 
     async fn wait(self, wait: Wait) -> Result<LockGuard, AcquireError> {
-        let lease = self.lease().await?;
-        let answer = self.ask(&lease, wait).await.map_err(refused)?;
-        if let Outcome::Granted { token } = answer {
-            return Ok(self.holding(lease, token));
+        // A lease of the caller cannot be replaced.
+        let may_queue_again = matches!(wait, Wait::Forever) && self.lease.is_none();
+        loop {
+            let lease = self.lease().await?;
+            let answer = self.ask(&lease, wait).await.map_err(refused)?;
+            if let Outcome::Granted { token } = answer {
+                return Ok(self.holding(lease, token));
+            }
+
+            match self.turn(&lease).await {
+                Ok(token) => return Ok(self.holding(lease, token)),
+                Err(error) if may_queue_again && has_lost_place(&error) => {}
+                Err(error) => return Err(error),
+            }
         }
+    }
+
+    /// Waits in the queue of the lock.
+    async fn turn(&self, lease: &Lease) -> Result<Token, AcquireError> {
         loop {
             let turn = StrongRequest::Turn(lease.session(), self.lock.clone());
             let done = match self.mesh.ask_strong(turn, TURN).await {
@@ -205,7 +228,7 @@ impl LockBuilder {
                 return Err(unexpected().into());
             };
             return match turn {
-                Turn::Granted(token) => Ok(self.holding(lease, token)),
+                Turn::Granted(token) => Ok(token),
                 Turn::Deadlock(cycle) => Err(AcquireError::Deadlock(cycle)),
                 Turn::Gone => Err(AcquireError::TimedOut),
                 _ => Err(unexpected().into()),

@@ -40,6 +40,7 @@ export class LockStream {
   #lost = new AbortController();
   #granted = deferred();
   #isHeld = false;
+  #hasEnded = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} Gives an interrupted lock up. */
   #timer;
 
@@ -72,14 +73,21 @@ export class LockStream {
       this.#lost.signal.throwIfAborted();
       return result;
     } finally {
-      clearTimeout(this.#timer);
-      this.#released.abort();
+      this.#hasEnded = true;
+      // Only a resumed lock is released before its TTL ends, so the stream still waits for its node.
+      if (!this.#timer || this.#lost.signal.aborted) this.#release();
     }
+  }
+
+  #release() {
+    clearTimeout(this.#timer);
+    this.#released.abort();
   }
 
   /** @param {unknown} [cause] */
   #lose(cause) {
-    if (!this.#released.signal.aborted) this.#lost.abort(lockLost(cause));
+    if (this.#hasEnded) this.#release();
+    else this.#lost.abort(lockLost(cause));
   }
 
   async #follow() {
@@ -144,6 +152,7 @@ export class LockStream {
           this.#timer = void clearTimeout(this.#timer);
           this.#isHeld = true;
           this.#granted.resolve(fields.token);
+          if (this.#hasEnded) this.#release();
         }
       }
       return undefined;

@@ -47,6 +47,13 @@ test('a holder and a waiting client outlast a restart of the node', LIMIT, async
   assert.equal(await next, true);
 });
 
+test('a function that ends during a restart leaves no lock behind', LIMIT, async t => {
+  const mesh = connect(t);
+  await mesh.withLock('jobs/d', () => node.stop('SIGTERM'), { ttlMs: 3_600_000 });
+  await node.up();
+  await until(async () => (await shown(mesh, 'jobs/d')).holders?.length === 0);
+});
+
 test('a made-up ticket resumes no lock', LIMIT, async t => {
   const mesh = connect(t);
   await mesh.withLock('jobs/c', async ({ token }) => {
