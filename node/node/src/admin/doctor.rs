@@ -229,6 +229,9 @@ impl Diagnosis {
             let name = if off.contains(", ") { "NAME" } else { &off };
             advice.push(format!("{off}: down, no member has heard from it for a while. Start it, or check its network. If it is lost for good: `meshwork members remove {}`", shell_word(name)));
         }
+        if let Some(silent) = self.names(|member| member.linked && member.state == "down") {
+            advice.push(format!("{silent}: connected, but down, because its messages do not arrive. Check that its process runs, and that the network passes large packets: a tunnel often needs a lower MTU"));
+        }
         if let Some(missing) = self.names(|member| is_missing(member) && member.state != "down") {
             advice.push(format!("there is no way to {missing}, directly or through another member. Add a member that both can reach, such as one in the cloud (a release after 0.1.0, without `relay = false`)"));
         }
@@ -410,6 +413,11 @@ mod tests {
         };
         assert!(advice(vec![off.clone()]).contains("online"));
         assert!(advice(vec![well.clone(), off]).contains("for good"));
+        let silent = TriedMember {
+            state: "down",
+            ..member("b", [true; 3])
+        };
+        assert!(advice(vec![well.clone(), silent]).contains("MTU"));
         assert!(advice(vec![well, carried]).contains("port 7117"));
         let isolated = Diagnosis {
             isolated: true,
