@@ -57,13 +57,22 @@ fn expires(text: &str) -> Result<Expires, String> {
 
 /// Parses a date, with or without a time. Without one, it stands for midnight.
 pub(crate) fn date(text: &str) -> Option<SystemTime> {
-    let moment = humantime::parse_rfc3339_weak(text);
-    let midnight = || humantime::parse_rfc3339_weak(&format!("{text}T00:00:00Z"));
     let with_offset = text
         .parse::<jiff::Timestamp>()
         .ok()
         .and_then(|it| SystemTime::UNIX_EPOCH.checked_add(it.as_duration().try_into().ok()?));
-    with_offset.or_else(|| moment.or_else(|_| midnight()).ok())
+    with_offset.or_else(|| date_in_utc(text))
+}
+
+/// Parses a date without an offset. Scripts rely on UTC, but a person may have meant the local time.
+fn date_in_utc(text: &str) -> Option<SystemTime> {
+    let midnight = |_| humantime::parse_rfc3339_weak(&format!("{text}T00:00:00Z"));
+    let moment = humantime::parse_rfc3339_weak(text).or_else(midnight).ok()?;
+
+    super::output::note(format_args!(
+        "# {text} is read as UTC. For a local time, add its offset, as in 2026-12-24T19:00:00+01:00"
+    ));
+    Some(moment)
 }
 
 /// Parses the default lifetime of keys, or `never`.

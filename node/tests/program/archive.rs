@@ -499,7 +499,8 @@ fn a_restored_mesh_and_its_running_original_are_never_joined() {
     test.up();
     test.until_led();
     ok(&test, &format!("backup --to {nas}"));
-    fails(&site, "restore --from nas --drill", 9, "--follower");
+    let advice = "original mesh instead, add --follower";
+    fails(&site, "restore --from nas --drill", 9, advice);
     assert!(
         ok(
             &site,

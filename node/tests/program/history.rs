@@ -48,6 +48,8 @@ fn an_overwritten_value_is_chosen_by_its_number_or_time_and_purged() {
     assert_eq!(site.ok(&["get", "notes/paper"]), "secret");
     let none = ["undelete", "notes/paper", "--version", "9", "--replace"];
     assert_eq!(site.fails(&none).0, 4);
+    let local = ["undelete", "notes/paper", "--at", "2999-01-01 12:00:00"];
+    site.refuses(&local, 2, "is read as UTC");
     site.ok(&["undelete", "notes/paper", "--at", "1h", "--replace"]);
     assert_eq!(site.ok(&["get", "notes/paper"]), "secret");
 

@@ -55,12 +55,13 @@ impl ArchivedBackup {
             match reader.load(&catalog, &other, Vec::new(), at_ms) {
                 Ok(copy) if is_replaced(&other, &copy.head, &head)? => {
                     let has_survived = copy.head.saved_ms > catalog.started_ms(&snapshot);
-                    head.lacks.extend(has_survived.then(|| other_mesh(&other)));
+                    let original = has_survived.then(|| other_mesh("original", &other));
+                    head.lacks.extend(original);
                 }
                 Ok(copy) if is_replaced(&snapshot, &head, &copy.head)? => match other.log.number {
                     // A single backup from a restored mesh was a test, if the original has gone on.
-                    0 => observer.note(&format!("left out: {}", other_mesh(&other))),
-                    _ => head.lacks.push(other_mesh(&other)),
+                    0 => observer.note(&format!("left out: {}", other_mesh("restored", &other))),
+                    _ => head.lacks.push(other_mesh("restored", &other)),
                 },
                 Ok(copy) => copies.push(copy),
                 Err(error) if is_damage(&error) => head
@@ -175,10 +176,11 @@ fn is_replaced(
     Ok(then.members.era < now.members.era && !is_member)
 }
 
-fn other_mesh(snapshot: &SnapshotName) -> String {
+/// Names the writes that a restore leaves out. `which` tells the original from the restored mesh.
+fn other_mesh(which: &str, snapshot: &SnapshotName) -> String {
     let follower = snapshot.log.follower().unwrap_or(0);
     format!(
-        "the writes of the follower {follower:05x}, because a restored mesh and its original have both used this archive. Choose one with --follower"
+        "the writes of the {which} mesh, because a restored mesh and its original have both used this archive. To restore the {which} mesh instead, add --follower {follower:05x}"
     )
 }
 
