@@ -118,7 +118,7 @@ pub struct ContentPlaces {
     pub others: usize,
     /// The largest number of bytes that a connected member has.
     pub other_bytes: u64,
-    /// Whether one of these members, or this node, is a [safe](safety) place with the whole content.
+    /// Whether one of these members, or this node, is a safe place with the whole content.
     pub is_safe: bool,
     /// The largest number of bytes in a safe place.
     pub safe_bytes: u64,
