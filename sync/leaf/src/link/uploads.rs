@@ -16,7 +16,7 @@ const UPLOAD_TRANSACTIONS_MAX: usize = 16;
 
 impl LeafCore {
     /// Returns the last change of another run that the next upload may have. Where processes share
-    /// a log, all of them have to [mark it](Replica::mark_sent) before it is sent.
+    /// a log, all of them have to [mark it](crate::Replica::mark_sent) before it is sent.
     pub fn next_foreign_change(&self) -> Option<u64> {
         (self.link.is_welcome && self.link.asked.is_none()).then_some(())?;
         let next = self.unsent().map(|it| it.0).take(CHANGES_MAX);
