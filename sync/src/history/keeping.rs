@@ -139,9 +139,9 @@ impl History {
     ///
     /// The content of a file stays in any case, and counts only through its kept state. Other states
     /// must fit the quota, and must not displace the history of all other users.
-    fn fits_quota(&self, entry: &CachedObject, delta: &Object, io: &Io) -> Option<bool> {
-        io.ledger.covers(&entry.key).then_some(())?;
-        let (object, free) = (&entry.object, io.store().bytes_free());
+    fn fits_quota(&self, key: &Key, object: &Object, delta: &Object, io: &Io) -> Option<bool> {
+        io.ledger.covers(key).then_some(())?;
+        let free = io.store().bytes_free();
         if content_bytes(object) > 0 {
             return (removes(object, delta) && io.check_room(0).is_ok()).then_some(true);
         }
@@ -152,9 +152,7 @@ impl History {
             i64::MAX
         };
         let is_full = |used: Weight, max: i64| used.history > max.min(share);
-        io.ledger
-            .any_account(&entry.key, free, is_full)
-            .then_some(false)
+        io.ledger.any_account(key, free, is_full).then_some(false)
     }
 
     /// Adds to the accounts of the state with this entry.
@@ -225,11 +223,11 @@ impl History {
             is_expired: io.is_expired(&entry.object),
             bytes_max: io.config.history_bytes_max / 4,
             has_room: io.check_room(2 * bytes).is_ok(),
-            by_quota: self.fits_quota(entry, delta, io),
+            by_quota: self.fits_quota(key, &entry.object, delta, io),
         };
         let verdict = merge.judge(self.next_kept(entry, merge.minute, io));
 
-        let next = self.carry_out(entry, verdict, io);
+        let next = self.carry_out(key, entry, verdict, io);
         if next != entry.next_kept {
             storage.note_kept(&position, next);
         }
@@ -237,21 +235,29 @@ impl History {
     }
 
     /// Keeps a state as its verdict says, and returns the new pace of its key.
-    fn carry_out(&mut self, entry: &CachedObject, verdict: Verdict, io: &mut Io) -> NextKept {
+    ///
+    /// `key` equals the key of the entry, but is in the processor's cache already.
+    fn carry_out(
+        &mut self,
+        key: &Key,
+        entry: &CachedObject,
+        verdict: Verdict,
+        io: &mut Io,
+    ) -> NextKept {
         let (object, mut next) = (&entry.object, verdict.next);
         if verdict.retention == Retention::None {
             return next;
         }
 
         let mut at = At {
-            position: entry.key.position(),
+            position: key.position(),
             until_ms: superseded_ms(object, io.day_ms()),
             id: id_of(&entry.mark.digest),
         };
         let mut past = PastRecord::of(object);
         past.deleted = verdict.deleted;
         if let Retention::Staggered(stagger) = verdict.retention {
-            self.keep_staggered(&entry.key, (at, past), stagger, &mut next, io);
+            self.keep_staggered(key, (at, past), stagger, &mut next, io);
             return next;
         }
 
@@ -271,7 +277,7 @@ impl History {
             next.is_outlined = false;
             next.note_kept_deadline(None);
         }
-        self.record_past(&entry.key, at, past, io);
+        self.record_past(key, at, past, io);
         next
     }
 
