@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 
 use crate::fork::{Fork, of_live};
 use crate::internals::live_dots;
-use crate::{CausalContext, Dot, DotMap, DotStore, Kind, Limits, Object, ReplicaId, Value};
+use crate::replica_ids::of_repairs;
+use crate::{CausalContext, Dot, DotMap, DotStore, Kind, Limits, Object, Value};
 
 type Stores<'a> = [&'a DotMap<Kind, Value>; 2];
 
@@ -69,12 +70,10 @@ pub fn repair(states: [&Object; 2]) -> Object {
 
     let mut delta = Object::deleted(removed);
     for replica in disputed.replicas() {
-        // All repairs of a writer share two ids, so that it cannot fill a version with them.
-        let ids = blake3::derive_key("meshwork 2027 repaired values", &replica.to_bytes());
-        for (side, to) in [&first, &second].into_iter().zip(ids.as_chunks().0) {
+        for (side, to) in [&first, &second].into_iter().zip(of_repairs(replica)) {
             let fork = Fork {
                 after: Dot::new(replica, 0),
-                to: ReplicaId::from_bytes(*to),
+                to,
             };
             delta.join(&fork.renamed(&side.kept(&mut |dot| dot.replica == replica)));
         }
@@ -104,6 +103,7 @@ fn visit_disputed(stores: Stores<'_>, found: &mut dyn FnMut(Dot, Stores<'_>)) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ReplicaId;
     use crate::{Hlc, Merges, Op, RecordUpdate, Stamp};
 
     fn stamp(replica: u8, counter: u64, wall_ms: u64) -> Stamp {

@@ -46,6 +46,7 @@ mod own_part;
 mod record;
 mod renewal;
 mod replica;
+mod replica_ids;
 mod rewrite;
 #[cfg(feature = "plain-text")]
 mod text;
@@ -99,6 +100,13 @@ pub mod internals {
         MissedParts, Overtaking, begin_after_expiry, deadlines, expire_unseen, expired_object,
         has_rights, is_renewable, missed_parts, write_parts,
     };
+    /// All kinds of replica ids, and each way to derive one.
+    pub mod replica_ids {
+        pub use crate::replica_ids::{
+            BUNDLED_ENTRIES, STRONG_GROUP, alias, is_alias, of_leaf, of_receipts, of_removals,
+            of_rescue, of_transactions,
+        };
+    }
     #[cfg(feature = "document")]
     pub use crate::text::waiting::{absent_changes, has_any_change, waiting_edits};
 }

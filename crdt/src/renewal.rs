@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use crate::fork::{Fork, of_live};
 use crate::kinds::expiry::MARK;
+use crate::replica_ids;
 use crate::wire::{Reader, Writer};
 use crate::{
     ApplyOp, Causal, CausalContext, Dot, DotMap, DotStore, Draft, Edit, Expiry, Kind, Limits,
@@ -168,7 +169,7 @@ impl<'a> Overtaking<'a> {
             let removed = mark.live.common(delta.removed());
             let removes_moved = removed
                 .runs()
-                .any(|(it, run)| version.overlaps(successor(it), &run));
+                .any(|(it, run)| version.overlaps(replica_ids::of_renewal(it), &run));
             // The first write of a leaf shows nothing of a value that had no deadline then.
             let may_renew = leaf.map_or(has_seen, |(leaf, written_ms)| {
                 written_ms < mark.at_ms
@@ -273,7 +274,7 @@ fn parts_under(
         let sum = Receipt::sum_of(Dot::new(replica, *run.end()));
         let is_moved = object
             .version()
-            .contains(Dot::new(successor(sum.replica), sum.counter));
+            .contains(Dot::new(replica_ids::of_renewal(sum.replica), sum.counter));
         if run.end() - run.start() <= 1
             && !is_moved
             && (removed.contains(sum) || !expired.contains(sum))
@@ -282,7 +283,7 @@ fn parts_under(
         }
     }
     // The removal of the last part also applies to its successor.
-    let is_moved = |(it, run)| delta.version().overlaps(successor(it), &run);
+    let is_moved = |(it, run)| delta.version().overlaps(replica_ids::of_renewal(it), &run);
     let has_effect = parts.has_value() || !missed.is_empty() && removed.runs().any(is_moved);
     let lacks_mark = || {
         arriving.len() >= MARKS_MAX
@@ -356,7 +357,7 @@ fn moved(parts: &Object, mut removed: CausalContext, object: &Object) -> MissedP
     for (_, deadline_ms, covered) in object.as_expiry().into_iter().flat_map(Expiry::covered) {
         at_ms = at_ms.max(deadline_ms);
         for (replica, run) in covered.common(parts.version()).runs() {
-            covers.insert_run(successor(replica), run);
+            covers.insert_run(replica_ids::of_renewal(replica), run);
         }
     }
     let mut replaces = Edit::over(Expiry::default(), parts.0.store()).replaces;
@@ -366,7 +367,7 @@ fn moved(parts: &Object, mut removed: CausalContext, object: &Object) -> MissedP
     for replica in object.remains().0.replicas() {
         let fork = Fork {
             after: Dot::new(replica, 0),
-            to: successor(replica),
+            to: replica_ids::of_renewal(replica),
         };
         let mut dead = fork.context(&removed.common(&fork.moved_dots()));
         dead.subtract(object.version());
@@ -379,11 +380,6 @@ fn moved(parts: &Object, mut removed: CausalContext, object: &Object) -> MissedP
         at_ms,
         covers,
     }
-}
-
-fn successor(replica: ReplicaId) -> ReplicaId {
-    let hash = blake3::derive_key("meshwork 2027 renewed parts", &replica.to_bytes());
-    ReplicaId::from_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
 fn start_of(sum: &Receipt) -> Dot {

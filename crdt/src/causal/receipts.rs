@@ -15,6 +15,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+use crate::replica_ids::of_receipts;
 use crate::{CausalContext, Dot, ReplicaId};
 
 /// The receipt that a removal records for one sum.
@@ -52,12 +53,12 @@ impl Receipt {
     #[must_use]
     pub fn sum_of(digit: Dot) -> Dot {
         let counter = (digit.counter & !FIRST) >> (DIGIT_BITS + PLACE_BITS);
-        Dot::new(turned_over(digit.replica), counter)
+        Dot::new(of_receipts(digit.replica), counter)
     }
 
     /// Returns the lowest dot for the receipts of this sum and of later ones.
     pub(crate) fn first_dot(sum: Dot) -> Dot {
-        Dot::new(turned_over(sum.replica), first_of(sum.counter))
+        Dot::new(of_receipts(sum.replica), first_of(sum.counter))
     }
 
     /// Returns the counter of the first entry of the sum, which identifies it.
@@ -73,7 +74,7 @@ impl Receipt {
         if self.dot.counter >= 1 << COUNTER_BITS || digits.len() > 1 << PLACE_BITS {
             return;
         }
-        let replica = turned_over(self.dot.replica);
+        let replica = of_receipts(self.dot.replica);
         for (place, digit) in (0..).zip(digits) {
             let counter = first_of(self.dot.counter) | (place << DIGIT_BITS) | digit;
             dots.insert(Dot::new(replica, counter));
@@ -97,9 +98,9 @@ impl Receipts {
     ) -> Self {
         let replicas: Vec<ReplicaId> = replicas.collect();
         let runs = replicas.iter().flat_map(|replica| {
-            let turned_over = turned_over(*replica);
-            let runs = version.runs_of(turned_over);
-            runs.map(move |run| (turned_over, run))
+            let of_receipts = of_receipts(*replica);
+            let runs = version.runs_of(of_receipts);
+            runs.map(move |run| (of_receipts, run))
         });
         Self {
             sums: sums(runs.filter(|(_, run)| *run.start() >= FIRST)),
@@ -115,7 +116,7 @@ impl Receipts {
     /// Returns the replicas with receipts in a version, including outdated receipts.
     pub(crate) fn replicas(version: &CausalContext) -> BTreeSet<ReplicaId> {
         let late = version.late_runs(FIRST);
-        late.map(|(replica, _)| turned_over(replica)).collect()
+        late.map(|(replica, _)| of_receipts(replica)).collect()
     }
 
     /// The replicas to which this set is limited, or `None` if it contains all receipts.
@@ -188,10 +189,6 @@ fn sums(runs: impl Iterator<Item = (ReplicaId, RangeInclusive<u64>)>) -> BTreeMa
 /// Returns the lowest counter for the digits of a sum.
 const fn first_of(counter: u64) -> u64 {
     FIRST | (counter << (DIGIT_BITS + PLACE_BITS))
-}
-
-fn turned_over(replica: ReplicaId) -> ReplicaId {
-    ReplicaId::from_bytes(replica.to_bytes().map(|byte| !byte))
 }
 
 /// Encodes numbers as digits, lowest digit first.

@@ -5,6 +5,7 @@ use core::str::FromStr;
 
 use data_encoding::BASE32_NOPAD;
 use meshwork_crdt::ReplicaId;
+use meshwork_crdt::internals::replica_ids;
 use meshwork_sync::{EntryId, Grant, Key, Prefix, Right};
 use serde::{Deserialize, Serialize};
 
@@ -40,11 +41,10 @@ impl LeafId {
         Self(derive("meshwork 2026 browser id", &[secret]))
     }
 
-    /// Returns the replica id of a writer. Because it is a hash, no leaf can choose that of another.
+    /// Returns the replica id of a writer.
     #[doc(hidden)]
     pub fn replica(self, writer: u64) -> ReplicaId {
-        let parts: [&[u8]; 2] = [&self.0, &writer.to_le_bytes()];
-        ReplicaId::from_bytes(derive("meshwork 2026 leaf replica", &parts))
+        replica_ids::of_leaf(&self.0, writer)
     }
 }
 

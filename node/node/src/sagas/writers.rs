@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshwork_base::locked::Locked;
-use meshwork_crdt::{CausalContext, Dot, ReplicaId};
+use meshwork_crdt::internals::replica_ids;
+use meshwork_crdt::{CausalContext, Dot};
 use meshwork_dht::{Partition, Position};
 use meshwork_sync::CONTINUED_SUMS_FROM;
 
@@ -63,9 +64,7 @@ impl BorrowedWriter {
     pub(super) fn new(mesh: &Mesh, scope: WriterScope, version: &CausalContext) -> Self {
         let idle = mesh.running.extensions.get::<Locked<IdleWriters>>("");
         let last = idle.lock().take(scope, version).unwrap_or_else(|| {
-            let name = mesh.running.unused_name();
-            let [a, b, c, d, e, f, g, h, ..] = *blake3::hash(name.as_bytes()).as_bytes();
-            let replica = ReplicaId::from_bytes([a, b, c, d, e, f, g, h]);
+            let replica = replica_ids::of_transactions(&mesh.running.unused_name());
             Dot::new(replica, scope.start())
         });
         Self {

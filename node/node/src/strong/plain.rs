@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use meshwork_crdt::{Dot, Hlc, Merges, Object, Op, ReplicaId, Stamp};
+use meshwork_crdt::internals::replica_ids::STRONG_GROUP;
+use meshwork_crdt::{Dot, Hlc, Merges, Object, Op, Stamp};
 use meshwork_sync::{EntryId, Found, Key, List, Listed, Prefix, ReadError, WriteError, Written};
 
 use super::handle::unexpected;
@@ -20,13 +21,10 @@ use super::{
 use crate::driver::changes::WatchEvent;
 use crate::mesh::{Mesh, RequestError};
 
-/// The replica id that stands for the group in the dots of its changes.
-const GROUP: ReplicaId = ReplicaId::from_bytes(*b"\0strong\0");
-
 /// Returns the revision of the group from the dot of a change, or `None` if the key is not a strong
 /// one.
 pub fn revision_of(written: Dot) -> Option<Revision> {
-    (written.replica == GROUP).then_some(Revision(written.counter))
+    (written.replica == STRONG_GROUP).then_some(Revision(written.counter))
 }
 
 /// An operation that strong keys support.
@@ -81,7 +79,7 @@ impl Mesh {
         let done = done.map_err(|over| WriteError::OverQuota(over.into()))?;
         let (branch, revision, _) = committed(done).map_err(of_group)?;
         Ok((branch == Branch::Then).then_some(Written {
-            dot: Dot::new(GROUP, revision.0),
+            dot: Dot::new(STRONG_GROUP, revision.0),
             acknowledged: 1,
         }))
     }
@@ -141,7 +139,7 @@ impl Mesh {
 /// Returns the object of a strong key after its last change `op`.
 fn as_register(revision: Revision, op: &Op) -> Object {
     let stamp = Stamp {
-        dot: Dot::new(GROUP, revision.0.max(1)),
+        dot: Dot::new(STRONG_GROUP, revision.0.max(1)),
         // It replaces any earlier state.
         claim_after: Some(0),
         hlc: Hlc::default(),
