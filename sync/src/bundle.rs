@@ -14,6 +14,7 @@
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
 
+use meshwork_crdt::internals::replica_ids::BUNDLED_ENTRIES;
 use meshwork_crdt::{
     ApplyOp, CausalContext, Dot, Draft, Hlc, Merges, Object, Op, ReplicaId, Stamp,
 };
@@ -37,8 +38,6 @@ pub enum NotBundled {
     OtherValue,
 }
 
-/// The writer in the version of each bundled entry, as readers get it. No store has this id.
-pub const BUNDLE_WRITER: ReplicaId = ReplicaId::from_bytes(*b"bundled.");
 /// One draft can write all entries of a bundle. Concurrent writers may exceed both limits.
 pub const BUNDLE_ENTRIES_MAX: usize = 480;
 const BYTES_MAX: usize = 64 << 10;
@@ -90,7 +89,7 @@ impl<'a> BundledEntry<'a> {
     pub fn object(&self) -> Object {
         let (empty, merges) = (Object::new(), Merges::default());
         let first = Stamp {
-            dot: Dot::new(BUNDLE_WRITER, 1),
+            dot: Dot::new(BUNDLED_ENTRIES, 1),
             claim_after: None,
             hlc: self.written,
         };

@@ -1,58 +1,42 @@
-//! Protects writes from versions that claim dots before their store has drawn them.
+//! Protects writes from versions that name dots before their store has drawn them.
 //!
 //! A limited member carries the writes of its neighbours, so a replica cannot tell its forged
 //! versions from true ones. The store that owns the dots can. It writes such a key under an *alias*:
 //! a replica id for this key alone, with the counters of the store.
 
-use meshwork_crdt::internals::{Fork, live_dots, repair_before_join};
-use meshwork_crdt::{CausalContext, Dot, Object, Receipt, ReplicaId};
+use meshwork_crdt::internals::{Fork, live_dots, repair_before_join, replica_ids};
+use meshwork_crdt::{CausalContext, Dot, Object, Receipt};
 
 use crate::key::Key;
 
-const ALIAS_PREFIX: [u8; 3] = [0xa1, 0x1a, 0x5e];
-
-pub(crate) fn is_alias(id: ReplicaId) -> bool {
-    id.to_bytes().starts_with(&ALIAS_PREFIX)
-}
-
-fn alias(parts: &[&[u8]]) -> ReplicaId {
-    let ([a, b, c], [d, e, f, g, h, ..]) =
-        (ALIAS_PREFIX, *blake3::hash(&parts.concat()).as_bytes());
-    ReplicaId::from_bytes([a, b, c, d, e, f, g, h])
-}
-
 /// Whether an object names `free` or a later dot of its replica: as seen, as removed, or in a receipt.
 #[must_use]
-pub fn claims(object: &Object, free: Dot) -> bool {
-    let receipts = Receipt::sum_of(free).replica;
-    [object.version(), object.removed()].iter().any(|it| {
-        let sum = Receipt::sum_of(Dot::new(receipts, it.max_of(receipts)));
-        it.max_of(free.replica).max(sum.counter) >= free.counter
-    })
+pub fn names_dot(object: &Object, free: Dot) -> bool {
+    let receipts = replica_ids::of_receipts(free.replica);
+    let last_named = |dots: &CausalContext| {
+        let last_receipt = Dot::new(receipts, dots.max_of(receipts));
+        let last_sum = Receipt::sum_of(last_receipt).counter;
+        dots.max_of(free.replica).max(last_sum)
+    };
+
+    last_named(object.version()).max(last_named(object.removed())) >= free.counter
 }
 
-/// Whether [`rescued`] has to examine a delta.
-pub(crate) fn is_suspect(delta: &Object, free: Dot) -> bool {
-    claims(delta, free)
-        || delta
-            .version()
-            .replicas()
-            .chain(delta.removed().replicas())
-            .any(is_alias)
+/// Whether a delta may name future dots of this store, under its id or under an alias. This test is
+/// cheap, and spares most deltas the search for the alias.
+pub(crate) fn may_name_own_dots(delta: &Object, free: Dot) -> bool {
+    let mut writers = delta.version().replicas().chain(delta.removed().replicas());
+    names_dot(delta, free) || writers.any(replica_ids::is_alias)
 }
 
-/// Returns the `free` dot of a store under the first of its ids that an object does not claim.
-pub(crate) fn unclaimed(key: &Key, object: &Object, free: Dot) -> Dot {
-    let (mut dot, mut number) = (free, 0_u64);
-    while claims(object, dot) {
+/// Returns the `free` dot of a store under the first of its ids for which an object names no future
+/// dot.
+pub(crate) fn unforged_dot(key: &Key, object: &Object, free: Dot) -> Dot {
+    let mut dot = free;
+    let mut number = 0;
+    while names_dot(object, dot) {
         number += 1;
-        dot.replica = alias(&[
-            &free.replica.to_bytes(),
-            &number.to_be_bytes(),
-            key.namespace().as_bytes(),
-            b"/",
-            key.name(),
-        ]);
+        dot.replica = replica_ids::alias(free.replica, number, key.namespace(), key.name());
     }
     dot
 }
@@ -61,6 +45,8 @@ pub(crate) fn unclaimed(key: &Key, object: &Object, free: Dot) -> Dot {
 pub(crate) fn deleted_by(object: &Object, other: &Object) -> CausalContext {
     let mut dots = object.version().common(other.version());
     dots.join(&object.version().common(other.removed()));
+
+    // Most deltas share no dot with the object, and the live dots take a walk through all values.
     if !dots.is_empty() {
         dots = dots.common(&live_dots(object));
         dots.subtract(&live_dots(other));
@@ -76,22 +62,33 @@ pub fn shows_effect(object: &Object, delta: &Object) -> bool {
         && repair_before_join(object, delta).is_none()
 }
 
-/// Returns the writes of a store that a forged delta deletes, under a new id.
-///
-/// Later states repeat the forged claim, and their deletions are true. Only a claim on the id that
-/// the store still uses for the key therefore counts.
-pub(crate) fn rescued(key: &Key, [object, delta]: [&Object; 2], free: Dot) -> Option<Object> {
-    let free = Some(unclaimed(key, object, free)).filter(|it| claims(delta, *it))?;
-    let mut own = CausalContext::new();
-    own.insert_run(free.replica, 1..=free.counter);
-    let (lost, mut others) = (
-        deleted_by(object, delta).common(&own),
-        object.version().clone(),
-    );
+/// Returns the writes of this store that a forged delta deletes, under a new id.
+pub(crate) fn rescue_own_writes(
+    key: &Key,
+    object: &Object,
+    delta: &Object,
+    free: Dot,
+) -> Option<Object> {
+    // Later states repeat a forged version, and their deletions are true. Only a forgery of the id
+    // that the store still uses for the key therefore counts.
+    let free = unforged_dot(key, object, free);
+    if !names_dot(delta, free) {
+        return None;
+    }
+
+    let mut drawn = CausalContext::new();
+    drawn.insert_run(free.replica, 1..=free.counter);
+    let lost = deleted_by(object, delta).common(&drawn);
+    let (_, first_run) = lost.runs().next()?;
+
+    let mut others = object.version().clone();
     others.subtract(&lost);
+    let lost_writes = object.delta_since(&others)?;
+
     let fork = Fork {
-        after: Dot::new(free.replica, lost.runs().next()?.1.start() - 1),
-        to: alias(&[&free.replica.to_bytes(), &object.digest(), &delta.digest()]),
+        after: Dot::new(free.replica, first_run.start() - 1),
+        to: replica_ids::of_rescue(free.replica, &object.digest(), &delta.digest()),
     };
-    Some(fork.apply(&object.delta_since(&others)?, &[])?.0)
+    let (moved, _) = fork.apply(&lost_writes, &[])?;
+    Some(moved)
 }

@@ -43,6 +43,7 @@ mod key;
 mod link_flow;
 mod link_flows;
 mod local_node;
+mod merge;
 mod message;
 mod neighbours;
 mod output;
@@ -63,6 +64,7 @@ mod terms;
 mod version_limits;
 mod violation;
 mod watch;
+mod writer_verdict;
 
 pub use anti_entropy::audit::AuditProgress;
 pub use cache::assigned::GatheredNamespace;
@@ -147,16 +149,15 @@ pub use watch::topics::PublishError;
 #[doc(hidden)]
 pub mod internals {
     pub use crate::bundle::{
-        BUNDLE_ENTRIES_MAX, BUNDLE_WRITER, BundledEntry, NotBundled, add_to_bundle, bundle_depth,
-        bundle_span, bundle_values, bundled_entries, bundled_key, bundles_around, is_bundle,
-        remove_from_bundle,
+        BUNDLE_ENTRIES_MAX, BundledEntry, NotBundled, add_to_bundle, bundle_depth, bundle_span,
+        bundle_values, bundled_entries, bundled_key, bundles_around, is_bundle, remove_from_bundle,
     };
     pub use crate::coordinator::admission::WeighedChange;
     pub use crate::coordinator::own_writes::restoring;
     pub use crate::delivery::status::SecondCopy;
     pub use crate::entry_id::entry_origin;
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
-    pub use crate::forgery::{claims as claims_dot, shows_effect};
+    pub use crate::forgery::{names_dot, shows_effect};
     pub use crate::planted::{HouseholdBug, NeighbourBug};
     pub use crate::policy::handovers::{RefuseHandover, hand_over, project_owners};
     pub use crate::policy::mesh_keys::{
@@ -183,6 +184,7 @@ pub mod internals {
     };
     pub use crate::store::memory::MemoryStore;
     pub use crate::violation::{WriteCheck, violation};
+    pub use crate::writer_verdict::WriterVerdict;
 
     /// Whether a limited member may ever have written a key.
     #[must_use]

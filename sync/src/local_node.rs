@@ -5,44 +5,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshwork_crdt::internals::missed_parts;
 use meshwork_crdt::{CausalContext, Object, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
-use crate::bundle::{bundled_ids, is_bundle};
 use crate::config::Config;
-use crate::decided::{decided_count, decided_value};
 use crate::delivery::Delivery;
-use crate::entry_id::EntryId;
-use crate::forgery::{is_suspect, rescued};
-use crate::history::effects::{covers, has_file, may_miss_renewal};
 use crate::history::keeping::History;
 use crate::history::late_renewals::LateRenewals;
-use crate::history::renewals::{Renewals, deadline_of_parts};
-use crate::history::verdict::Supersession;
+use crate::history::renewals::Renewals;
 use crate::identity::Identity;
 use crate::io::Io;
-use crate::io::tasks::{Applied, Task};
+use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::displacement::Displacement;
-use crate::message::policy::is_own;
 use crate::message::{Item, Message, RejectMessage};
-use crate::output::Output;
 use crate::placement::holdings::Holdings;
 use crate::placement::superseded::{DISPLACED_MAX, Displaced};
 use crate::policy::Policies;
-use crate::policy::tokens::Right;
 use crate::records;
 use crate::records::meta;
-use crate::request::{Level, StoreFailure};
+use crate::request::Level;
 use crate::rollback::witnesses::Witnesses;
 use crate::storage::Storage;
-use crate::storage::objects::CachedObject;
 use crate::store::{ReadStore, Space, Store};
-use crate::version_limits::CONTINUED_SUMS_FROM;
 use crate::watch::Watch;
 
 /// The state of this node that all protocols use.
@@ -235,8 +223,7 @@ impl LocalNode {
         })
     }
 
-    /// Whether all stores whose counter sums were removed by a deletion know of it, or are gone. A
-    /// store that does not know of the deletion may still add to its sum.
+    /// Whether all stores whose counter sums were removed by a deletion know of it, or are gone.
     pub(crate) fn all_know(
         &self,
         partition: Partition,
@@ -244,19 +231,7 @@ impl LocalNode {
         sums: &BTreeSet<ReplicaId>,
     ) -> bool {
         let replicas = self.holdings.placement().replicas(partition);
-        let stores = replicas.iter();
-        let stores = stores.filter_map(|node| self.io.peers.stores.get(node));
-        let stores: BTreeSet<&ReplicaId> = stores.collect();
-        let mut sums = sums.iter();
-        let has_ended = |id: &ReplicaId| self.is_gone(id) && dots.max_of(*id) < CONTINUED_SUMS_FROM;
-        sums.all(|store| stores.contains(store) || has_ended(store))
-    }
-
-    /// Whether no member has this store any more, or carries its writes.
-    pub(crate) fn is_gone(&self, store: &ReplicaId) -> bool {
-        !self.io.peers.stores.is_empty()
-            && !self.io.peers.has_store(store)
-            && !self.io.peers.carriers.may_carry(store)
+        self.io.peers.all_know(replicas, dots, sums)
     }
 
     /// Handles a peer's message that other nodes have held some of this node's partitions for a
@@ -414,255 +389,11 @@ impl LocalNode {
             .displaced_of(peer, &self.io, &self.holdings, &self.policies)
     }
 
-    /// Merges a change into this node's copy of a key. The state that it supersedes is kept in the
-    /// history, and watchers learn of it.
-    ///
-    /// `written` is the dot of the change if this store drew it. The error is the failure of the
-    /// store, or `None` if a record is damaged.
-    pub(crate) fn merge(
-        &mut self,
-        key: &Key,
-        delta: &Object,
-        written: Option<u64>,
-    ) -> Result<Applied, Option<StoreFailure>> {
-        let before = self.stored_entries(key);
-        let rescued = written
-            .is_none()
-            .then(|| self.rescue(key, delta).or_else(|| self.repair(key, delta)))
-            .flatten();
-        let completed = rescued.map(|mut writes| {
-            self.forward_object(key, &writes);
-            writes.join(delta);
-            writes
-        });
-        let applied = self.merge_object(key, completed.as_ref().unwrap_or(delta), written)?;
-        self.note_stored_entries(key, before, written);
-        Ok(applied)
-    }
-
-    /// Returns the own writes that a [forged](crate::forgery) delta deletes, under new dots.
-    fn rescue(&mut self, key: &Key, delta: &Object) -> Option<Object> {
-        let free = Some(self.storage.free_dot()).filter(|it| is_suspect(delta, *it))?;
-        (self.policies.may_be_forged(key) && !self.policies.is_erased(key)).then_some(())?;
-        let entry = self.storage.entry(&key.position(), &self.io)?;
-        let writes = rescued(key, [&entry.object, delta], free)?;
-        self.doubt_key(key.clone());
-        Some(writes)
-    }
-
     /// Queues writes for the other replicas.
     pub(crate) fn forward_object(&mut self, key: &Key, writes: &Object) {
         for part in writes.split(self.io.config.value_bytes_max) {
             let (key, object) = (key.clone(), part.encode());
             self.forward(Item { key, object });
-        }
-    }
-
-    /// Keeps the state of a key in the history, and warns that it may have lost a write.
-    pub(crate) fn doubt_key(&mut self, key: Key) {
-        let is_kept = self.keep_whole(&key);
-        self.io.output(Output::DoubtfulKey { key, is_kept });
-    }
-
-    /// Returns the ids in a bundle among the objects.
-    pub(crate) fn stored_entries(&mut self, key: &Key) -> Vec<EntryId> {
-        let entry = is_bundle(key).then(|| self.storage.entry(&key.position(), &self.io));
-        entry
-            .flatten()
-            .map_or_else(Vec::new, |it| bundled_ids(key, &it.object))
-    }
-
-    /// Tells watchers of the entries that such a bundle has gained or lost.
-    pub(crate) fn note_stored_entries(
-        &mut self,
-        key: &Key,
-        before: Vec<EntryId>,
-        written: Option<u64>,
-    ) {
-        let after = self.stored_entries(key);
-        if before != after {
-            self.io
-                .add_task(Task::Entries(key.clone(), [before, after], written));
-        }
-    }
-
-    /// The same for two states of any copy.
-    pub(crate) fn note_entries(&mut self, key: &Key, states: [&Object; 2]) {
-        if is_bundle(key) {
-            let ids = states.map(|it| bundled_ids(key, it));
-            self.io.add_task(Task::Entries(key.clone(), ids, None));
-        }
-    }
-
-    /// Merges like [`Self::merge`], but reports no entries of a bundle.
-    pub(crate) fn merge_object(
-        &mut self,
-        key: &Key,
-        delta: &Object,
-        written: Option<u64>,
-    ) -> Result<Applied, Option<StoreFailure>> {
-        self.keep_before(key, delta, written);
-        if written.is_none() && has_file(delta) {
-            self.note_file_arrival(key, delta);
-        }
-        let was_expired = written.is_none() && delta.has_value() && self.is_expired(key);
-        let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
-        let is_claim = written.is_none() && policies.may_claim(&io.me, key);
-        let claim = is_claim
-            .then(|| Some(decided_value(&storage.entry(&key.position(), io)?.object)?.to_vec()));
-        let applied = storage.merge(key, delta, written, io);
-        let applied = applied.map_err(|error| io.store_broke(error))?;
-        if applied.changed() {
-            self.watch.report(key, applied.after, io, storage, policies);
-            io.add_task(Task::Merged(key.clone(), applied));
-            self.has_new_bundles |= is_bundle(key);
-            // The crash has also undone the entry in the outbox, so other replicas may lack the put.
-            if written.is_none() && storage.covers_lost_put(delta.version()) {
-                self.forward_object(key, delta);
-            }
-            if let Some(before) = claim {
-                self.check_claim(key, before);
-            }
-            if was_expired && !self.is_expired(key) && self.may_expire(key) {
-                self.io.add_task(Task::Expire(key.clone()));
-            }
-        }
-        Ok(applied)
-    }
-
-    fn is_expired(&self, key: &Key) -> bool {
-        let entry = self.storage.cached(&key.position());
-        entry.is_some_and(|it| self.io.is_expired(&it.object))
-    }
-
-    /// Whether this node may mark an expiry by itself. A single clock may be days ahead.
-    pub(crate) fn may_expire(&self, key: &Key) -> bool {
-        let (io, replicas) = (&self.io, self.holdings.replicas(&key.position()));
-        replicas.contains(&io.me)
-            && (replicas.len() == 1 || io.has_compared_clocks())
-            && io.takes_writes
-            && io.peers.common.speaks(crate::terms::Terms::V6)
-            && !(is_own(key.namespace())
-                || is_bundle(key)
-                || self.policies.has_claims(key.namespace()))
-    }
-
-    /// Passes the state before a merge to the history, and handles a renewal that an expiry has missed.
-    fn keep_before(&mut self, key: &Key, delta: &Object, written: Option<u64>) {
-        let is_unreplicated_file = self.has_unreplicated_file(key);
-        let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
-        let (position, namespace) = (key.position(), key.namespace());
-        // An entry leaves its bundle before it is deleted, and has a history of its own.
-        if is_own(namespace) || policies.is_erased(key) || is_bundle(key) {
-            return;
-        }
-        let is_replica = self.holdings.is_replica(position.partition());
-        let is_pending = self.renewals.is_late(&position, io);
-        // A linked mesh acknowledges no renewal.
-        let is_linked =
-            is_replica && delta.is_deleted() && policies.keeps_all_tombstones(namespace);
-        let is_hit = |it: &CachedObject| {
-            let is_renewed = is_pending || deadline_of_parts(&it.object, io).is_some();
-            is_renewed && !io.is_expired(&it.object) && may_miss_renewal(&it.object, delta)
-        };
-        let (writer, day_ms) = (storage.no_dot().replica, io.day_ms());
-        let parts = (written.is_none() && delta.as_expiry().is_some())
-            .then(|| {
-                missed_parts(
-                    &storage.entry(&position, io)?.object,
-                    delta,
-                    Some(writer),
-                    day_ms,
-                )
-            })
-            .flatten();
-        let is_late = parts.as_ref().is_some_and(|it| it.is_lost)
-            || written.is_none()
-                && (is_pending || is_linked)
-                && storage.entry(&position, io).is_some_and(is_hit);
-        // A copied leaf and a forger name dots in their versions that they have never seen.
-        let is_covered = |it: &CachedObject| {
-            !it.object.version().is_disjoint(delta.version())
-                && (policies.has_leaves(namespace) || policies.may_be_forged(key))
-                && covers(&it.object, delta)
-        };
-        let is_doubtful =
-            is_late || written.is_none() && storage.entry(&position, io).is_some_and(is_covered);
-        let cause = match is_doubtful {
-            true => Supersession::Doubtful,
-            false => Supersession::Ordinary,
-        };
-        // No replica may ever see the undelivered values that a peer deletes.
-        let is_last_copy =
-            || written.is_none() && self.delivery.holds(&position) && policies.may_be_forged(key);
-        let is_kept = (is_replica || is_late || is_unreplicated_file || is_last_copy())
-            && !policies.history(namespace).is_zero()
-            && self.history.keep_superseded(key, delta, cause, io, storage);
-        // Without a mark, a removal is an expiry only after the wait, or if an earlier release made it.
-        let may_be_expiry = is_late
-            && (self.renewals.is_overdue(&position, io)
-                || !io.peers.common.speaks(crate::terms::Terms::V6)
-                || policies.keeps_all_tombstones(namespace)
-                || parts.is_some());
-        let is_reported =
-            may_be_expiry && (self.renewals.end(&position, io) || is_linked && is_kept);
-        let loss = || Output::LateRenewal {
-            key: key.clone(),
-            is_kept,
-        };
-        if let Some(parts) = parts
-            && io.takes_writes
-            && policies.rights.allow(&io.me, Right::Write, key)
-        {
-            io.add_task(Task::Renew(key.clone(), parts.into(), loss().into()));
-        } else if is_reported {
-            self.late_renewals.report(loss(), io);
-        }
-    }
-
-    /// Whether a mirror has a version of a file that may never reach the replicas, because they do
-    /// not answer.
-    fn has_unreplicated_file(&mut self, key: &Key) -> bool {
-        let position = key.position();
-        !self.holdings.is_replica(position.partition())
-            && self.is_unanswered(&position)
-            && (self.storage.entry(&position, &self.io)).is_some_and(|it| has_file(&it.object))
-    }
-
-    /// Lets the history of a replica examine a version of a file that a peer has sent.
-    fn note_file_arrival(&mut self, key: &Key, delta: &Object) {
-        let (io, position) = (&mut self.io, key.position());
-        if self.holdings.is_replica(position.partition())
-            && let Some(entry) = self.storage.entry(&position, io)
-        {
-            self.history.note_arrival(key, delta, &entry.object, io);
-        }
-    }
-
-    /// Keeps the present state of a key in the history. Returns whether the history has taken it.
-    pub(crate) fn keep_whole(&mut self, key: &Key) -> bool {
-        let (io, storage, policies) = (&mut self.io, &mut self.storage, &self.policies);
-        policies.keeps_history(key)
-            && self
-                .history
-                .keep_superseded(key, &Object::new(), Supersession::Repair, io, storage)
-    }
-
-    /// Checks a claim after a peer's change. `before` is its earlier decided value.
-    fn check_claim(&mut self, key: &Key, before: Option<Vec<u8>>) {
-        let position = key.position();
-        let Some(entry) = self.storage.entry(&position, &self.io) else {
-            return;
-        };
-        let is_sound = match decided_count(&entry.object) {
-            None => false,
-            Some(0) => before.is_none(),
-            Some(1) => true,
-            // If each replica merged the duplicates, their writes would be duplicates again.
-            Some(_) => self.holdings.replicas(&position).first() != Some(&self.io.me),
-        };
-        if !is_sound {
-            self.io.add_task(Task::RestoreClaim(key.clone(), before));
         }
     }
 

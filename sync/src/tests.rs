@@ -11,6 +11,7 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::{Item, Message};
 use crate::store::memory::MemoryStore;
 use crate::{Batch, Change, Config, Identity, Key, Origin, Output, ReadStore, Record};
@@ -128,8 +129,13 @@ impl TestNode {
     /// Merges a change, and returns the resulting object.
     pub(crate) fn merge(&mut self, name: &str, by: (u8, u64), op: &Op) -> Object {
         let change = delta(&self.object(name), by, op);
-        let written = (id(by.0) == self.node.io.me).then_some(by.1);
-        self.node.merge(&key(name), &change, written).unwrap();
+        let origin = match id(by.0) == self.node.io.me {
+            true => DeltaOrigin::Write { last_dot: by.1 },
+            false => DeltaOrigin::Push(id(by.0)),
+        };
+        self.node
+            .merge(Arrival::new(&key(name), &change, origin))
+            .unwrap();
         self.object(name)
     }
 

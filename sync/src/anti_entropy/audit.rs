@@ -1,25 +1,23 @@
 //! The audit: replicas compare the contents of equal versions, which a sync takes for equal.
 //!
 //! They differ only if dots were used twice, as after a rollback that no witness has seen. A node
-//! audits one partition a minute, or all of them on request. It also checks each arriving delta.
+//! audits one partition a minute, or all of them on request. The
+//! [merge](crate::merge::verdict) checks each arriving delta.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_crdt::Object;
-use meshwork_crdt::internals::{repair, repair_before_join};
+use meshwork_crdt::internals::repair;
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::{NodeId, Time};
 
-use crate::bundle::is_bundle;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::Item;
 use crate::message::audit::{AuditStep, Fingerprint};
-use crate::output::Output;
 use crate::terms::Terms;
-use crate::{EntryId, is_own};
 
 /// The state of the latest requested audit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +49,6 @@ const EVERY: Duration = Duration::from_mins(1);
 const ASKED_MAX: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(1);
-const NAMED_MAX: usize = 100;
 
 impl Audit {
     pub(crate) fn progress(&self, node: &LocalNode) -> AuditProgress {
@@ -205,45 +202,12 @@ impl Audit {
                 node.io.check_room(2 * object.len()).ok()?;
                 node.report_difference(&key, from);
                 let delta = repair([&own, &theirs]);
-                node.merge(&key, &delta, None).ok()?;
+                node.merge(Arrival::new(&key, &delta, DeltaOrigin::Correction))
+                    .ok()?;
                 node.forward_object(&key, &delta);
             }
         }
         Some(())
-    }
-}
-
-impl LocalNode {
-    /// Counts a key with reused dots. Returns whether `doctor` names it from now on.
-    pub(crate) fn note_differing(&mut self, key: &Key) -> bool {
-        self.io.counts.divergent_keys += 1;
-        self.differing.len() < NAMED_MAX
-            && !self.policies.is_erased(key)
-            && self.differing.insert(key.clone())
-    }
-
-    /// Keeps the state of a key in the history before its repair, and reports the key.
-    pub(crate) fn report_difference(&mut self, key: &Key, peer: NodeId) {
-        self.note_differing(key);
-        let (is_kept, key) = (self.keep_whole(key), key.clone());
-        self.io.output(Output::Differed { key, peer, is_kept });
-    }
-
-    /// Returns the values for which a delta and this replica have used the same dots, under new ones.
-    pub(crate) fn repair(&mut self, key: &Key, delta: &Object) -> Option<Object> {
-        let (position, namespace) = (key.position(), key.namespace());
-        let object = &self.storage.entry(&position, &self.io)?.object;
-        (!object.version().is_disjoint(delta.version())).then_some(())?;
-        // Nodes derive the dots of such keys, and rely on the join to choose one value.
-        let is_derived = is_own(namespace)
-            || is_bundle(key)
-            || EntryId::of_key(key).is_some()
-            || self.policies.has_claims(namespace);
-        let is_replica = self.holdings.is_replica(position.partition());
-        (is_replica && !is_derived && !self.policies.is_erased(key)).then_some(())?;
-        let writes = repair_before_join(object, delta)?;
-        self.report_difference(key, self.io.me);
-        Some(writes)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Writes that a replica had deleted before their arrival, perhaps by a [forgery](crate::forgery).
 
 use meshwork_crdt::internals::live_dots;
+use meshwork_crdt::internals::replica_ids::is_alias;
 use meshwork_dht::Position;
 
 use crate::cache::Cache;
-use crate::forgery::is_alias;
 use crate::key::Key;
 use crate::local_node::LocalNode;
 

@@ -22,14 +22,14 @@ use meshwork_membership::Time;
 use crate::cache::Cache;
 use crate::cache::copies::CopyRecord;
 use crate::cache::validation::ASKED_MAX;
-use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
+use crate::merge::FailedMerge;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::Item;
 use crate::policy::tokens::Right;
-use crate::request::StoreFailure;
 use crate::storage::names;
 
 /// The progress of the search for last copies.
@@ -118,7 +118,7 @@ impl Cache {
         &mut self,
         record: &CopyRecord,
         node: &mut LocalNode,
-    ) -> Result<(), Option<StoreFailure>> {
+    ) -> Result<(), FailedMerge> {
         let (key, position, copy) = (&record.key, record.key.position(), record.object());
         node.io.add_task(Task::Recount(key.clone()));
         let is_absent = matches!(node.storage.load(&position, &node.io), Ok(None));
@@ -130,11 +130,12 @@ impl Cache {
                 // The tombstone waits here for an older copy of its key.
                 return Ok(());
             }
-            if let Judged::New(left) | Judged::Gone(left) = without_forgotten(key, None, copy, node)
-                && node.merge(key, &left, None)?.changed()
+            if let Some(accepted) = node.judge(Arrival::new(key, &copy, DeltaOrigin::Adoption))
+                && node.merge_accepted(&accepted)?.changed()
                 && may_send(key, node)
             {
-                let (key, object) = (key.clone(), left.encode());
+                let key = key.clone();
+                let object = accepted.delta.encode();
                 node.forward(Item { key, object });
             }
         }

@@ -10,15 +10,16 @@ use meshwork_crdt::{CausalContext, Object};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 
-use crate::bundle::{bundle_depth, bundled_ids, is_bundle};
+use crate::bundle::{bundle_depth, is_bundle};
 use crate::cache::Cache;
 use crate::cache::copies::mirrored::mark;
 use crate::cache::copies::{CopyRecord, FETCHES_MAX, KEPT, Resting, Stays};
-use crate::gc::old_copies::{deletion_of, without_deleted};
 use crate::io::tasks::{Applied, Fetch, FetchPurpose, Task};
 use crate::key::Key;
 use crate::local_node::LocalNode;
-use crate::request::StoreFailure;
+use crate::merge::FailedMerge;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
+use crate::merge::collected::{deletion_of, without_deleted};
 use crate::storage::expiries;
 use crate::storage::names;
 use crate::storage::objects::WHOLE_BYTES_MAX;
@@ -71,7 +72,7 @@ impl Cache {
         &mut self,
         position: &Position,
         node: &mut LocalNode,
-    ) -> Result<(), Option<StoreFailure>> {
+    ) -> Result<(), FailedMerge> {
         let record = self.read_or_drop(position, node);
         if let Some(record) = &record
             && node.holdings.is_whole(position.partition())
@@ -85,9 +86,12 @@ impl Cache {
         };
         let object = record.object();
         if !object.is_empty() {
-            let (key, written) = (&record.key, record.written);
-            node.merge_object(key, &object, written)?;
-            node.note_stored_entries(key, bundled_ids(key, &object), None);
+            let last_dot = record.written;
+            node.merge(Arrival::new(
+                &record.key,
+                &object,
+                DeltaOrigin::Wakeup { last_dot },
+            ))?;
         }
         self.know_whole(position, node);
         Ok(())
@@ -103,6 +107,13 @@ impl Cache {
     /// Merges a replica's state of a key that is placed elsewhere into this node's copy. The copy
     /// serves reads while no replica is reachable.
     pub(crate) fn keep_found(&mut self, key: &Key, found: &Object, node: &mut LocalNode) {
+        self.merge_into_copy(Arrival::new(key, found, DeltaOrigin::Answer), node);
+    }
+
+    pub(super) fn merge_into_copy(&mut self, arrival: Arrival<'_>, node: &mut LocalNode) {
+        let Arrival {
+            key, delta: found, ..
+        } = arrival;
         // Each page of a log looks for narrow bundles, which rarely exist.
         let is_probe = found.is_empty() && bundle_depth(key.name()) > Some(0);
         if is_probe || found.has_value() && node.policies.is_erased(key) {
@@ -116,7 +127,7 @@ impl Cache {
         }
         let loaded = node.storage.load(&position, &node.io);
         if !matches!(loaded, Ok(None)) {
-            if node.merge(key, found, None).is_ok() {
+            if node.merge(arrival).is_ok() {
                 self.know_whole(&position, node);
             }
             return;
@@ -342,7 +353,8 @@ impl Cache {
         }
         if let Some(copy) = self.copies.read(node.io.store(), &position) {
             let object = copy.object();
-            if let Some(left) = without_deleted(&object, &deletion_of(key, &object, deleted, node))
+            if let Some(left) =
+                without_deleted(&object, &deletion_of(key, &object, deleted, &node.policies))
             {
                 self.change_resting(key, copy.written, &left, None, node);
             }
@@ -353,8 +365,8 @@ impl Cache {
             .entry(&position, &node.io)
             .map(|entry| entry.object.clone());
         if let Some(copy) = copy.filter(|copy| without_deleted(copy, deleted).is_some()) {
-            let deletion = Object::deleted(deletion_of(key, &copy, deleted, node));
-            drop(node.merge(key, &deletion, None));
+            let deletion = Object::deleted(deletion_of(key, &copy, deleted, &node.policies));
+            drop(node.merge(Arrival::new(key, &deletion, DeltaOrigin::Correction)));
         }
     }
 

@@ -17,6 +17,7 @@ use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::output::Output;
 use crate::reconcile::ShortId;
 
@@ -258,7 +259,7 @@ impl Cache {
             self.rest(key.clone(), None, delta, None, node);
             return true;
         }
-        self.keep_found(key, delta, node);
+        self.merge_into_copy(Arrival::new(key, delta, DeltaOrigin::Pull), node);
         let Some(digest) = self.copy_digest(key, node).filter(|it| Some(*it) != before) else {
             return false;
         };
@@ -304,7 +305,7 @@ impl Cache {
         self.mirrors.roots.forget(position.partition());
         match &left {
             Some(left) if was_resting => self.rest(key.clone(), None, left, None, node),
-            Some(left) => drop(node.merge(key, left, None)),
+            Some(left) => drop(node.merge(Arrival::new(key, left, DeltaOrigin::Correction))),
             None => self.carried.end(key, &mut node.io),
         }
         if copy.has_value() {

@@ -5,9 +5,8 @@ use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
-use crate::forgery::deleted_by;
-use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::local_node::{LocalNode, MERGED_FACTOR};
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::{Item, Message, Refusal, TAKEN};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
@@ -119,24 +118,17 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
     let position = item.key.position();
     check_growth(&position, item, &delta, node)?;
     let is_ahead = node.io.is_ahead(&delta);
-    let (delta, is_deleted) = match without_forgotten(&item.key, Some(from), delta, node) {
-        Judged::New(delta) => (delta, false),
-        Judged::Gone(left) => (left, true),
+    let Some(accepted) = node.judge(Arrival::new(&item.key, &delta, DeltaOrigin::Push(from)))
+    else {
         // The record of the deletion may not be durable yet.
-        Judged::Known => return Ok(TakenItem::known_since(node.io.journal.latest())),
+        return Ok(TakenItem::known_since(node.io.journal.latest()));
     };
     // Planted bug: the item waits until all clocks have reached its timestamp.
     if is_ahead && planted(Bug::AheadRefused) {
         return Err(Refusal::ClockAhead);
     }
-    let is_covered = node.storage.cached(&position).is_some_and(|it| {
-        let known = [it.object.version(), it.object.removed()];
-        known.iter().any(|it| !it.is_disjoint(delta.version()))
-            && node.policies.may_be_forged(&item.key)
-            && !deleted_by(&delta, &it.object).is_empty()
-    });
     let applied = node
-        .merge(&item.key, &delta, None)
+        .merge_accepted(&accepted)
         .ok()
         .ok_or(Refusal::Storage)?;
     // Planted bug: the sketches contain the writes of this node, but lack those that peers
@@ -156,8 +148,8 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
     Ok(TakenItem {
         batch: applied.batch,
         is_ahead: is_ahead && applied.changed(),
-        is_deleted,
-        is_covered,
+        is_deleted: accepted.had_collected_writes,
+        is_covered: accepted.is_covered,
     })
 }
 

@@ -16,11 +16,12 @@ use crate::coordinator::reads::pending::{Asked, PendingRead, ReadPurpose};
 use crate::coordinator::waiting::Postponed;
 use crate::coordinator::{Coordinator, room};
 use crate::entry_id::changes_entry;
-use crate::forgery::{claims, unclaimed};
-use crate::gc::old_copies::{Judged, without_forgotten};
+use crate::forgery::{names_dot, unforged_dot};
 use crate::history::renewals::deadline_of_parts;
 use crate::key::Key;
 use crate::local_node::{CopyQuality, LocalNode};
+use crate::merge::FailedMerge;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::Item;
 use crate::message::policy::is_own;
 use crate::output::Output;
@@ -30,14 +31,9 @@ use crate::policy::tokens::Right;
 use crate::quota::verdict::Author;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
-use crate::request::{KeyChange, Level, RequestId, StoreFailure, WriteError};
+use crate::request::{KeyChange, Level, RequestId, WriteError};
 use crate::storage::objects::CachedObject;
 use crate::store::ReadStore;
-
-/// The error for a change that could not be merged: a failure of the store, or a damaged record.
-fn not_merged(failure: Option<StoreFailure>) -> WriteError {
-    failure.map_or(WriteError::Damaged, WriteError::Store)
-}
 
 /// Whether a change has no effect because its subject does not exist in this copy.
 fn finds_nothing(done: &Result<(), ApplyOp>, draft: &Draft<'_>) -> bool {
@@ -189,7 +185,7 @@ impl Coordinator {
         }
         drop(cache.wake_copy(&write.key.position(), node));
         if !found.version().is_empty() {
-            drop(node.merge(&write.key, found, None));
+            drop(node.merge(Arrival::new(&write.key, found, DeltaOrigin::Fetch)));
         }
         if asked == Asked::Whole {
             cache.know_whole(&write.key.position(), node);
@@ -253,7 +249,7 @@ impl Coordinator {
     ) -> Result<(Dot, Option<u64>), WriteError> {
         let position = key.position();
         let is_here = work.looks() && cache.is_here(&position, node);
-        cache.wake_copy(&position, node).map_err(not_merged)?;
+        cache.wake_copy(&position, node)?;
         if let Work::Merge(delta) = work {
             // This node's clock advances with the timestamps of the object, as it does with those
             // of peers.
@@ -306,8 +302,8 @@ impl Coordinator {
         node.witnesses
             .note_write(position, [&object, &delta], dot, &mut node.io);
         drop(object);
-        node.merge(key, &delta, Some(dot.counter))
-            .map_err(not_merged)?;
+        let last_dot = dot.counter;
+        node.merge(Arrival::new(key, &delta, DeltaOrigin::Write { last_dot }))?;
         node.storage.note_own(
             position.partition(),
             dot.counter,
@@ -332,8 +328,8 @@ fn first_stamp(
     node: &mut LocalNode,
 ) -> Stamp {
     let mut dot = node.storage.free_dot();
-    if claims(object, dot) && node.policies.may_be_forged(key) {
-        dot = unclaimed(key, object, dot);
+    if names_dot(object, dot) && node.policies.may_be_forged(key) {
+        dot = unforged_dot(key, object, dot);
         // A partial copy may lack writes of the alias, which a claim would delete.
         let last = object.version().max_of(dot.replica);
         written = (written.is_some() && last > 0 && here == CopyQuality::Current).then_some(last);
@@ -430,10 +426,10 @@ fn take_in(
 ) -> Result<(Dot, Option<u64>), WriteError> {
     let position = key.position();
     let nothing_drawn = node.storage.no_dot();
-    let delta = match without_forgotten(key, None, delta.clone(), node) {
-        Judged::New(delta) | Judged::Gone(delta) => delta,
-        Judged::Known => return Ok((nothing_drawn, None)),
+    let Some(accepted) = node.judge(Arrival::new(key, delta, DeltaOrigin::Submission)) else {
+        return Ok((nothing_drawn, None));
     };
+    let delta = &*accepted.delta;
     let (object, _) = cache
         .shown(&position, node)
         .map_err(|error| write_error(error, node))?;
@@ -441,11 +437,11 @@ fn take_in(
         .storage
         .cached(&position)
         .map(CachedObject::encoded_bytes);
-    check_fits(key, &object, stored, &delta, node)?;
-    judge(author, key, [&object, &delta], &mut node.io)?;
+    check_fits(key, &object, stored, delta, node)?;
+    judge(author, key, [&object, delta], &mut node.io)?;
     drop(object);
-    node.merge(key, &delta, None).map_err(not_merged)?;
-    Ok((nothing_drawn, hand_on(key, &delta, node, cache)))
+    node.merge_accepted(&accepted)?;
+    Ok((nothing_drawn, hand_on(key, delta, node, cache)))
 }
 
 /// Checks the limits for a merge. `stored` is the size of the object on disk, if it is known.
@@ -499,7 +495,7 @@ fn check_size(object: &Object, delta: &Object, node: &LocalNode) -> Result<(), W
 }
 
 fn write_error(error: ReadStore, node: &mut LocalNode) -> WriteError {
-    not_merged(node.io.store_broke(error))
+    FailedMerge::from(node.io.store_broke(error)).into()
 }
 
 /// The deadline of a key that is written now, in milliseconds since 1970. `None` if the key
@@ -636,7 +632,13 @@ mod tests {
             };
             let before = here.object("notes/a");
             let delta = before.apply(&stamp, op, &Merges::default()).unwrap();
-            here.node.merge(&key("notes/a"), &delta, None).unwrap();
+            here.node
+                .merge(Arrival::new(
+                    &key("notes/a"),
+                    &delta,
+                    DeltaOrigin::Push(id(2)),
+                ))
+                .unwrap();
         }
         here.outputs();
         let spaces = [Space::Objects, Space::Outbox];

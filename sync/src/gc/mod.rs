@@ -6,7 +6,7 @@
 //! 3. Once every replica knows of the deletion by itself, the [tombstone](tombstones) is collected
 //!    everywhere.
 //! 4. A copy that is older than the deletion is recognized by the record of seen writes, and
-//!    [dropped](old_copies).
+//!    [dropped](crate::merge::collected).
 //! 5. Some minutes after its deadline, an [expired](expiry) key is deleted by its first replica
 //!    like by any client.
 //! 6. [Leaves](leaves) take no part in syncs, and report instead which of their writes are settled.
@@ -16,6 +16,5 @@
 
 pub(crate) mod expiry;
 pub(crate) mod leaves;
-pub(crate) mod old_copies;
 pub(crate) mod seen;
 pub(crate) mod tombstones;

@@ -25,12 +25,12 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshwork_crdt::internals::replica_ids::is_alias;
 use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_dht::{Partition, Partitions, Position};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Time};
 
-use crate::forgery::is_alias;
 use crate::gc::leaves::SettledWrites;
 use crate::gc::seen::{SeenByPeer, pages_of};
 use crate::io::tasks::Task;
@@ -604,7 +604,8 @@ fn may_forget(
             && node.policies.had_limited_writers(key)
     };
     let was_member = |store| seen.max_of(store) > 0 || !may_be_forged(store);
-    let has_ended =
-        |store| node.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store);
+    let has_ended = |store| {
+        node.io.peers.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store)
+    };
     node.all_know(partition, dots, sums) && left.all(has_ended)
 }

@@ -4,6 +4,7 @@ use meshwork_crdt::{Object, Op};
 
 use super::tests::{ask, at_second};
 use crate::file_seal::sealed_file;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::history::HistoryOf;
 use crate::store::Space;
 use crate::tests::{TestNode, delta, key};
@@ -149,11 +150,21 @@ fn versions_that_arrive_after_their_successor_join_the_history_once_and_in_order
     }));
     author.join(&delta(&author, (3, 1), &file(4, 30_000)));
 
-    here.node.merge(&key("a/x"), &deltas[0], None).unwrap();
-    here.node.merge(&key("a/x"), &author, None).unwrap();
+    here.node
+        .merge(Arrival::new(
+            &key("a/x"),
+            &deltas[0],
+            DeltaOrigin::Submission,
+        ))
+        .unwrap();
+    here.node
+        .merge(Arrival::new(&key("a/x"), &author, DeltaOrigin::Submission))
+        .unwrap();
     for _ in 0..2 {
         for late in &deltas {
-            here.node.merge(&key("a/x"), late, None).unwrap();
+            here.node
+                .merge(Arrival::new(&key("a/x"), late, DeltaOrigin::Submission))
+                .unwrap();
         }
         collect(&mut here);
         assert_eq!(kept(&mut here), [3, 2, 1, 0]);

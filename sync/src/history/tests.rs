@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use meshwork_crdt::{Object, Op};
 
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::history::{HistoryOf, PastVersion};
 use crate::store::Space;
 use crate::tests::{TestNode, WALL_MS, delta, key};
@@ -98,7 +99,7 @@ fn an_outline_that_has_lost_values_is_not_restored_in_part() {
     let removal = delta(&states[5], (2, 12), &Op::Remove(2_u64.to_be_bytes().into()));
     let node = &mut here.node;
     node.storage
-        .merge(&key("a/x"), &removal, None, &mut node.io)
+        .join(&key("a/x"), &removal, None, &mut node.io)
         .unwrap();
     assert_eq!(restorable(&mut here), states[..2]);
 }
@@ -170,7 +171,13 @@ fn a_renewed_value_can_be_restored_after_an_expiry_that_missed_the_renewal() {
             let mut expiring = delta(&Object::new(), (2, 1), &old);
             let (at_ms, covers) = (WALL_MS + 30_000, expiring.version().clone());
             expiring.join(&delta(&expiring, (2, 2), &Op::Expire { at_ms, covers }));
-            here.node.merge(&key("a/x"), &expiring, None).unwrap();
+            here.node
+                .merge(Arrival::new(
+                    &key("a/x"),
+                    &expiring,
+                    DeltaOrigin::Submission,
+                ))
+                .unwrap();
             here.merge("a/x", (2, 3), &new);
             let renewed = expire(&mut here, 4, 100_000);
             here.outputs();
@@ -179,7 +186,11 @@ fn a_renewed_value_can_be_restored_after_an_expiry_that_missed_the_renewal() {
             }
             at_second(&mut here, seconds);
             here.node
-                .merge(&key("a/x"), &delta(&expiring, (3, 1), &Op::Delete), None)
+                .merge(Arrival::new(
+                    &key("a/x"),
+                    &delta(&expiring, (3, 1), &Op::Delete),
+                    DeltaOrigin::Submission,
+                ))
                 .unwrap();
             assert_eq!(restorable(&mut here), [renewed], "{old:?} at {seconds}");
         }
@@ -196,7 +207,9 @@ fn a_deletion_is_kept_after_a_backlog_with_passed_deadlines() {
         offline.join(&delta(&offline, (2, 2 * n - 1), &Op::Add(1)));
         let (at_ms, covers) = (WALL_MS, offline.version().clone());
         offline.join(&delta(&offline, (2, 2 * n), &Op::Expire { at_ms, covers }));
-        here.node.merge(&key("a/x"), &offline, None).unwrap();
+        here.node
+            .merge(Arrival::new(&key("a/x"), &offline, DeltaOrigin::Submission))
+            .unwrap();
     }
     let last = here.object("a/x");
     here.merge("a/x", (3, 2), &Op::Delete);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_crdt::ReplicaId;
+use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_dht::Partitions;
 use meshwork_membership::{NodeId, Spared, Time};
 
@@ -13,6 +13,7 @@ use crate::link_flow::LinkFlow;
 use crate::message::{Message, Refusal};
 use crate::output::Refuser;
 use crate::terms::Terms;
+use crate::version_limits::CONTINUED_SUMS_FROM;
 
 /// The state of the connection to one peer.
 #[derive(Debug)]
@@ -134,6 +135,31 @@ impl Peers {
 
     pub(crate) fn has_store(&self, store: &ReplicaId) -> bool {
         self.stores.values().any(|it| it == store)
+    }
+
+    /// Whether no member has this store any more, or carries its writes.
+    pub(crate) fn is_gone(&self, store: &ReplicaId) -> bool {
+        !self.stores.is_empty() && !self.has_store(store) && !self.carriers.may_carry(store)
+    }
+
+    /// Whether each writer of a deleted sum is a replica, which knows of the deletion, or is gone.
+    /// Any other writer may still add to its sum. `dots` are the deleted writes.
+    pub(crate) fn all_know(
+        &self,
+        replicas: &[NodeId],
+        dots: &CausalContext,
+        sum_writers: &BTreeSet<ReplicaId>,
+    ) -> bool {
+        let is_replica = |writer: &ReplicaId| {
+            replicas
+                .iter()
+                .any(|it| self.stores.get(it) == Some(writer))
+        };
+        // A writer of transactions belongs to no store, and may continue its sum at any time.
+        let has_ended =
+            |writer: &ReplicaId| self.is_gone(writer) && dots.max_of(*writer) < CONTINUED_SUMS_FROM;
+
+        sum_writers.iter().all(|it| is_replica(it) || has_ended(it))
     }
 
     pub(crate) fn is_near(&self, peer: &NodeId) -> bool {

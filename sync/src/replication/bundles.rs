@@ -109,6 +109,7 @@ mod tests {
 
     use super::*;
     use crate::bundle::{BundledEntry, add_to_bundle};
+    use crate::merge::arrival::{Arrival, DeltaOrigin};
     use crate::store::Space;
     use crate::tests::{TestNode, key};
 
@@ -143,7 +144,9 @@ mod tests {
             let delta = draft.into_delta();
             object.join(&delta);
             assert_eq!(object.expires_ms(), expires_ms);
-            here.node.merge(&bundle, &delta, None).unwrap();
+            here.node
+                .merge(Arrival::new(&bundle, &delta, DeltaOrigin::Submission))
+                .unwrap();
             here.outputs();
         }
         let records = [Space::Objects, Space::Meta]

@@ -13,12 +13,14 @@ use meshwork_membership::{NodeId, Time};
 use crate::identity::Origin;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
 use crate::replication::Replication;
 use crate::rollback::timeline::{Milestone, Timeline};
 use crate::rollback::{Rollback, RollbackRecord};
 use crate::store::ReadStore;
+use crate::writer_verdict::WriterVerdict;
 
 /// The number of keys and partitions in a step of the walk, and the pauses between the steps.
 const AT_ONCE: usize = 512;
@@ -36,8 +38,8 @@ pub fn hear_archive(
     engine.paused.is_none().then_some(())?;
     let node = &mut engine.node;
     node.io.now = now;
-    if let Some(theirs) = node.witnesses.timeline.as_ref()?.foreign(testimony) {
-        engine.begin_fork(&theirs, None);
+    if let WriterVerdict::Forked(witnessed) = node.witnesses.timeline.as_ref()?.judge(testimony) {
+        engine.begin_fork(&witnessed, None);
         return None;
     }
     node.witnesses
@@ -123,15 +125,20 @@ impl Replication {
         if self.paused.is_some() || !witnesses.awaits(&from) {
             return Ok(());
         }
-        if let Some(theirs) = witnesses
-            .timeline
-            .as_ref()
-            .and_then(|it| it.foreign(position))
-        {
-            self.begin_fork(&theirs, Some(from));
-            return Ok(());
+
+        let Some(timeline) = &witnesses.timeline else {
+            return self.release(from);
+        };
+        match timeline.judge(position) {
+            WriterVerdict::Forked(witnessed) => {
+                self.begin_fork(&witnessed, Some(from));
+                Ok(())
+            }
+            // A member cannot wait for a peer that has witnessed it, which may never return.
+            WriterVerdict::Continues | WriterVerdict::Retries | WriterVerdict::Unknown(()) => {
+                self.release(from)
+            }
         }
-        self.release(from)
     }
 
     fn release(&mut self, peer: NodeId) -> Result<(), RejectMessage> {
@@ -289,7 +296,7 @@ impl Replication {
             rollback.report.moved_keys += 1;
             node.storage.remove(&position, &mut node.io)?;
             // The object was just removed, so this merge reads nothing that could fail.
-            drop(node.merge(&key, &moved, None));
+            drop(node.merge(Arrival::new(&key, &moved, DeltaOrigin::Correction)));
             node.delivery
                 .send_anew(position, moved.version(), &mut node.io, &node.holdings);
             self.carry_out();

@@ -11,6 +11,7 @@ use crate::io::Io;
 use crate::records::{self, meta};
 use crate::storage::dots::stored_writes;
 use crate::store::Space;
+use crate::writer_verdict::WriterVerdict;
 
 #[derive(Debug)]
 pub(crate) struct Timeline {
@@ -174,21 +175,36 @@ impl Timeline {
         bytes
     }
 
-    /// Returns a witnessed position if it belongs to this identity, but not to this timeline.
-    pub(crate) fn foreign(&self, testimony: &[u8]) -> Option<Milestone> {
+    /// Judges this store by the position that a peer has witnessed. A fork comes with this position.
+    pub(crate) fn judge(&self, testimony: &[u8]) -> WriterVerdict<Milestone> {
+        let Some(witnessed) = self.authentic(testimony) else {
+            return WriterVerdict::Unknown(());
+        };
+        let Some(witnessed_run) = witnessed.runs.last() else {
+            return WriterVerdict::Unknown(());
+        };
+
+        // A run ends where the next one begins. An unknown run must have ended before the oldest
+        // known one began.
+        let runs = &self.state.position.runs;
+        let known_at = runs.iter().position(|it| it.id == witnessed_run.id);
+        let next_run = runs.get(known_at.map_or(0, |at| at + 1));
+        let last_tick = next_run.map_or(self.tick(), |it| it.tick);
+
+        if witnessed.tick > last_tick {
+            WriterVerdict::Forked(witnessed)
+        } else {
+            WriterVerdict::Continues
+        }
+    }
+
+    /// Decodes a position if a store with this identity has published it.
+    fn authentic(&self, testimony: &[u8]) -> Option<Milestone> {
         let (bytes, tag) = testimony.split_last_chunk::<TAG_BYTES>()?;
-        (hashed(&(self.state.secret, bytes)) == *tag).then_some(())?;
-        let (theirs, runs) = (
-            records::decode::<Milestone>(bytes).ok()?,
-            &self.state.position.runs,
-        );
-        let run = theirs.runs.last()?.id;
-        // An unknown run must have ended before the oldest known one began.
-        let next = runs
-            .iter()
-            .position(|it| it.id == run)
-            .map_or(0, |at| at + 1);
-        (theirs.tick > runs.get(next).map_or(self.tick(), |it| it.tick)).then_some(theirs)
+        if hashed(&(self.state.secret, bytes)) != *tag {
+            return None;
+        }
+        records::decode(bytes).ok()
     }
 
     /// Finds the fork, and continues behind both histories.

@@ -1,6 +1,6 @@
 //! The data of this node: objects, and the records derived from them.
 //!
-//! 1. [`Storage::merge`] joins a change with the object under its key. The object is read from the
+//! 1. [`Storage::join`] joins a change with the object under its key. The object is read from the
 //!    store if it is not in the [cache](objects).
 //! 2. The new state, the [name](names) of the key, its [deadline](expiries) and its tombstone
 //!    record go into one batch. After a crash, all of them are there, or none.
@@ -186,28 +186,27 @@ impl Storage {
         self.load(position, io).ok().flatten()
     }
 
-    /// Merges a change into an object.
+    /// Joins a delta with an object, and keeps the index in step. Only the [merge](crate::merge)
+    /// calls it.
     ///
-    /// `written` is the dot of the change if this store drew it.
-    pub(crate) fn merge(
+    /// `own_dot` is the counter of the delta's last dot if this store drew it.
+    pub(crate) fn join(
         &mut self,
         key: &Key,
         delta: &Object,
-        written: Option<u64>,
+        own_dot: Option<u64>,
         io: &mut Io,
     ) -> Result<Applied, ReadStore> {
         let position = key.position();
-        let weight = self.weight_before(key, &position, io);
         let (store, journal) = io.disk();
-        let applied = self.objects.merge(store, journal, key, delta, written)?;
-        if let Some(before) = weight {
-            self.note_weight(&position, delta, before, io);
-        }
+        let applied = self.objects.merge(store, journal, key, delta, own_dot)?;
+
         if applied.damaged {
             // The sketch of the partition is built anew.
             let record = records::object_key(&position, 0);
             io.add_task(Task::Damaged(record));
         }
+
         if applied.changed() && !(applied.damaged && self.index.is_built()) {
             let before = applied.before.as_ref();
             self.index.replace(&position, before, Some(&applied.after));

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use meshwork_crdt::internals::replica_ids;
 use meshwork_crdt::{CausalContext, Limits, ReplicaId};
 use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::NodeId;
@@ -388,10 +389,7 @@ impl Storage {
 /// deletion. With leaves, this would add thousands of ids to a key.
 pub(crate) fn with_removals(mut writes: CausalContext) -> CausalContext {
     for (writer, run) in writes.clone().runs() {
-        writes.insert_run(
-            ReplicaId::from_bytes(writer.to_bytes().map(|it| it ^ 0x55)),
-            run,
-        );
+        writes.insert_run(replica_ids::of_removals(writer), run);
     }
     writes
 }

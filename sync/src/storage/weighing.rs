@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_crdt::Object;
 use meshwork_dht::Position;
 
 use crate::io::Io;
@@ -25,47 +24,36 @@ impl CachedObject {
 }
 
 impl Storage {
-    /// Returns the weight of an object before a merge, if it may belong to an account.
-    pub(super) fn weight_before(
-        &mut self,
-        key: &Key,
-        position: &Position,
-        io: &Io,
-    ) -> Option<Weight> {
-        let weight = || self.entry(position, io).map(CachedObject::weight);
-        io.ledger
-            .covers(key)
-            .then(weight)
-            .map(Option::unwrap_or_default)
+    /// Returns the weight of the object at a position. An absent or damaged object has none.
+    pub(crate) fn weight_at(&mut self, position: &Position, io: &Io) -> Weight {
+        let entry = self.entry(position, io);
+        entry.map(CachedObject::weight).unwrap_or_default()
     }
 
-    /// Records the effect of a merge. Removed values leave the disk when they leave the account.
-    pub(super) fn note_weight(
-        &mut self,
-        position: &Position,
-        delta: &Object,
-        before: Weight,
-        io: &mut Io,
-    ) {
+    /// Whether the records of a register consist mostly of values that were replaced.
+    pub(crate) fn has_replaced_registers(&self, position: &Position) -> bool {
         let Some(entry) = self.cached(position) else {
-            return;
+            return false;
         };
-        let (after, stored) = (entry.weight(), entry.encoded_bytes());
-        io.ledger.note(&entry.key, position, after - before);
+
+        let live_bytes = register_bytes(&entry.object);
+        live_bytes.is_some_and(|it| entry.encoded_bytes() > 2 * it + WHOLE_BYTES_MAX)
+    }
+
+    /// Whether the records of a short collection take room from an account that is nearly full.
+    pub(crate) fn has_removals_in_full_account(&self, position: &Position, io: &Io) -> bool {
+        let Some(entry) = self.cached(position).filter(|it| it.next_seq > 1) else {
+            return false;
+        };
+
+        let is_short_collection =
+            register_bytes(&entry.object).is_none() && entry.encoded_bytes() <= REWRITTEN_BYTES_MAX;
         let is_nearly_full = |used: Weight, max: i64| used.bytes > max - max / 4;
-        let has_waste = || match register_bytes(&entry.object) {
-            Some(bytes) => after.bytes < before.bytes && stored > 2 * bytes + WHOLE_BYTES_MAX,
-            None => {
-                !delta.has_value()
-                    && stored <= REWRITTEN_BYTES_MAX
-                    && io
-                        .ledger
-                        .any_account(&entry.key, io.store().bytes_free(), is_nearly_full)
-            }
-        };
-        if entry.next_seq > 1 && has_waste() {
-            self.rewrite(position, io);
-        }
+
+        is_short_collection
+            && io
+                .ledger
+                .any_account(&entry.key, io.store().bytes_free(), is_nearly_full)
     }
 
     /// Counts the next objects. Returns the position that it has reached, or `None` at the end.

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use meshwork_crdt::internals::replica_ids::BUNDLED_ENTRIES;
 use meshwork_crdt::{CausalContext, Object, Op};
 use meshwork_membership::NodeId;
 use meshwork_protocol::Node;
-use meshwork_sync::internals::BUNDLE_WRITER;
 use meshwork_sync::{
     EntryId, Expires, Key, KeyChange, Level, ReadError, StoreFailure, Work, WriteError,
 };
@@ -258,7 +258,7 @@ impl Mesh {
     async fn write_once(&self, change: &KeyChange) -> WrittenAt {
         // A leaf deletes an entry by the version that it has read, which no bundle contains.
         if let (Work::Merge(delta), Some(_)) = (&change.work, EntryId::of_key(&change.key))
-            && delta.remains().0.max_of(BUNDLE_WRITER) > 0
+            && delta.remains().0.max_of(BUNDLED_ENTRIES) > 0
         {
             let options = Options::level(change.level);
             Box::pin(self.write(&change.key, Op::Delete, options)).await?;

@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use meshwork_base::locked::Locked;
+use meshwork_crdt::internals::replica_ids::BUNDLED_ENTRIES;
 use meshwork_crdt::{CausalContext, Dot, Object};
-use meshwork_sync::internals::{
-    BUNDLE_WRITER, bundle_depth, bundled_entries, bundled_key, bundles_around,
-};
+use meshwork_sync::internals::{bundle_depth, bundled_entries, bundled_key, bundles_around};
 use meshwork_sync::{EntryId, Found, Key, List, Listed, Prefix, ReadError};
 use tokio::sync::OnceCell;
 
@@ -68,7 +67,7 @@ impl<'a> EntryReader<'a> {
     ) -> ReadResult<Found> {
         // No replica has these dots, so a session must not wait for them.
         let shown = since.common(&CausalContext::from_dots(
-            [1, 2].map(|it| Dot::new(BUNDLE_WRITER, it)),
+            [1, 2].map(|it| Dot::new(BUNDLED_ENTRIES, it)),
         ));
         let mut stored = since.clone();
         stored.subtract(&shown);

@@ -10,8 +10,10 @@ use meshwork_membership::NodeId;
 use crate::cache::Cache;
 use crate::coordinator::Coordinator;
 use crate::coordinator::reads::pending::PendingRead;
-use crate::gc::old_copies::{Judged, deletion_of, without_deleted, without_forgotten};
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
+use crate::merge::collected::{collected_writes, deletion_of, without_deleted};
+use crate::merge::verdict::{KeyState, judge};
 use crate::message::flags::{COLLECTED, without_flags};
 use crate::message::{Message, RejectMessage};
 use crate::terms::Terms;
@@ -111,16 +113,22 @@ pub(super) fn with_gone(missing: Option<Object>, gone: CausalContext) -> Object 
 /// Removes deleted writes from the answer, because some of the merged copies may be old.
 pub(super) fn take_out_deleted(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache) {
     for deleted in pending.deleted() {
-        let deletion = deletion_of(&pending.key, &pending.merged, &deleted, node);
+        let deletion = deletion_of(&pending.key, &pending.merged, &deleted, &node.policies);
         if let Some(left) = without_deleted(&pending.merged, &deletion) {
             pending.merged = left;
         }
         cache.bury_copy(&pending.key, &deleted, node);
     }
-    // This node may be a replica that has seen more deletions than the replicas that were
-    // asked.
-    if let Judged::Gone(left) = without_forgotten(&pending.key, None, pending.merged.clone(), node)
+
+    // This node may be a replica that has seen more deletions than the replicas that were asked.
+    let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Answer);
+    let state = KeyState {
+        object: None,
+        collected: collected_writes(arrival, node),
+    };
+    if let Some(accepted) = judge(arrival, state, &node.mesh_view())
+        && accepted.had_collected_writes
     {
-        pending.merged = left;
+        pending.merged = accepted.delta.into_owned();
     }
 }

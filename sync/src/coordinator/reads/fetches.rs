@@ -7,9 +7,10 @@ use crate::cache::Cache;
 use crate::cache::last_copies::CopyStanding;
 use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
-use crate::forgery::is_suspect;
+use crate::forgery::may_name_own_dots;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::terms::Terms;
 
 /// Ends the fetch of a mirrored key.
@@ -91,12 +92,12 @@ pub(super) fn complete_copy(pending: &PendingRead, node: &mut LocalNode, cache: 
 
 /// Merges a forged answer into the object with the own writes, also on a node without a cache.
 fn merge_forged(PendingRead { key, merged, .. }: &PendingRead, node: &mut LocalNode) {
-    if is_suspect(merged, node.storage.free_dot())
+    if may_name_own_dots(merged, node.storage.free_dot())
         && node.policies.may_be_forged(key)
         && node.io.store_failure().is_none()
         && node.storage.entry(&key.position(), &node.io).is_some()
     {
-        drop(node.merge(key, merged, None));
+        drop(node.merge(Arrival::new(key, merged, DeltaOrigin::Fetch)));
     }
 }
 
@@ -107,7 +108,8 @@ fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
     if !node.renewals.is_late(&position, &node.io) || node.io.store_failure().is_some() {
         return;
     }
-    if !pending.merged.is_empty() && node.merge(&pending.key, &pending.merged, None).is_err() {
+    let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Fetch);
+    if !pending.merged.is_empty() && node.merge(arrival).is_err() {
         return;
     }
     let own = node.storage.no_dot().replica;

@@ -6,8 +6,8 @@ use meshwork_membership::NodeId;
 
 use crate::coordinator::reads::pending::PendingRead;
 use crate::delivery::transit::PushPurpose;
-use crate::gc::old_copies::{Judged, without_forgotten};
 use crate::local_node::LocalNode;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::Item;
 use crate::message::flags::BRIEF_BYTES_MAX;
 use crate::policy::tokens::Right;
@@ -41,12 +41,11 @@ pub(super) fn repair_after_read(
         && !pending.merged.version().is_empty()
         && fits_here
     {
-        let key = &pending.key;
-        let merged = match without_forgotten(key, None, pending.merged.clone(), node) {
-            Judged::New(merged) | Judged::Gone(merged) => merged,
-            Judged::Known => return batch,
+        let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Answer);
+        let Some(accepted) = node.judge(arrival) else {
+            return batch;
         };
-        if let Ok(applied) = node.merge(key, &merged, None) {
+        if let Ok(applied) = node.merge_accepted(&accepted) {
             batch = batch.max(applied.batch);
             node.io.counts.read_repairs += u64::from(applied.changed());
         }

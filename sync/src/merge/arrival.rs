@@ -1,0 +1,80 @@
+//! A delta on its way into a key, and its origin.
+
+use meshwork_crdt::Object;
+use meshwork_membership::NodeId;
+
+use crate::key::Key;
+
+/// A delta for a key. It may be a single change, or a whole state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival<'a> {
+    pub(crate) key: &'a Key,
+    pub(crate) delta: &'a Object,
+    pub(crate) origin: DeltaOrigin,
+}
+
+/// The way by which a delta has reached the merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeltaOrigin {
+    /// A client's operation, for which this store has just drawn the dots up to this counter.
+    Write { last_dot: u64 },
+    /// A peer has sent the delta: from its outbox, as a hint, in anti-entropy, or as read repair.
+    Push(NodeId),
+    /// A caller has handed in a delta with the dots of another writer. Leaves, linked meshes,
+    /// restores and transactions do so, with `Work::Merge`.
+    Submission,
+    /// A replica has answered a read of this node.
+    Answer,
+    /// A replica has answered a fetch before a write, or for a cached copy.
+    Fetch,
+    /// A mirror has pulled the delta from a neighbour or a replica.
+    Pull,
+    /// A cached copy joins its partition, of which this node has become a replica.
+    Adoption,
+    /// A cached copy moves back among the objects. `last_dot` is the counter of this store's last
+    /// write to the key, if it has written the key.
+    Wakeup { last_dot: Option<u64> },
+    /// This node has computed the delta from its own object: to repair reused dots, to move the
+    /// writes of a rolled-back store, or to delete the outdated writes of a cached copy.
+    Correction,
+}
+
+impl<'a> Arrival<'a> {
+    pub(crate) const fn new(key: &'a Key, delta: &'a Object, origin: DeltaOrigin) -> Self {
+        Self { key, delta, origin }
+    }
+}
+
+impl DeltaOrigin {
+    /// Whether the delta needs no examination. A write builds on the present object, and a cached
+    /// copy was judged when it was stored.
+    pub(crate) const fn is_trusted(self) -> bool {
+        matches!(self, Self::Write { .. } | Self::Wakeup { .. })
+    }
+
+    /// Whether the delta may contain writes that were deleted since. A correction repeats writes of
+    /// the own object, which would look deleted while that object is being replaced.
+    pub(super) const fn may_be_outdated(self) -> bool {
+        !self.is_trusted() && !matches!(self, Self::Correction | Self::Fetch)
+    }
+
+    /// The counter of the last dot that this store has drawn for the delta.
+    pub(crate) const fn own_dot(self) -> Option<u64> {
+        match self {
+            Self::Write { last_dot } => Some(last_dot),
+            Self::Wakeup { last_dot } => last_dot,
+            Self::Push(_)
+            | Self::Submission
+            | Self::Answer
+            | Self::Fetch
+            | Self::Pull
+            | Self::Adoption
+            | Self::Correction => None,
+        }
+    }
+
+    /// Whether the writer of the delta may not have seen the present object.
+    pub(crate) const fn is_foreign(self) -> bool {
+        self.own_dot().is_none()
+    }
+}

@@ -1,0 +1,83 @@
+//! Writes that were deleted, and whose tombstone was collected.
+//!
+//! A replica remembers which writes it has [seen](crate::storage::seen) in each partition. A seen
+//! write that its object lacks was deleted, however long ago.
+
+use meshwork_crdt::{CausalContext, Object};
+use meshwork_membership::planted::{Bug, planted};
+
+use crate::key::Key;
+use crate::local_node::LocalNode;
+use crate::merge::arrival::Arrival;
+use crate::policy::Policies;
+use crate::storage::seen::with_removals;
+
+/// Returns the seen writes that this replica's object lacks, or `None` if none of them can concern
+/// the delta.
+pub(crate) fn collected_writes(
+    arrival: Arrival<'_>,
+    node: &mut LocalNode,
+) -> Option<CausalContext> {
+    let Arrival { key, delta, origin } = arrival;
+    let position = key.position();
+    let partition = position.partition();
+
+    // Planted bug: every outdated write counts as new.
+    let is_examined = origin.may_be_outdated() && !planted(Bug::OldCopyBelieved);
+    if !is_examined || !node.holdings.is_replica(partition) {
+        return None;
+    }
+
+    // The seen writes of leaves are on disk, and are read only for the writers of the delta.
+    let of_members = node.storage.forgotten(partition)?;
+    let with_leaves = node.policies.has_leaves(key.namespace()).then(|| {
+        let (dots, _) = delta.remains();
+        node.storage.forgotten_among(partition, &dots, &node.io)
+    });
+    let seen = with_leaves.as_ref().unwrap_or(of_members);
+
+    // The seen writes can be long, so they are not cloned for a new write.
+    if delta.has_value() && seen.is_disjoint(delta.version()) {
+        return None;
+    }
+
+    // A damaged record may have contained any of the seen writes.
+    let mut collected = seen.clone();
+    if let Some(entry) = node.storage.load(&position, &node.io).ok()? {
+        collected.subtract(entry.object.version());
+    }
+    Some(collected)
+}
+
+/// Returns the version of the deletion that removes the `deleted` writes from an outdated object.
+pub(crate) fn deletion_of(
+    key: &Key,
+    object: &Object,
+    deleted: &CausalContext,
+    policies: &Policies,
+) -> CausalContext {
+    // With leaves, all seen writes would add thousands of replica ids to the key.
+    if policies.has_leaves(key.namespace()) {
+        with_removals(object.version().common(deleted))
+    } else {
+        deleted.clone()
+    }
+}
+
+/// Returns an object without its deleted writes, or `None` if it contains none of them.
+pub(crate) fn without_deleted(object: &Object, deleted: &CausalContext) -> Option<Object> {
+    let gone = object.version().common(deleted);
+    if gone.is_empty() || !object.has_value() {
+        return None;
+    }
+
+    let mut left = object.clone();
+    left.join(&Object::deleted(gone));
+    if left == *object {
+        return None;
+    }
+
+    // States with equal versions must be equal, so the result needs the further dots of the deletion.
+    left.join(&Object::deleted(deleted.clone()));
+    Some(left)
+}
