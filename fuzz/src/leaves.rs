@@ -2,7 +2,7 @@
 
 use meshwork_crdt::{Hlc, Merges, Object, Op};
 use meshwork_leaf_core::{
-    Claims, DeviceClocks, Fetched, FromDevice, LeafCore, LeafId, MemorySegments, Outcome, Readings,
+    DeviceClocks, Fetched, FromDevice, LeafCore, LeafId, MemorySegments, Outcome, Readings,
     Record, Refusal, Replica, ReplicaSetup, RunPositions, ToLeaf, ToMember, Update, Welcome,
     WhenFull, decode, decode_marked, encode, encode_marked, unseen_dots,
 };
@@ -80,14 +80,13 @@ pub fn leaf_sends(bytes: &[u8]) {
     }
     match decode(bytes) {
         Some(ToMember::Upload(upload)) => {
-            let (mut claims, replica) =
-                (Claims::default(), LeafId::default().replica(upload.writer));
+            let mut ledger = meshwork_leaf_core::internals::DotLedger::default();
+            let replica = LeafId::default().replica(upload.writer);
             for change in &upload.changes {
-                claims.claim(upload.writer, change);
+                ledger.record(upload.writer, change);
                 if let Some(tags) = &upload.tags {
-                    let mut writers = meshwork_leaf_core::internals::Writers(&mut claims);
-                    writers.examine(upload.writer, change, tags);
-                    writers.record_tags(upload.writer, std::slice::from_ref(change), tags);
+                    ledger.judge(upload.writer, change, tags);
+                    ledger.record_tags(upload.writer, std::slice::from_ref(change), tags);
                 }
                 if let Ok(delta) = change.checked(replica)
                     && unseen_dots(&delta, &Object::new(), replica) == 0

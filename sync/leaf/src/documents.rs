@@ -127,7 +127,7 @@ impl Replica {
         deleted.history.append(&mut deleted.edits);
         let mut change = self.next_change(key.clone(), deleted.history, Hlc::default());
         let refused = change.refused(reason);
-        // As after any refusal, a change without content claims the number.
+        // As after any refusal, a change without content uses the number.
         (change.operations, change.last) = (Vec::new(), change.first);
         self.record_derived(change);
         self.record(Record::Refused(refused));

@@ -117,7 +117,7 @@ impl Entry {
 
     fn is_contested_by(&self, object: &Object, queue: &Queue) -> bool {
         let changes = self.pending.iter().filter_map(|it| queue.get(it));
-        changes.filter(|it| !it.is_claimed()).any(|change| {
+        changes.filter(|it| !it.is_recorded()).any(|change| {
             [object.version(), object.removed()]
                 .iter()
                 .any(|dots| !change.delta.version().common(dots).is_empty())

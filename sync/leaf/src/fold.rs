@@ -2,7 +2,7 @@
 //!
 //! The delta of the new change is the join with the deltas that it overwrites, and has only their
 //! dead dots. It thus also merges if a copy of the store has sent those deltas. A folded change
-//! stays in the queue without content, because its dots have to be [claimed](crate::Claims).
+//! stays in the queue without content, because its dots have to be [recorded](crate::ledger).
 
 use core::mem::replace;
 use std::collections::BTreeSet;
@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use meshwork_crdt::{Dot, DotStore, Op, Requeued};
 use meshwork_sync::EntryId;
 
-use crate::claims::UPLOAD_RUNS_MAX;
 use crate::entry::Entry;
+use crate::ledger::UPLOAD_RUNS_MAX;
 use crate::record::{QueuedChange, StoredOp};
 use crate::replica::Replica;
 use crate::updates::wrap_update;
@@ -39,7 +39,7 @@ impl Replica {
             let before = self.queue.get(number)?;
             let is_adjacent = before.writer == change.writer && claim_after == Some(before.last);
             let is_unsent =
-                || !before.is_claimed() && (before.run == change.run || self.is_far_back(before));
+                || !before.is_recorded() && (before.run == change.run || self.is_far_back(before));
             let Some(operation) = united(before, &folded).filter(|_| is_adjacent && is_unsent())
             else {
                 break;
@@ -101,11 +101,11 @@ impl Replica {
         }
     }
 
-    /// Dots never change their run, because another tab or a copy of the store may claim them, too.
+    /// Dots never change their run, because another tab or a copy of the store may use them, too.
     fn unite_with_previous(&mut self, number: u64) -> Option<()> {
         let is_spare = |it: &&QueuedChange| {
             it.operations.is_empty()
-                && !it.is_claimed()
+                && !it.is_recorded()
                 && it.first > self.sent
                 && self.transaction_of(it.first).is_none()
         };
@@ -141,7 +141,7 @@ impl Replica {
         let mut before = self
             .queue
             .range(..=change.first)
-            .filter(|it| !it.1.is_claimed());
+            .filter(|it| !it.1.is_recorded());
         before.any(|it| runs.insert(it.1.run) && runs.len() > UPLOAD_RUNS_MAX)
     }
 }

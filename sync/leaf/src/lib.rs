@@ -8,14 +8,13 @@
 //! 2. Store the result of [`Replica::take_unsaved`].
 //! 3. Send the result of [`LeafCore::poll_message`], and ask again at [`LeafCore::poll_timeout`].
 //!
-//! A change gets its dots when it is made, so merging it again has no effect. [`Claims`] keeps a
-//! restored or cloned store from using a dot twice.
+//! A change gets its dots when it is made, so merging it again has no effect. The dot ledger
+//! keeps a restored or cloned store from using a dot twice.
 //!
 //! A device also has [`Readings`], which it sends without replicating them.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "an inner layer")]
 
 mod checks;
-mod claims;
 mod copies;
 mod deadlines;
 mod device;
@@ -25,6 +24,7 @@ mod fold;
 mod identity;
 pub mod json;
 mod labels;
+mod ledger;
 mod link;
 mod merged;
 mod message;
@@ -42,7 +42,6 @@ mod transaction;
 mod updates;
 
 pub use checks::{Allowance, Usage, unseen_dots};
-pub use claims::{Claim, Claims};
 pub use device::{
     DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange, FromDevice, Gateways,
     Greeting, LeafLimit, NoFile, ToDevice, decode_marked, encode_marked,
@@ -79,11 +78,12 @@ pub use updates::{update_of, wrap_update};
 #[doc(hidden)]
 pub mod internals {
     pub use crate::checks::update_over_lost;
-    pub use crate::claims::Writers;
     pub use crate::copies::{
-        CopyGuard, CopyNotice, RECHECK_MS, RetryVerdict, TAG_BIT, UploadTags, tag_record, tagged,
+        CopyGuard, CopyNotice, LeafDoubt, LeafFork, LeafVerdict, RECHECK_MS, TAG_BIT, UploadTags,
+        outcome_of, rests_on_tags, tag_record, tagged,
     };
     pub use crate::deadlines::is_unexpired;
+    pub use crate::ledger::DotLedger;
     pub use crate::message::{appended, encode_short};
     pub use crate::origin::WriteOrigin;
     pub use crate::readings::{ESTIMATE_MARK, ReadingTags, segment_bytes};

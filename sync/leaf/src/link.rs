@@ -59,7 +59,7 @@ struct Link {
     upload_at_ms: u64,
     /// When the [blocked] changes are sent again, if this member has reported an obstacle.
     retry_at_ms: Option<u64>,
-    /// The changes that the last upload has only claimed, because they wait behind an obstacle.
+    /// The changes that the last upload has only announced, because they wait behind an obstacle.
     behind: BTreeMap<u64, Refusal>,
     /// When the last comparison began.
     compared_at_ms: Option<u64>,

@@ -66,7 +66,7 @@ pub struct Upload {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentChange {
     pub key: Key,
-    /// It is empty if the change was rolled back, and only its dots are claimed.
+    /// It is empty if the change was rolled back, and only its dots are recorded.
     pub delta: ByteBuf,
     /// The run of the leaf's program that made the change.
     pub run: u64,

@@ -34,13 +34,13 @@ pub enum Record {
     /// A member has the change, but no majority. Outside the queue, the number is its last counter.
     Held(u64),
     Saved(u64),
-    /// Rolls a change back. It stays in the queue without a delta, so that its dots are claimed.
+    /// Rolls a change back. It stays in the queue without a delta, so that its dots are recorded.
     Refused(RefusedChange),
     /// Drops a refused change, or tags the preceding change.
     Dismissed(u64),
     /// The confirmed objects have all changes up to this position of a member.
     Position(Vec<u8>),
-    /// A member has claimed the dots of a change, but has no room for it.
+    /// A member has recorded the dots of a change, but has no room for it.
     Blocked(u64, Refusal),
     /// The origin of a refused change in a snapshot.
     Origin(u64, WriteOrigin),
@@ -114,7 +114,7 @@ impl QueuedChange {
     }
 
     /// Whether a member has recorded the dots of the change as its own.
-    pub(crate) const fn is_claimed(&self) -> bool {
+    pub(crate) const fn is_recorded(&self) -> bool {
         self.is_held || self.obstacle.is_some()
     }
 

@@ -214,9 +214,9 @@ impl Replica {
 
     /// Returns the reason why the first blocked change waits.
     pub fn obstacle(&self) -> Option<Refusal> {
-        // Dots are claimed in their order, so no blocked change follows an unclaimed one.
-        let mut claimed = self.queue.values().take_while(|it| it.is_claimed());
-        claimed.find_map(|it| it.obstacle.filter(|_| !it.operations.is_empty()))
+        // Dots are recorded in their order, so no blocked change follows an unrecorded one.
+        let mut recorded = self.queue.values().take_while(|it| it.is_recorded());
+        recorded.find_map(|it| it.obstacle.filter(|_| !it.operations.is_empty()))
     }
 
     /// Returns the keys that may show another value than at the last call.
@@ -517,7 +517,7 @@ impl Replica {
         self.note_tombstone(change.key);
     }
 
-    /// Drops the content of a change. It stays in the queue, so that its dots are claimed.
+    /// Drops the content of a change. It stays in the queue, so that its dots are recorded.
     pub(crate) fn empty(&mut self, number: u64) {
         if let Some(change) = self.queue.get_mut(&number) {
             self.bytes -= change.weight();

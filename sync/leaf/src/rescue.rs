@@ -5,8 +5,8 @@
 use meshwork_crdt::Object;
 use meshwork_sync::Key;
 
-use crate::claims::UNKNOWN_RUN;
 use crate::identity::may_write;
+use crate::ledger::UNKNOWN_RUN;
 use crate::message::{Refusal, SentChange};
 use crate::record::{Record, RefusedChange, StoredOp};
 use crate::replica::Replica;

@@ -7,8 +7,8 @@ use core::ops::RangeInclusive;
 
 use meshwork_sync::{Right, settled_register};
 
-use crate::claims::UNKNOWN_RUN;
 use crate::copies::UploadTags;
+use crate::ledger::UNKNOWN_RUN;
 use crate::message::{SentChange, Upload};
 use crate::replica::Replica;
 

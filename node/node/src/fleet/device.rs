@@ -14,6 +14,7 @@ use meshwork_leaf_core::{
     decode, encode, may_append,
 };
 use meshwork_protocol::{Clock, Node};
+use meshwork_sync::internals::WriterVerdict;
 use meshwork_sync::{Grant, Key, Level, ReadError};
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +84,11 @@ const COMPLETES_FOR: Duration = Duration::from_secs(3);
 const CHARGED_BYTES_MIN: usize = 32;
 
 impl DeviceRecord {
+    /// Whether another store has continued a run of this batch.
+    fn has_forked(&self, batch: &ReadingBatch) -> bool {
+        self.tags.judge_batch(&self.positions, batch) == WriterVerdict::Forked(())
+    }
+
     /// Returns the latest of the concurrent records, with the positions of all.
     pub(super) fn of(object: &Object) -> Self {
         let siblings = object
@@ -184,9 +190,7 @@ impl Appender<'_> {
         if planted(NodeBug::LeafBatchDoubled) {
             record.positions = RunPositions::default();
         }
-        if !record.tags.prove_batch(&record.positions, batch)
-            && !planted(NodeBug::LeafReadingTagIgnored)
-        {
+        if record.has_forked(batch) && !planted(NodeBug::LeafReadingTagIgnored) {
             self.copies.lock().send(record.into_notice());
             return Ok(Outcome::Later { wait_ms: 0 });
         }
@@ -235,10 +239,9 @@ impl Appender<'_> {
         let (mesh, has_caught_up) = (&self.hub.mesh, self.copies.lock().has_caught_up);
         let (mut record, mut read) = mesh.read_device(&self.record).await?;
         let is_known = batch.entries_after(&record.positions).next().is_none();
-        let is_unproven = !record.tags.prove_batch(&record.positions, batch);
         if has_caught_up
             || is_known
-            || is_unproven
+            || record.has_forked(batch)
             || mesh.best_level(&self.record).await != Level::Quorum
         {
             return Ok((record, read, None));

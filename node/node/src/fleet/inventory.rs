@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_base::admission::TicketId;
 use meshwork_crdt::ReplicaId;
-use meshwork_leaf_core::internals::Writers;
 use meshwork_leaf_core::{LeafId, printable};
 use meshwork_sync::ReadError;
 use serde::{Deserialize, Serialize};
@@ -184,7 +183,7 @@ impl Mesh {
                 revoked: is_revoked || tickets.iter().any(|it| it.revocation >= WITH_LEAVES),
                 heard_ms,
                 holds_name: held.is_some(),
-                clones: Writers(&mut record.claims).clones(),
+                clones: record.ledger.clones(),
                 name_taken: has_holder && held.is_none(),
                 labels: held.map(|it| it.labels).unwrap_or_default(),
                 readings_waiting: report.readings_waiting,

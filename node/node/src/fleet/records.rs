@@ -1,7 +1,8 @@
 //! The keys in which the mesh records leaves and the uses of tickets.
 
 use meshwork_crdt::{CausalContext, Object, Op};
-use meshwork_leaf_core::{Claims, Denial, LeafId, Usage, decode, encode};
+use meshwork_leaf_core::internals::DotLedger;
+use meshwork_leaf_core::{Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
 use meshwork_sync::{Expires, Key, Level, StoreFailure, WorkFunction, WriteError};
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,7 @@ pub(super) struct LeafRecord {
     pub(super) release: String,
     pub(super) waiting: u64,
     pub(super) usage: Usage,
-    pub(super) claims: Claims,
+    pub(super) ledger: DotLedger,
 }
 
 pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
@@ -62,7 +63,7 @@ pub(super) fn unwritten(error: RequestError<WriteError>) -> Denial {
 }
 
 impl LeafRecord {
-    /// Returns the latest of the concurrent records, with the claims of all.
+    /// Returns the latest of the concurrent records, with the dots of all.
     pub(super) fn of(object: &Object) -> Option<Self> {
         let siblings = object
             .as_register()?
@@ -71,9 +72,9 @@ impl LeafRecord {
         let mut records: Vec<Self> = siblings.collect();
         records.sort_by_key(|it| it.contact_ms);
         records.into_iter().reduce(|mut earlier, later| {
-            earlier.claims.join(later.claims);
+            earlier.ledger.join(later.ledger);
             Self {
-                claims: earlier.claims,
+                ledger: earlier.ledger,
                 link: later.link.or(earlier.link),
                 ..later
             }
@@ -90,7 +91,7 @@ impl Mesh {
         Ok((LeafRecord::of(&object), object.version().clone()))
     }
 
-    /// Replaces only the records that were read, so that concurrent claims stay.
+    /// Replaces only the records that were read, so that concurrent ledger stay.
     pub(super) async fn write_leaf(
         &self,
         key: &Key,

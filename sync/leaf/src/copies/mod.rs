@@ -4,7 +4,7 @@
 //! for its writer.
 //!
 //! 1. The position of a store is the run and the counter of its next change. Members compare it with
-//!    the [`Claims`](crate::Claims) of the leaf. A device that has no change to send *checks in* with
+//!    the [dot ledger](crate::ledger) of the leaf. A device that has no change to send *checks in* with
 //!    an empty one (`guard`).
 //! 2. A snapshot of memory continues the run of its original. Each change and each reading therefore
 //!    has a tag, and a retry counts as one only if a tag proves it (`tags`, `runs`).
@@ -17,7 +17,9 @@
 mod guard;
 mod runs;
 mod tags;
+mod verdict;
 
 pub use guard::{CopyGuard, CopyNotice, RECHECK_MS};
 pub(crate) use tags::{CounterTag, thin};
-pub use tags::{RetryVerdict, TAG_BIT, UploadTags, tag_record, tagged};
+pub use tags::{TAG_BIT, UploadTags, tag_record, tagged};
+pub use verdict::{LeafDoubt, LeafFork, LeafVerdict, outcome_of, rests_on_tags};

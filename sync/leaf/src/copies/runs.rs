@@ -28,14 +28,14 @@ impl Replica {
     /// Forks at a change of a run that a copy has continued. The copy may have sent the changes of
     /// this run, so these are refused as uncertain, except for own ones after `offline_upto`.
     ///
-    /// After a claimed change, the same applies to all changes that this store may have sent: the
-    /// claimed ones, those of earlier runs, and those up to `unanswered`.
+    /// After a recorded change, the same applies to all changes that this store may have sent: the
+    /// recorded ones, those of earlier runs, and those up to `unanswered`.
     pub(crate) fn leave_run(&mut self, first: u64, offline_upto: u64, unanswered: u64) {
         let (mut head, mut uncertain) = (None, BTreeMap::new());
         for (&number, change) in self.queue.range(first..) {
             let (head, is_own) = (*head.get_or_insert(change), change.run == self.setup.run);
             let may_be_merged =
-                head.is_claimed() && (change.is_claimed() || !is_own || number <= unanswered);
+                head.is_recorded() && (change.is_recorded() || !is_own || number <= unanswered);
             if !may_be_merged && (is_own && number > offline_upto || head.run != change.run) {
                 break;
             }

@@ -3,10 +3,12 @@
 //! Two stores with the same tag at a counter have the same history up to it. A member therefore
 //! records only some tags: the latest ones, the last of each run, and those at *round* counters. An
 //! upload also has the tags at the round counters behind it. The roundest counter between its end
-//! and the member's last claim is on both lists, so a store can always prove its own retries.
+//! and the last recorded counter is on both lists, so a store can always prove its own retries.
 
+use meshwork_sync::internals::WriterVerdict;
 use serde::{Deserialize, Serialize};
 
+use crate::copies::verdict::{LeafDoubt, LeafFork, LeafVerdict};
 use crate::identity::derive;
 use crate::message::{SentChange, encode};
 use crate::record::{QueuedChange, Record};
@@ -28,19 +30,6 @@ pub struct UploadTags {
     runs: Vec<(u64, Vec<CounterTag>)>,
     /// The last counter of the store, or 0 if it is unknown.
     last: u64,
-}
-
-/// The evidence on a change whose run has claimed its dots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryVerdict {
-    /// The change is the claimed one, or release 0.2.0 has left no tags.
-    Same,
-    /// A copy has claimed the dots for another change.
-    Other,
-    /// The histories have parted, possibly before this change.
-    Parted,
-    /// The store ends before the next recorded tag.
-    Unproven,
 }
 
 const LATEST_TAGS: usize = 32;
@@ -150,27 +139,36 @@ impl UploadTags {
 
     /// Returns the tag of a change, followed by the later tags of its run.
     pub(crate) fn since(&self, change: &SentChange) -> Option<&[CounterTag]> {
-        let mut runs = self.runs.iter().take(crate::claims::RUNS_MAX);
+        let mut runs = self.runs.iter().take(crate::ledger::RUNS_MAX);
         let (_, tags) = runs.find(|it| it.0 == change.run)?;
         tags.get(tags.binary_search_by_key(&change.last, |it| it.last).ok()?..)
     }
 
-    pub(crate) fn verdict(&self, change: &SentChange, recorded: &[CounterTag]) -> RetryVerdict {
+    /// Judges a change by the recorded tags of its writer.
+    pub(crate) fn judge(&self, change: &SentChange, recorded: &[CounterTag]) -> LeafVerdict {
+        // Release 0.2.0 sends and records no tags.
         let is_recorded = recorded.last().is_some_and(|it| change.first <= it.last);
         let Some(sent) = self.since(change).filter(|_| is_recorded) else {
-            return RetryVerdict::Same;
+            return WriterVerdict::Retries;
         };
+
         let first_with = |relation: fn(&[u8; 4], &[u8; 4]) -> bool| {
             recorded.iter().find_map(|known| {
                 let own = sent.get(sent.partition_point(|it| it.last < known.first()))?;
                 (own.first() <= known.last && relation(&own.tag, &known.tag)).then_some(own.last)
             })
         };
-        match (first_with(PartialEq::eq), first_with(PartialEq::ne)) {
-            (Some(equal), other) if other.is_none_or(|it| equal < it) => RetryVerdict::Same,
-            (None, Some(other)) if other == change.last => RetryVerdict::Other,
-            (None, None) => RetryVerdict::Unproven,
-            _ => RetryVerdict::Parted,
+        let first_equal = first_with(PartialEq::eq);
+        let first_other = first_with(PartialEq::ne);
+
+        // An equal tag proves the whole history up to it, and thus the change.
+        match (first_equal, first_other) {
+            (Some(equal), other) if other.is_none_or(|it| equal < it) => WriterVerdict::Retries,
+            (None, Some(other)) if other == change.last => {
+                WriterVerdict::Forked(LeafFork::OtherTag)
+            }
+            (None, None) => WriterVerdict::Unknown(LeafDoubt::Unproven),
+            _ => WriterVerdict::Unknown(LeafDoubt::Parted),
         }
     }
 }

@@ -1,16 +1,16 @@
-//! Folded changes, uploaded to a member that makes the checks of dots and claims.
+//! Folded changes, uploaded to a member that makes the checks of dots.
 
 use std::collections::BTreeMap;
 
 use meshwork_crdt::{Hlc, Merges, Object, Op, RecordUpdate};
 use meshwork_sync::{Grant, Key, Right};
 
-use crate::internals::{RetryVerdict, Writers, tag_record};
+use crate::internals::{DotLedger, outcome_of, tag_record};
 use crate::*;
 
 #[derive(Default)]
 struct Hub {
-    claims: Claims,
+    ledger: DotLedger,
     objects: BTreeMap<Key, Object>,
     bytes: usize,
     is_alone: bool,
@@ -78,24 +78,14 @@ impl Hub {
         let (replica, mut outcomes) = (leaf.replica.identity.id.replica(upload.writer), Vec::new());
         let tags = upload.tags.unwrap();
         for change in &upload.changes {
-            let verdict = Writers(&mut self.claims).examine(upload.writer, change, &tags);
-            match self.claims.judge(upload.writer, change) {
-                Claim::Foreign => return Some([outcomes, vec![Outcome::Forked]].concat()),
-                Claim::Own if verdict == RetryVerdict::Other => {
-                    return Some([outcomes, vec![Outcome::Forked]].concat());
-                }
-                Claim::Own if verdict != RetryVerdict::Same => {
-                    return Some([outcomes, vec![Outcome::Refused(Refusal::CopiedStore)]].concat());
-                }
-                Claim::Free | Claim::Own => {}
-                Claim::Ambiguous | Claim::Cloned => panic!("{change:?} has no owner"),
+            if let Some(outcome) = outcome_of(self.ledger.judge(upload.writer, change, &tags)) {
+                let has_no_owner = matches!(outcome, Outcome::Ambiguous | Outcome::Cloned);
+                assert!(!has_no_owner, "{change:?} has no owner");
+                return Some([outcomes, vec![outcome]].concat());
             }
-            self.claims.claim(upload.writer, change);
-            Writers(&mut self.claims).record_tags(
-                upload.writer,
-                core::slice::from_ref(change),
-                &tags,
-            );
+            self.ledger.record(upload.writer, change);
+            self.ledger
+                .record_tags(upload.writer, core::slice::from_ref(change), &tags);
             if !change.delta.is_empty() {
                 self.objects
                     .entry(change.key.clone())
@@ -209,7 +199,7 @@ fn held_changes_become_uncertain_only_if_a_copy_has_used_their_dots_beyond_the_s
             hub.sync(&mut original);
             let mut copy = original.clone();
             let mut alone = Hub {
-                claims: hub.claims.clone(),
+                ledger: hub.ledger.clone(),
                 is_alone: true,
                 ..Hub::default()
             };
@@ -226,7 +216,7 @@ fn held_changes_become_uncertain_only_if_a_copy_has_used_their_dots_beyond_the_s
                 }
             }
             if is_joined {
-                hub.claims.join(alone.claims);
+                hub.ledger.join(alone.ledger);
             }
             copy = open(2, copy.replica.snapshot());
             write(&mut copy, "later", 0, put(1));
@@ -255,7 +245,7 @@ fn a_store_proves_its_retries_with_few_tags_however_many_confirmations_it_has_lo
                 .handle_message(0, ToLeaf::Outcomes(outcomes))
                 .unwrap();
         }
-        assert!(encode(&hub.claims).len() < 320);
+        assert!(encode(&hub.ledger).len() < 320);
     }
     assert_eq!(
         hub.objects[&key("sum")].as_counter().unwrap().value(),

@@ -1,9 +1,9 @@
 //! Changes for which the mesh has no room. They stay in the queue, and other changes pass them.
 //!
-//! 1. A member claims the dots of a change, and answers with an [obstacle](Refusal::is_obstacle).
+//! 1. A member records the dots of a change, and answers with an [obstacle](Refusal::is_obstacle).
 //!    The change is now *blocked*. It is sent again like a held one, so it needs no further proof.
 //! 2. The later changes of its key build on it, and wait *behind* it, except for a deletion. Dots
-//!    are claimed in their order, so these changes are sent without content before another one passes.
+//!    are recorded in their order, so these changes are sent without content before another one passes.
 //! 3. All blocked changes are sent again after a welcome, on request, and after a pause.
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ impl LeafCore {
     pub(super) fn unsent(&self) -> impl Iterator<Item = Unsent<'_>> {
         let has_passing = self.with_obstacles().any(|it| it.1.is_none());
         let all = self.with_obstacles().take_while(move |_| has_passing);
-        all.filter(|(change, behind)| behind.is_none() || !change.is_claimed())
+        all.filter(|(change, behind)| behind.is_none() || !change.is_recorded())
     }
 
     fn with_obstacles(&self) -> impl Iterator<Item = Unsent<'_>> {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LeafCore, LinkEnd, REQUEST_BYTES, Request};
-use crate::claims::UPLOAD_RUNS_MAX;
 use crate::copies::RECHECK_MS;
 use crate::identity::{derive, may_write};
+use crate::ledger::UPLOAD_RUNS_MAX;
 use crate::message::{
     CHANGES_MAX, OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, ToMember, Upload,
 };
@@ -99,7 +99,7 @@ impl LeafCore {
                 first: change.first,
                 last: change.last,
                 wall_ms: change.hlc.wall_ms(),
-                is_held: change.is_claimed(),
+                is_held: change.is_recorded(),
             });
         }
         // If the next change were folded, a replay of the log would unite it with an empty last one.
@@ -143,7 +143,7 @@ impl LeafCore {
             match outcome {
                 Outcome::Saved => {
                     // A retry changes nothing, so no update follows it, although the key may be deleted by now.
-                    if change.is_claimed() || !is_first_attempt {
+                    if change.is_recorded() || !is_first_attempt {
                         self.link.wanted.insert(change.key.clone());
                     }
                     self.review_deleted(number);

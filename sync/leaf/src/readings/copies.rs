@@ -4,6 +4,7 @@
 //! the tagged reading. Any other store sends its readings again, and equal ones get equal ids.
 
 use meshwork_sync::Key;
+use meshwork_sync::internals::WriterVerdict;
 use serde::{Deserialize, Serialize};
 
 use super::batch::{POSITIONS_MAX, RunId};
@@ -67,21 +68,34 @@ impl ReadingTags {
         Some(self.ends.iter().find(|it| run.ends_with(&it.0))?.1)
     }
 
-    /// Whether a reading before the position of its run was confirmed. Release 0.2.0 has no tags.
-    pub(super) fn prove(&self, run: RunId, tag: Option<ReadingTag>) -> bool {
-        let both = self.end_of(run).zip(tag);
-        both.is_none_or(|(end, tag)| end == tag || self.provisional.contains(&tag))
+    /// Judges a log by one of its readings before the confirmed position of its run.
+    pub(super) fn judge(&self, run: RunId, tag: Option<ReadingTag>) -> WriterVerdict {
+        if tag.is_some_and(|it| self.provisional.contains(&it)) {
+            return WriterVerdict::Retries;
+        }
+        self.judge_end(run, tag)
     }
 
-    /// Whether all readings of a batch that the positions cover are the confirmed ones.
-    pub fn prove_batch(&self, positions: &RunPositions, batch: &ReadingBatch) -> bool {
-        let mut repeated = batch.repeated_runs(positions);
-        repeated.all(|run| {
-            let ends = self
-                .end_of(run)
-                .zip(batch.tags.as_ref().and_then(|it| it.end_of(run)));
-            ends.is_none_or(|(confirmed, sent)| confirmed == sent)
-        })
+    /// Judges a log by a batch, which may repeat readings before the confirmed positions.
+    pub fn judge_batch(&self, positions: &RunPositions, batch: &ReadingBatch) -> WriterVerdict {
+        let mut verdict = WriterVerdict::Continues;
+        for run in batch.repeated_runs(positions) {
+            let sent = batch.tags.as_ref().and_then(|it| it.end_of(run));
+            verdict = self.judge_end(run, sent);
+            if verdict == WriterVerdict::Forked(()) {
+                break;
+            }
+        }
+        verdict
+    }
+
+    fn judge_end(&self, run: RunId, sent: Option<ReadingTag>) -> WriterVerdict {
+        match (self.end_of(run), sent) {
+            (Some(confirmed), Some(sent)) if confirmed == sent => WriterVerdict::Retries,
+            (Some(_), Some(_)) => WriterVerdict::Forked(()),
+            // Release 0.2.0 has no tags, so callers treat this like a retry.
+            (None, _) | (_, None) => WriterVerdict::Unknown(()),
+        }
     }
 }
 

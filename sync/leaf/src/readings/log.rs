@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use meshwork_sync::Key;
+use meshwork_sync::internals::WriterVerdict;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -225,7 +226,7 @@ impl ReadingLog {
                 };
                 let run = self.sent_as(it.run);
                 is_covered = (proven..positions.of(run)).contains(&it.number);
-                if is_covered && tags.prove(run, it.tag()) {
+                if is_covered && tags.judge(run, it.tag()) != WriterVerdict::Forked(()) {
                     (proven, unproven) = (it.number + 1, BTreeMap::new());
                 } else if is_covered {
                     unproven.insert(it.run, it.tag().unwrap_or_default());

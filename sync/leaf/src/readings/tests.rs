@@ -74,7 +74,9 @@ impl Rig {
             bytes += encode(&batch).len();
             let batch: ReadingBatch = decode(&encode(&batch)).unwrap();
             assert!(batch.is_sound());
-            if !self.tags.prove_batch(&self.positions, &batch) {
+            if self.tags.judge_batch(&self.positions, &batch)
+                == meshwork_sync::internals::WriterVerdict::Forked(())
+            {
                 self.readings.handle_delivered(&self.positions, &self.tags);
                 self.readings
                     .handle_outcome(0, Outcome::Later { wait_ms: 0 })

@@ -299,7 +299,7 @@ impl LeafSession {
             corrections: &self.corrections,
             violations: &violations,
             unproven: Default::default(),
-            claimed: 0,
+            recorded: 0,
         };
         let mut outcomes = uploader.run(self.ticket).await?;
         let violations = std::mem::take(&mut *violations.lock());

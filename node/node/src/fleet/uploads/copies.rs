@@ -3,10 +3,13 @@
 use std::collections::VecDeque;
 
 use meshwork_crdt::Op;
-use meshwork_leaf_core::internals::{CopyNotice, RECHECK_MS, RetryVerdict, UploadTags, Writers};
-use meshwork_leaf_core::{Claim, Claims, Denial, Outcome, Refusal, SentChange, may_write};
+use meshwork_leaf_core::internals::{
+    CopyNotice, DotLedger, LeafDoubt, LeafFork, LeafVerdict, RECHECK_MS, UploadTags, outcome_of,
+    rests_on_tags,
+};
+use meshwork_leaf_core::{Denial, Outcome, SentChange, may_write};
 use meshwork_sync::Key;
-use meshwork_sync::internals::note_reused_dots;
+use meshwork_sync::internals::{WriterVerdict, note_reused_dots};
 
 use super::Uploader;
 use crate::fleet::quotas::ReplicaQuota;
@@ -37,29 +40,24 @@ impl CopyLink {
 }
 
 /// Returns the outcome of a change that must not be merged.
-pub(super) fn usable(claim: Claim, verdict: RetryVerdict) -> Result<(), Outcome> {
-    match (claim, verdict) {
-        (Claim::Free, _) | (Claim::Own, RetryVerdict::Same) => Ok(()),
-        (Claim::Own, _) if planted(NodeBug::LeafTagIgnored) => Ok(()),
-        _ if planted(NodeBug::LeafDotReused) => Ok(()),
-        (Claim::Foreign, _) | (Claim::Own, RetryVerdict::Other) => Err(Outcome::Forked),
-        (Claim::Own, RetryVerdict::Parted | RetryVerdict::Unproven) => {
-            Err(Outcome::Refused(Refusal::CopiedStore))
-        }
-        (Claim::Ambiguous, _) => Err(Outcome::Ambiguous),
-        (Claim::Cloned, _) => Err(Outcome::Cloned),
-    }
+pub(super) fn usable(verdict: LeafVerdict) -> Result<(), Outcome> {
+    let is_ignored = planted(NodeBug::LeafDotReused)
+        || planted(NodeBug::LeafTagIgnored) && rests_on_tags(verdict);
+
+    outcome_of(verdict)
+        .filter(|_| !is_ignored)
+        .map_or(Ok(()), Err)
 }
 
 impl Uploader<'_> {
     /// Records the writer of the upload, or returns the milliseconds that it has to wait.
     pub(super) async fn admit(&self, record: &mut LeafRecord) -> Result<Option<u64>, Denial> {
         let (mesh, writer) = (&self.hub.mesh, self.upload.writer);
-        if record.claims.has_writer(writer) {
+        if record.ledger.has_writer(writer) {
             return Ok(None);
         }
-        let mut writers = Writers(&mut record.claims);
-        let own = writers.next_to_retire().map(|_| ReplicaQuota {
+        let ledger = &mut record.ledger;
+        let own = ledger.next_to_retire().map(|_| ReplicaQuota {
             client: format!("leaf {}", self.id),
             per_day: WRITERS_PER_DAY,
         });
@@ -72,27 +70,27 @@ impl Uploader<'_> {
             let found = mesh.read_best(&self.retired_key(writer)).await;
             found.map_err(unavailable)?.has_value()
         };
-        while let Some(oldest) = writers.next_to_retire() {
+        while let Some(oldest) = ledger.next_to_retire() {
             let key = self.retired_key(oldest);
             mesh.write_best(&key, Op::Enable.into())
                 .await
                 .map_err(unwritten)?;
-            writers.retire(oldest);
+            ledger.retire(oldest);
         }
         // A retired writer may have used any counter.
-        writers.add(writer, if is_retired { u64::MAX } else { 0 });
+        ledger.add_writer(writer, if is_retired { u64::MAX } else { 0 });
         Ok(None)
     }
 
     /// Names the keys of the held changes, from the first that another copy may have contested.
-    pub(super) async fn report_reused(&self, claims: &mut Claims, tags: &UploadTags) {
-        let (writers, mut is_contested) = (Writers(claims), false);
+    pub(super) async fn report_reused(&self, ledger: &DotLedger, tags: &UploadTags) {
+        let mut is_contested = false;
         for change in self.upload.changes.iter().filter(|it| it.is_held) {
-            is_contested |= match writers.examine(self.upload.writer, change, tags) {
-                RetryVerdict::Same => false,
+            is_contested |= match ledger.judge(self.upload.writer, change, tags) {
+                WriterVerdict::Continues | WriterVerdict::Retries => false,
                 // The store of a browser also looks outdated while another tab uploads.
-                RetryVerdict::Unproven => self.quota.is_none(),
-                RetryVerdict::Other | RetryVerdict::Parted => true,
+                WriterVerdict::Unknown(LeafDoubt::Unproven) => self.quota.is_none(),
+                WriterVerdict::Unknown(_) | WriterVerdict::Forked(_) => true,
             };
             if is_contested && may_write(&self.grants, self.id, &change.key) {
                 let key = change.key.clone();
@@ -115,27 +113,29 @@ impl Uploader<'_> {
     }
 
     /// Whether a program only checks in, for the first time since its start. Its store may be the
-    /// copy of a running one, which has claimed nothing since.
-    fn is_first_check_in(&self, claims: &Claims) -> bool {
-        let judge = |change: &SentChange| claims.judge(self.upload.writer, change);
-        self.upload.changes.last().is_some_and(|it| {
-            let (first, last) = (self.claimed, self.claimed);
-            it.key.namespace() == NAMESPACE
-                && judge(it) == Claim::Free
-                && judge(&SentChange {
-                    first,
-                    last,
-                    ..it.clone()
-                }) == Claim::Foreign
-        })
+    /// copy of a running one, which has used no dot since.
+    fn is_first_check_in(&self, ledger: &DotLedger) -> bool {
+        let Some(change) = self.upload.changes.last() else {
+            return false;
+        };
+        let judge = |it: &SentChange| ledger.judge(self.upload.writer, it, &UploadTags::default());
+        if change.key.namespace() != NAMESPACE || judge(change) != WriterVerdict::Continues {
+            return false;
+        }
+
+        let at_last_recorded = SentChange {
+            first: self.recorded,
+            last: self.recorded,
+            ..change.clone()
+        };
+        judge(&at_last_recorded) == WriterVerdict::Forked(LeafFork::OtherRun)
     }
 
     /// Delays a first check-in, or the first change of a new writer, while
     /// another connected copy may check in.
-    pub(super) fn wait_for_original(&self, record: &mut LeafRecord) -> Option<Outcome> {
+    pub(super) fn wait_for_original(&self, record: &LeafRecord) -> Option<Outcome> {
         let (writer, link) = (self.upload.writer, &mut *self.copies.lock());
-        let is_new = Writers(&mut record.claims).is_untried(writer)
-            || self.is_first_check_in(&record.claims);
+        let is_new = record.ledger.is_untried(writer) || self.is_first_check_in(&record.ledger);
         // Each tab of a browser has a session.
         (self.quota.is_none() && is_new).then_some(())?;
         let others = self.hub.other_sessions(self.id, self.link.2);

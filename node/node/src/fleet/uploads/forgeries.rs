@@ -1,13 +1,13 @@
-//! Changes that a limited member has voided, with a version that names dots before their claim.
+//! Changes that a limited member has voided, with a version that names dots before they are recorded.
 //!
-//! Such a change would pass for a retry. The member therefore leaves its dots unclaimed, so that the
+//! Such a change would pass for a retry. The member therefore leaves its dots unrecorded, so that the
 //! evidence stays. If the version names a dot that the leaf has not even drawn, the leaf makes the
-//! change again as a new writer. Any other version may stem from an earlier attempt, of which the
-//! claim has reached no majority, so the change is refused.
+//! change again as a new writer. Any other version may stem from an earlier attempt, whose
+//! record has reached no majority, so the change is refused.
 
 use futures::future::join_all;
 use meshwork_crdt::{CausalContext, Dot, Object};
-use meshwork_leaf_core::internals::{RECHECK_MS, UploadTags, Writers};
+use meshwork_leaf_core::internals::{RECHECK_MS, UploadTags};
 use meshwork_leaf_core::{Outcome, Refusal, SentChange, Usage, may_write};
 use meshwork_sync::internals::{may_be_forged, names_dot, shows_effect};
 use meshwork_sync::{Key, Level};
@@ -23,7 +23,7 @@ impl Uploader<'_> {
         tags: &UploadTags,
         mut usage: Usage,
     ) -> Option<(u64, Outcome)> {
-        // A throttled upload claims nothing, and must not cause reads.
+        // A throttled upload records no dot, and must not cause reads.
         usage.take(self.allowance, self.wall_ms, 0).ok()?;
         let (mut keys, mut void) = (by_key(&self.upload.changes), Vec::new());
         let forgeable = self.forgeable(keys.iter().map(|it| it.0.clone()).collect());
@@ -33,12 +33,12 @@ impl Uploader<'_> {
             void.extend(join_all(keys.iter().map(|(key, it)| self.read_void(key, it, tags))).await);
         }
         let (first, is_forged) = void.into_iter().flatten().min()?;
-        let outcome = match self.claimed_by_majority().await {
+        let outcome = match self.recorded_by_majority().await {
             // Another tab has delivered changes meanwhile.
-            Some(claimed) if claimed > self.claimed => Outcome::Later {
+            Some(recorded) if recorded > self.recorded => Outcome::Later {
                 wait_ms: RECHECK_MS,
             },
-            Some(_) if is_forged && first > self.claimed => Outcome::Forked,
+            Some(_) if is_forged && first > self.recorded => Outcome::Forked,
             Some(_) | None => Outcome::Refused(Refusal::Invalid),
         };
         Some((first, outcome))
@@ -75,7 +75,7 @@ impl Uploader<'_> {
         object: &Object,
     ) -> Option<u64> {
         let replica = self.id.replica(self.upload.writer);
-        self.is_named(self.claimed.checked_add(1)?, object)
+        self.is_named(self.recorded.checked_add(1)?, object)
             .then_some(())?;
         let (mut known, mut first_known, mut first_new) = (Object::new(), None, None);
         for change in changes.iter().filter(|it| !it.is_held) {
@@ -105,12 +105,12 @@ impl Uploader<'_> {
         asked.await.unwrap_or_default()
     }
 
-    async fn claimed_by_majority(&self) -> Option<u64> {
+    async fn recorded_by_majority(&self) -> Option<u64> {
         let read = self
             .hub
             .mesh
             .read_replicas(&self.record, CausalContext::new(), Level::Quorum);
-        let mut record = LeafRecord::of(&read.await?.ok()?).unwrap_or_default();
-        Some(Writers(&mut record.claims).last_of(self.upload.writer))
+        let record = LeafRecord::of(&read.await?.ok()?).unwrap_or_default();
+        Some(record.ledger.last_of(self.upload.writer))
     }
 }

@@ -1,4 +1,4 @@
-//! The changes of a leaf: the member claims their dots, checks them, and merges them.
+//! The changes of a leaf: the member records their dots, checks them, and merges them.
 
 mod blocked;
 mod copies;
@@ -13,13 +13,13 @@ use meshwork_base::admission::TicketId;
 use meshwork_base::locked::Locked;
 use meshwork_crdt::internals::{MissedParts, expired_object, is_renewable, write_parts};
 use meshwork_crdt::{CausalContext, Draft, HybridClock, Object, Op};
-use meshwork_leaf_core::internals::{RetryVerdict, Writers};
+use meshwork_leaf_core::internals::{LeafDoubt, UploadTags, rests_on_tags};
 use meshwork_leaf_core::{
-    Allowance, CHANGES_MAX, Claim, Claims, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal,
-    SentChange, Update, Upload, may_write, transactions_in, unseen_dots, version_id,
+    Allowance, CHANGES_MAX, Denial, LeafId, OBJECT_BYTES_MAX, Outcome, Refusal, SentChange, Update,
+    Upload, may_write, transactions_in, unseen_dots, version_id,
 };
 use meshwork_membership::NodeId;
-use meshwork_sync::internals::WriteCheck;
+use meshwork_sync::internals::{WriteCheck, WriterVerdict};
 use meshwork_sync::{
     EntryId, Grant, Key, Level, ReadError, Right, SchemaViolation, WorkFunction, settled_register,
     settled_writes,
@@ -67,8 +67,8 @@ pub(super) struct Uploader<'a> {
     pub(super) violations: &'a Locked<Vec<(u64, Box<SchemaViolation>)>>,
     /// The numbers of the changes that wait for unreachable replicas.
     pub(super) unproven: Locked<Vec<u64>>,
-    /// The last counter that the writer had claimed before this upload.
-    pub(super) claimed: u64,
+    /// The last counter that the writer had used before this upload.
+    pub(super) recorded: u64,
 }
 
 impl Uploader<'_> {
@@ -88,7 +88,7 @@ impl Uploader<'_> {
         }
         let mut transactions = transactions_in(changes);
         transactions.retain(|_| !planted(NodeBug::LeafTransactionSplit));
-        let (stop, level) = self.claim(ticket, &transactions).await?;
+        let (stop, level) = self.record_dots(ticket, &transactions).await?;
         let replica = self.id.replica(self.upload.writer);
         if let [report] = &*self.upload.changes
             && settled_register(replica).is_some_and(|it| it == report.key)
@@ -115,7 +115,7 @@ impl Uploader<'_> {
                 .iter()
                 .take(count)
                 .map(|it| match merged.remove(&it.first) {
-                    // The claim has to reach a majority as well.
+                    // The record of the dots has to reach a majority as well.
                     None | Some(Outcome::Saved) if level < Level::Quorum => Outcome::Held,
                     outcome => outcome.unwrap_or(Outcome::Saved),
                 });
@@ -155,83 +155,106 @@ impl Uploader<'_> {
         written.map_or(Outcome::Held, |_| Outcome::Saved)
     }
 
-    /// Keeps the first changes, as far as their dots could be claimed. Returns the outcome of the
-    /// next one, and the level of the claim.
-    async fn claim(
+    /// Records the dots of the upload in the ledger of the leaf, and keeps only the changes before
+    /// the first that fails. Returns the outcome of that change, and the level of the record.
+    async fn record_dots(
         &mut self,
         ticket: TicketId,
         transactions: &Transactions,
     ) -> Result<(Option<Outcome>, Level), Denial> {
-        let (mesh, allowance) = (&self.hub.mesh, self.allowance);
-        let (record, read) = mesh.read_leaf(&self.record).await?;
-        let (ticket, contact_ms, link) = (*ticket.as_bytes(), self.wall_ms, Some(self.link));
+        let mesh = &self.hub.mesh;
+        let writer = self.upload.writer;
+
+        let (stored, read) = mesh.read_leaf(&self.record).await?;
         let mut record = LeafRecord {
-            ticket,
-            contact_ms,
-            link,
-            ..record.unwrap_or_default()
+            ticket: *ticket.as_bytes(),
+            contact_ms: self.wall_ms,
+            link: Some(self.link),
+            ..stored.unwrap_or_default()
         };
-        let Upload {
-            writer,
-            is_doubted,
-            waiting,
-            ..
-        } = self.upload;
         if let Some(wait_ms) = self.admit(&mut record).await? {
             self.upload.changes.clear();
             return Ok((Some(Outcome::Later { wait_ms }), Level::Any));
         }
-        self.claimed = Writers(&mut record.claims).last_of(writer);
+
+        self.recorded = record.ledger.last_of(writer);
         let tags = self.upload.tags.take().unwrap_or_default();
-        let delay = self.wait_for_original(&mut record);
-        let void = Box::pin(self.find_void(&tags, record.usage)).await;
-        self.report_reused(&mut record.claims, &tags).await;
+        let stop = Box::pin(self.enter_changes(&mut record, &tags, transactions)).await;
+
+        let entered = self.upload.changes.iter().filter(|it| !it.is_held).count();
+        record.waiting = self.upload.waiting.saturating_sub(entered as u64);
+        let written = mesh.write_leaf(&self.record, &record, read, self.wait);
+        let level = written.await?;
+
+        // Of two clones that use a dot at the same time, at least one sees the other.
+        let (stored, _) = mesh.read_leaf(&self.record).await?;
+        let ledger = stored.unwrap_or(record).ledger;
+        let raced = self.keep_until(transactions, |change| {
+            let verdict = ledger.judge(writer, change, &tags);
+            // Another tab may have displaced the tags that have just proven the change.
+            if verdict == WriterVerdict::Unknown(LeafDoubt::Unproven) {
+                return Ok(());
+            }
+            usable(verdict)
+        });
+
+        Ok((raced.or(stop), level))
+    }
+
+    /// Enters the changes into the ledger and the usage of a record, up to the first that fails.
+    /// Returns the outcome of that change.
+    async fn enter_changes(
+        &mut self,
+        record: &mut LeafRecord,
+        tags: &UploadTags,
+        transactions: &Transactions,
+    ) -> Option<Outcome> {
+        let Upload {
+            writer, is_doubted, ..
+        } = self.upload;
+        let allowance = self.allowance;
+
+        let delay = self.wait_for_original(record);
+        let void = self.find_void(tags, record.usage).await;
+        self.report_reused(&record.ledger, tags).await;
+
         let stop = self.keep_until(transactions, |change| {
             delay.map_or(Ok(()), Err)?;
-            let claim = record.claims.judge(writer, change);
-            if claim == Claim::Own && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
+
+            let verdict = record.ledger.judge(writer, change, tags);
+            let is_repeated = rests_on_tags(verdict);
+            if is_repeated && !change.is_held && planted(NodeBug::LeafRetryDoubled) {
                 return Err(Outcome::Forked);
             }
-            let is_shared = is_doubted && claim != Claim::Own;
-            let verdict = Writers(&mut record.claims).examine(writer, change, &tags);
-            usable(if is_shared { Claim::Ambiguous } else { claim }, verdict)?;
-            // A retry is cheap, but not free, because a leaf could fill claimed dots later.
-            let bytes = (change.delta.len() + change.key.name().len())
-                / if claim == Claim::Own { 4 } else { 1 };
-            if header_of(transactions, change).is_some_and(|it| it < change.first) {
+            // A leaf that has met a clone cannot tell which of its other changes the clone has sent.
+            if is_doubted && !is_repeated {
+                usable(WriterVerdict::Unknown(LeafDoubt::NoOwner))?;
+            }
+            usable(verdict)?;
+
+            // A retry is cheap, but not free, because a leaf could fill recorded dots later.
+            let size = change.delta.len() + change.key.name().len();
+            let bytes = if is_repeated { size / 4 } else { size };
+            let continues_transaction =
+                header_of(transactions, change).is_some_and(|it| it < change.first);
+            if continues_transaction {
                 record.usage.add(bytes);
             } else {
-                let taken = record.usage.take(allowance, contact_ms, bytes);
+                let taken = record.usage.take(allowance, record.contact_ms, bytes);
                 taken.map_err(|wait_ms| Outcome::Later { wait_ms })?;
             }
-            void.filter(|it| it.0 == change.first)
-                .map_or(Ok(()), |it| Err(it.1))?;
-            record.claims.claim(writer, change);
+
+            if let Some((_, outcome)) = void.filter(|it| it.0 == change.first) {
+                return Err(outcome);
+            }
+            record.ledger.record(writer, change);
             Ok(())
         });
-        Writers(&mut record.claims).record_tags(writer, &self.upload.changes, &tags);
-        record.waiting = waiting
-            .saturating_sub(self.upload.changes.iter().filter(|it| !it.is_held).count() as u64);
-        let level = mesh
-            .write_leaf(&self.record, &record, read, self.wait)
-            .await?;
-        // Of two clones that claim a dot at the same time, at least one sees the other.
-        let mut claims: Claims = mesh
-            .read_leaf(&self.record)
-            .await?
-            .0
-            .unwrap_or(record)
-            .claims;
-        let raced = self.keep_until(transactions, |change| {
-            // Another tab may have displaced the tags that have just proven the change.
-            let verdict = Some(Writers(&mut claims).examine(writer, change, &tags));
-            let verdict = verdict.filter(|it| *it != RetryVerdict::Unproven);
-            usable(
-                claims.judge(writer, change),
-                verdict.unwrap_or(RetryVerdict::Same),
-            )
-        });
-        Ok((raced.or(stop), level))
+
+        record
+            .ledger
+            .record_tags(writer, &self.upload.changes, tags);
+        stop
     }
 
     fn keep_until(
@@ -268,7 +291,7 @@ impl Uploader<'_> {
     ) -> Result<(CheckedKey<'a>, Object), Denial> {
         let (mut merged, mut refusal) = (Object::new(), None);
         let (mut object, is_read) = self.read_present(key, changes).await;
-        // The forgery may have arrived since the claim.
+        // The forgery may have arrived since the dots were recorded.
         let void = self.first_void(key, changes, &object).await;
         let replica = self.id.replica(self.upload.writer);
         let (mut outcomes, mut repeated) = (Vec::new(), Object::new());

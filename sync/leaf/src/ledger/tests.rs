@@ -1,4 +1,4 @@
-//! Claims in examples, and under the law kit.
+//! The dot ledger in examples, and under the law kit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -7,6 +7,12 @@ use meshwork_crdt::laws::proptest::prelude::*;
 use meshwork_crdt::laws::{By, Effort, Law, Sketch, Write, hunt};
 
 use super::*;
+
+impl DotLedger {
+    fn judge_untagged(&self, writer: u64, change: &SentChange) -> LeafVerdict {
+        self.judge(writer, change, &UploadTags::default())
+    }
+}
 
 fn change(run: u64, counter: u64) -> SentChange {
     let key = "a/b".parse().unwrap();
@@ -23,48 +29,65 @@ fn change(run: u64, counter: u64) -> SentChange {
 
 #[test]
 fn restarts_do_not_grow_the_record() {
-    let mut claims = Claims::default();
-    (1..=1_000).for_each(|run| claims.claim(0, &change(run, run)));
-    assert!(crate::encode(&claims).len() < 200);
+    let mut ledger = DotLedger::default();
+    (1..=1_000).for_each(|run| ledger.record(0, &change(run, run)));
+    assert!(crate::encode(&ledger).len() < 200);
     let judged = [(999, 999), (7, 999), (7, 7), (7, 1_001)]
-        .map(|(run, at)| claims.judge(0, &change(run, at)));
+        .map(|(run, at)| ledger.judge_untagged(0, &change(run, at)));
     assert_eq!(
         judged,
-        [Claim::Own, Claim::Foreign, Claim::Ambiguous, Claim::Free]
+        [
+            WriterVerdict::Retries,
+            WriterVerdict::Forked(LeafFork::OtherRun),
+            WriterVerdict::Unknown(LeafDoubt::NoOwner),
+            WriterVerdict::Continues
+        ]
     );
 }
 
 #[test]
 fn a_writer_belongs_to_a_clone_once_an_older_one_continues() {
-    let mut claims = Claims::default();
+    let mut ledger = DotLedger::default();
     for writer in [0, 1, 0] {
-        claims.claim(writer, &change(writer, 1));
+        ledger.record(writer, &change(writer, 1));
     }
-    assert_eq!(claims.judge(1, &change(1, 2)), Claim::Free);
-    claims.claim(0, &change(0, 2));
     assert_eq!(
-        [1, 2].map(|at| claims.judge(1, &change(1, at))),
-        [Claim::Own, Claim::Cloned]
+        ledger.judge_untagged(1, &change(1, 2)),
+        WriterVerdict::Continues
+    );
+    ledger.record(0, &change(0, 2));
+    assert_eq!(
+        [1, 2].map(|at| ledger.judge_untagged(1, &change(1, at))),
+        [
+            WriterVerdict::Retries,
+            WriterVerdict::Forked(LeafFork::Clone)
+        ]
     );
 }
 
 #[test]
-fn concurrent_claims_have_no_owner() {
-    let [mut one, mut two] = [Claims::default(), Claims::default()];
-    one.claim(0, &change(1, 1));
-    two.claim(0, &change(2, 1));
+fn dots_of_two_runs_have_no_owner() {
+    let [mut one, mut two] = [DotLedger::default(), DotLedger::default()];
+    one.record(0, &change(1, 1));
+    two.record(0, &change(2, 1));
     one.join(two);
-    assert_eq!(one.judge(0, &change(1, 1)), Claim::Ambiguous);
+    assert_eq!(
+        one.judge_untagged(0, &change(1, 1)),
+        WriterVerdict::Unknown(LeafDoubt::NoOwner)
+    );
 }
 
 #[test]
 fn a_long_run_still_contests_its_dots_when_old_runs_are_dropped() {
-    let [mut one, mut two] = [Claims::default(), Claims::default()];
-    (1..=30).for_each(|at| one.claim(0, &change(at, at)));
-    (1..=30).for_each(|at| two.claim(0, &change(99, at)));
+    let [mut one, mut two] = [DotLedger::default(), DotLedger::default()];
+    (1..=30).for_each(|at| one.record(0, &change(at, at)));
+    (1..=30).for_each(|at| two.record(0, &change(99, at)));
     one.join(two);
     for (run, at) in [(99, 1), (99, 20), (20, 20)] {
-        assert_eq!(one.judge(0, &change(run, at)), Claim::Ambiguous);
+        assert_eq!(
+            one.judge_untagged(0, &change(run, at)),
+            WriterVerdict::Unknown(LeafDoubt::NoOwner)
+        );
     }
 }
 
@@ -75,25 +98,25 @@ struct Sent {
     changes: Vec<(u64, u64, u64)>,
 }
 
-/// Claims free dots as a member does. The delta is the whole record.
+/// Records unused dots as a member does. The delta is the whole record.
 ///
 /// Writer 1 follows writer 0, so that the model knows the younger one.
-fn upload(claims: &mut Claims, _: &By, sent: &Sent) -> Option<Claims> {
-    let mut next = (sent.writer == 0 || claims.has_writer(0)).then(|| claims.clone())?;
+fn upload(ledger: &mut DotLedger, _: &By, sent: &Sent) -> Option<DotLedger> {
+    let mut next = (sent.writer == 0 || ledger.has_writer(0)).then(|| ledger.clone())?;
     for &(run, first, last) in &sent.changes {
         let change = SentChange {
             last,
             ..change(run, first)
         };
-        (next.judge(sent.writer, &change) == Claim::Free)
-            .then(|| next.claim(sent.writer, &change))?;
+        (next.judge_untagged(sent.writer, &change) == WriterVerdict::Continues)
+            .then(|| next.record(sent.writer, &change))?;
     }
-    claims.clone_from(&next);
+    ledger.clone_from(&next);
     Some(next)
 }
 
-/// The model keeps every claim. A run owns the counters from its first to its last.
-fn model(claims: &Claims, received: &[Write<Sent>], all: &[Write<Sent>]) -> Result<(), String> {
+/// The model keeps every dot. A run owns the counters from its first to its last.
+fn model(ledger: &DotLedger, received: &[Write<Sent>], all: &[Write<Sent>]) -> Result<(), String> {
     let past = Write::with_past(received, all);
     let saw_younger = |write| {
         Write::with_past(from_ref(write), all)
@@ -116,16 +139,19 @@ fn model(claims: &Claims, received: &[Write<Sent>], all: &[Write<Sent>]) -> Resu
             let owners: Vec<u64> = owners.map(|(run, _)| *run).collect();
             for run in owners.iter().copied().chain([u64::MAX]) {
                 let expected = match owners.len() {
-                    0 if counter > last && writer == 1 && has_clone => Claim::Cloned,
-                    0 if counter > last => Claim::Free,
-                    1.. if !owners.contains(&run) => Claim::Foreign,
-                    1 => Claim::Own,
-                    _ => Claim::Ambiguous,
+                    0 if counter > last && writer == 1 && has_clone => {
+                        WriterVerdict::Forked(LeafFork::Clone)
+                    }
+                    0 if counter > last => WriterVerdict::Continues,
+                    1.. if !owners.contains(&run) => WriterVerdict::Forked(LeafFork::OtherRun),
+                    1 => WriterVerdict::Retries,
+                    _ => WriterVerdict::Unknown(LeafDoubt::NoOwner),
                 };
-                let found = claims.judge(writer, &change(run, counter));
+                let found = ledger.judge_untagged(writer, &change(run, counter));
                 let later_runs = || runs.values().filter(|it| it.last() >= Some(&counter));
                 if found != expected
-                    && (found != Claim::Ambiguous || later_runs().count() <= RUNS_MAX)
+                    && (found != WriterVerdict::Unknown(LeafDoubt::NoOwner)
+                        || later_runs().count() <= RUNS_MAX)
                 {
                     return Err(format!(
                         "counter {counter} of writer {writer} is {found:?} for run {run}, not {expected:?}"
@@ -147,7 +173,7 @@ fn check(ops: fn() -> BoxedStrategy<Sent>, laws: &[Law], histories: u32) {
 }
 
 #[test]
-fn claims_keep_the_laws() {
+fn the_ledger_keeps_the_laws() {
     let ops = || {
         let sent = |(writer, run, first, more)| Sent {
             writer,
@@ -179,11 +205,11 @@ fn dropping_old_runs_gives_no_dot_a_wrong_owner() {
 #[test]
 fn concurrent_writers_join_in_any_order() {
     let ops = || (0..12_u64, 1..4_u64, 1..4_u64).boxed();
-    let claim = |claims: &mut Claims, _: &By, &(writer, run, at): &(u64, u64, u64)| {
-        claims.claim(writer, &change(run, at));
-        crate::decode(&crate::encode(claims))
+    let record = |ledger: &mut DotLedger, _: &By, &(writer, run, at): &(u64, u64, u64)| {
+        ledger.record(writer, &change(run, at));
+        crate::decode(&crate::encode(ledger))
     };
-    let subject = Sketch::<_, _>::new(ops, claim, |a, b| a.join(b.clone()));
+    let subject = Sketch::<_, _>::new(ops, record, |a, b| a.join(b.clone()));
     let effort = Effort {
         histories: 60,
         ..Effort::default()
@@ -192,11 +218,11 @@ fn concurrent_writers_join_in_any_order() {
 }
 
 #[test]
-fn claims_keep_their_order_through_release_0_2_0() {
-    let mut claims = Claims::default();
+fn writers_keep_their_order_through_release_0_2_0() {
+    let mut ledger = DotLedger::default();
     for writer in [0, 9, 4] {
-        claims.claim(writer, &change(1, 1));
+        ledger.record(writer, &change(1, 1));
     }
-    let released: Vec<Writer> = crate::decode(&crate::encode(&claims)).unwrap();
-    assert_eq!(crate::decode(&crate::encode(&released)), Some(claims));
+    let released: Vec<Writer> = crate::decode(&crate::encode(&ledger)).unwrap();
+    assert_eq!(crate::decode(&crate::encode(&released)), Some(ledger));
 }
