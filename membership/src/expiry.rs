@@ -145,17 +145,8 @@ impl Membership {
         if claim.state == State::Left || claim.expires() {
             return true;
         }
-        // Earlier releases drop a dead member ahead of their own deadline only if it has left.
-        let is_earlier = self.member(to).is_some_and(|peer| !peer.meta.knows_roles());
-        let (state, gone_secs) = match claim.state {
-            State::Down if is_earlier && self.me.meta.knows_roles() => (State::Left, 0),
-            State::Alive | State::Suspect | State::Down | State::Left => {
-                (State::Down, Claim::FOR_GOOD)
-            }
-        };
         let claims = vec![Claim {
-            state,
-            gone_secs,
+            gone_secs: Claim::FOR_GOOD,
             ..Claim::down(claim.id, tombstone.incarnation)
         }];
         self.send(

@@ -135,9 +135,7 @@ impl LocalNode {
     ) -> BTreeMap<NodeId, Partitions> {
         let placement = self.holdings.placement();
         let peers = self.io.peers.links.keys().copied();
-        let mut peers: Vec<NodeId> = peers
-            .filter(|peer| !tried.contains(peer) && self.io.peers.is_grown(*peer))
-            .collect();
+        let mut peers: Vec<NodeId> = peers.filter(|peer| !tried.contains(peer)).collect();
         let mut left: Partitions = open.iter().map(|(partition, _)| *partition).collect();
         let mut lacking = vec![0; Partition::COUNT];
         for (partition, lacks) in open {
@@ -183,11 +181,10 @@ impl LocalNode {
         distant.any(|peer| !self.holdings.placement().held_by(*peer).is_empty())
     }
 
-    /// The number of concurrent reads that fills a long line, if replicas withhold long values.
-    /// Their short answers fit into the queue of a link.
+    /// The number of concurrent reads that fills a long line. Replicas withhold long values, so
+    /// their short answers fit into the queue of a link.
     pub(crate) fn distant_reads_max(&self) -> Option<usize> {
-        let withholds = self.io.peers.common.speaks(crate::terms::Terms::V5);
-        (withholds && self.has_distant_replica()).then_some(2_000)
+        self.has_distant_replica().then_some(2_000)
     }
 
     /// The number of reachable replicas of a position, including this node if it is one.

@@ -16,29 +16,23 @@ impl Terms {
         message_bytes_max: usize::MAX,
     };
 
-    /// The terms of a peer that runs release 0.1.0.
+    /// The terms of release 0.1.0, which can no longer connect.
     pub const FIRST: Self = Self {
         version: 1,
         message_bytes_max: 1 << 20,
     };
 
-    /// The first protocol version after release 0.1.0.
-    ///
-    /// It adds reports about items that were accepted although their clock is ahead, superseded
-    /// partitions, namespace records, counts of the ordinary keys in a namespace, payloads in
-    /// pieces, and relays.
+    /// The protocol version of release 0.1.1.
     pub const GROWN: u16 = 2;
 
-    /// The first protocol version with the messages for which
-    /// `Message::known_since` returns it.
+    /// The protocol version of release 0.1.2.
     pub const V3: u16 = 3;
 
-    /// The first protocol version that places replicas on servers first. It also adds the messages
-    /// for which `Message::known_since` returns it.
+    /// The protocol version of release 0.1.3.
     pub const V4: u16 = 4;
 
-    /// The first protocol version with the export of state for backups, and with paced and
-    /// compressed links.
+    /// The protocol version of release 0.2.0, and the oldest that a connection may have. The cores
+    /// assume that each connected peer speaks it.
     pub const V5: u16 = 5;
 
     /// The first protocol version in which mirrors sync with their neighbours.

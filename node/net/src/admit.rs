@@ -25,7 +25,6 @@ use meshwork_base::address::Address;
 use meshwork_base::admission::{Certificate, Credential};
 use meshwork_base::wall_clock::now_s;
 use meshwork_membership::NodeId;
-use meshwork_sync::Terms;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -40,7 +39,7 @@ use super::names::NamedPlace;
 use super::path::LinkPath;
 use super::refusal::RefuseReason;
 use super::silence::{Care, Silence};
-use super::wire::{Hello, Kind, Reply, VERSION_MIN, Welcome, Whereabouts};
+use super::wire::{Hello, Kind, Reply, VERSION, VERSION_MIN, Welcome, Whereabouts};
 
 /// A report of a task to the driver.
 #[derive(Debug)]
@@ -167,7 +166,7 @@ impl NetDriver {
         let mut lanes: Lanes = framed.try_into().expect("one stream for each class");
         let hello = Hello {
             version_min: VERSION_MIN,
-            version_max: limits.version(),
+            version_max: VERSION,
             instance: self.instance,
             credential: self.shared.credential.lock().clone(),
         };
@@ -305,7 +304,7 @@ impl NetDriver {
             Some(reason) => self.refuse(id, framed, reason),
             None => {
                 let mut link_peer = link_peer(peer, path, hello.instance, &hello.credential);
-                link_peer.version = hello.version(self.shared.limits.version());
+                link_peer.version = hello.version(VERSION);
                 self.welcome(id, framed, link_peer);
             }
         }
@@ -334,7 +333,8 @@ impl NetDriver {
         peer: LinkPeer,
         opened_by_peer: Option<mpsc::Sender<(Class, Stream)>>,
     ) -> (MemberLink, Option<LinkHandle>) {
-        let (node, path, version) = (peer.id, peer.path, peer.version);
+        let node = peer.id;
+        let path = peer.path;
         let accepted = opened_by_peer.is_some();
         if let Some(conn) = self.conns.get_mut(&id) {
             conn.stage = Stage::Member(opened_by_peer);
@@ -346,7 +346,7 @@ impl NetDriver {
             &self.shared.limits,
         );
         handle.pulse.usage.set_long(care.unwanted / 2);
-        if accepted && version >= Terms::GROWN && path.through.is_none() && !path.tcp {
+        if accepted && path.through.is_none() && !path.tcp {
             let seen = Whereabouts::SeenAt(path.address);
             handle.pulse.tell(Kind::Whereabouts, seen.encode());
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use meshwork_base::admission::{Credential, Keypair, MeshId};
 
 use super::web::WebCertificate;
-use super::wire::{VERSION, VERSION_MIN};
 
 /// The identity of this node, and the addresses on which it listens.
 #[derive(Debug, Clone)]
@@ -34,9 +33,8 @@ pub struct NetLimits {
     /// use the same value, because a link ends when a larger frame arrives.
     pub frame_bytes_max: u32,
     /// Maximum size of a payload, in bytes; 24 MiB by default, which is enough for the largest
-    /// value with its metadata. A payload that is longer than a frame is sent in pieces, and only
-    /// to members that support this. If the value is not greater than `frame_bytes_max`, this node
-    /// does not support it either.
+    /// value with its metadata. A payload that is longer than a frame is sent in pieces. All
+    /// members should use the same value, because a link ends when a larger payload is announced.
     pub payload_bytes_max: u32,
     /// Memory for incoming long payloads of all peers together, in bytes; 64 MiB by default.
     /// Further payloads wait at their senders.
@@ -108,15 +106,6 @@ pub struct NetLimits {
 }
 
 impl NetLimits {
-    /// Returns the newest protocol version that these limits allow.
-    pub(super) const fn version(&self) -> u16 {
-        if self.payload_bytes_max > self.frame_bytes_max {
-            VERSION
-        } else {
-            VERSION_MIN
-        }
-    }
-
     /// Returns the longest time without traffic after which any connection ends.
     pub(super) fn longest_silence(&self) -> Duration {
         self.idle_timeout.max(self.idle_timeout_on_battery)

@@ -131,7 +131,6 @@ impl NetDriver {
         let wanted = std::mem::take(&mut self.shared.desired.lock().streams);
         for WantedStream { peer, kind, answer } in wanted {
             let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
-            let link = link.filter(|link| link.peer.version >= Terms::V3);
             if let Some((peer, conn)) = peer_id(peer).zip(link.map(|link| link.conn)) {
                 let streams = &mut self.swarm.behaviour_mut().streams;
                 streams.open(peer, conn, Protocol::Request(kind));

@@ -119,7 +119,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     fn take(&mut self, bytes_max: u32) -> Result<Option<(Kind, Bytes)>, DecodeFrame> {
         while self.unpacked.is_empty() {
             let frame = split_frame(&mut self.arrived, bytes_max)?;
-            match (frame, self.flow.as_mut().filter(|it| it.link.has_reports)) {
+            match (frame, self.flow.as_mut()) {
                 (Some((Kind::Stream, id)), Some(flow)) if flow.peer_id.is_none() => {
                     let id = id.as_array().ok_or(DecodeFrame::Malformed)?;
                     flow.peer_id = Some(u64::from_le_bytes(*id));
@@ -330,10 +330,10 @@ mod tests {
     #[tokio::test]
     async fn packed_frames_come_back_in_order() {
         use crate::flow::{FlowControl, StreamUse};
-        let link = Arc::new(FlowControl::new(5, &crate::NetLimits::DEFAULT));
+        let link = Arc::new(FlowControl::new(&crate::NetLimits::DEFAULT));
         let (inflow, outflow) = link.open(StreamUse::Frames);
         let mut writer = FrameWriter::new(Cursor::new(Vec::new()), Duration::from_secs(1));
-        writer.pace(outflow.unwrap());
+        writer.pace(outflow);
         let frames = [0, 65_525, 1 << 20, 600, 3].map(|size| vec![7_u8; size]);
         for frame in &frames {
             writer.put(Kind::Payload, frame).await.unwrap();

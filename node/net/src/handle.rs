@@ -310,7 +310,7 @@ impl Net {
     /// Shares these invites with all members, now and when they connect, so that any of them can
     /// accept the ticket.
     ///
-    /// Members of release 0.1.0 do not support this.
+    ///
     pub fn share_invites(&self, mut records: Vec<InviteRecord>) {
         // Only the issuer knows the limits of a future member, so such invites are not shared.
         records.retain(|record| record.limits().is_none());

@@ -52,9 +52,7 @@ impl Framed {
     pub(super) fn paced(mut self, flow: &Arc<FlowControl>, usage: StreamUse) -> Self {
         let (inflow, outflow) = flow.open(usage);
         self.reader.measure(inflow);
-        if let Some(outflow) = outflow {
-            self.writer.pace(outflow);
-        }
+        self.writer.pace(outflow);
         self
     }
 

@@ -2,7 +2,6 @@
 
 use meshwork_base::admission::InviteRecord;
 use meshwork_membership::NodeId;
-use meshwork_sync::Terms;
 
 use super::dialing::links;
 use super::driver::NetDriver;
@@ -26,7 +25,7 @@ impl NetDriver {
             return;
         }
         let mut links: Vec<_> = links(&self.peers)
-            .filter(|(_, link)| link.peer.version >= Terms::GROWN && link.peer.may_admit)
+            .filter(|(_, link)| link.peer.may_admit)
             .collect();
         for (_, link) in &links {
             tell_invites(link, &own);
@@ -47,7 +46,7 @@ impl NetDriver {
 /// Sends invites to a member, so that it can accept tickets. A member that cannot admit others
 /// receives none, because the contents of an invite are sufficient to join.
 pub(super) fn tell_invites(link: &LinkHandle, records: &[InviteRecord]) {
-    if link.peer.version >= Terms::GROWN && link.peer.may_admit {
+    if link.peer.may_admit {
         for records in encode_invites(records) {
             link.pulse.tell(Kind::Invites, records);
         }

@@ -10,7 +10,6 @@ use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
 use meshwork_base::locked::Locked;
 use meshwork_membership::NodeId;
-use meshwork_sync::Terms;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
@@ -84,7 +83,7 @@ impl Pulse {
         timeout(patience, heard).await.is_ok() || self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a message to the driver of the peer. The link must have [`Terms::GROWN`] or later.
+    /// Sends a message to the driver of the peer.
     pub(super) fn tell(&self, kind: Kind, contents: Vec<u8>) {
         let mut told = self.told.lock();
         if told.len() < TOLD_MAX {
@@ -148,7 +147,6 @@ impl Pulse {
 pub(super) struct LaneTask {
     pub(super) peer: NodeId,
     pub(super) class: Class,
-    pub(super) version: u16,
     pub(super) conn: ConnectionId,
     pub(super) pulse: Arc<Pulse>,
     pub(super) shared: Arc<NetShared>,
@@ -186,12 +184,12 @@ impl LaneTask {
                     Ok(())
                 }
                 Kind::Refused => Err(refused(&bytes)),
-                Kind::Announce | Kind::Room | Kind::Piece if self.version >= Terms::GROWN => {
+                Kind::Announce | Kind::Room | Kind::Piece => {
                     self.take_long(kind, &bytes, &mut arriving).await
                 }
-                Kind::Whereabouts if self.hears_drivers() => self.hear_of_ways(&bytes).await,
-                Kind::Invites if self.hears_drivers() => self.hear_of_invites(&bytes).await,
-                Kind::Report if self.carries_reports() => FlowReport::decode(&bytes)
+                Kind::Whereabouts if self.is_control() => self.hear_of_ways(&bytes).await,
+                Kind::Invites if self.is_control() => self.hear_of_invites(&bytes).await,
+                Kind::Report if self.is_control() => FlowReport::decode(&bytes)
                     .map(|report| self.pulse.flow.handle_report(&report))
                     .map_err(|_malformed| DownReason::Violation),
                 Kind::Stream
@@ -201,9 +199,6 @@ impl LaneTask {
                 | Kind::Reply
                 | Kind::Join
                 | Kind::JoinAnswer
-                | Kind::Announce
-                | Kind::Room
-                | Kind::Piece
                 | Kind::Whereabouts
                 | Kind::Invites => Err(DownReason::Violation),
             };
@@ -244,13 +239,9 @@ impl LaneTask {
         }
     }
 
-    /// Whether messages between drivers are allowed on this stream.
-    fn hears_drivers(&self) -> bool {
-        self.version >= Terms::GROWN && self.class == Class::Gossip
-    }
-
-    fn carries_reports(&self) -> bool {
-        self.pulse.flow.has_reports && self.class == Class::Gossip
+    /// Whether this stream also carries reports, and the messages between drivers.
+    fn is_control(&self) -> bool {
+        self.class == Class::Gossip
     }
 
     async fn hear_of_invites(&self, bytes: &[u8]) -> Result<(), DownReason> {
@@ -296,7 +287,7 @@ impl LaneTask {
                 count = end.frames.recv_many(&mut frames, BATCH_FRAMES_MAX), if open => {
                     open = count > 0;
                 }
-                () = self.pulse.flow.report_due(), if self.carries_reports() => {}
+                () = self.pulse.flow.report_due(), if self.is_control() => {}
             }
             let done = !open && leaving.is_empty() && frames.is_empty();
             let written = match done {
@@ -364,7 +355,7 @@ impl LaneTask {
                 writer.put(kind, &[]).await?;
             }
         }
-        if self.carries_reports()
+        if self.is_control()
             && let Some(report) = self.pulse.flow.take_report()
         {
             writer.put(Kind::Report, &report.encode()).await?;

@@ -7,7 +7,6 @@ use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
 use meshwork_base::admission::ChainLinks;
 use meshwork_membership::NodeId;
-use meshwork_sync::Terms;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -69,7 +68,7 @@ impl LinkHandle {
         let (end, ends) = watch::channel(None);
         let handle = Self {
             conn,
-            pulse: Arc::new(Pulse::new(FlowControl::new(peer.version, &shared.limits))),
+            pulse: Arc::new(Pulse::new(FlowControl::new(&shared.limits))),
             peer: Arc::new(peer),
             end,
             leaves: Arc::default(),
@@ -189,10 +188,7 @@ impl MemberLink {
         // The route must exist before the event is sent, so that the application can answer to
         // `Up`.
         let limits = &shared.limits;
-        let bytes_max = match peer.version {
-            ..Terms::GROWN => limits.frame_bytes_max,
-            Terms::GROWN.. => limits.payload_bytes_max.max(limits.frame_bytes_max),
-        };
+        let bytes_max = limits.payload_bytes_max.max(limits.frame_bytes_max);
         let ends = shared.open_route(Arc::clone(peer), bytes_max, Arc::clone(&self.pulse.flow));
         let reason = match shared.events.send(up).await {
             true => self.carry(lanes, ends).await,
@@ -233,7 +229,6 @@ impl MemberLink {
             let lane = LaneTask {
                 peer: self.peer.id,
                 class: end.class,
-                version: self.peer.version,
                 conn: self.conn,
                 pulse: Arc::clone(&self.pulse),
                 shared: Arc::clone(&self.shared),

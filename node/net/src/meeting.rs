@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use libp2p::swarm::ConnectionId;
 use meshwork_membership::NodeId;
-use meshwork_sync::Terms;
 use tokio::time::Instant;
 
 use super::address::peer_id;
@@ -49,7 +48,7 @@ impl NetDriver {
         let Some(entry) = self.peers.get_mut(&peer) else {
             return;
         };
-        let relayed = entry.link.as_ref().filter(|link| may_meet(link));
+        let relayed = entry.link.as_ref().filter(|link| is_relayed(link));
         if let Some(link) = relayed.filter(|link| link.peer.dialed && !seen_at.is_empty()) {
             say(link, &Whereabouts::Ask(seen_at));
             entry.meeting.asked = Some(Instant::now());
@@ -67,11 +66,11 @@ impl NetDriver {
         };
         match told {
             Whereabouts::SeenAt(address) => self.on_seen_at(address),
-            Whereabouts::Ask(there) if may_meet(link) => {
+            Whereabouts::Ask(there) if is_relayed(link) => {
                 entry.meeting.there = there;
                 say(link, &Whereabouts::Answer(seen_at));
             }
-            Whereabouts::Answer(there) if may_meet(link) => {
+            Whereabouts::Answer(there) if is_relayed(link) => {
                 if let Some(asked) = entry.meeting.asked.take() {
                     say(link, &Whereabouts::Now);
                     entry.meeting.there = there;
@@ -80,7 +79,7 @@ impl NetDriver {
                     self.timers.insert((at, Timer::Meet(peer)));
                 }
             }
-            Whereabouts::Now if may_meet(link) => self.meet(peer),
+            Whereabouts::Now if is_relayed(link) => self.meet(peer),
             // There is a direct link by now.
             Whereabouts::Ask(_) | Whereabouts::Answer(_) | Whereabouts::Now => {}
         }
@@ -112,7 +111,7 @@ impl NetDriver {
         if dialed.is_some_and(|at| at.elapsed() < DIALED_APART_MIN) {
             return;
         }
-        let relayed = entry.link.as_ref().is_some_and(may_meet);
+        let relayed = entry.link.as_ref().is_some_and(is_relayed);
         let wanted = relayed && self.shared.limits.hole_punching;
         let Some(id) = peer_id(peer).filter(|_| wanted && !there.is_empty()) else {
             return;
@@ -135,9 +134,8 @@ fn say(link: &LinkHandle, word: &Whereabouts) {
     link.pulse.tell(Kind::Whereabouts, word.encode());
 }
 
-/// Whether the link is relayed, and the peer supports hole punching.
-fn may_meet(link: &LinkHandle) -> bool {
-    link.peer.path.through.is_some() && link.peer.version >= Terms::GROWN
+fn is_relayed(link: &LinkHandle) -> bool {
+    link.peer.path.through.is_some()
 }
 
 /// Minimum time between two attempts, which is longer than one takes.

@@ -17,7 +17,9 @@ pub enum RefuseReason {
     #[error("its certificate has expired, or the clocks differ")]
     Expired = 3,
     /// The two nodes support no common protocol version. Upgrade the older one.
-    #[error("the two programs support no common protocol version: upgrade the older one")]
+    #[error(
+        "the two programs support no common protocol version: stop the older node, replace its program, and start it on the same folder"
+    )]
     Version = 4,
     /// Another process with the same identity is connected and answers, because the key or the disk
     /// of this node was copied.

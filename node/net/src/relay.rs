@@ -19,7 +19,6 @@ use libp2p::relay;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use meshwork_membership::{NodeId, Spared};
-use meshwork_sync::Terms;
 use tokio::time::Instant;
 
 use super::address::{node_id, peer_id};
@@ -175,8 +174,7 @@ impl NetDriver {
             Spared::Members(sleep) => !sleep.contains(relay),
         };
         let direct = links(&self.peers).filter_map(|(relay, link)| {
-            let knows_how = link.peer.version >= Terms::GROWN && stays(&relay);
-            let relays = link.peer.path.through.is_none() && knows_how && relay != peer;
+            let relays = link.peer.path.through.is_none() && stays(&relay) && relay != peer;
             (relays && fits(link)).then_some((relay, link.peer.path.address))
         });
         let mut relays: Vec<_> = direct.collect();

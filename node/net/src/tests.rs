@@ -34,7 +34,7 @@ use meshwork_base::admission::{
     TicketSecret,
 };
 
-use self::raw::{Raw, open_lanes, raw_member, raw_member_by, raw_member_of, say_hello, speak};
+use self::raw::{Raw, open_lanes, raw_member, raw_member_by, say_hello, speak};
 use super::behaviour::{Protocol, Role, StreamChange, StreamEvent, Streams};
 use super::transport::streams_only;
 use super::wire::{Header, Hello, Kind, Reply, VERSION};
@@ -257,34 +257,6 @@ async fn payloads_longer_than_a_frame_arrive_whole_and_hold_no_other_up() {
                 }
             }
         }
-    }
-}
-
-#[tokio::test]
-async fn a_member_of_an_earlier_release_is_sent_nothing_that_it_does_not_know() {
-    let mut earlier = config(2, 2);
-    earlier.limits.payload_bytes_max = 0;
-    let frame_bytes_max = earlier.limits.frame_bytes_max;
-    let (mut a, mut b) = (Node::member(1).await, Node::start(earlier).await);
-    for reach in [true, false] {
-        match reach {
-            true => a.reach(&b),
-            false => b.reach(&a),
-        }
-        linked(&mut a, &mut b).await;
-        let longest = a.net.terms(b.id).message_bytes_max;
-        assert_eq!(longest, usize::try_from(frame_bytes_max).unwrap());
-        let refused = a.net.send(b.id, Class::Bulk, vec![0; longest + 1].into());
-        assert!(matches!(refused, Err(SendFrame::TooLarge { .. })));
-        let fits = vec![0; longest].into();
-        a.net.send(b.id, Class::Bulk, fits).unwrap();
-        assert_eq!(b.frame().await.2.len(), longest);
-        // The other node dials next.
-        a.net.unwant(b.id);
-        a.net.set_cut([b.id].into());
-        b.down(a.id).await;
-        a.down(b.id).await;
-        a.net.set_cut(BTreeSet::new());
     }
 }
 

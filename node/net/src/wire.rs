@@ -173,8 +173,8 @@ pub enum DecodeFrame {
 }
 
 /// The oldest supported protocol version.
-pub(super) const VERSION_MIN: u16 = 1;
-/// The newest supported protocol version. [`Terms::GROWN`] describes the additions of version 2.
+pub(super) const VERSION_MIN: u16 = Terms::V5;
+/// The newest supported protocol version.
 pub(super) const VERSION: u16 = Terms::NEWEST.version;
 /// Maximum number of invites in a frame, which then has about 5 KB.
 const INVITES_AT_ONCE: usize = 64;
@@ -464,7 +464,7 @@ mod tests {
     fn messages_round_trip_and_refuse_a_byte_more_or_less() {
         let hello = Hello {
             version_min: 1,
-            version_max: 3,
+            version_max: VERSION_MIN,
             instance: 9,
             credential: credential(),
         };
@@ -477,7 +477,7 @@ mod tests {
         bytes.push(0);
         assert_eq!(Hello::decode(&bytes), Err(DecodeFrame::Malformed));
         let welcome = Welcome {
-            version: 1,
+            version: VERSION_MIN,
             instance: 7,
             credential: credential(),
         };
@@ -490,7 +490,7 @@ mod tests {
     fn a_link_speaks_the_newest_version_that_both_know() {
         let newest = VERSION;
         for (version_min, version_max, spoken) in
-            [(1, 1, 1), (1, 2, 2), (2, 2, 2), (1, newest + 9, newest)]
+            [(1, 5, 5), (1, 6, 6), (6, 6, 6), (1, newest + 9, newest)]
         {
             let hello = Hello {
                 version_min,

@@ -7,14 +7,11 @@
 //! over such a link wakes the node, directly or through a host.
 //!
 //! A node on a metered network behaves in the same way, because this also saves traffic.
-//!
-//! Members of release 0.1.0 do not support this. They stay connected with the node, and wake it.
 
 use std::collections::BTreeSet;
 
 use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
 
-use super::members::publishes_release;
 use super::near::{Beside, RELAYS, hosts_of};
 use super::node::{Node, Output};
 
@@ -116,11 +113,7 @@ impl Node {
             Spared::Everybody => {
                 let (me, reach) = (self.me, self.links.reach);
                 let is_up = |id: &NodeId| self.links.is_up(*id);
-                let mut beside = hosts_of(me, &self.possible_hosts(), reach, is_up);
-                let before =
-                    others.filter(|member| member.state.is_live() && !publishes_release(member));
-                beside.near.extend(before.map(|member| member.id));
-                beside
+                hosts_of(me, &self.possible_hosts(), reach, is_up)
             }
             Spared::Members(spared) => Beside {
                 near: others
@@ -154,7 +147,7 @@ impl Node {
         // A node without any connection may wrongly believe that all other members are dead.
         let alone = self.links.is_alone();
         let all = self.all_members();
-        let all = all.filter(|member| is_member(member) && publishes_release(member));
+        let all = all.filter(|member| is_member(member));
         let all = all.filter(|member| alone || member.state.is_live());
         let (sleep, awake): (Vec<&Member>, Vec<&Member>) = all.partition(|m| is_on_battery(m));
         let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();

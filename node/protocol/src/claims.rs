@@ -10,7 +10,7 @@ use meshwork_strong::{
     Condition, Finding, KeyOp, Lane, Outcome, Owner, Query, Refusal, Request, StrongDone,
     StrongError, StrongRequest, Transaction,
 };
-use meshwork_sync::{Expires, Key, KeyChange, Level, RequestId, Terms, WorkFunction, is_own};
+use meshwork_sync::{Expires, Key, KeyChange, Level, RequestId, WorkFunction, is_own};
 
 use super::batches::Whose;
 use super::class::Class;
@@ -66,12 +66,7 @@ impl Node {
         if is_own(namespace) || self.replication.policies().policy(namespace).is_strong() {
             return Err(ClaimError::InUse(namespace.into()));
         }
-        let older = self
-            .present_members()
-            .find(|it| spoken_version(&it.meta) < Terms::V4);
-        older.map_or(Ok(()), |member| {
-            Err(ClaimError::NeedsUpgrade(member.meta.name.clone()))
-        })
+        Ok(())
     }
 
     /// Returns the name of a voter or learner that does not speak a version of the protocol.

@@ -55,15 +55,10 @@ impl Node {
         self.follow_disks(now);
     }
 
-    /// Returns the replica id of each member, if all members run a release that can use it.
+    /// Returns the replica id of each member.
     fn stores(&self) -> BTreeMap<NodeId, ReplicaId> {
-        let members = || self.present_members();
-        match members().all(publishes_release) {
-            true => members()
-                .map(|member| (member.id, writer_of(member)))
-                .collect(),
-            false => BTreeMap::new(),
-        }
+        let members = self.present_members();
+        members.map(|it| (it.id, writer_of(it))).collect()
     }
 
     /// Returns the terms of the member with the oldest release.

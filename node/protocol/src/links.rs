@@ -411,7 +411,9 @@ impl Node {
 
     /// Returns the presumed other end of a link to a member that has not connected yet.
     fn presumed(&self, member: &Member) -> FarEnd {
-        let version = spoken_version(&member.meta).min(spoken_version(self.meta()));
+        // A member that is listed with an unsupported release connects only after its upgrade.
+        let theirs = spoken_version(&member.meta).max(Terms::V5);
+        let version = theirs.min(spoken_version(self.meta()));
         FarEnd {
             instance: member.meta.instance,
             terms: Terms::of_version(version),
@@ -421,9 +423,7 @@ impl Node {
     fn begin_link(&mut self, now: Time, peer: NodeId, terms: Terms) {
         self.replication.handle_connected(now, peer, terms);
         self.strong.handle_connected(now, peer, terms);
-        if terms.speaks(Terms::V4) {
-            self.claims.handle_connected_with(peer, terms);
-        }
+        self.claims.handle_connected(peer);
     }
 
     fn end_link(&mut self, now: Time, peer: NodeId) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use meshwork_membership::Time;
 use meshwork_net::NetLimits;
 use meshwork_protocol::Class;
-use meshwork_sync::{LinkFlow, Terms};
+use meshwork_sync::{LinkFlow, };
 
 use super::network::{Carried, Distance, SimLink, end, pair};
 use super::queue::{Event, ms};
@@ -221,7 +221,6 @@ impl Inner {
                 flow.receive_rate = rate;
                 flow.receiving_at = if is_backlog { now } else { flow.receiving_at };
             }
-            _ if !link.terms.speaks(Terms::V5) => return,
             LineEvent::Acknowledged { rate, is_backlog } => {
                 flow.send_rate = rate;
                 flow.sending_at = if is_backlog { now } else { flow.sending_at };

@@ -22,11 +22,6 @@ use super::world::Inner;
 #[derive(Debug, Default)]
 pub(crate) struct Promised {
     writes: BTreeMap<Key, BTreeMap<Dot, Promise>>,
-    /// The writes of these keys that were ever collected with a tombstone. The disks do not show
-    /// this for good, because a replica creates the tombstone again when it receives an old copy.
-    collected: BTreeMap<Key, CausalContext>,
-    /// Whether a machine has run release 0.1.0. Its links report no collected tombstones.
-    has_run_first: bool,
 }
 
 #[derive(Debug)]
@@ -81,26 +76,11 @@ impl Inner {
     /// that time, however late the disk stores them.
     pub(crate) fn judge_decisions(&mut self, machine: usize, batch: &Batch) {
         self.judge_drops(machine, batch);
-        self.note_collected(machine, batch);
         if says_complete(batch) {
             self.machines[machine]
                 .decided
                 .claims
                 .get_or_insert(self.now);
-        }
-    }
-
-    /// Records the tombstones that a batch collects.
-    fn note_collected(&mut self, machine: usize, batch: &Batch) {
-        self.promised.has_run_first |= self.machines[machine].runs_first();
-        for position in dropped_in(batch) {
-            if let Ok(Some((key, object))) = stored_object(&*self.store(machine), &position)
-                && object.is_deleted()
-                && self.promised.writes.contains_key(&key)
-            {
-                let dots = self.forgotten_by_now(&key);
-                self.promised.collected.entry(key).or_default().join(&dots);
-            }
         }
     }
 
@@ -139,10 +119,6 @@ impl Inner {
             disk_since: target.claims.disk_since,
         };
         let before = std::mem::replace(&mut self.machines[machine].claims, claims);
-        // Release 0.1.0 does not learn that other nodes took over its partitions while it was down.
-        if self.machines[machine].runs_first() {
-            return;
-        }
         let claims = &self.machines[machine].claims;
         let is_new = |key: &Key| {
             let partition = key.position().partition();
@@ -192,7 +168,6 @@ impl Inner {
                 .is_some_and(|process| process.node.replication().is_whole(partition));
             // Received data may not be on the disk yet. A replica does not show it before.
             *replica != user
-                && !target.runs_first()
                 && counts
                 && target.disk.is_idle()
                 && target.claims.partitions.contains(&partition)
@@ -220,16 +195,11 @@ impl Inner {
         }
     }
 
-    /// The version of a key that a disk has seen. It includes tombstones that any replica has
-    /// collected, since nodes of release 0.1.0 neither learn of them nor report them.
+    /// The version of a key that a disk has seen. It includes the tombstones that the replicas have
+    /// collected.
     pub(super) fn known(&self, machine: usize, key: &Key) -> Result<CausalContext, ReadStore> {
         let mut version = stored_version(&*self.store(machine), &key.position())?;
         version.join(&self.forgotten(key));
-        if self.promised.has_run_first
-            && let Some(collected) = self.promised.collected.get(key)
-        {
-            version.join(collected);
-        }
         Ok(version)
     }
 

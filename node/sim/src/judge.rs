@@ -224,7 +224,7 @@ impl Inner {
         if let Some(waits) = waiting(&status, gone.as_deref()) {
             return Some(waits);
         }
-        if let Some(lacks) = self.lacks_kept(process, members) {
+        if let Some(lacks) = self.lacks_kept(process) {
             return Some(lacks);
         }
         if !process.writes.is_empty() {
@@ -234,13 +234,11 @@ impl Inner {
     }
 
     /// Describes the partitions that a node should mirror and lacks.
-    fn lacks_kept(&self, process: &Process, members: &[usize]) -> Option<String> {
+    fn lacks_kept(&self, process: &Process) -> Option<String> {
         let kept = process.node.replication().kept();
         let lacks: usize = kept.iter().map(|kept| kept.missing).sum();
-        // Members of release 0.1.0 cannot be asked for data, and partitions that wait for a dead
-        // machine do not count on any node.
-        let is_asked = |number: &usize| !self.machines[*number].runs_first();
-        let is_fault = lacks > 0 && self.gone.is_none() && members.iter().all(is_asked);
+        // Partitions that wait for a dead machine do not count on any node.
+        let is_fault = lacks > 0 && self.gone.is_none();
         is_fault.then(|| {
             let first = process.node.replication().first_missing();
             format!(

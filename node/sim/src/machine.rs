@@ -10,7 +10,7 @@ use meshwork_net::NetLimits;
 use meshwork_node::internals::driver::{Command, Dispatcher};
 use meshwork_node::{Ended, Mesh};
 use meshwork_protocol::{Battery, Node};
-use meshwork_sync::{Key, Level, Origin, RequestId, Terms};
+use meshwork_sync::{Key, Level, Origin, RequestId, };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -207,11 +207,6 @@ impl IndexMut<usize> for Machines {
 }
 
 impl Machine {
-    /// Whether the machine runs release 0.1.0, as far as that shows on its links.
-    pub(crate) const fn runs_first(&self) -> bool {
-        self.protocol == Terms::FIRST.version
-    }
-
     /// Whether the process is frozen, so that its events have to wait.
     pub(crate) const fn is_frozen(&self) -> bool {
         self.paused > 0

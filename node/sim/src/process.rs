@@ -154,20 +154,16 @@ impl Inner {
             instance,
             replica: target.replica.to_bytes(),
         };
-        if !target.runs_first() {
-            meta.set_field(Meta::RELEASE, "this").expect("letters");
-            meta.set_field(Meta::PACKS, "1").expect("a digit");
-            if target.protocol > Terms::GROWN {
-                let protocol = target.protocol.to_string();
-                meta.set_field(Meta::PROTOCOL, &protocol).expect("digits");
-            }
-            if meta.knows_roles() {
-                meta.set_role(target.role).expect("letters");
-            }
-            target.battery.say_in(&mut meta);
-            if !target.mirrors.is_empty() {
-                meshwork_protocol::internals::announce_mirrors(&mut meta, &target.mirrors);
-            }
+
+        let protocol = target.protocol.to_string();
+        meta.set_field(Meta::RELEASE, "this").expect("letters");
+        meta.set_field(Meta::PACKS, "1").expect("a digit");
+        meta.set_field(Meta::PROTOCOL, &protocol).expect("digits");
+        meta.set_role(target.role).expect("letters");
+
+        target.battery.say_in(&mut meta);
+        if !target.mirrors.is_empty() {
+            meshwork_protocol::internals::announce_mirrors(&mut meta, &target.mirrors);
         }
         meta
     }

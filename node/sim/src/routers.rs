@@ -21,8 +21,6 @@ impl Inner {
         if !self.network.are_apart(a, b) {
             return self.network.is_open(a, b).then_some(Way::Direct);
         }
-        // Release 0.1.0 neither relays connections nor asks other members to do so.
-        let is_grown = |machine: usize| !self.machines[machine].runs_first();
         let reached = |by: usize, relay: usize| {
             let up = self.network.up(by, relay).is_some() && self.network.up(relay, by).is_some();
             up && self
@@ -34,11 +32,10 @@ impl Inner {
         let carries = |relay: &usize| {
             let machine = &self.machines[*relay];
             let is_here = machine.running().is_some() && !machine.is_frozen();
-            is_here && is_grown(*relay) && reached(a, *relay) && reached(b, *relay)
+            is_here && reached(a, *relay) && reached(b, *relay)
         };
         let mut relays = (0..self.machines.len()).filter(|relay| *relay != a && *relay != b);
-        let found = relays.find(carries).filter(|_| is_grown(a) && is_grown(b));
-        found.map(Way::Through)
+        relays.find(carries).map(Way::Through)
     }
 
     /// The links that this machine relays: the two ends, and the id of each link.

@@ -3,7 +3,7 @@
 use meshwork_crdt::{Dot, Kind, Limits, Object};
 use meshwork_protocol::Class;
 use meshwork_strong as strong;
-use meshwork_sync::{Key, Message, Refusal, TAKEN, Terms, stored_dots, stored_writes};
+use meshwork_sync::{Key, Message,   Terms, stored_dots, stored_writes};
 
 use super::network::{Carried, end, pair};
 use super::violation::Violation;
@@ -75,31 +75,20 @@ impl Inner {
 }
 
 /// The reason why a peer with these protocol terms cannot read a frame; `None` if it can.
-///
-/// Release 0.1.0 also accepts no data behind a message, and no report about items that were merged
-/// nevertheless.
 pub(super) fn unreadable(carried: &Carried, terms: Terms) -> Option<String> {
     let frame = &*carried.frame;
     if frame.len() > terms.message_bytes_max {
         return Some("it is too long".into());
     }
-    let is_first = !terms.is_grown();
     let is_known = match carried.class {
-        Class::Gossip => {
-            !is_first
-                || meshwork_membership::Message::decode(frame)
-                    .is_ok_and(|message| message.encode() == frame)
-        }
-        Class::Data | Class::Bulk if meshwork_claims::is_frame(frame) => terms.speaks(Terms::V4),
+        Class::Gossip => true,
+        Class::Data | Class::Bulk if meshwork_claims::is_frame(frame) => true,
         Class::Data | Class::Bulk if strong::is_frame(frame) => {
             strong::known_since(frame).is_some_and(|version| terms.speaks(version))
         }
-        Class::Data | Class::Bulk => Message::decode(frame).is_ok_and(|message| {
-            let taken = |refused: &[(u32, Refusal)]| refused.iter().any(|(at, _)| at & TAKEN != 0);
-            let told = matches!(&message, Message::PushAck { refused, .. } if taken(refused));
-            terms.speaks(message.known_since())
-                && !(is_first && (told || message.encode() != frame))
-        }),
+        Class::Data | Class::Bulk => {
+            Message::decode(frame).is_ok_and(|message| terms.speaks(message.known_since()))
+        }
     };
     (!is_known).then(|| {
         let said = message_of(carried).map_or_else(String::new, |said| format!("{said:?}"));

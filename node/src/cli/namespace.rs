@@ -84,8 +84,7 @@ pub(crate) struct NamespaceListArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The settings apply on all nodes; settings that you do not name stay as they are. Members of \
-release 0.1.0 ignore them.
+The settings apply on all nodes; settings that you do not name stay as they are.
 
 --expires applies to keys written from now on without an --expires of their own. Existing keys do \
 not change.
@@ -239,7 +238,7 @@ fn list(folder: &Path, args: &NamespaceListArgs) -> Result<(), Failure> {
 
 /// Explains why some members do not store additional copies.
 pub(super) const LEFT_OUT: &str =
-    "limited members, members on battery and members of release 0.1.0 store no additional copies";
+    "limited members and members on battery store no additional copies";
 
 /// Describes which machines store a namespace in addition to the replicas of its keys.
 pub(super) fn gathering(of: &NamespaceCopies) -> String {

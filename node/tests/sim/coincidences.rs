@@ -209,20 +209,3 @@ fn push_beside_syncs(server: usize, laptop: usize) {
     });
     ended.unwrap();
 }
-
-#[test]
-fn a_sync_with_an_earlier_release_waits_for_an_upload() {
-    run(1, 2, |world| async move {
-        world.set_protocol(0, meshwork_sync::Terms::V4);
-        world.set_line(1, AccessLine::SAT);
-        start_all(&world, secs(70)).await;
-        let (notes, before) = (at(Level::Local, &world, 1, "notes"), world.bytes_on_line(1));
-        for name in ["0", "1", "2"] {
-            notes.register(name).put(vec![7; 150_000]).await.unwrap();
-        }
-        world.sleep(secs(150)).await;
-        assert!(keys().take(3).all(|key| world.has_object(0, &key)));
-        let bytes = world.bytes_on_line(1) - before;
-        assert!((450_000..540_000).contains(&bytes), "{bytes}");
-    });
-}

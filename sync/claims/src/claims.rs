@@ -150,20 +150,15 @@ impl Claims {
         self.view = view;
     }
 
-    /// Handles a connection to a member whose release knows claims.
-    pub fn handle_connected(&mut self, peer: NodeId) {
-        let mut terms = Terms::NEWEST;
-        terms.version = Terms::V4;
-        self.handle_connected_with(peer, terms);
+    /// Like [`Claims::handle_connected`]. All supported protocol versions have the same messages.
+    pub fn handle_connected_with(&mut self, peer: NodeId, _terms: Terms) {
+        self.handle_connected(peer);
     }
 
-    /// Like [`Claims::handle_connected`], but also uses the later messages that the terms allow.
-    pub fn handle_connected_with(&mut self, peer: NodeId, terms: Terms) {
+    /// Handles a connection to a member.
+    pub fn handle_connected(&mut self, peer: NodeId) {
         self.out.peers.insert(peer, self.out.now);
         self.out.flows.0.insert(peer, LinkFlow::default());
-        if !terms.speaks(Terms::V5) {
-            self.out.older.insert(peer);
-        }
         // A recovery has not closed the epoch of absent acceptors.
         if self.epoch().recovered_at > 0
             || self.epoch().acceptors.values().any(|node| *node == peer)
@@ -175,7 +170,6 @@ impl Claims {
     /// Handles the end of a connection.
     pub fn handle_disconnected(&mut self, peer: NodeId) {
         self.out.peers.remove(&peer);
-        self.out.older.remove(&peer);
         self.out.flows.0.remove(&peer);
     }
 

@@ -43,8 +43,6 @@ pub(crate) struct Outbox {
     pub(crate) rng: ChaCha8Rng,
     /// The connected members that know claims, with the times of their connections.
     pub(crate) peers: BTreeMap<NodeId, Time>,
-    /// The connected members that know no offers, delegation or live copies.
-    pub(crate) older: BTreeSet<NodeId>,
     pub(crate) flows: LinkFlows,
     /// The claims of other members, with their senders and tags.
     pub(crate) delegated: BTreeMap<RequestId, (NodeId, u64, Key)>,
@@ -67,7 +65,6 @@ impl Outbox {
             now,
             rng,
             peers: BTreeMap::new(),
-            older: BTreeSet::new(),
             flows: LinkFlows([(me, LinkFlow::default())].into()),
             delegated: BTreeMap::new(),
             own: VecDeque::new(),
@@ -93,11 +90,10 @@ impl Outbox {
         self.now < silent_at && self.peers.get(node).is_some_and(|since| *since < sent)
     }
 
-    /// Returns the nearest other acceptor, if the majority is distant and knows version 5.
+    /// Returns the nearest other acceptor, if the majority is distant.
     pub(crate) fn distant_acceptor(&self, acceptors: &Acceptors) -> Option<NodeId> {
         let others = acceptors.values().filter(|it| self.peers.contains_key(it));
-        let is_fit = self.majority_flow(acceptors).round_trip >= LinkFlow::LOCAL
-            && !others.clone().any(|it| self.older.contains(it));
+        let is_fit = self.majority_flow(acceptors).round_trip >= LinkFlow::LOCAL;
         others
             .filter(|_| is_fit)
             .min_by_key(|it| self.flows.of(it).round_trip)
@@ -123,8 +119,7 @@ impl Outbox {
 
     pub(crate) fn request(&mut self, acceptors: &Acceptors, step: u64, request: &Request) {
         for (&acceptor, &node) in acceptors {
-            if matches!(request, Request::Offer(.., witness) if *witness == acceptor || self.older.contains(&node))
-            {
+            if matches!(request, Request::Offer(.., witness) if *witness == acceptor) {
                 continue;
             }
             self.send(

@@ -235,11 +235,6 @@ impl Reconfiguration {
             }
         }
         let mut awaited = change.carry.awaited();
-        if awaited.values().any(|it| out.older.contains(it))
-            && change.carry.stop_live() == CarryStep::Next
-        {
-            return self.advance(CarryStep::Next, out);
-        }
         self.due = Some(out.majority_flow(&awaited).silent_at(out.now, REPEAT));
         awaited.retain(|_, node| step == CarryStep::Next || !out.holds_up(node, change.sent));
         change.sent = out.now;

@@ -1,6 +1,5 @@
 //! Five whole cores decide claims while their voters keep changing. Messages are lost, repeated and
-//! delayed, nodes crash, and former leaders continue. Some seeds add a released node, recoveries, or
-//! a damaged disk.
+//! delayed, nodes crash, and former leaders continue. Some seeds add recoveries, or a damaged disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +8,12 @@ use std::time::Duration;
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{NodeId, Time};
 use meshwork_sync::internals::MemoryStore;
-use meshwork_sync::{Batch, Identity, Key, Origin, Space, Store, Terms};
+use meshwork_sync::{Batch, Identity, Key, Origin, Space, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::acceptor::stored_slot;
-use crate::message::{Message, Request, SlotName, decode_frame, decode_record};
+use crate::message::{Message, SlotName, decode_frame, decode_record};
 use crate::planted::{ClaimBug, with};
 use crate::{
     ClaimDone, ClaimRequest, Claims, ClaimsOutput, Epoch, GroupView, PublishedValue, RecordAnswer,
@@ -33,7 +32,6 @@ struct Cluster {
     cores: BTreeMap<u8, Claims>,
     disks: BTreeMap<u64, Arc<MemoryStore>>,
     events: BTreeMap<(Time, u64), (u8, Event)>,
-    released: Option<u8>,
     /// The leader comes first.
     voters: Vec<u8>,
     record: Option<Vec<u8>>,
@@ -71,10 +69,7 @@ impl Cluster {
         let disk = Arc::clone(self.disks.entry(at.into()).or_default());
         let mut core = Claims::open(&identity, disk, self.rng.random(), self.now);
         for peer in (0..NODES).filter(|it| *it != at) {
-            match self.released.is_some_and(|it| it == at || it == peer) {
-                true => core.handle_connected(node(peer)),
-                false => core.handle_connected_with(node(peer), Terms::NEWEST),
-            }
+            core.handle_connected(node(peer));
         }
         self.cores.insert(at, core);
         self.handle(at, Event::View);
@@ -85,11 +80,6 @@ impl Cluster {
             (_, Event::Start) => self.start(at),
             (None, _) => {}
             (Some(core), Event::Message(from, message)) => {
-                let is_new = matches!(
-                    message,
-                    Message::Request(_, Request::Scan { .. } | Request::Copy(..))
-                );
-                assert!(!is_new || self.released != Some(at));
                 core.handle_message(node(from), message);
             }
             (Some(core), Event::Flush(batch)) => {
@@ -213,7 +203,6 @@ fn simulate(seed: u64) -> Result<(), String> {
         cores: BTreeMap::new(),
         disks: BTreeMap::new(),
         events: BTreeMap::new(),
-        released: seed.is_multiple_of(8).then_some(0),
         voters: vec![0, 1, 2],
         record: None,
         winners: BTreeMap::new(),

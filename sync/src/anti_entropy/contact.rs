@@ -88,21 +88,7 @@ impl AntiEntropy {
                 }
             }
         }
-        let left: Partitions = open.iter().map(|(partition, _)| *partition).collect();
-        let mut asked = node.cover(open, &busy);
-        // `cover` leaves out members of release 0.1.0, because it also serves listings, which these
-        // members cannot answer.
-        for peer in node
-            .io
-            .peers
-            .links
-            .keys()
-            .filter(|peer| !busy.contains(peer))
-        {
-            if !node.io.peers.is_grown(*peer) {
-                asked.insert(*peer, node.holdings.placement().held_by(*peer) & &left);
-            }
-        }
+        let asked = node.cover(open, &busy);
         let attempts = u32::from(!asked.is_empty());
         self.contact_attempts = self.contact_attempts.saturating_add(attempts);
         for (peer, partitions) in asked {

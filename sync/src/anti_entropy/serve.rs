@@ -178,10 +178,7 @@ fn send_reply(
     let strays = partitions - node.holdings.placed();
     let counts = |partition: &Partition| node.holdings.counts_for(from, *partition);
     let counting = partitions.iter().filter(counts).collect();
-    let elsewhere = match node.io.peers.is_grown(from) {
-        true => partitions - node.holdings.placement().held_by(from),
-        false => Partitions::new(),
-    };
+    let elsewhere = partitions - node.holdings.placement().held_by(from);
     let step = reply.map_or(Step::Stop, |reply: Reply| Step::Reply {
         reply: reply.to_bytes(),
         strays: PartitionSet::parts([&strays, &counting, &elsewhere]),

@@ -50,7 +50,6 @@ impl SyncTurns {
             let is_new = |link: &Link| io.now < link.since + io.config.push_timeout;
             !filling.is_empty()
                 && io.peers.links.get(&peer).is_some_and(is_new)
-                && io.peers.speaks(peer, Terms::V5)
                 && !io.peers.is_local(peer)
         };
         let is_exempt = |peer| {
@@ -58,7 +57,7 @@ impl SyncTurns {
                 || node.policies.rights.are_limited(&peer)
         };
         // Until the peer has answered, its distance is unknown, and the backlog has not left.
-        let is_early = node.delivery.is_exploring(peer, io) || node.delivery.is_overdue(peer, io);
+        let is_early = node.delivery.is_exploring(peer, io);
         if (is_exempt(peer) && !is_early) || self.admitted.get(&sync) == Some(&session) {
             self.waiting.remove(&sync);
             return true;

@@ -63,10 +63,7 @@ impl Cache {
     /// A connected member that should mirror the whole namespace.
     pub(crate) fn mirror_in_reach(&self, namespace: &str, node: &LocalNode) -> Option<NodeId> {
         let of = self.assigned.settings.get(namespace)?;
-        let mut reached = of
-            .keepers
-            .iter()
-            .filter(|peer| node.io.peers.is_grown(**peer));
+        let mut reached = of.keepers.iter().filter(|peer| node.io.is_connected(peer));
         // A member whose link rests would have to be woken.
         let near = reached.clone().find(|peer| node.io.peers.is_near(peer));
         near.or_else(|| reached.next()).copied()

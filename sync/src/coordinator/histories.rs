@@ -62,7 +62,7 @@ impl Coordinator {
         let is_newcomer = others.is_empty() && node.storage.index.len() == 0 && !is_whole();
         let (asked, silent): (BTreeSet<NodeId>, BTreeSet<NodeId>) = others
             .into_iter()
-            .partition(|peer| node.io.peers.speaks(*peer, Terms::V3));
+            .partition(|peer| node.io.is_connected(peer));
         let question = HistoryQuestion {
             id: node.io.next_id(),
             of: of.clone(),
@@ -259,10 +259,7 @@ fn former_writers(of: &HistoryOf, node: &LocalNode) -> BTreeSet<NodeId> {
     };
     let peers = node.io.peers.links.keys().copied();
     peers
-        .filter(|it| {
-            node.io.peers.speaks(*it, Terms::V3)
-                && node.policies.rights.allow(it, Right::Write, key)
-        })
+        .filter(|it| node.policies.rights.allow(it, Right::Write, key))
         .collect()
 }
 

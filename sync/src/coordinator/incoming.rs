@@ -40,9 +40,6 @@ impl TakenItem {
 /// Merges the items that a peer has pushed. The acknowledgement is sent once all accepted items
 /// are durable.
 pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut LocalNode) {
-    // Planted bug: a member of an earlier release is sent messages that only this release
-    // understands.
-    let knows_taken = node.io.peers.is_grown(from) || planted(Bug::NewWordsToAll);
     let mut refused = Vec::new();
     let mut batch = 0;
     for (at, item) in (0u32..).zip(&items) {
@@ -52,15 +49,13 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
                 node.io.counts.items_received += 1;
                 if taken.is_ahead {
                     node.io.counts.clock_ahead += 1;
-                    if knows_taken {
-                        refused.push((at | TAKEN, Refusal::ClockAhead));
-                    }
+                    refused.push((at | TAKEN, Refusal::ClockAhead));
                 }
                 // With `TAKEN`, this reason asks the sender to examine the version of the key.
                 if taken.is_covered && node.io.peers.speaks(from, Terms::V6) {
                     refused.push((at | TAKEN, Refusal::NotAllowed));
                 }
-                if taken.is_deleted && knows_taken {
+                if taken.is_deleted {
                     refused.push((at | TAKEN, Refusal::Deleted));
                 }
             }
@@ -69,9 +64,6 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
                 node.io.lose_contact(from, item.key.position().partition());
                 node.io
                     .note_refused(from, item.key.clone(), Refuser::Us, refusal);
-                // Release 0.1.0 does not know this reason.
-                let is_new = refusal == Refusal::NotAllowed && !knows_taken;
-                let refusal = if is_new { Refusal::Malformed } else { refusal };
                 refused.push((at, refusal));
             }
         }

@@ -504,10 +504,7 @@ fn answer_list(from: NodeId, question: ListPage, node: &mut LocalNode, cache: &C
     };
     let counts = &listed_whole(partitions, node) - &node.displaced_of(from);
     let is_outdated = |partition: &Partition| !node.is_current(*partition);
-    let outdated = match node.io.peers.speaks(from, Terms::V3) {
-        true => counts.iter().filter(is_outdated).collect(),
-        false => Partitions::new(),
-    };
+    let outdated = counts.iter().filter(is_outdated).collect();
     let mut answer = NamesAnswer {
         id: without_flags(question.id),
         names: names.into_iter().map(ByteBuf::from).collect(),

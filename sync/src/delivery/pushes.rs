@@ -126,7 +126,7 @@ impl Delivery {
         let is_long = bytes > SHORT_BYTES_MAX as u64 || keys > 0;
         let explores =
             (is_long || partitions > 0 || (is_distant && bytes > DIRECT_BYTES_MAX as u64))
-                && io.peers.speaks(peer, Terms::V5)
+                && io.is_connected(&peer)
                 && !io.peers.is_local(peer);
         let is_explored = !explores || self.explore(peer, io);
         let all_in = match is_long && (is_distant || !is_explored) {

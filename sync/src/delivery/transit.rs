@@ -107,10 +107,6 @@ pub(super) struct Routes {
 pub(super) const PUSHES_MAX: usize = 256;
 pub(super) const WINDOW_BYTES_MAX: usize = 3 << 20;
 
-/// The rate in bytes per second below which a peer before [`Terms::V5`] drops a long message.
-/// Probes overtake such a message, and the link does not report its progress.
-const SLOWEST: usize = 32 << 10;
-
 impl Push {
     pub(super) const fn new(purpose: PushPurpose, lane: Lane, via: NodeId, now: Time) -> Self {
         Self {
@@ -186,13 +182,6 @@ impl Delivery {
         bulk.any(|push| is_new || push.sent <= since + usual || push.sent + usual < io.now)
     }
 
-    /// Whether a long push to a peer before [`Terms::V5`] is overdue. Such a peer has no known
-    /// distance, so this is the only sign of a thin line.
-    pub(crate) fn is_overdue(&self, peer: NodeId, io: &Io) -> bool {
-        let mut long = self.pushes_to(peer).filter(|it| it.bytes > SHORT_BYTES_MAX);
-        !io.peers.speaks(peer, Terms::V5) && long.any(|it| it.sent + io.config.patience < io.now)
-    }
-
     /// The replicas that still have to acknowledge a change, and their forwarders.
     pub(crate) fn carriers(&self, seq: u64) -> BTreeSet<NodeId> {
         let lacking = self
@@ -215,9 +204,6 @@ impl Delivery {
         let mut patience = io.config.push_timeout;
         if push.via != peer && self.lane_of(push.via, id).is_some() {
             patience = patience.min(io.config.patience);
-        } else if !io.peers.speaks(peer, Terms::V5) {
-            let long = push.bytes.saturating_sub(2 * io.config.push_bytes_max);
-            patience += Duration::from_secs((long / SLOWEST) as u64);
         }
         io.peers.flow(&push.via).silent_at(push.sent, patience)
     }

@@ -61,7 +61,7 @@ impl Exports {
             if self.answer(source, id, &question, node).is_err() {
                 self.end(id, Err(ReadError::Busy), &mut node.io);
             }
-        } else if node.io.peers.speaks(source, Terms::V5) {
+        } else if node.io.is_connected(&source) {
             node.io.send(source, Message::AskExport { id, question });
         } else {
             self.end(id, Err(UNAVAILABLE), &mut node.io);

@@ -42,7 +42,7 @@ impl Tombstones {
     ) -> SeenByPeer {
         let last_dot = node.storage.last_dot();
         let damages = node.io.counts.damaged;
-        if !node.io.peers.is_grown(peer) {
+        if !node.io.is_connected(&peer) {
             return SeenByPeer {
                 last_dot,
                 damages,

@@ -511,9 +511,8 @@ fn is_first(partition: Partition, node: &LocalNode) -> bool {
 /// that they have seen.
 fn others_in_reach(partition: Partition, node: &LocalNode) -> Option<BTreeSet<NodeId>> {
     let others = node.holdings.others(partition);
-    let tells = |peer: &NodeId| {
-        node.io.peers.is_grown(*peer) && !node.displaced_of(*peer).contains(partition)
-    };
+    let tells =
+        |peer: &NodeId| node.io.is_connected(peer) && !node.displaced_of(*peer).contains(partition);
     others.iter().all(tells).then_some(others)
 }
 

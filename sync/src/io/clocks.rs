@@ -176,11 +176,8 @@ impl Io {
 
     /// Whether the first report of a peer's clock is on its way, because a connection is new.
     pub(crate) fn awaits_clock(&self) -> bool {
-        let mut links = self.peers.links.iter();
-        !self.clocks.has_heard
-            && links.any(|(peer, link)| {
-                self.peers.is_grown(*peer) && self.now < link.since + 3 * self.config.patience
-            })
+        let mut links = self.peers.links.values();
+        !self.clocks.has_heard && links.any(|link| self.now < link.since + 3 * self.config.patience)
     }
 
     pub(crate) fn is_expired(&self, object: &Object) -> bool {

@@ -149,13 +149,8 @@ impl Io {
         compared: &Partitions,
         counting: &Partitions,
     ) {
-        // Members of release 0.1.0 do not say whether their copies count.
-        let is_grown = self.peers.is_grown(peer);
         if let Some(link) = self.peers.links.get_mut(&peer) {
-            match is_grown {
-                true => link.compared.extend(&(compared & counting)),
-                false => link.compared.extend(compared),
-            }
+            link.compared.extend(&(compared & counting));
         }
     }
 

@@ -234,14 +234,14 @@ mod tests {
 
     #[test]
     fn a_peer_that_returns_with_an_older_release_gets_no_message_that_it_cannot_read() {
-        for (terms, arrives) in [(Terms::NEWEST, true), (Terms::FIRST, false)] {
+        for (terms, arrives) in [(Terms::NEWEST, true), (Terms::of_version(Terms::V5), false)] {
             let mut here = TestNode::new(1, 1..=3);
             here.connect(2);
             let io = &mut here.node.io;
             io.put_meta(*b"held", Vec::new());
-            io.send_durable(id(2), Message::DisplacementKnown);
+            io.send_durable(id(2), Message::AskTestimony);
             io.peers.connect(id(2), terms, io.now);
-            assert_eq!(here.sent_to(2) == [Message::DisplacementKnown], arrives);
+            assert_eq!(here.sent_to(2) == [Message::AskTestimony], arrives);
             here.node.io.output(Output::Kept { id: 1 });
             assert_eq!(here.outputs().len(), 1);
         }

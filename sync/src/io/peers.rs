@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_dht::Partitions;
+use meshwork_membership::planted::{Bug, planted};
 use meshwork_membership::{NodeId, Spared, Time};
 
 use crate::io::carriers::Carriers;
@@ -114,9 +115,9 @@ impl Peers {
             .unwrap_or_default()
     }
 
-    /// Whether the link to a peer leaves the local network, and reports its backlog.
+    /// Whether the link to a peer leaves the local network.
     pub(crate) fn is_distant(&self, peer: NodeId) -> bool {
-        self.flow(&peer).round_trip >= LinkFlow::LOCAL && self.speaks(peer, Terms::V5)
+        self.flow(&peer).round_trip >= LinkFlow::LOCAL
     }
 
     /// Whether the round trip to a peer was measured, and is that of a local network.
@@ -172,21 +173,16 @@ impl Peers {
         peers.filter(|peer| self.is_near(peer)).collect()
     }
 
-    /// Whether a connected peer understands messages that release 0.1.0 does not know.
-    pub(crate) fn is_grown(&self, peer: NodeId) -> bool {
-        self.speaks(peer, Terms::GROWN)
-    }
-
     /// Whether a connected peer understands a version of the protocol.
     pub(crate) fn speaks(&self, peer: NodeId, version: u16) -> bool {
+        // Planted bug: a member of an earlier release is sent messages that it does not know.
         let link = self.links.get(&peer);
-        link.is_some_and(|link| link.terms.speaks(version))
+        link.is_some_and(|link| link.terms.speaks(version) || planted(Bug::NewWordsToAll))
     }
 
     /// Whether a peer understands a message. This is assumed of a peer that is not connected.
     pub(crate) fn can_read(&self, peer: NodeId, message: &Message) -> bool {
-        let link = self.links.get(&peer);
-        link.is_none_or(|link| link.terms.speaks(message.known_since()))
+        !self.links.contains_key(&peer) || self.speaks(peer, message.known_since())
     }
 
     /// Whether a connected peer accepts a message with objects of this size.

@@ -224,7 +224,7 @@ pub enum Message {
         digest: [u8; 32],
     },
     /// Reports that other nodes held these partitions for a while. The receiver's copies count only
-    /// after they were synced. Release 0.1.0 does not know this message.
+    /// after they were synced.
     Displaced {
         /// The partitions, and the nodes to which the receiver's copies of them prove nothing.
         displacement: Displacement,
@@ -232,24 +232,23 @@ pub enum Message {
     /// Answers [`Message::Displaced`] once the sender has recorded the loss.
     DisplacementKnown,
     /// Contains a digest of the namespace records that the sender knows. A receiver with another
-    /// digest answers with all of its records. Release 0.1.0 does not know this message.
+    /// digest answers with all of its records.
     SameNamespaces {
         /// A hash over all records.
         digest: [u8; 32],
         /// The time on the sender's clock, in milliseconds since 1970.
         wall_ms: u64,
     },
-    /// Contains the records of namespaces. Release 0.1.0 does not know this message.
+    /// Contains the records of namespaces.
     Namespaces {
         /// The records by the names of their namespaces. The receiver merges them with its own.
         records: Vec<(String, Policy)>,
     },
-    /// Asks for a page of names in their order. Release 0.1.0 does not know this message.
+    /// Asks for a page of names in their order.
     List(ListPage),
     /// Answers [`Message::List`].
     Names(NamesAnswer),
-    /// Asks for the keys of a namespace in partitions that have changed. Release 0.1.0 does not
-    /// know this message.
+    /// Asks for the keys of a namespace in partitions that have changed.
     Survey(SurveyQuestion),
     /// Answers [`Message::Survey`].
     Surveyed(SurveyAnswer),
@@ -269,11 +268,10 @@ pub enum Message {
         seen: Vec<u8>,
     },
     /// Publishes a message under a topic. The receiver delivers it to its subscribers and passes it
-    /// on. Release 0.1.0 does not know this message.
+    /// on.
     Published(Published),
     /// Reports that all replicas of a partition know of the deletion of these keys. The sender
-    /// collects their tombstones, and the receiver may do so, too. Release 0.1.0 does not know this
-    /// message.
+    /// collects their tombstones, and the receiver may do so, too.
     AllKnowDeleted(KnownDeleted),
     /// Asks for superseded states of a key, or for deleted keys.
     AskHistory(HistoryQuestion),
@@ -377,7 +375,7 @@ pub enum Step {
     /// later.
     Stop,
     /// The initiator asks which writes of these partitions the responder has seen, before it asks
-    /// for versions. Release 0.1.0 does not know this step.
+    /// for versions.
     AskSeen {
         /// The partitions. The second half contains those that the initiator is backfilling.
         partitions: PartitionSet,

@@ -252,5 +252,5 @@ impl Displaced {
 
 pub(crate) fn understands_displaced(peer: NodeId, io: &Io) -> bool {
     // Planted bug: a superseded machine counts as soon as it returns.
-    io.peers.is_grown(peer) && !planted(Bug::DisplacedCounts)
+    io.is_connected(&peer) && !planted(Bug::DisplacedCounts)
 }

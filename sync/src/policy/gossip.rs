@@ -115,7 +115,7 @@ impl Policies {
 
     /// Sends a digest of all records to a connected peer, so that it can detect differences.
     pub(crate) fn compare_policies(&self, peer: NodeId, io: &mut Io) {
-        if io.peers.is_grown(peer) {
+        if io.is_connected(&peer) {
             let digest = self.namespaces.digest();
             let wall_ms = io.own_ms().unwrap_or_default();
             io.send(peer, Message::SameNamespaces { digest, wall_ms });
@@ -234,7 +234,7 @@ fn count_comparison(peer: &NodeId, digests: [[u8; 32]; 2], io: &mut Io) -> u32 {
 }
 
 fn send_policies(peer: NodeId, records: &[(String, Policy)], io: &mut Io) {
-    if io.peers.is_grown(peer) {
+    if io.is_connected(&peer) {
         let parts = records.iter().flat_map(|(name, policy)| {
             let parts = policy.clone().into_parts().into_iter();
             parts.map(|part| (name.clone(), part))

@@ -29,8 +29,7 @@ impl Replication {
         let others = peers
             .links
             .keys()
-            .filter(|it| peers.speaks(**it, Terms::V5));
-        let others = others.map(|it| (*it, held(*it) - &node.displaced_of(*it)));
+            .map(|it| (*it, held(*it) - &node.displaced_of(*it)));
         let mut sources: Vec<_> = others.collect();
         sources.sort_by_key(|(id, held)| Reverse((peers.is_near(id), held.len())));
         sources.insert(0, (me, held(me).clone()));

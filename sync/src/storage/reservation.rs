@@ -110,7 +110,7 @@ fn partitions_of<'a>(recipients: &'a Recipients, peer: NodeId, io: &Io) -> Optio
 /// The store of a peer, if the peer can become a recipient.
 fn recipient_store(peer: NodeId, io: &Io) -> Option<ReplicaId> {
     let store = io.peers.stores.get(&peer).copied();
-    store.filter(|_| io.peers.is_grown(peer))
+    store.filter(|_| io.is_connected(&peer))
 }
 
 impl Reservation {

@@ -375,7 +375,7 @@ impl Storage {
         peer: NodeId,
         io: &mut Io,
     ) -> Vec<SeenRecord> {
-        match self.forgotten(partition).is_some() && io.peers.speaks(peer, Terms::V5) {
+        match self.forgotten(partition).is_some() && io.is_connected(&peer) {
             true => self.leaf_writes.records(partition, io),
             false => Vec::new(),
         }

@@ -112,7 +112,7 @@ impl Watch {
         let replicas = holdings.replicas(&key.position()).to_vec();
         for peer in self.subscribed_readers(&key, policies) {
             // A replica has a timer of its own.
-            if !replicas.contains(&peer) && io.peers.speaks(peer, Terms::V3) {
+            if !replicas.contains(&peer) {
                 io.send(peer, Message::Expired { key: key.clone() });
             }
         }

@@ -10,9 +10,9 @@ use crate::key::{Key, Prefix};
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     local: BTreeMap<Prefix, Watched>,
-    /// The subscription of each peer, with the end of its lease if it has a lease.
-    remote: BTreeMap<NodeId, (Option<Time>, Vec<Prefix>)>,
-    /// The peers that have lost a subscription without a lease, and the time of the loss.
+    /// The subscription of each peer.
+    remote: BTreeMap<NodeId, Vec<Prefix>>,
+    /// The peers that have lost a subscription, and the time of the loss.
     lost: BTreeMap<NodeId, Time>,
     /// The latest version of each key that peers have reported, and the first peer that reported
     /// it.
@@ -88,17 +88,17 @@ impl Feed {
         self.local.keys().any(|prefix| prefix.covers(key))
     }
 
-    pub(super) fn subscribe(&mut self, peer: NodeId, prefixes: Vec<Prefix>, until: Option<Time>) {
+    pub(super) fn subscribe(&mut self, peer: NodeId, prefixes: Vec<Prefix>) {
         self.lost.remove(&peer);
         if prefixes.is_empty() {
             self.remote.remove(&peer);
         } else {
-            self.remote.insert(peer, (until, prefixes));
+            self.remote.insert(peer, prefixes);
         }
     }
 
     pub(super) fn forget_peer(&mut self, peer: &NodeId, now: Time) {
-        if let Some((None, _)) = self.remote.remove(peer) {
+        if self.remote.remove(peer).is_some() {
             self.lost.insert(*peer, now);
         }
     }
@@ -108,8 +108,6 @@ impl Feed {
     }
 
     pub(super) fn expire(&mut self, now: Time) {
-        self.remote
-            .retain(|_, (until, _)| until.is_none_or(|until| until > now));
         self.lost.retain(|_, at| *at + LOST_FOR > now);
     }
 
@@ -117,7 +115,7 @@ impl Feed {
     pub(super) fn subscribers(&self, key: &Key) -> Vec<NodeId> {
         self.remote
             .iter()
-            .filter(|(_, (_, prefixes))| prefixes.iter().any(|prefix| prefix.covers(key)))
+            .filter(|(_, prefixes)| prefixes.iter().any(|prefix| prefix.covers(key)))
             .map(|(peer, _)| *peer)
             .collect()
     }
@@ -186,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_ends_with_its_last_watcher_and_a_subscription_with_its_lease() {
+    fn a_watch_ends_with_its_last_watcher_and_a_subscription_with_its_link() {
         let mut feed = Feed::default();
         assert!(feed.watch(prefix("a/"), 3) && !feed.watch(prefix("a/"), 5));
         assert_eq!(feed.told_since(&prefix("a/k")), 3);
@@ -195,9 +193,9 @@ mod tests {
         assert!(!feed.unwatch(&prefix("a/")));
         let peer = NodeId::from_bytes([1; 32]);
         let key = Key::parse("a/k").unwrap();
-        feed.subscribe(peer, vec![prefix("a/")], Some(Time(10)));
+        feed.subscribe(peer, vec![prefix("a/")]);
         assert_eq!(feed.subscribers(&key), [peer]);
-        feed.expire(Time(10));
+        feed.forget_peer(&peer, Time(10));
         assert_eq!(feed.subscribers(&key), []);
     }
 

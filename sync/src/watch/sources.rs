@@ -2,8 +2,7 @@
 //!
 //! A node subscribes at the members that hold partitions, and at the peers with which it stays
 //! connected in any case. It repeats a subscription with each sweep until the peer confirms it.
-//! After that, the subscription causes no traffic, so the link may rest. Peers before protocol
-//! version 4 never confirm, and need the repetition as a renewal.
+//! After that, the subscription causes no traffic, so the link may rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 

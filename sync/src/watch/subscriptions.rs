@@ -15,9 +15,6 @@ use crate::storage::Storage;
 use crate::terms::Terms;
 use crate::watch::Watch;
 
-/// Time after which an unconfirmed subscription ends unless it is renewed: three sweeps.
-const SUBSCRIPTION_LEASE: core::time::Duration = core::time::Duration::from_secs(60);
-
 impl Watch {
     /// Adds a merged change to the order of changes, and reports it to all watchers.
     pub(crate) fn report(
@@ -112,12 +109,12 @@ impl Watch {
     /// Tells a peer if its subscription has ended with an earlier link. The peer has not noticed
     /// this if its own end of the link was resting.
     pub(crate) fn report_lost_subscription(&self, peer: NodeId, io: &mut Io) {
-        if self.feed.has_lost(&peer) && io.peers.speaks(peer, Terms::V4) {
+        if self.feed.has_lost(&peer) {
             io.send(peer, Message::SubscriptionLost);
         }
     }
 
-    /// Ends the subscriptions that peers have not renewed, and repeats unanswered messages.
+    /// Repeats the unanswered messages about subscriptions.
     pub(crate) fn renew_subscriptions(&mut self, io: &mut Io) {
         self.feed.expire(io.now);
         for peer in io.peers.links.keys().copied().collect::<Vec<_>>() {
@@ -138,13 +135,9 @@ impl Watch {
             let what = "watched prefixes";
             return Err(RejectMessage::OverLimit { what });
         }
-        let lasts = io.peers.speaks(from, Terms::V4);
-        if lasts {
-            let prefixes = prefixes.clone();
-            io.send(from, Message::Subscribed { prefixes });
-        }
-        let until = (!lasts).then(|| io.now + SUBSCRIPTION_LEASE);
-        self.feed.subscribe(from, prefixes, until);
+
+        self.feed.subscribe(from, prefixes.clone());
+        io.send(from, Message::Subscribed { prefixes });
         self.report_deadlines(io);
         Ok(())
     }

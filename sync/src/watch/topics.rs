@@ -141,9 +141,7 @@ impl Watch {
         }
         let peers = io.peers.near_peers().into_iter();
         let hears = |peer: &NodeId| {
-            Some(*peer) != from
-                && io.peers.is_grown(*peer)
-                && policies.rights.allow(peer, Right::Read, &published.topic)
+            Some(*peer) != from && policies.rights.allow(peer, Right::Read, &published.topic)
         };
         for peer in peers.filter(hears).collect::<Vec<_>>() {
             io.send(peer, Message::Published(published.clone()));

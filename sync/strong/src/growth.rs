@@ -46,7 +46,7 @@ pub(crate) struct Growth {
     pub(crate) zones: BTreeMap<NodeId, String>,
     /// The voters that bid for the leadership, each with the term of its bid.
     pub(crate) bids: BTreeMap<NodeId, u64>,
-    /// The connected members of release 0.2.0 or earlier, with which a group with learners never sleeps.
+    /// The connected members of release 0.2.0, with which a group with learners never sleeps.
     pub(crate) older: BTreeSet<NodeId>,
     /// The earliest time at which this leader accepts another bid.
     next_bid_at: Time,
@@ -79,26 +79,13 @@ impl Growth {
     ///
     /// `cannot_read` contains the nodes with a release that cannot read the state of a recovered
     /// group.
-    pub(crate) fn next(
-        &mut self,
-        now: Time,
-        group: &Group,
-        cannot_read: &BTreeSet<NodeId>,
-    ) -> Option<VotersChange> {
+    pub(crate) fn next(&mut self, now: Time, group: &Group) -> Option<VotersChange> {
         self.look = now + LOOK_EVERY;
-        self.next_change(now, group, cannot_read)
+        self.next_change(now, group)
     }
 
-    fn next_change(
-        &self,
-        now: Time,
-        group: &Group,
-        cannot_read: &BTreeSet<NodeId>,
-    ) -> Option<VotersChange> {
-        let mut able = self.voting_as(group);
-        if group.state().is_recovered() {
-            able.retain(|_, able| !cannot_read.contains(&able.node));
-        }
+    fn next_change(&self, now: Time, group: &Group) -> Option<VotersChange> {
+        let able = self.voting_as(group);
         let zone = |id: &VoterId| self.zones.get(&able.get(id)?.node);
         let wanted = wanted(&able, now, group, &zone);
         let mut learners = spares(group, &able, &wanted);
@@ -128,8 +115,8 @@ impl Growth {
     }
 
     /// Returns whether this leader should change the voters or transfer the leadership.
-    pub(crate) fn is_due(&self, now: Time, group: &Group, cannot_read: &BTreeSet<NodeId>) -> bool {
-        let change = self.next_change(now, group, cannot_read);
+    pub(crate) fn is_due(&self, now: Time, group: &Group) -> bool {
+        let change = self.next_change(now, group);
         change.is_some() || self.successor(group).is_some() || self.bidder(now, group).is_some()
     }
 

@@ -320,12 +320,6 @@ impl State {
         self.kept.staging = None;
     }
 
-    /// Returns whether the group was continued from one voter's copy. Members that speak version 2
-    /// of the protocol cannot read such a state.
-    pub(crate) const fn is_recovered(&self) -> bool {
-        self.sequences_after > 0
-    }
-
     /// Returns the number up to which all counters were skipped by a recovery or a restore.
     pub(crate) const fn floor(&self) -> u64 {
         self.sequences_after

@@ -130,10 +130,6 @@ pub struct Strong {
     connected: BTreeSet<NodeId>,
     /// The members to which this node keeps connections, or `None` for all members.
     near: Option<BTreeSet<NodeId>>,
-    /// Connected members with a release that does not know [`Message::Count`] and later messages.
-    know_no_count: BTreeSet<NodeId>,
-    /// Connected members with a release that cannot read the state of a recovered group.
-    know_no_recovery: BTreeSet<NodeId>,
     majority_seen: MajoritySeen,
     pub(crate) rollbacks: Rollbacks,
     sleep: Sleep,
@@ -212,8 +208,6 @@ impl Strong {
             founding: Founding::new(),
             connected: BTreeSet::new(),
             near: None,
-            know_no_count: BTreeSet::new(),
-            know_no_recovery: BTreeSet::new(),
             majority_seen: MajoritySeen::new(now),
             rollbacks: Rollbacks::default(),
             sleep: Sleep::default(),
@@ -254,16 +248,6 @@ impl Strong {
     /// Handles a new connection to a member.
     pub fn handle_connected(&mut self, now: Time, peer: NodeId, terms: Terms) {
         self.connected.insert(peer);
-        if !terms.is_grown() {
-            self.know_no_count.insert(peer);
-        }
-        if !terms.speaks(Terms::V3) {
-            self.know_no_recovery.insert(peer);
-        }
-        match terms.speaks(Terms::V4) {
-            true => self.founding.peers.insert(peer),
-            false => self.founding.peers.remove(&peer),
-        };
         match terms.speaks(Terms::V6) {
             true => self.rollbacks.peers.insert(peer),
             false => self.rollbacks.peers.remove(&peer),
@@ -323,9 +307,6 @@ impl Strong {
     pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
         self.connected.remove(&peer);
         self.growth.older.remove(&peer);
-        self.know_no_count.remove(&peer);
-        self.know_no_recovery.remove(&peer);
-        self.founding.peers.remove(&peer);
         self.rollbacks.peers.remove(&peer);
         self.refused.forget(&peer);
         self.client.handle_disconnected(now, peer);
@@ -435,7 +416,7 @@ impl Strong {
     pub fn handle_members(&mut self, now: Time, able: BTreeMap<VoterId, Able>) {
         self.growth.set_able(able);
         let asleep = self.group().filter(|group| group.is_asleep());
-        if asleep.is_some_and(|group| self.growth.is_due(now, group, &self.know_no_recovery)) {
+        if asleep.is_some_and(|group| self.growth.is_due(now, group)) {
             self.rouse(now);
         }
         self.touched = Some(now);
@@ -551,11 +532,6 @@ impl Strong {
                 if !ask.polls_revision() {
                     self.rouse(now);
                 }
-                // A peer that cannot read `Ask::Confirm` cannot lead a recovered group either.
-                let ask = match self.know_no_recovery.contains(&to) {
-                    true => ask.without_progress(),
-                    false => ask,
-                };
                 self.send(to, &Message::Ask { id, ask });
             }
             ClientOutput::Done(id, result) => {
@@ -589,7 +565,7 @@ impl Strong {
     }
 
     fn grow(&mut self, now: Time, group: &mut Group) {
-        if let Some(change) = self.growth.next(now, group, &self.know_no_recovery) {
+        if let Some(change) = self.growth.next(now, group) {
             tracing::info!(?change, "the voters will change");
             group.propose_change(now, &change);
         }

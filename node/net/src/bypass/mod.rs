@@ -131,7 +131,6 @@ impl BypassTask {
         let bypass = &self.pulse.bypass;
         let _turn = bypass.turn.try_lock().map_err(io::Error::other)?;
         let (mut inflow, outflow) = self.pulse.flow.open(StreamUse::Content);
-        let outflow = outflow.ok_or(io::ErrorKind::Unsupported)?;
         let opened = timeout(OPENS_WITHIN, Box::pin(self.open(&mut control, outflow.id)));
         let (wire, (_, stream, link_rate)) = opened.await??;
         tracing::debug!(peer = %self.peer.id, link_rate, "bypass open");

@@ -3,7 +3,7 @@
 //! The receiver of a stream reports how much of it has arrived. The sender keeps the unreported
 //! bytes of all streams within a [window], and probes the round trip while it sends. Reports and
 //! probes travel on the gossip stream, which is not paced. This works above the transport, so it
-//! also covers TCP, WebSockets and relays. Peers before [`Terms::V5`] send no reports.
+//! also covers TCP, WebSockets and relays.
 
 mod meter;
 mod state;
@@ -21,7 +21,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock::now_ms;
 use meshwork_membership::Time;
 use meshwork_protocol::node_clock::NodeClock;
-use meshwork_sync::{LinkFlow, Terms};
+use meshwork_sync::LinkFlow;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -38,8 +38,6 @@ use super::wire::FlowReport;
 pub(crate) struct FlowControl {
     state: Locked<FlowState>,
     clock: NodeClock,
-    /// Whether the peer knows reports and packed frames.
-    pub(crate) has_reports: bool,
     has_ended: AtomicBool,
     frame_bytes_max: u32,
     /// Wakes the writers that wait for the window.
@@ -69,13 +67,12 @@ pub(crate) struct Inflow {
 }
 
 impl FlowControl {
-    pub(crate) fn new(version: u16, limits: &NetLimits) -> Self {
+    pub(crate) fn new(limits: &NetLimits) -> Self {
         let bytes_max = 2 * u64::from(limits.stream_window_bytes);
         let window = SendWindow::new(bytes_max, now_ms().wrapping_mul(1_000));
         Self {
             state: Locked::new(FlowState::new(window)),
             clock: NodeClock::start(),
-            has_reports: version >= Terms::V5,
             has_ended: AtomicBool::new(false),
             frame_bytes_max: limits.frame_bytes_max,
             room: Notify::new(),
@@ -84,7 +81,7 @@ impl FlowControl {
     }
 
     /// Opens the accounts of a stream on which nothing was sent or received yet.
-    pub(crate) fn open(self: &Arc<Self>, usage: StreamUse) -> (Inflow, Option<Outflow>) {
+    pub(crate) fn open(self: &Arc<Self>, usage: StreamUse) -> (Inflow, Outflow) {
         let (link, id) = (Arc::clone(self), self.change(|state, _| state.open(usage)));
         let outflow = Outflow {
             link: Arc::clone(self),
@@ -98,7 +95,7 @@ impl FlowControl {
             positions: (0, 0),
             demand: Demand::Met,
         };
-        (inflow, self.has_reports.then_some(outflow))
+        (inflow, outflow)
     }
 
     /// Ends the pacing, because no more reports may arrive.

@@ -60,14 +60,10 @@ async fn too_many_streams_are_refused_and_the_link_stays() {
 }
 
 #[tokio::test]
-async fn a_member_of_an_earlier_release_is_asked_for_no_content() {
-    let mut earlier = config(2, 2);
-    earlier.limits.payload_bytes_max = 0;
-    let (mut a, mut b) = (Node::member(1).await, Node::start(earlier).await);
+async fn a_node_without_a_link_is_asked_for_no_content() {
+    let (mut a, mut b) = (Node::member(1).await, Node::member(2).await);
     a.reach(&b);
     linked(&mut a, &mut b).await;
-    let asked = timeout(DEADLINE, a.net.open_content_stream(b.id)).await;
-    assert!(asked.unwrap().is_err());
     let stranger = timeout(DEADLINE, a.net.open_content_stream(key(9).node_id())).await;
     assert!(stranger.unwrap().is_err());
     assert_eq!(a.net.connected(), [b.id]);

@@ -35,20 +35,14 @@ async fn member_that_misuses_long_payloads_is_dropped() {
     let announce = |bytes: u32| framed(Kind::Announce, &bytes.to_le_bytes());
     let too_large = DownReason::TooLarge { bytes: u32::MAX };
     let cases = [
-        (1, announce(5), DownReason::Violation),
-        (2, announce(u32::MAX), too_large),
-        (4, framed(Kind::Report, &[0; 3]), DownReason::Violation),
-        (5, framed(Kind::Report, &[9; 3]), DownReason::Violation),
-        (2, framed(Kind::Announce, b"?"), DownReason::Violation),
-        (2, framed(Kind::Piece, b"piece"), DownReason::Violation),
-        (
-            2,
-            [announce(5), announce(5)].concat(),
-            DownReason::Violation,
-        ),
+        (announce(u32::MAX), too_large),
+        (framed(Kind::Report, &[9; 3]), DownReason::Violation),
+        (framed(Kind::Announce, b"?"), DownReason::Violation),
+        (framed(Kind::Piece, b"piece"), DownReason::Violation),
+        ([announce(5), announce(5)].concat(), DownReason::Violation),
     ];
-    for (version, said, reason) in cases {
-        let (raw, mut gossip) = raw_member_of(&mut home, &key(2), version).await;
+    for (said, reason) in cases {
+        let (raw, mut gossip) = raw_member(&mut home, &key(2)).await;
         speak(&mut gossip, &said).await;
         assert_eq!(home.down(key(2).node_id()).await, reason, "{said:?}");
         raw.abort();
@@ -74,7 +68,10 @@ async fn member_that_never_reads_gets_full_and_then_is_dropped() {
     let frame = Bytes::from(vec![0; 1 << 20]);
     let refused = async {
         loop {
-            match home.net.send(key(2).node_id(), Class::Bulk, frame.clone()) {
+            match home
+                .net
+                .send(key(2).node_id(), Class::Gossip, frame.clone())
+            {
                 Ok(()) => tokio::task::yield_now().await,
                 Err(refused) => return refused,
             }
@@ -102,7 +99,7 @@ async fn a_link_goes_on_until_the_one_that_takes_its_place_is_ready() {
     let mut home = Node::member(1).await;
     let (raw, mut gossip) = raw_member(&mut home, &key(2)).await;
     let (newcomer, mut greeting) = Raw::open(&key(2), &home, GOSSIP).await;
-    say_hello(&mut greeting, &key(2), 1).await;
+    say_hello(&mut greeting, &key(2), 5).await;
     let said = framed(Kind::Payload, b"meanwhile");
     speak(&mut gossip, &said).await;
     assert_eq!(home.frame().await.2, "meanwhile");

@@ -77,9 +77,9 @@ pub(super) async fn speak(stream: &mut Stream, said: &[u8]) {
     stream.flush().await.unwrap();
 }
 
-/// Connects a member of the first release. The test controls everything after the handshake.
+/// Connects a member of the oldest supported release. The test controls everything after the handshake.
 pub(super) async fn raw_member(home: &mut Node, keypair: &Keypair) -> (JoinHandle<()>, Stream) {
-    raw_member_of(home, keypair, 1).await
+    raw_member_of(home, keypair, 5).await
 }
 
 /// Connects a member of a release with `version_max` as its newest protocol version.

@@ -76,11 +76,16 @@ async fn garbage_instead_of_a_hello_is_refused() {
         (vec![0xff; 64], RefuseReason::Malformed),
         (framed(Kind::Payload, b"hi"), RefuseReason::Malformed),
         (
-            framed(Kind::Hello, &[1, 0, 1, 0, 0xff]),
+            framed(Kind::Hello, &[1, 0, 5, 0, 0xff]),
             RefuseReason::Malformed,
         ),
         (endless.encode().to_vec(), RefuseReason::Malformed),
         (newer, RefuseReason::Version),
+        // Release 0.1.3 speaks the versions 1 to 4.
+        (
+            framed(Kind::Hello, &[1, 0, 4, 0, 0xff]),
+            RefuseReason::Version,
+        ),
     ];
     for (said, reason) in frames {
         is_refused(&home, &said, reason).await;

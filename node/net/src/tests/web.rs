@@ -31,7 +31,7 @@ async fn come(home: &mut Node, at: SocketAddr) -> (JoinHandle<()>, Stream) {
         at,
         name: Some("cloud.example".into()),
     };
-    raw_member_by(web_at(place), home, &key(2), 1).await
+    raw_member_by(web_at(place), home, &key(2), 5).await
 }
 
 /// Transfers frames of different sizes in both directions.
@@ -44,10 +44,23 @@ async fn talk(home: &mut Node, gossip: &mut Stream) {
         let answer = Bytes::from(payload.to_vec());
         let sent = home.net.send(key(2).node_id(), Class::Gossip, answer);
         sent.unwrap();
-        let mut back = vec![0; frame.len()];
-        let read = gossip.read_exact(&mut back);
-        timeout(DEADLINE, read).await.unwrap().unwrap();
-        assert!(back == frame);
+        let back = timeout(DEADLINE, next_payload(gossip)).await.unwrap();
+        assert!(back == payload);
+    }
+}
+
+/// Skips the flow reports that a node sends between its payloads.
+async fn next_payload(gossip: &mut Stream) -> Vec<u8> {
+    loop {
+        let mut header = [0; Header::BYTES];
+        gossip.read_exact(&mut header).await.unwrap();
+        let header = Header::decode(header, u32::MAX).unwrap();
+
+        let mut contents = vec![0; header.bytes as usize];
+        gossip.read_exact(&mut contents).await.unwrap();
+        if header.kind == Kind::Payload {
+            return contents;
+        }
     }
 }
 
@@ -64,7 +77,7 @@ async fn a_member_comes_as_web_pages_do_and_is_known_to() {
 
     let mut plain = Node::member(3).await;
     let by_tcp = transport::tcp_at(at);
-    let (raw, _gossip) = raw_member_by(by_tcp, &mut home, &key(2), 1).await;
+    let (raw, _gossip) = raw_member_by(by_tcp, &mut home, &key(2), 5).await;
     let path = home.net.path(key(2).node_id()).unwrap();
     assert!(path.tcp && !path.web, "{path:?}");
     plain.reach(&home);

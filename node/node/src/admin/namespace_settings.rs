@@ -8,7 +8,7 @@ impl Mesh {
     /// Sets the lifetime, the replication or the history of a namespace for all nodes.
     ///
     /// Settings that are not listed stay unchanged. Other members learn of the change when they are
-    /// reachable. Members of release 0.1.0 do not support these settings.
+    /// reachable.
     ///
     /// # Errors
     /// [`SetNamespace`]. Nothing has changed then.

@@ -20,6 +20,12 @@ pub struct EnforcedSetting {
 const NAMES_MAX: usize = 5;
 
 impl EnforcedSetting {
+    /// The oldest protocol of connections.
+    const CONNECTIONS: Self = Self {
+        protocol: Terms::V5,
+        release: "0.2.0",
+        otherwise: "cannot connect to this node until their program is replaced",
+    };
     /// The JSON Schemas of records.
     pub const SCHEMAS: Self = Self {
         protocol: Terms::V6,
@@ -72,7 +78,7 @@ impl EnforcedSetting {
 
 /// Returns the warnings for all settings in use, because an old member may also arrive later.
 pub(super) async fn advise_on_old_members(mesh: &Mesh) -> Vec<String> {
-    let mut advice = Vec::new();
+    let mut advice = Vec::from_iter(EnforcedSetting::CONNECTIONS.warning(mesh).await);
     if !mesh.schemas().is_empty() {
         advice.extend(EnforcedSetting::SCHEMAS.warning(mesh).await);
     }

@@ -11,7 +11,7 @@ use meshwork_base::admission::{
     Redeemed, RefuseTicket, Ticket, TicketHost, TicketId, TicketSecret,
 };
 use meshwork_base::wall_clock;
-use meshwork_membership::{MemberRole, Meta, NodeId};
+use meshwork_membership::{MemberRole,  NodeId};
 use meshwork_net::{Address, JoinAnswer, JoinGrant, Net};
 use meshwork_protocol::{Clock, Node};
 use meshwork_sync::{AddToken, Grant, Space, StoreFailure};
@@ -285,14 +285,10 @@ impl Admit {
 
     /// Returns other members that a new node can contact: those that this node reaches at an
     /// address that they advertise, and those that advertise a host name. Members outside of local
-    /// networks come first, and servers before members that may sleep. The list is empty while a
-    /// member runs release 0.1.0, because the program of that release could not read the ticket.
+    /// networks come first, and servers before members that may sleep.
     fn others(&self, node: &Node) -> Vec<TicketHost> {
-        let alive = || node.members().filter(|other| other.state.is_live());
-        if alive().any(|other| other.meta.field(Meta::RELEASE).is_none()) {
-            return Vec::new();
-        }
-        let reached = alive().filter_map(|other| {
+        let alive = node.members().filter(|other| other.state.is_live());
+        let reached = alive.filter_map(|other| {
             let path = self.net.path(other.id)?;
             let certificates = self.net.lineage(other.id)?.len();
             let admits = self.net.may_admit(other.id) && fits_mesh(node, certificates);

@@ -523,7 +523,7 @@ impl Driver {
             }
             NetEvent::Found { peer } => self.node.handle_found(now, peer),
             NetEvent::RefusedPeer { peer, addr, reason } => {
-                tracing::warn!(%peer, %addr, ?reason, "a connection was refused");
+                tracing::warn!(%peer, %addr, ?reason, "a connection was refused: {reason}");
             }
             NetEvent::RefusedByPeer { peer, addr, reason } => self.refused(peer, addr, reason),
             NetEvent::DialFailed { peer, reason } => {
@@ -584,7 +584,7 @@ impl Driver {
             true => {
                 tracing::warn!(%peer, %addr, "a member refused this node as removed: to return, join with a new ticket, after `meshwork leave` if the node keeps running")
             }
-            false => tracing::warn!(%peer, %addr, ?reason, "a member refused this node"),
+            false => tracing::warn!(%peer, %addr, ?reason, "a member refused this node: {reason}"),
         }
         if reason == RefuseReason::DuplicateIdentity {
             let since = *self.doubted_since.get_or_insert_with(Instant::now);

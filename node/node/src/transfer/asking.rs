@@ -165,8 +165,8 @@ impl Contents {
         members: Vec<NodeId>,
         keys: Vec<Key>,
     ) -> Option<Vec<Option<FileValue>>> {
-        let able = members.into_iter().filter(|it| self.speaks_v5(*it));
-        let (_, member) = able
+        let (_, member) = members
+            .into_iter()
             .filter_map(|it| Some((self.0.net.round_trip(it)?, it)))
             .min()?;
         let read = |answer: ContentAnswer<'_>| {

@@ -128,7 +128,7 @@ impl HolderTask {
         // Other members must not wait for a node that is slow or passes nothing on.
         let takes_turn = self.urgency == Urgency::Later && contents.traffic().is_unlimited();
         let preferred = contents.preferred_to(self.peer).take(PREFERRED_MAX);
-        let request = match takes_turn && contents.speaks_v5(self.peer) {
+        let request = match takes_turn {
             true => ContentRequest::Turn(id, preferred.collect()),
             false => ContentRequest::Held(vec![id]),
         };

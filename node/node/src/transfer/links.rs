@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_membership::NodeId;
 use meshwork_store::content::GROUP_BYTES;
-use meshwork_sync::{LinkFlow, Terms};
+use meshwork_sync::{LinkFlow, };
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -53,16 +53,11 @@ impl Contents {
     pub(super) fn link(&self, peer: NodeId) -> Arc<HolderLink> {
         let mut links = self.0.links.lock();
         links.get(&peer).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let streams = if self.speaks_v5(peer) { FETCHES_MAX } else { 8 };
-            let link = Arc::new(HolderLink::new(self.round_trip(peer), streams));
+            let link = Arc::new(HolderLink::new(self.round_trip(peer), FETCHES_MAX));
             links.retain(|_, link| link.strong_count() > 0);
             links.insert(peer, Arc::downgrade(&link));
             link
         })
-    }
-
-    pub(super) fn speaks_v5(&self, peer: NodeId) -> bool {
-        self.0.net.terms(peer).speaks(Terms::V5)
     }
 
     /// Returns the silence to accept from a member that may need some time for a request. It allows
@@ -71,9 +66,9 @@ impl Contents {
         work + 8 * self.round_trip(peer)
     }
 
-    /// Whether a member sends sums, and is so far away that a search is faster than a transfer.
+    /// Whether a member is so far away that a search is faster than a transfer.
     pub(super) fn is_worth_reuse(&self, peer: NodeId) -> bool {
-        self.0.net.latest_round_trip(peer) >= Some(LinkFlow::LOCAL) && self.speaks_v5(peer)
+        self.0.net.latest_round_trip(peer) >= Some(LinkFlow::LOCAL)
     }
 
     /// Whether a member is a much better source than another one. A distant member that is no

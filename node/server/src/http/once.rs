@@ -10,7 +10,6 @@ mod body_hash;
 mod given;
 mod identity;
 mod record;
-mod released;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,10 +22,9 @@ use body_hash::BodyHash;
 use given::{GivenAnswer, StoredAnswer, other_request};
 use identity::RequestIdentity;
 use meshwork_base::locked::Locked;
+use meshwork_node::Mesh;
 use meshwork_node::internals::driver::PoolPermit;
-use meshwork_node::{Mesh, OnceTurn};
 use record::{Recorded, RequestAttempt, RequestRecord};
-use released::{ReleasedMembers, ReleasedMemory};
 use tokio::sync::oneshot;
 
 use super::dispatch::Next;
@@ -39,7 +37,6 @@ use crate::failure::FailureClass;
 #[derive(Debug, Default)]
 pub(super) struct GivenAnswers {
     kept: Locked<KeptAnswers>,
-    released: tokio::sync::Mutex<ReleasedMembers>,
 }
 
 #[derive(Debug, Default)]
@@ -66,11 +63,13 @@ enum AnswerScope {
     Run,
 }
 
-/// The permission to carry out a request.
-#[derive(Debug, Default)]
-struct RequestTurn {
-    record: Option<RequestAttempt>,
-    released: Option<OnceTurn>,
+/// The result of looking for an earlier attempt of a request.
+#[derive(Debug)]
+enum RequestTurn {
+    /// This node carries the request out. It has an attempt in the mesh, unless only its memory
+    /// keeps the answer.
+    First(Option<RequestAttempt>),
+    Repeated(GivenAnswer),
 }
 
 /// The number of answers that are kept in memory.
@@ -121,44 +120,32 @@ impl GivenAnswers {
         kept.order.push_back((name, Instant::now(), user));
         Arc::clone(kept.slots.entry(name).or_default())
     }
+}
 
-    /// Begins a request, unless a node has carried it out already, or may have.
-    async fn begin(
-        &self,
-        mesh: &Mesh,
-        identity: &RequestIdentity,
-        scope: AnswerScope,
-    ) -> Result<Result<RequestTurn, GivenAnswer>, DoorFailure> {
-        // A limited member cannot write records, so it remembers requests only in memory, until it
-        // stops.
-        if scope == AnswerScope::Run || (scope == AnswerScope::Node && is_limited(mesh).await) {
-            return Ok(Ok(RequestTurn::default()));
+/// Begins a request, unless a node has carried it out already, or may have.
+async fn begin(
+    mesh: &Mesh,
+    identity: &RequestIdentity,
+    scope: AnswerScope,
+) -> Result<RequestTurn, DoorFailure> {
+    // A limited member cannot write records, so it remembers requests only in memory, until it stops.
+    if scope == AnswerScope::Run || (scope == AnswerScope::Node && is_limited(mesh).await) {
+        return Ok(RequestTurn::First(None));
+    }
+
+    let record = RequestRecord::of(mesh, identity, scope);
+    match record.begin(identity).await.map_err(unreached)? {
+        Recorded::New(attempt) => Ok(RequestTurn::First(Some(attempt))),
+        Recorded::Given(given) => Ok(RequestTurn::Repeated(given)),
+        Recorded::Other => Err(other_request("method or address")),
+        Recorded::UnderWay => {
+            let message = "another node is carrying this request out: send it again in a moment";
+            Err(DoorFailure::new(FailureClass::Busy, "under_way", message))
         }
-        let may_be_released = match scope {
-            AnswerScope::Mesh => self.released.lock().await.may_have_answered(mesh).await,
-            AnswerScope::Node | AnswerScope::Run => false,
-        };
-        let mut turn = RequestTurn::default();
-        if may_be_released {
-            match released::begin(mesh, identity).await.map_err(unreached)? {
-                ReleasedMemory::Free(begun) => turn.released = begun,
-                ReleasedMemory::Recorded(recorded) => return judged(turn, recorded),
-            }
-        }
-        let record = RequestRecord::of(mesh, identity, scope);
-        let recorded = record.begin(identity).await.map_err(unreached);
-        let begun = recorded.and_then(|recorded| match recorded {
-            Recorded::New(attempt) => {
-                turn.record = Some(attempt);
-                Ok(Ok(std::mem::take(&mut turn)))
-            }
-            other @ (Recorded::Given(_)
-            | Recorded::Other
-            | Recorded::UnderWay
-            | Recorded::Unknown) => judged(RequestTurn::default(), other),
-        });
-        turn.give_back().await;
-        begun
+        Recorded::Unknown => Err(DoorFailure::conflict(
+            "outcome_unknown",
+            "a node began this request and recorded no answer: check whether it was carried out, and if not, send it with another Idempotency-Key",
+        )),
     }
 }
 
@@ -168,60 +155,12 @@ async fn is_limited(mesh: &Mesh) -> bool {
     members.any(|member| member.me && member.may.is_some())
 }
 
-fn judged(
-    turn: RequestTurn,
-    recorded: Recorded,
-) -> Result<Result<RequestTurn, GivenAnswer>, DoorFailure> {
-    let conflict = DoorFailure::conflict;
-    Err(match recorded {
-        Recorded::New(attempt) => {
-            let record = Some(attempt);
-            return Ok(Ok(RequestTurn { record, ..turn }));
-        }
-        Recorded::Given(given) => return Ok(Err(given)),
-        Recorded::Other => other_request("method or address"),
-        Recorded::UnderWay => {
-            let message = "another node is carrying this request out: send it again in a moment";
-            DoorFailure::new(FailureClass::Busy, "under_way", message)
-        }
-        Recorded::Unknown => conflict(
-            "outcome_unknown",
-            "a node began this request and recorded no answer: check whether it was carried out, and if not, send it with another Idempotency-Key",
-        ),
-    })
-}
-
 fn unreached(error: String) -> DoorFailure {
     let message = format!(
         "nothing was done: another node may have carried this request out, and its record cannot be read ({error}). Send it again when more nodes can be reached; \
          a client that sends every retry to this node can add the header `{MESHWORK_ONCE}: node`"
     );
     DoorFailure::new(FailureClass::Unavailable, "record_unreachable", message)
-}
-
-impl RequestTurn {
-    /// Releases the request, which was not carried out. Any node may then try it again.
-    async fn give_back(&self) {
-        if let Some(attempt) = &self.record {
-            attempt.take_back().await;
-        }
-        self.give_back_released().await;
-    }
-
-    async fn give_back_released(&self) {
-        if let Some(turn) = &self.released {
-            released::end(turn, None).await;
-        }
-    }
-
-    async fn end(&self, given: GivenAnswer) {
-        if let Some(turn) = &self.released {
-            released::end(turn, Some(&given)).await;
-        }
-        if let Some(attempt) = &self.record {
-            attempt.end(given).await;
-        }
-    }
 }
 
 /// The paths of requests with a body that change nothing.
@@ -262,12 +201,12 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
         let (mut known, _open) = (slot.lock().await, open);
         let (request, body) = BodyHash::of(request);
         let turn = match known.clone() {
-            Some(given) => Ok(Err(given)),
-            None => here.answers.begin(&here.mesh, &identity, scope).await,
+            Some(given) => Ok(RequestTurn::Repeated(given)),
+            None => begin(&here.mesh, &identity, scope).await,
         };
-        let turn = match turn {
-            Ok(Ok(turn)) => turn,
-            Ok(Err(given)) => {
+        let attempt = match turn {
+            Ok(RequestTurn::First(attempt)) => attempt,
+            Ok(RequestTurn::Repeated(given)) => {
                 *known = Some(given.clone());
                 drop((known, request));
                 let body = match given.request == identity.request {
@@ -279,8 +218,8 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
             Err(refused) => return drop(answer.send(refused.into_response())),
         };
         let (response, given) = keep(next.run(request).await, &identity, body).await;
-        if let (None, Some(attempt)) = (&given, &turn.record) {
-            // The claim is removed before the client receives the answer and can repeat the
+        if let (None, Some(attempt)) = (&given, &attempt) {
+            // The attempt is removed before the client receives the answer and can repeat the
             // request.
             attempt.take_back().await;
         }
@@ -288,12 +227,9 @@ pub(super) async fn once(door: Door, request: Request, next: Next) -> Response {
         drop(known);
         // A client that has disconnected repeats the request.
         drop(answer.send(response));
-        match given {
-            Some(mut given) => {
-                given.answer.take_if(|_| has_secret);
-                turn.end(given).await;
-            }
-            None => turn.give_back_released().await,
+        if let (Some(mut given), Some(attempt)) = (given, attempt) {
+            given.answer.take_if(|_| has_secret);
+            attempt.end(given).await;
         }
     });
     if !begun.await {

@@ -194,7 +194,7 @@ impl Inner {
     fn change_releases(&mut self, pause: Duration) {
         let newest = Terms::NEWEST.version;
         let protocol = match self.machines[0].protocol == newest {
-            true => self.process_rng.random_range(1..newest),
+            true => self.process_rng.random_range(Terms::V5..newest),
             false => newest,
         };
         self.restart_all(pause, Some(protocol));

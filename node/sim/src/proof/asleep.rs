@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meshwork_membership::Meta;
-use meshwork_sync::{Key, Terms};
+use meshwork_sync::{Key, };
 
 use crate::judge::CONVERGE_MAX;
 use crate::network::IDLE_TIMEOUT;
@@ -162,13 +162,10 @@ impl World {
 }
 
 impl Inner {
-    /// Whether the strong group must sleep once it is idle: all members run, with a release that
-    /// knows how to. Releases before protocol 5 wait only half a second for a distant voter.
+    /// Whether the strong group must sleep once it is idle: all members run.
     fn can_sleep(&self) -> bool {
-        let has_line = (0..self.machines.len()).any(|it| self.line_rate([it, it]).is_some());
-        let needed = if has_line { Terms::V5 } else { Terms::V3 };
         let mut members = self.machines.iter().filter(|machine| !machine.retired);
-        self.gone.is_none() && members.all(|it| it.is_up() && it.protocol >= needed)
+        self.gone.is_none() && members.all(|it| it.is_up())
     }
 
     fn batteries_in_use(&self) -> usize {

@@ -160,37 +160,3 @@ impl World {
             })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use meshwork_sync::Terms;
-
-    use super::*;
-    use crate::{Setup, Simulation};
-
-    #[test]
-    fn an_older_member_prevents_the_namespace_even_while_it_is_down() {
-        let scenario = async |world: World| {
-            let start_with = |version| {
-                world.inner.borrow_mut().machines[3].protocol = version;
-                world.start(3);
-            };
-            (0..3).for_each(|machine| world.start(machine));
-            start_with(Terms::V3);
-            let names = world.mesh(0).unwrap().claims(NAMESPACE).unwrap();
-            for _ in ["running", "down"] {
-                world.sleep(secs(60)).await;
-                let error = names.create().await.unwrap_err();
-                assert!(matches!(
-                    error,
-                    RequestError::Refused(ClaimError::NeedsUpgrade(_))
-                ));
-                world.kill(3);
-            }
-            start_with(Terms::V4);
-            world.sleep(secs(30)).await;
-            assert_eq!(names.create().await, Ok(true));
-        };
-        Simulation::new(Setup::lan(1, 4)).run(scenario).unwrap();
-    }
-}

@@ -14,7 +14,7 @@ use super::schedule::Planned;
 use crate::machine::MachineClock;
 use crate::queue::secs;
 use crate::violation::Violation;
-use crate::world::{Inner, World, random_stream};
+use crate::world::{ World, random_stream};
 
 /// The written keys, each with its deadline.
 pub(super) type ExpiringKeys = Rc<RefCell<Vec<(Key, Duration)>>>;
@@ -65,8 +65,6 @@ impl World {
 
     /// Writes a key on a quorum. Returns `None` if the key may not exist.
     async fn write_one(&self, machine: usize, number: u32, time: Duration) -> Option<Key> {
-        // Release 0.1.0 cannot write deadlines, and does not learn the time of its peers.
-        (!self.inner.borrow().machines[machine].runs_first()).then_some(())?;
         let expires = Expires::After(Lifetime::new(time).ok()?);
         let options = Options {
             timeout: secs(2),
@@ -101,13 +99,10 @@ impl World {
         faults: &[Planned],
     ) -> Result<(), Violation> {
         let last = keys.borrow().iter().map(|(_, until)| *until).max();
-        // Members of release 0.1.0 do not delete expired keys, and do not report their time to
-        // other members.
-        let is_old = |inner: &Inner| inner.machines.iter().any(|machine| machine.runs_first());
         // Peers learn of a corrected clock with the next sync, which many seeds postpone beyond
         // their end.
         let are_behind = faults.iter().any(|fault| is_jump(fault) || is_late(fault));
-        let Some(last) = last.filter(|_| !are_behind && !is_old(&self.inner.borrow())) else {
+        let Some(last) = last.filter(|_| !are_behind) else {
             return Ok(());
         };
         let were_ahead = faults.iter().any(is_ahead);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
 use meshwork_node::{Mesh, Namespace, Options, RequestError};
-use meshwork_sync::{Found, Key, Level, List, Prefix, ReadError, Terms};
+use meshwork_sync::{Found, Key, Level, List, Prefix, ReadError, };
 
 use crate::judge::CONVERGE_MAX;
 use crate::queue::secs;
@@ -112,17 +112,15 @@ impl World {
         self.settled(CONVERGE_MAX).await.map(drop)
     }
 
-    /// A key that has a replica on `replica` and none on `asker`. Releases that do not speak
-    /// version 3 of the protocol do not report whether their copies are current.
+    /// A key that has a replica on `replica` and none on `asker`.
     fn placed_apart(&self, replica: usize, asker: usize) -> Option<Key> {
         let inner = self.inner.borrow();
-        let speaks = |n: usize| inner.machines[n].protocol >= Terms::V3;
         let names = (KEYS..2 * KEYS).map(|n| n.to_string());
         let mut keys = names.filter_map(|name| Key::new(NAMESPACE, name.as_bytes()).ok());
         keys.find(|key| {
             let replicas = inner.replicas(asker, key);
             let is_apart = replicas.contains(&replica) && !replicas.contains(&asker);
-            is_apart && replicas.len() > 2 && speaks(replica) && speaks(asker)
+            is_apart && replicas.len() > 2
         })
     }
 

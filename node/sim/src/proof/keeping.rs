@@ -50,15 +50,12 @@ impl World {
 
     fn judge_kept(&self, members: &[usize], keys: &BTreeSet<Key>) -> Result<(), Violation> {
         let inner = self.inner.borrow();
-        let of_old = members
-            .iter()
-            .any(|machine| inner.machines[*machine].runs_first());
         let keeps = |machine: usize, key: &Key| {
             let process = inner.machines[machine].process.as_ref();
             process.is_some_and(|process| process.node.replication().keeps(key))
         };
         for key in keys.iter().filter(|key| key.namespace() == NAMESPACE) {
-            let keepers = members.iter().copied().filter(|_| !of_old);
+            let keepers = members.iter().copied();
             for machine in keepers.filter(|machine| keeps(*machine, key)) {
                 let mut replicas = inner.replicas(machine, key);
                 if replicas.contains(&machine) {

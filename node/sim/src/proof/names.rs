@@ -94,8 +94,7 @@ impl World {
         Ok(all)
     }
 
-    /// The keys that a node lists, and whether it reports the list as complete. Members of release
-    /// 0.1.0 cannot be asked for lists.
+    /// The keys that a node lists, and whether it reports the list as complete.
     async fn listed(&self, machine: usize) -> Result<(BTreeSet<Key>, bool), Violation> {
         let failed =
             |what: &dyn Display| Violation::Client(format!("n{machine} lists nothing: {what}"));

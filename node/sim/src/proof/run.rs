@@ -445,7 +445,7 @@ impl Plan {
     }
 
     async fn begin_leaves(&self, world: &World, open: &Rc<Cell<u32>>) -> Option<LeafRun> {
-        // Release 0.1.0 knows no tickets with many uses.
+        // The simulator lowers only the protocol of members, and not the service for leaves.
         (self.seed % 16 == 15 && !self.upgrades()).then_some(())?;
         world
             .run_leaves(self.seed, self.lasts, Rc::clone(open))

@@ -48,11 +48,6 @@ impl World {
     /// Opens streams with a token on all `members`, ends the token in each way, and checks that the
     /// streams end too.
     pub(super) async fn reckon_tokens(&self, members: &[usize]) -> Result<(), Violation> {
-        // Release 0.1.0 knows no tokens, and does not forward them.
-        let is_old = |member: &usize| self.inner.borrow().machines[*member].runs_first();
-        if members.iter().any(is_old) {
-            return Ok(());
-        }
         for ending in [
             TokenEnding::Revoked,
             TokenEnding::Expired,

@@ -48,6 +48,6 @@ fn a_restored_replica_learns_of_a_collected_deletion_before_it_counts() {
 }
 
 #[test]
-fn a_restored_replica_may_learn_of_it_later_from_peers_of_the_first_release() {
-    restore_deleted_key(Terms::FIRST.version);
+fn a_restored_replica_learns_of_it_from_peers_of_the_oldest_supported_release() {
+    restore_deleted_key(Terms::V5);
 }

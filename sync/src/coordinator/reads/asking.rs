@@ -22,7 +22,7 @@ impl PendingRead {
             true => id |= BACKGROUND,
             false => io.note_asked(peer, id),
         }
-        if io.peers.speaks(peer, Terms::V5) && self.source != Some(peer) {
+        if self.source != Some(peer) {
             id |= BRIEF;
         }
         self.asked.insert(peer);
@@ -120,7 +120,7 @@ impl Coordinator {
     pub(in crate::coordinator) fn postpone_hedge(&mut self, id: u64, io: &Io) -> Option<Time> {
         let read = self.reads.get_mut(&id)?;
         // Further replicas withhold a long value, so a client's read asks them despite a backlog.
-        if !read.is_background() && read.announced.is_empty() && io.peers.common.speaks(Terms::V5) {
+        if !read.is_background() && read.announced.is_empty() {
             let round_trip = read
                 .asked
                 .iter()

@@ -74,7 +74,7 @@ impl PendingRead {
             return false;
         }
         for peer in answered {
-            if node.io.peers.speaks(*peer, Terms::V5) && !self.checking.contains_key(peer) {
+            if node.io.is_connected(peer) && !self.checking.contains_key(peer) {
                 let (id, key, have) = (id | COLLECTED, self.key.clone(), known.encode());
                 node.io.send(*peer, Message::Get { id, key, have });
                 self.checking.insert(*peer, open.clone());

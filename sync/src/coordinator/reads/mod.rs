@@ -587,7 +587,7 @@ pub(crate) fn receive_get(
         // The disk is slow. The peer receives no answer, and asks another replica.
         return Ok(());
     }
-    let (mut object, batch) = match cache.shown(&position, node) {
+    let (object, batch) = match cache.shown(&position, node) {
         Ok(shown) => shown,
         Err(error) => {
             // The damaged part would be missing from the answer, so that no answer is better.
@@ -603,15 +603,10 @@ pub(crate) fn receive_get(
         return Ok(());
     }
     let forgotten = node.storage.forgotten(partition).filter(|_| complete);
-    let is_grown = node.io.peers.is_grown(from);
-    let forgotten_bytes = forgotten.filter(|_| is_grown).map(|seen| {
+    let forgotten_bytes = forgotten.map(|seen| {
         gone.join(seen);
         gone.encode()
     });
-    // Release 0.1.0 receives the seen writes as a part of the version.
-    if let Some(seen) = forgotten.filter(|_| !is_grown) {
-        Arc::make_mut(&mut object).has_seen(seen);
-    }
     let missing = object.delta_since(&have);
     let parts = missing.map_or_else(Vec::new, |part| part.split(node.io.config.push_bytes_max));
     let version = object.version().encode();
@@ -631,7 +626,7 @@ pub(crate) fn receive_get(
         node.io
             .send_after(batch, from, Message::Forgotten { id, seen });
     }
-    if complete && !node.is_current(partition) && node.io.peers.speaks(from, Terms::V3) {
+    if complete && !node.is_current(partition) {
         node.io.send_after(batch, from, Message::Outdated { id });
     }
     let count = parts.len();

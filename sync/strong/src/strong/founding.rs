@@ -38,8 +38,6 @@ pub struct Electorate {
 #[derive(Debug)]
 pub(super) struct Founding {
     pub(super) authority: FoundingAuthority,
-    /// Connected members with a release that knows [`Message::ProposeToForm`].
-    pub(super) peers: BTreeSet<NodeId>,
     consents: BTreeSet<NodeId>,
 }
 
@@ -47,7 +45,6 @@ impl Founding {
     pub(super) const fn new() -> Self {
         Self {
             authority: FoundingAuthority::Founder,
-            peers: BTreeSet::new(),
             consents: BTreeSet::new(),
         }
     }
@@ -81,7 +78,7 @@ impl Strong {
             return;
         };
         let voters = electorate.voters.clone();
-        let asked = &self.founding.peers & &electorate.members;
+        let asked = &self.connected & &electorate.members;
         for peer in &asked - &self.founding.consents {
             self.send(peer, &Message::ProposeToForm(voters.clone()));
         }

@@ -42,10 +42,9 @@ impl Strong {
         self.send(to, &Message::Reply { id, reply });
     }
 
-    /// Returns whether a request may be a copy of a refused one. Members of release 0.1.0 repeat
-    /// requests with the same number, so their requests never count as copies.
+    /// Returns whether a request may be a copy of a refused one.
     pub(super) fn was_refused(&self, from: NodeId, id: u64) -> bool {
-        !self.know_no_count.contains(&from) && self.refused.covers(&from, id)
+        self.refused.covers(&from, id)
     }
 }
 

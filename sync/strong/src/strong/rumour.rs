@@ -77,8 +77,7 @@ impl Strong {
         }
         rumour.ask = now + rumour.wait;
         rumour.wait = (rumour.wait * 2).min(ASK_ANOTHER_MAX);
-        let can_say =
-            |node: &&NodeId| self.connected.contains(node) && !self.know_no_count.contains(node);
+        let can_say = |node: &&NodeId| self.connected.contains(node);
         let asked = known.nodes.values().filter(can_say).choose(&mut self.rng);
         if let Some(asked) = asked.copied() {
             self.send(asked, &Message::AskRoster);

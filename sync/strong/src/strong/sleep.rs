@@ -158,7 +158,6 @@ impl Strong {
         let leads = self.group().is_some_and(|group| group.standing().leads);
         let called = |(id, node)| (leads || roster.voters.contains(id)).then_some(node);
         let voters = roster.nodes.iter().filter_map(called);
-        let voters = voters.filter(|node| !self.know_no_recovery.contains(node));
         let (of, voters) = (roster.group, voters.copied().collect::<BTreeSet<_>>());
         for node in voters {
             self.send(node, &Message::Sleep(of, SleepMessage::Wake));
@@ -250,7 +249,7 @@ impl Strong {
             && group.is_settled()
             && group.state().sessions().next().is_none()
             && self.attendance(now, group).into_iter().all(is_followed)
-            && !self.growth.is_due(now, group, &self.know_no_recovery)
+            && !self.growth.is_due(now, group)
     }
 
     /// Returns whether this voter accepts the offer of the leader.
@@ -270,9 +269,7 @@ impl Strong {
     fn attendance(&self, now: Time, group: &Group) -> Vec<(VoterId, Attendance)> {
         let judge = move |(id, node): (VoterId, Option<NodeId>)| {
             let linked = node.filter(|node| self.connected.contains(node));
-            let vouched = |node: NodeId| {
-                !self.sleep.suspects.contains(&node) && !self.know_no_recovery.contains(&node)
-            };
+            let vouched = |node: NodeId| !self.sleep.suspects.contains(&node);
             let attendance = match linked {
                 Some(node) if vouched(node) => Attendance::Vouched,
                 None if group.log().config().learners.contains(&id) => Attendance::Absent,

@@ -62,7 +62,7 @@ impl Strong {
         let survey = Survey {
             request,
             until: until.unwrap_or(now),
-            waits_for: &self.connected - &self.know_no_count,
+            waits_for: self.connected.clone(),
             keys: 0,
         };
         for peer in &survey.waits_for {

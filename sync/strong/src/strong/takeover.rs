@@ -29,7 +29,7 @@ impl Strong {
         self.dead_group = dead.map(|roster| roster.group);
         if dead.is_some_and(|roster| roster.era < self.era_heard) {
             // The later roster has arrived before the removals.
-            for peer in &self.near_members() - &self.know_no_count {
+            for peer in self.near_members() {
                 self.send(peer, &Message::AskRoster);
             }
             self.touched = Some(now);

@@ -165,23 +165,6 @@ fn a_session_keeps_the_group_awake() {
 }
 
 #[test]
-fn a_voter_of_an_older_release_keeps_the_group_awake() {
-    let mut net = group(64, 3);
-    let older = (net.leader().unwrap() + 1) % 3;
-    net.crash(older);
-    net.hosts[older].terms = Terms::of_version(Terms::GROWN);
-    net.start(older);
-    let slept = net.run_until(net.now + ms(120_000), |net| {
-        (0..3).any(|n| sleep(net, &[n]))
-    });
-    assert!(!slept);
-    net.crash(older);
-    net.hosts[older].terms = Terms::NEWEST;
-    net.start(older);
-    assert!(net.run_until(net.now + ms(30_000), |net| sleep(net, &[0, 1, 2])));
-}
-
-#[test]
 fn a_voter_that_returns_wakes_the_group_and_catches_up() {
     let mut net = sleeping(65, 3);
     let leader = net.leader().unwrap();

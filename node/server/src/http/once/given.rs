@@ -24,7 +24,7 @@ pub(super) struct GivenAnswer {
     pub(super) answer: Option<StoredAnswer>,
 }
 
-/// A stored answer. Members with protocol 2 use the same format.
+/// A stored answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredAnswer {
     status: u16,
@@ -123,7 +123,6 @@ mod tests {
         RequestIdentity {
             name: [0; 32],
             request: [request; 32],
-            released_name: [0; 32],
             patience: std::time::Duration::ZERO,
         }
     }

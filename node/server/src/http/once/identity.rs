@@ -17,8 +17,6 @@ pub(super) struct RequestIdentity {
     pub(super) name: [u8; 32],
     /// A hash of the method, the path, and the parameters that change the result.
     pub(super) request: [u8; 32],
-    /// The name that members with protocol 2 give to the same request.
-    pub(super) released_name: [u8; 32],
     /// How long to wait for other nodes that may have carried out the request. It equals the time
     /// that the client gives the request itself.
     pub(super) patience: Duration,
@@ -40,7 +38,6 @@ impl RequestIdentity {
         let client = request.extensions().get::<Access>();
         let client = client.map_or("", Access::client);
         let (method, uri) = (request.method().as_str(), request.uri());
-        let place = uri.path_and_query().map_or("", |place| place.as_str());
         let node = match scope {
             AnswerScope::Mesh => String::new(),
             AnswerScope::Node | AnswerScope::Run => mesh.id().to_string(),
@@ -51,12 +48,6 @@ impl RequestIdentity {
             patience: patience(query),
             name: hash(&[client.as_bytes(), node.as_bytes(), key.as_bytes()]),
             request: hash(&[method.as_bytes(), uri.path().as_bytes(), outcome.as_bytes()]),
-            released_name: hash(&[
-                client.as_bytes(),
-                method.as_bytes(),
-                place.as_bytes(),
-                key.as_bytes(),
-            ]),
         }
     }
 }

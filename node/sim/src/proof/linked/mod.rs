@@ -227,7 +227,7 @@ impl LinkedRun {
         };
         let mut workload = Workload::new(seed, mix, Rc::clone(&self.oracle));
         workload.is_mixed_only = true;
-        // Release 0.1.0 exports nothing, and the run has no strong keys.
+        // Each mesh keeps its release, and the run has no strong keys.
         let mut kinds = FaultKind::ALL.to_vec();
         kinds.retain(|it| !matches!(it, FaultKind::Upgrade | FaultKind::LostVoters));
         let mut sessions = Vec::new();
