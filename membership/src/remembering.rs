@@ -19,9 +19,16 @@ impl Membership {
     /// forget that there are other members, it would consider itself to be the whole mesh, and
     /// acknowledge writes alone that require a quorum.
     pub(crate) fn remember_at_once(&mut self, id: NodeId) {
-        self.unsaved.remove(&id);
-        let remembered = self.to_remember(id);
-        self.outputs.extend(remembered.map(Output::Remember));
+        // A store with other members but without this node looks like that of an earlier member,
+        // whose replicas must not count. A founder may admit a member before its first save.
+        let saves_me = !self.awaits_list() && self.unsaved.contains(&self.me.id);
+        let own_entry = saves_me.then_some(self.me.id);
+
+        for id in own_entry.into_iter().chain([id]) {
+            self.unsaved.remove(&id);
+            let remembered = self.to_remember(id);
+            self.outputs.extend(remembered.map(Output::Remember));
+        }
     }
 
     /// Returns all entries that are not on disk yet, without the usual delay, because the process

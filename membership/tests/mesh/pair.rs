@@ -585,3 +585,10 @@ fn a_refutation_carries_a_hash_instead_of_metadata_and_who_knows_others_asks() {
     assert_eq!(node.core.member(id(1)).unwrap().incarnation, 9);
     assert_eq!(node.sent[0].0, id(1), "the member itself is asked");
 }
+
+#[test]
+fn a_founder_stores_its_own_entry_no_later_than_its_first_member() {
+    let mut founder = Node::new(0);
+    founder.hear(Time(1), 1, Claim::alive(id(1), 0, meta(1, 1)));
+    assert_eq!(founder.kept, [id(0), id(1)]);
+}
