@@ -174,6 +174,7 @@ pub mod internals {
         deadline_of_new, is_first_reader, may_bundle, take_new_bundles,
     };
     pub use crate::replication::figures::{has_second_copy, silent_peers};
+    pub use crate::replication::members::complete_if_alone;
     pub use crate::replication::quotas::{
         PendingData, has_room_for, judge_move, judge_pending, judge_transaction, largest_accounts,
         note_author, poll_usage_counted, quota_rules, weigh_change,

@@ -34,6 +34,10 @@ impl Node {
             // Writes from the time without any known replica are in no outbox.
             self.replication.hand_over(now);
         }
+        // A list without any other member may be older than the mesh.
+        if self.membership.has_list() && self.members().next().is_some() {
+            meshwork_sync::internals::complete_if_alone(&mut self.replication);
+        }
         self.pin_last_copies();
         self.replication.handle_steady(self.steady());
         let short_of_room = self.short_of_room();

@@ -118,6 +118,21 @@ fn leaves_find_a_gateway_at_a_new_address_without_the_uplink() {
 }
 
 #[test]
+fn the_only_server_of_gateways_has_its_quorum_after_a_move_of_its_folder() {
+    let (mut cloud, [_gateway], _) = shop();
+    does(&cloud, "put shop/price 3 --level quorum");
+    cloud.stop();
+
+    let mut moved = Site::empty();
+    copy_folder(&cloud.folder(), &moved.folder());
+    moved.up();
+    moved.until_ok(
+        "the server has its quorum",
+        &["get", "shop/price", "--level", "quorum"],
+    );
+}
+
+#[test]
 fn a_leaf_returns_from_the_cloud_to_its_gateway() {
     let (cloud, [mut gateway], ticket) = shop();
     gateway.stop();

@@ -332,6 +332,19 @@ impl Holdings {
         !counted.is_empty()
     }
 
+    /// Lets all copies count if this node is the only member that stores partitions, because no other
+    /// node can have more. Returns whether any of them did not count before.
+    pub(crate) fn complete_if_alone(&mut self) -> bool {
+        let is_alone = self.placement.nodes().eq([self.me]) && self.away.is_empty();
+        let incomplete = &self.placed - &self.complete;
+        if !is_alone || incomplete.is_empty() {
+            return false;
+        }
+
+        self.complete_all(&incomplete);
+        true
+    }
+
     fn complete_all(&mut self, partitions: &Partitions) {
         self.backfill.remove(partitions);
         self.doubted -= partitions;

@@ -141,3 +141,12 @@ impl Replication {
         self.gc.handle_stores(stores, &mut self.node)
     }
 }
+
+/// Lets the partitions of the only storing member count, for which no backfill can ever begin. The
+/// caller must know the whole member list.
+pub fn complete_if_alone(engine: &mut Replication) {
+    if engine.node.holdings.complete_if_alone() {
+        engine.node.record_complete();
+        engine.carry_out();
+    }
+}

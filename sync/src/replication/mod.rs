@@ -10,7 +10,7 @@ mod backups;
 pub(crate) mod bundles;
 mod erasure;
 pub(crate) mod figures;
-mod members;
+pub(crate) mod members;
 mod mirrors;
 mod moves;
 mod neighbours;
