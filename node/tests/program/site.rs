@@ -88,7 +88,15 @@ impl Site {
 
     /// Runs `init` or `join` for a node that listens on loopback.
     pub(crate) fn set_up(&self, args: &[&str]) -> Output {
-        self.run(&[args, &LOCAL].concat())
+        let done = self.run(&[args, &LOCAL].concat());
+
+        // The system would choose a port that it also gives to the clients of other tests while the
+        // node is stopped. A closed connection then blocks that port for a minute.
+        let kept_port = self.folder().join("listen.port");
+        if done.status.success() && !kept_port.exists() {
+            std::fs::write(kept_port, free_address().port().to_string()).unwrap();
+        }
+        done
     }
 
     pub(crate) fn join(&self, name: &str, ticket: &str) -> Output {
