@@ -55,6 +55,22 @@ pub(crate) fn delta(before: &Object, (replica, counter): (u8, u64), op: &Op) -> 
     before.apply(&stamp, op, &Merges::default()).unwrap()
 }
 
+/// Two puts under the same dot, as a rolled-back store makes them.
+pub(crate) fn twins() -> [Object; 2] {
+    ["lost", "new"].map(|it| delta(&Object::new(), (2, 1), &Op::Put(it.into())))
+}
+
+/// The concurrent values of a register, in alphabetical order.
+pub(crate) fn values_of(object: &Object) -> Vec<String> {
+    let siblings = object
+        .as_register()
+        .into_iter()
+        .flat_map(|it| it.siblings());
+    let mut values = Vec::from_iter(siblings.map(|it| String::from_utf8_lossy(it.2).into_owned()));
+    values.sort();
+    values
+}
+
 pub(crate) fn item(name: &str, object: &Object) -> Item {
     let object = object.encode();
     let key = key(name);

@@ -20,6 +20,7 @@ use crate::local_node::LocalNode;
 use crate::merge::FailedMerge;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::merge::collected::{deletion_of, without_deleted};
+use crate::merge::verdict::{KeyState, judge};
 use crate::storage::expiries;
 use crate::storage::names;
 use crate::storage::objects::WHOLE_BYTES_MAX;
@@ -110,41 +111,75 @@ impl Cache {
         self.merge_into_copy(Arrival::new(key, found, DeltaOrigin::Answer), node);
     }
 
+    /// Merges a delta for a key that is placed elsewhere, if this node caches or mirrors it.
     pub(super) fn merge_into_copy(&mut self, arrival: Arrival<'_>, node: &mut LocalNode) {
-        let Arrival {
-            key, delta: found, ..
-        } = arrival;
-        // Each page of a log looks for narrow bundles, which rarely exist.
-        let is_probe = found.is_empty() && bundle_depth(key.name()) > Some(0);
-        if is_probe || found.has_value() && node.policies.is_erased(key) {
+        if !self.takes_copy(arrival, node) {
             return;
         }
-        let position = key.position();
-        let is_kept = self.mirrors.keeps(key);
-        let can = (keeps_copies(node) || is_kept) && node.io.store_failure().is_none();
-        if !can || node.io.journal.is_full() || node.holdings.is_replica(position.partition()) {
-            return;
-        }
-        let loaded = node.storage.load(&position, &node.io);
-        if !matches!(loaded, Ok(None)) {
-            if node.merge(arrival).is_ok() {
-                self.know_whole(&position, node);
+
+        let position = arrival.key.position();
+        let is_in_use = !matches!(node.storage.load(&position, &node.io), Ok(None));
+        if !is_in_use {
+            let record = self.copies.read(node.io.store(), &position);
+            let resting = record.as_ref().map(CopyRecord::object).unwrap_or_default();
+            let accepted = judge(arrival, KeyState::unstored(&resting), &node.mesh_view());
+
+            if accepted.is_none_or(|it| it.rescue.is_none()) {
+                let written = record.and_then(|it| it.written);
+                return self.join_resting(arrival, resting, written, node);
             }
-            return;
+
+            // A resting copy has only writes that the replicas have, so a rescue needs the objects.
+            if self.wake_copy(&position, node).is_err() {
+                return;
+            }
         }
-        let (mut object, written) = match self.copies.read(node.io.store(), &position) {
-            Some(record) => (record.object(), record.written),
-            None => (Object::new(), None),
-        };
-        let before = object.digest();
+
+        if node.merge(arrival).is_ok() {
+            self.know_whole(&position, node);
+        }
+    }
+
+    fn takes_copy(&self, arrival: Arrival<'_>, node: &LocalNode) -> bool {
+        let Arrival { key, delta, .. } = arrival;
+
+        // Each page of a log looks for narrow bundles, which rarely exist.
+        let is_probe = delta.is_empty() && bundle_depth(key.name()) > Some(0);
+        let is_erased = delta.has_value() && node.policies.is_erased(key);
+
+        let is_wanted = keeps_copies(node) || self.mirrors.keeps(key);
+        let has_room = node.io.store_failure().is_none() && !node.io.journal.is_full();
+        let is_replica = node.holdings.is_replica(key.position().partition());
+
+        is_wanted && has_room && !is_probe && !is_erased && !is_replica
+    }
+
+    /// Joins a delta with a resting copy, which is empty if there is none yet. `written` is the
+    /// counter of this store's last write to it.
+    fn join_resting(
+        &mut self,
+        arrival: Arrival<'_>,
+        mut object: Object,
+        written: Option<u64>,
+        node: &mut LocalNode,
+    ) {
+        let key = arrival.key;
+        let position = key.position();
         let known = self.copies.resting.get(&position);
-        let long = known.filter(|it| object.has_value() && it.bytes as usize > WHOLE_BYTES_MAX);
-        let delta = long.and_then(|_| found.delta_since(object.version()));
-        object.join(found);
-        let stays = known.is_some_and(|copy| !is_kept || copy.used >= KEPT);
+
+        // A long copy is stored as its base and the later changes.
+        let is_long =
+            object.has_value() && known.is_some_and(|it| it.bytes as usize > WHOLE_BYTES_MAX);
+        let news = is_long.then(|| arrival.delta.delta_since(object.version()));
+
+        let before = object.digest();
+        object.join(arrival.delta);
+
+        // The copy of a key that has become mirrored is stored again, so that it is never evicted.
+        let keeps_place = known.is_some_and(|it| !self.mirrors.keeps(key) || it.used >= KEPT);
         if object.digest() != before {
-            self.change_resting(key, written, &object, delta.as_ref(), node);
-        } else if stays {
+            self.change_resting(key, written, &object, news.flatten().as_ref(), node);
+        } else if keeps_place {
             self.copies.touch(&mut node.io.journal, &position);
         } else {
             self.rest(key.clone(), written, &object, None, node);

@@ -185,7 +185,7 @@ impl Coordinator {
         }
         drop(cache.wake_copy(&write.key.position(), node));
         if !found.version().is_empty() {
-            drop(node.merge(Arrival::new(&write.key, found, DeltaOrigin::Fetch)));
+            drop(node.merge(Arrival::new(&write.key, found, DeltaOrigin::Answer)));
         }
         if asked == Asked::Whole {
             cache.know_whole(&write.key.position(), node);

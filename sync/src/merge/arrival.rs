@@ -23,10 +23,8 @@ pub(crate) enum DeltaOrigin {
     /// A caller has handed in a delta with the dots of another writer. Leaves, linked meshes,
     /// restores and transactions do so, with `Work::Merge`.
     Submission,
-    /// A replica has answered a read of this node.
+    /// A replica has answered a read of this node, or a fetch before a write or for a cached copy.
     Answer,
-    /// A replica has answered a fetch before a write, or for a cached copy.
-    Fetch,
     /// A mirror has pulled the delta from a neighbour or a replica.
     Pull,
     /// A cached copy joins its partition, of which this node has become a replica.
@@ -55,7 +53,7 @@ impl DeltaOrigin {
     /// Whether the delta may contain writes that were deleted since. A correction repeats writes of
     /// the own object, which would look deleted while that object is being replaced.
     pub(super) const fn may_be_outdated(self) -> bool {
-        !self.is_trusted() && !matches!(self, Self::Correction | Self::Fetch)
+        !self.is_trusted() && !matches!(self, Self::Correction)
     }
 
     /// The counter of the last dot that this store has drawn for the delta.
@@ -66,7 +64,6 @@ impl DeltaOrigin {
             Self::Push(_)
             | Self::Submission
             | Self::Answer
-            | Self::Fetch
             | Self::Pull
             | Self::Adoption
             | Self::Correction => None,

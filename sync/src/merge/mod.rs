@@ -55,6 +55,7 @@ impl LocalNode {
 
         let state = KeyState {
             object: object.as_deref(),
+            is_stored: true,
             collected,
         };
         judge(arrival, state, &self.mesh_view())
@@ -82,6 +83,7 @@ impl LocalNode {
     /// Returns the facts beyond a single key on which a verdict depends.
     pub(crate) const fn mesh_view(&self) -> MeshView<'_> {
         MeshView {
+            me: self.io.me,
             free_dot: self.storage.free_dot(),
             policies: &self.policies,
             holdings: &self.holdings,

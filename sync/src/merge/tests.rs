@@ -4,11 +4,54 @@ use std::collections::BTreeSet;
 
 use meshwork_crdt::{Op, ReplicaId};
 
+use crate::cache::Cache;
 use crate::gc::tombstones::Tombstones;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::deletions::KnownDeleted;
 use crate::storage::seen::ReportedSeen;
-use crate::tests::{TestNode, delta, id, key};
+use crate::tests::{TestNode, delta, id, key, twins, values_of};
+
+/// The origins of deltas that were made elsewhere, at any time.
+fn outside_origins() -> [DeltaOrigin; 5] {
+    [
+        DeltaOrigin::Push(id(2)),
+        DeltaOrigin::Submission,
+        DeltaOrigin::Answer,
+        DeltaOrigin::Pull,
+        DeltaOrigin::Adoption,
+    ]
+}
+
+#[test]
+fn two_values_under_one_dot_survive_from_each_origin_on_replicas_and_other_nodes() {
+    for members in [1..=3, 2..=4] {
+        for origin in outside_origins() {
+            let mut here = TestNode::new(1, members.clone());
+            for twin in twins() {
+                here.node
+                    .merge(Arrival::new(&key("a/x"), &twin, origin))
+                    .unwrap();
+            }
+
+            let values = values_of(&here.object("a/x"));
+            assert_eq!(values, ["lost", "new"], "{origin:?} among {members:?}");
+            assert!(here.node.delivery.holds(&key("a/x").position()));
+        }
+    }
+}
+
+#[test]
+fn two_values_under_one_dot_survive_in_a_resting_copy() {
+    let mut here = TestNode::new(1, 2..=4);
+    let mut cache = Cache::open(&here.node).unwrap();
+    for twin in twins() {
+        assert!(here.object("a/x").is_empty());
+        cache.keep_found(&key("a/x"), &twin, &mut here.node);
+        here.outputs();
+    }
+
+    assert_eq!(values_of(&here.object("a/x")), ["lost", "new"]);
+}
 
 #[test]
 fn a_tombstone_stays_until_its_writes_were_seen_and_then_an_old_copy_brings_nothing_back() {
@@ -44,8 +87,13 @@ fn a_tombstone_stays_until_its_writes_were_seen_and_then_an_old_copy_brings_noth
 
     let key = key("notes/a");
     let pushed = DeltaOrigin::Push(id(2));
-    let accepted = here.node.judge(Arrival::new(&key, &old, pushed)).unwrap();
-    assert!(accepted.had_collected_writes && !accepted.delta.has_value());
+    for origin in outside_origins() {
+        let accepted = here.node.judge(Arrival::new(&key, &old, origin)).unwrap();
+        assert!(
+            accepted.had_collected_writes && !accepted.delta.has_value(),
+            "{origin:?}"
+        );
+    }
 
     // A write that the deletion did not see survives.
     let newer = delta(&old, (2, 2), &Op::Put("new".into()));

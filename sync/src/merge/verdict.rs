@@ -13,6 +13,7 @@ use std::borrow::Cow;
 
 use meshwork_crdt::internals::repair_before_join;
 use meshwork_crdt::{CausalContext, Dot, Object};
+use meshwork_membership::NodeId;
 
 use crate::bundle::is_bundle;
 use crate::entry_id::EntryId;
@@ -24,12 +25,15 @@ use crate::merge::collected::{deletion_of, without_deleted};
 use crate::message::policy::is_own;
 use crate::placement::holdings::Holdings;
 use crate::policy::Policies;
+use crate::policy::tokens::Right;
 
 /// The state that a delta meets.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct KeyState<'a> {
     /// `None` if the key is absent or damaged.
     pub(crate) object: Option<&'a Object>,
+    /// Whether the object is the one in the storage, and not a cached copy or the answer of a read.
+    pub(crate) is_stored: bool,
     /// The writes that this replica has seen and that its object lacks. They were deleted.
     pub(crate) collected: Option<CausalContext>,
 }
@@ -37,6 +41,7 @@ pub(crate) struct KeyState<'a> {
 /// The facts beyond a single key on which a verdict depends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeshView<'a> {
+    pub(super) me: NodeId,
     /// The next dot that this store draws.
     pub(super) free_dot: Dot,
     pub(super) policies: &'a Policies,
@@ -97,11 +102,29 @@ pub(crate) fn judge<'a>(
     if let Some(object) = state.object {
         let left = Arrival::new(arrival.key, &accepted.delta, arrival.origin);
         accepted.is_covered = is_covered(left, object, mesh);
-        accepted.rescue = rescue_from_forgery(left, object, mesh)
-            .or_else(|| rescue_from_reuse(left, object, mesh));
+
+        // The alias of a rescue depends on the object. A second rescue from another state of the key
+        // would therefore double the writes.
+        if state.is_stored {
+            accepted.rescue = rescue_from_forgery(left, object, mesh);
+        }
+        if accepted.rescue.is_none() {
+            accepted.rescue = rescue_from_reuse(left, object, mesh);
+        }
     }
 
     Some(accepted)
+}
+
+impl<'a> KeyState<'a> {
+    /// Returns the state of a cached copy, or of the answers that a read has joined so far.
+    pub(crate) const fn unstored(object: &'a Object) -> Self {
+        Self {
+            object: Some(object),
+            is_stored: false,
+            collected: None,
+        }
+    }
 }
 
 impl<'a> Accepted<'a> {
@@ -183,8 +206,9 @@ fn rescue_from_reuse(arrival: Arrival<'_>, object: &Object, mesh: &MeshView<'_>)
         return None;
     }
 
-    let is_replica = mesh.holdings.is_replica(key.position().partition());
-    if !is_replica || has_derived_dots(key, mesh.policies) || mesh.policies.is_erased(key) {
+    // The rescued values are writes of this node, which the replicas must accept.
+    let may_write = mesh.policies.rights.allow(&mesh.me, Right::Write, key);
+    if !may_write || has_derived_dots(key, mesh.policies) || mesh.policies.is_erased(key) {
         return None;
     }
 

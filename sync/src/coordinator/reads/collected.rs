@@ -124,6 +124,7 @@ pub(super) fn take_out_deleted(pending: &mut PendingRead, node: &mut LocalNode, 
     let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Answer);
     let state = KeyState {
         object: None,
+        is_stored: false,
         collected: collected_writes(arrival, node),
     };
     if let Some(accepted) = judge(arrival, state, &node.mesh_view())

@@ -97,7 +97,7 @@ fn merge_forged(PendingRead { key, merged, .. }: &PendingRead, node: &mut LocalN
         && node.io.store_failure().is_none()
         && node.storage.entry(&key.position(), &node.io).is_some()
     {
-        drop(node.merge(Arrival::new(key, merged, DeltaOrigin::Fetch)));
+        drop(node.merge(Arrival::new(key, merged, DeltaOrigin::Answer)));
     }
 }
 
@@ -108,7 +108,7 @@ fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
     if !node.renewals.is_late(&position, &node.io) || node.io.store_failure().is_some() {
         return;
     }
-    let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Fetch);
+    let arrival = Arrival::new(&pending.key, &pending.merged, DeltaOrigin::Answer);
     if !pending.merged.is_empty() && node.merge(arrival).is_err() {
         return;
     }

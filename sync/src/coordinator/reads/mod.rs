@@ -301,7 +301,7 @@ impl Coordinator {
             return Err(RejectMessage::OverLimit { what: "answer" });
         }
         if let Some(object) = object {
-            pending.merged.join(&object);
+            pending.join_answer(from, &object, node);
         }
         if let Some(version) = version {
             let copy = match part.complete && !is_displaced {

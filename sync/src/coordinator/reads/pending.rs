@@ -8,7 +8,9 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::io::tasks::FetchPurpose;
 use crate::key::Key;
-use crate::local_node::CopyQuality;
+use crate::local_node::{CopyQuality, LocalNode};
+use crate::merge::arrival::{Arrival, DeltaOrigin};
+use crate::merge::verdict::{KeyState, judge};
 use crate::request::{KeyChange, RequestId};
 
 /// A read that waits for replicas.
@@ -145,6 +147,18 @@ impl PendingRead {
             hedge_at: Time::ZERO,
             answer_by: Time::ZERO,
         }
+    }
+
+    /// Joins the answer of a replica with the earlier ones. Read repair spreads any rescued values.
+    pub(super) fn join_answer(&mut self, from: NodeId, answer: &Object, node: &mut LocalNode) {
+        let arrival = Arrival::new(&self.key, answer, DeltaOrigin::Answer);
+        let accepted = judge(arrival, KeyState::unstored(&self.merged), &node.mesh_view());
+
+        if let Some(rescue) = accepted.and_then(|it| it.rescue) {
+            node.report_difference(&self.key, from);
+            self.merged.join(&rescue.writes);
+        }
+        self.merged.join(answer);
     }
 
     /// Counts the copies whose states were merged. Returns whether there were any.
@@ -331,5 +345,20 @@ mod tests {
         read.forgotten.insert(replica, dots(&[1, 2, 3, 4]));
         read.versions.insert(replica, dots(&[2]));
         assert_eq!(read.gone(), dots(&[1]));
+    }
+
+    #[test]
+    fn answers_with_two_values_under_one_dot_keep_both() {
+        use crate::tests::{TestNode, id, key, twins, values_of};
+
+        let mut here = TestNode::new(1, 2..=4);
+        let purpose = ReadPurpose::Fetch(FetchPurpose::Validate);
+        let mut read = PendingRead::new(key("a/x"), CausalContext::new(), purpose, 2);
+        for (replica, answer) in (2..).zip(twins()) {
+            read.join_answer(id(replica), &answer, &mut here.node);
+        }
+
+        assert_eq!(values_of(&read.merged), ["lost", "new"]);
+        assert!(here.node.differing.contains(&key("a/x")));
     }
 }
