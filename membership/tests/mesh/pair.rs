@@ -589,6 +589,6 @@ fn a_refutation_carries_a_hash_instead_of_metadata_and_who_knows_others_asks() {
 #[test]
 fn a_founder_stores_its_own_entry_no_later_than_its_first_member() {
     let mut founder = Node::new(0);
-    founder.hear(Time(1), 1, Claim::alive(id(1), 0, meta(1, 1)));
+    founder.hear(START, 1, claim(1, 0, State::Alive));
     assert_eq!(founder.kept, [id(0), id(1)]);
 }

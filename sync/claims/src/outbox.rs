@@ -1,6 +1,6 @@
 //! The outputs of the core, and the messages that it collects into frames.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 

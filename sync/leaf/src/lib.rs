@@ -31,6 +31,7 @@ mod message;
 mod origin;
 mod readings;
 mod record;
+mod released;
 mod renewals;
 mod replay;
 mod replica;
@@ -65,6 +66,7 @@ pub use readings::{
     RejectReading, RunPositions, SegmentId, SegmentStore, WhenFull,
 };
 pub use record::{QueuedChange, Record, RefusedChange};
+pub use released::{Claim, Claims};
 pub use replica::{RejectChange, Replica, ReplicaSetup, Unsaved};
 pub use revocations::Revocations;
 pub use summary::{Summary, version_id};

@@ -14,7 +14,6 @@ use crate::io::peers::Link;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::message::Step;
-use crate::terms::Terms;
 
 /// The role of this node in a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,7 +18,6 @@ use crate::message::{Message, RejectMessage};
 use crate::output::Output;
 use crate::policy::tokens::Right;
 use crate::request::{ReadError, RequestId};
-use crate::terms::Terms;
 
 /// Queries in progress.
 #[derive(Debug, Default)]

@@ -24,7 +24,6 @@ use crate::request::lists::{List, Listed};
 use crate::request::{Level, ReadError, RequestId};
 use crate::storage::names;
 use crate::storage::names::{DISTANT_NAMES_MAX, NAMES_MAX, NamesPage};
-use crate::terms::Terms;
 
 /// The number of names that each peer may send in addition to twice its share of a page. Peers have
 /// about equal shares, but some have more names than others.

@@ -25,7 +25,6 @@ use crate::placement::holdings::Holdings;
 use crate::storage::Storage;
 use crate::storage::objects::CachedObject;
 use crate::store::ReadStore;
-use crate::terms::Terms;
 
 /// The acknowledgement of a push.
 pub(crate) struct PushAck<'a> {

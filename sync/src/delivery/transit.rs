@@ -16,7 +16,6 @@ use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::message::{Exchange, ForwardTargets, Message, SHORT_BYTES_MAX};
-use crate::terms::Terms;
 
 /// A key of which a peer lacks writes, and the number of the hint that was sent.
 pub(crate) type OwedKey = (Position, u64);

@@ -20,7 +20,6 @@ use crate::message::export::{ExportPage, ExportQuestion};
 use crate::message::{Message, RejectMessage};
 use crate::output::Output;
 use crate::request::{ReadError, RequestId};
-use crate::terms::Terms;
 
 /// The requests for pages that are in progress.
 #[derive(Debug, Default)]

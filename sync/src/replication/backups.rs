@@ -14,7 +14,6 @@ use crate::message::export::ExportQuestion;
 use crate::replication::Replication;
 use crate::request::RequestId;
 use crate::storage::seen::ReportedSeen;
-use crate::terms::Terms;
 
 #[doc(hidden)]
 impl Replication {

@@ -33,7 +33,6 @@ use crate::storage::dots::read_counter;
 use crate::storage::leaf_writes;
 use crate::storage::names::Names;
 use crate::store::{ReadStore, Space, Store, scan_slots};
-use crate::terms::Terms;
 
 /// The seen writes of all partitions.
 #[derive(Debug, Default)]

@@ -22,7 +22,6 @@ use crate::records::meta;
 
 use crate::storage::expiries::{deadline_of, records_after};
 use crate::store::Space;
-use crate::terms::Terms;
 use crate::watch::Watch;
 
 /// The progress of these reports.

@@ -12,7 +12,6 @@ use crate::output::Output;
 use crate::policy::Policies;
 use crate::policy::tokens::Right;
 use crate::storage::Storage;
-use crate::terms::Terms;
 use crate::watch::Watch;
 
 impl Watch {

@@ -170,6 +170,14 @@ impl Ask {
     pub(crate) const fn polls_revision(&self) -> bool {
         matches!(self, Self::Stale(Query::Get(keys)) if keys.is_empty())
     }
+
+    /// Turns [`Ask::Confirm`] into [`Ask::KeepAlive`], which ends no session.
+    pub(crate) fn without_progress(self) -> Self {
+        let Self::Confirm(sessions) = self else {
+            return self;
+        };
+        Self::KeepAlive(sessions.into_iter().map(|(session, _)| session).collect())
+    }
 }
 
 /// A query of the state.

@@ -13,7 +13,6 @@ use crate::io::Io;
 use crate::local_node::LocalNode;
 use crate::message::Message;
 use crate::message::flags::{BACKGROUND, BRIEF, BRIEF_BYTES_MAX};
-use crate::terms::Terms;
 
 impl PendingRead {
     /// Asks a replica for the writes that this node has not got yet.

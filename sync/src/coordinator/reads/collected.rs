@@ -16,7 +16,6 @@ use crate::merge::collected::{collected_writes, deletion_of, without_deleted};
 use crate::merge::verdict::{KeyState, judge};
 use crate::message::flags::{COLLECTED, without_flags};
 use crate::message::{Message, RejectMessage};
-use crate::terms::Terms;
 
 impl Coordinator {
     /// Handles the seen writes of a partition, which a replica sends with its answer or on request.

@@ -12,7 +12,6 @@ pub(crate) mod repair;
 pub(super) mod windows;
 
 use core::time::Duration;
-use std::sync::Arc;
 
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
@@ -41,7 +40,6 @@ use crate::message::{Message, Refusal, RejectMessage};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
 use crate::request::{Found, Level, Read, ReadError, RequestId};
-use crate::terms::Terms;
 
 /// Maximum size of all answers to a read, as a multiple of the largest object. Several large
 /// objects may result from concurrent writes.

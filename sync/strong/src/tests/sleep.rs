@@ -1,8 +1,6 @@
 //! An idle group sleeps, and wakes for every request and for every voter that may have failed.
 
-use meshwork_sync::Terms;
-
-use super::group::{create, group, key, put, read};
+use super::group::{create, key, put, read};
 use super::net::{Net, ms};
 use crate::*;
 
