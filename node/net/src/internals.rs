@@ -2,4 +2,5 @@
 
 pub use crate::content_stream::allow_bypass;
 pub use crate::names::unanswered_name;
-pub use crate::web_pool::{WebPool, machine_trust};
+pub use crate::web_client::repeatable::{post_repeatable, trusting};
+pub use crate::web_client::trust::machine_trust;

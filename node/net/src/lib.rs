@@ -74,7 +74,6 @@ mod transport;
 mod trial;
 mod web;
 pub mod web_client;
-mod web_pool;
 mod wire;
 
 pub use config::{NetConfig, NetLimits};

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, Uri};
 use bytes::Bytes;
-use meshwork_net::internals::WebPool;
+use meshwork_net::internals::{post_repeatable, trusting};
+use meshwork_net::web_client::WebClient;
 use meshwork_node::internals::access::{DeadlineClock, SystemClock};
 use meshwork_node::internals::linked::{
     LINK_ANSWER_BYTES_MAX, LinkError, LinkLine, LinkResult, MeshLink,
@@ -20,27 +21,36 @@ const ADDRESSES_MAX: usize = 8;
 const MESSAGE_CHARS_MAX: usize = 400;
 
 /// The addresses of a source with their connections.
-pub(crate) struct HttpLine(Vec<(String, WebPool)>);
+pub(crate) struct HttpLine {
+    client: WebClient,
+    /// Each address as the user has written it, and the URL of its stream.
+    addresses: Vec<(String, Uri)>,
+}
 
 impl HttpLine {
     pub(crate) fn new(link: &MeshLink) -> Result<Self, &'static str> {
         if !(1..=ADDRESSES_MAX).contains(&link.from.len()) {
             return Err("a link needs 1 to 8 addresses of its source");
         }
-        let pools = link.from.iter().map(|from| {
+
+        let mut addresses = Vec::new();
+        for from in &link.from {
             let url = stream_url(from).ok_or(
                 "write the address like https://eu.example:7119, without a password or a query",
             )?;
             if link.ca.is_some() && url.scheme_str() != Some("https") {
                 return Err("a certificate needs an address with https://");
             }
-            let pool = WebPool::new(url, link.ca.as_deref());
-            Ok((
-                from.clone(),
-                pool.ok_or("the certificate is not valid: give one in PEM format")?,
-            ))
-        });
-        pools.collect::<Result<_, _>>().map(Self)
+            addresses.push((from.clone(), url));
+        }
+
+        let client = match &link.ca {
+            Some(pem) => {
+                trusting(pem).ok_or("the certificate is not valid: give one in PEM format")?
+            }
+            None => WebClient::with_proxies(),
+        };
+        Ok(Self { client, addresses })
     }
 }
 
@@ -56,15 +66,13 @@ impl DeadlineClock for HttpLine {
 
 impl LinkLine for HttpLine {
     async fn ask(&self, address: usize, token: &str, request: &[u8]) -> LinkResult<Vec<u8>> {
-        let (from, pool) = self.0.get(address).expect("the link has this address");
-        match pool
-            .post(
-                token,
-                Bytes::copy_from_slice(request),
-                LINK_ANSWER_BYTES_MAX,
-            )
-            .await
-        {
+        let (from, url) = self
+            .addresses
+            .get(address)
+            .expect("the link has this address");
+        let body = Bytes::copy_from_slice(request);
+
+        match post_repeatable(&self.client, url, token, body, LINK_ANSWER_BYTES_MAX).await {
             Ok((StatusCode::OK, body)) => Ok(body),
             Ok((status, body)) => Err(refusal(from, status, &body)),
             Err(error) => Err(unreached(from, &error)),
