@@ -98,7 +98,9 @@ pub mod holders {
 }
 
 pub mod keys {
+    pub use crate::driver::followers::WatchCoverage;
     pub use crate::keys::receipts::{await_second_copy, locate_versions};
+    pub use crate::keys::resume::watch_covering;
 }
 
 pub mod linked {
@@ -194,7 +196,7 @@ pub mod spans {
 
 pub mod strong {
     pub use crate::fleet::strong_share::act_within_share;
-    pub use crate::strong::plain::revision_of;
+    pub use crate::strong::plain::{PlainWatch, revision_of};
     pub use crate::strong::records;
     pub use crate::strong::stale::{find_stale, poll_strong_revision};
     pub use crate::strong::suspension::{SuspendedLock, resume_lock, suspend_lock};

@@ -20,7 +20,7 @@ pub(crate) mod renewals;
 mod requests;
 pub(crate) mod rollback;
 mod tasks;
-mod watches;
+pub(crate) mod watches;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

@@ -94,11 +94,33 @@ impl Replication {
     /// The place in the order of changes since which this node hears of all changes under a prefix.
     /// It is 0 if this node receives them sooner or later, whichever members are reachable.
     fn heard_since(&self, prefix: &Prefix) -> u64 {
-        let placed = self.placement().partitions_of(self.node.io.me).len();
-        let has_all = placed == Partition::COUNT || self.cache.keeps_all(&prefix.namespace);
-        match has_all && self.node.storage.is_named() {
+        match self.has_all_keys(prefix) {
             true => 0,
             false => self.node.watch.untold(prefix),
         }
     }
+
+    fn has_all_keys(&self, prefix: &Prefix) -> bool {
+        let placed = self.placement().partitions_of(self.node.io.me).len();
+        let has_all = placed == Partition::COUNT || self.cache.keeps_all(&prefix.namespace);
+        has_all && self.node.storage.is_named()
+    }
+}
+
+/// Like [`Replication::changed_since`], but a change of connections ends no cursor. The result lacks
+/// the changes that unreachable members could not report.
+///
+/// # Errors
+/// [`LostPlace`] if the changes are unknown.
+pub fn reported_since(
+    engine: &Replication,
+    prefix: &Prefix,
+    since: Cursor,
+) -> Result<ChangedSince, LostPlace> {
+    let watch = &engine.node.watch;
+    let heard_since = match engine.has_all_keys(prefix) {
+        true => 0,
+        false => watch.watched_since(prefix),
+    };
+    watch.changed_since(prefix, since, heard_since)
 }

@@ -24,6 +24,11 @@ impl Watch {
         self.recent.lapsed.max(self.feed.told_since(prefix))
     }
 
+    /// The place at which the oldest present watch of a prefix began.
+    pub(crate) fn watched_since(&self, prefix: &Prefix) -> u64 {
+        self.feed.told_since(prefix)
+    }
+
     /// Handles a change of connections or of placement, during which changes on other nodes may not
     /// have been reported.
     pub(crate) fn lapse(&mut self, io: &mut Io) {

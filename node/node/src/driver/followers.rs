@@ -1,6 +1,7 @@
 //! Callers that wait for changes since a cursor.
 
 use meshwork_protocol::Node;
+use meshwork_sync::internals::reported_since;
 use meshwork_sync::{ChangedSince, Cursor, LostPlace, Prefix};
 use tokio::sync::oneshot;
 
@@ -17,12 +18,22 @@ pub(crate) enum Since {
     Next(Cursor),
 }
 
+/// The changes that a watch promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchCoverage {
+    /// Each change in the mesh. After any possible gap, the watch lists all keys.
+    Complete,
+    /// The changes that reach this node. The watch lists no keys, so its snapshots are empty.
+    Reported,
+}
+
 /// A request for the changes under a prefix. If the prefix belongs to a strong namespace, the
 /// request is dropped without an answer.
 #[derive(Debug)]
 pub struct Follower {
     pub(crate) prefix: Prefix,
     pub(crate) since: Since,
+    pub(crate) coverage: WatchCoverage,
     pub(crate) answer: oneshot::Sender<Result<ChangedSince, LostPlace>>,
 }
 
@@ -71,6 +82,11 @@ impl Follower {
         {
             return None;
         }
+
+        let changed_since = |cursor| match self.coverage {
+            WatchCoverage::Complete => replication.changed_since(&self.prefix, cursor),
+            WatchCoverage::Reported => reported_since(replication, &self.prefix, cursor),
+        };
         let changed = match self.since {
             Since::Now => {
                 let keys = Vec::new();
@@ -78,8 +94,8 @@ impl Follower {
                     .cursor(&self.prefix)
                     .map(|upto| Ok(ChangedSince { keys, upto }))
             }
-            Since::Known(cursor) => Some(replication.changed_since(&self.prefix, cursor)),
-            Since::Next(cursor) => match replication.changed_since(&self.prefix, cursor) {
+            Since::Known(cursor) => Some(changed_since(cursor)),
+            Since::Next(cursor) => match changed_since(cursor) {
                 Ok(ChangedSince { keys, upto }) if keys.is_empty() => {
                     self.since = Since::Next(upto);
                     None

@@ -35,7 +35,7 @@ pub(crate) use command::{Command, DriverCommand, NodeCall, NodeRequest, OpenedSe
 pub(crate) use copies::Copies;
 pub(crate) use doubt::sponsors;
 pub use ended::Ended;
-pub(crate) use followers::{Follower, Since};
+pub(crate) use followers::{Follower, Since, WatchCoverage};
 use meshwork_crdt::{ActorSeed, Merges, ReplicaId};
 use meshwork_membership::NodeId;
 use meshwork_net::Net;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshwork_sync::{ChangedSince, Cursor, Key, Level, LostPlace, Prefix, ReadError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::driver::{Command, Follower, Since};
+use crate::driver::{Command, Follower, Since, WatchCoverage};
 use crate::keys::Watch;
 use crate::keys::names::Names;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -85,6 +85,7 @@ pub struct CursorWatch {
     prefix: Prefix,
     /// The options for the listing of a snapshot.
     options: Options,
+    coverage: WatchCoverage,
     stage: WatchStage,
     changed: VecDeque<(Key, Cursor)>,
     snapshot_at: Option<Instant>,
@@ -146,11 +147,22 @@ impl Mesh {
         prefix: &Prefix,
         since: Since,
     ) -> Option<Result<ChangedSince, LostPlace>> {
+        self.covered_since(prefix, since, WatchCoverage::Complete)
+            .await
+    }
+
+    async fn covered_since(
+        &self,
+        prefix: &Prefix,
+        since: Since,
+        coverage: WatchCoverage,
+    ) -> Option<Result<ChangedSince, LostPlace>> {
         let prefix = prefix.clone();
         let follow = |answer| {
             Command::Follow(Follower {
                 prefix,
                 since,
+                coverage,
                 answer,
             })
         };
@@ -173,6 +185,7 @@ impl Mesh {
             mesh: self.clone(),
             prefix,
             options,
+            coverage: WatchCoverage::Complete,
             stage: match start {
                 WatchStart::Now => WatchStage::Now,
                 WatchStart::All => WatchStage::Snapshot(None),
@@ -183,6 +196,20 @@ impl Mesh {
             _told: told.ok_or(RequestError::Stopped)?,
         })
     }
+}
+
+/// Like [`Mesh::watch_from`], with a choice of the changes that the watch promises.
+///
+/// # Errors
+/// As [`Mesh::watch_from`].
+pub async fn watch_covering(
+    mesh: &Mesh,
+    prefix: Prefix,
+    start: WatchStart,
+    coverage: WatchCoverage,
+) -> Result<CursorWatch, RequestError<ReadError>> {
+    let watch = mesh.watch_from(prefix, start).await?;
+    Ok(CursorWatch { coverage, ..watch })
 }
 
 impl CursorWatch {
@@ -199,6 +226,11 @@ impl CursorWatch {
                 WatchStage::Now => {
                     let cursor = self.ask(Since::Now).await?.ok()?.upto;
                     return Some(self.is_up_to_date(cursor, 0));
+                }
+                WatchStage::Snapshot(lost) if self.coverage == WatchCoverage::Reported => {
+                    let lost = *lost;
+                    self.stage = WatchStage::Now;
+                    return Some(CursorEvent::Snapshot { lost });
                 }
                 WatchStage::Snapshot(lost) => {
                     let lost = *lost;
@@ -296,6 +328,8 @@ impl CursorWatch {
     }
 
     async fn ask(&self, since: Since) -> Option<Result<ChangedSince, LostPlace>> {
-        self.mesh.changed_since(&self.prefix, since).await
+        self.mesh
+            .covered_since(&self.prefix, since, self.coverage)
+            .await
     }
 }

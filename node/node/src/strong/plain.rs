@@ -158,30 +158,46 @@ fn of_group<E>(error: StrongFailure) -> RequestError<E> {
 
 /// A watch of strong keys that reports each key separately.
 #[derive(Debug)]
-pub(crate) struct PlainWatch {
+pub struct PlainWatch {
     mesh: Mesh,
     prefix: Prefix,
     /// `None` until the group has been reached.
     watch: Option<StrongWatch>,
+    /// The keys of one revision that were not reported yet, and that revision.
     keys: VecDeque<Key>,
+    revision: Revision,
 }
 
 impl PlainWatch {
     /// Begins with the present revision. If the group is not reachable, the watch begins once it
     /// is, and reports [`WatchEvent::Missed`] first.
-    pub(crate) async fn begin(mesh: Mesh, prefix: Prefix) -> Self {
+    pub async fn begin(mesh: Mesh, prefix: Prefix) -> Self {
         let now = revision(&mesh, STRONG_TIMEOUT).await.ok();
-        let watch = now.map(|now| StrongWatch::new(mesh.clone(), prefix.clone(), now));
+        Self::after(mesh, prefix, now)
+    }
+
+    /// Begins after a revision. Without one, the watch reports [`WatchEvent::Missed`] first.
+    pub fn after(mesh: Mesh, prefix: Prefix, revision: Option<Revision>) -> Self {
+        let watch = revision.map(|it| StrongWatch::new(mesh.clone(), prefix.clone(), it));
         Self {
             mesh,
             prefix,
             watch,
             keys: VecDeque::new(),
+            revision: Revision(0),
+        }
+    }
+
+    /// Returns the last revision of which all keys were reported.
+    pub fn place(&self) -> Option<Revision> {
+        match self.keys.is_empty() {
+            true => self.watch.as_ref().map(StrongWatch::revision),
+            false => Some(Revision(self.revision.0.saturating_sub(1))),
         }
     }
 
     /// The same as [`Watch::next`](crate::Watch::next).
-    pub(crate) async fn next(&mut self) -> Option<WatchEvent> {
+    pub async fn next(&mut self) -> Option<WatchEvent> {
         loop {
             if let Some(key) = self.keys.pop_front() {
                 return Some(WatchEvent::Changed(key));
@@ -198,7 +214,10 @@ impl PlainWatch {
                 }
             };
             match watch.next().await? {
-                StrongEvent::Changed { keys, .. } => self.keys.extend(keys),
+                StrongEvent::Changed { revision, keys } => {
+                    self.revision = revision;
+                    self.keys.extend(keys);
+                }
                 StrongEvent::Missed { .. } => return Some(WatchEvent::Missed),
             }
         }

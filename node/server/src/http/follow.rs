@@ -8,6 +8,7 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
 use meshwork_crdt::CausalContext;
 use meshwork_node::internals::driver::FREE_BYTES;
+use meshwork_node::internals::keys::{WatchCoverage, watch_covering};
 use meshwork_node::internals::mesh::{client_limits, user_of};
 use meshwork_node::internals::values::{
     ShownValue, ValueReader, VisiblePast, is_slow, shown_values,
@@ -40,22 +41,8 @@ pub(super) async fn follow(
     past: VisiblePast,
 ) -> Result<Response, DoorFailure> {
     let place = place(&door)?;
-    let start = match from {
-        None | Some("now") => Ok(WatchStart::Now),
-        Some("start") => Ok(WatchStart::All),
-        Some(cursor) => cursor.parse().map(WatchStart::After),
-    };
-    // An invalid cursor is answered like one of another node.
-    let mut garbage = start.is_err().then_some(LostPlace::Elsewhere);
-    let mut start = start.unwrap_or_default();
-    if matches!(start, WatchStart::After(_))
-        && !past.is_whole()
-        && past
-            .hides_any(&door.mesh, backlog(&door.mesh, &prefix, start).await)
-            .await
-    {
-        (start, garbage) = (WatchStart::All, Some(LostPlace::Forgotten));
-    }
+    let (start, mut garbage) =
+        start_of(&door.mesh, &prefix, from, &past, WatchCoverage::Complete).await;
     let watch = door.mesh.watch_from(prefix, start);
     let watch = match watch.await {
         Err(RequestError::Refused(ReadError::Strong { namespace })) => {
@@ -98,10 +85,44 @@ pub(super) async fn follow(
     }))
 }
 
+/// Returns the start for `from`, and the reason if a snapshot has to replace the client's cursor.
+pub(super) async fn start_of(
+    mesh: &Mesh,
+    prefix: &Prefix,
+    from: Option<&str>,
+    past: &VisiblePast,
+    coverage: WatchCoverage,
+) -> (WatchStart, Option<LostPlace>) {
+    let start = match from {
+        None | Some("now") => return (WatchStart::Now, None),
+        Some("start") => return (WatchStart::All, None),
+        Some(text) => match text.parse() {
+            Ok(cursor) => WatchStart::After(cursor),
+            // An invalid cursor is answered like one of another node.
+            Err(_) => return (WatchStart::All, Some(LostPlace::Elsewhere)),
+        },
+    };
+
+    // An invented early cursor must not reveal the names of keys that were deleted before the
+    // client's rights began.
+    if !past.is_whole() {
+        let keys = backlog(mesh, prefix, start, coverage).await;
+        if past.hides_any(mesh, keys).await {
+            return (WatchStart::All, Some(LostPlace::Forgotten));
+        }
+    }
+    (start, None)
+}
+
 /// Returns the keys that a watch reports before it is up to date.
-async fn backlog(mesh: &Mesh, prefix: &Prefix, start: WatchStart) -> Vec<Key> {
+async fn backlog(
+    mesh: &Mesh,
+    prefix: &Prefix,
+    start: WatchStart,
+    coverage: WatchCoverage,
+) -> Vec<Key> {
     let mut keys = Vec::new();
-    if let Ok(mut watch) = mesh.watch_from(prefix.clone(), start).await {
+    if let Ok(mut watch) = watch_covering(mesh, prefix.clone(), start, coverage).await {
         while keys.len() < BACKLOG_MAX
             && let Some(CursorEvent::Changed { key, .. }) = watch.next().await
         {

@@ -31,7 +31,6 @@ mod dispatch;
 mod documents;
 mod erasures;
 mod events;
-mod feeds;
 mod file_list;
 mod files;
 mod fleet;
@@ -63,6 +62,7 @@ mod once;
 mod openapi;
 mod ops;
 mod patch;
+mod plain_watch;
 mod projects;
 #[cfg(feature = "query")]
 mod query;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use meshwork_base::admission::{NoEntropy, random};
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::driver::Limits;
@@ -16,13 +15,13 @@ use meshwork_node::internals::mesh::{Departure, client_limits, depart, user_of};
 use meshwork_node::internals::sagas::CallRunner;
 use meshwork_node::strong::Ids;
 use meshwork_protocol::Status;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::clients::ClientActivity;
-use super::feeds::Feeds;
 use super::gate::Gate;
 use super::once::GivenAnswers;
+use super::plain_watch::LINGERING_MAX;
 use super::queues::JobsAtWork;
 use super::saga_work::StepsAtWork;
 use super::spans::OwnTraces;
@@ -56,7 +55,8 @@ pub(super) struct DoorState {
     pub(super) faults: bool,
     /// When the server started, in seconds since 1970.
     pub(super) started_s: u64,
-    pub(super) feeds: Feeds,
+    /// The permits for subscriptions that outlast their streams.
+    pub(super) lingering: Semaphore,
     pub(super) tally: RequestTally,
     pub(super) clients: Arc<ClientActivity>,
     pub(super) users: Arc<UserActivity>,
@@ -113,7 +113,7 @@ impl FromRequestParts<Self> for Door {
 }
 
 impl Door {
-    pub(super) fn new(mesh: &Mesh, plan: DoorPlan) -> Result<Self, NoEntropy> {
+    pub(super) fn new(mesh: &Mesh, plan: DoorPlan) -> Self {
         let mesh = mesh.without_session();
         let documents = OpenDocuments::new(mesh.clone(), plan.tasks.clone(), plan.stop.clone());
         let state = Arc::new(DoorState {
@@ -121,7 +121,7 @@ impl Door {
             url: plan.url,
             faults: plan.faults,
             started_s: wall_clock::now_s(),
-            feeds: Feeds::new(u64::from_ne_bytes(*random::<8>()?)),
+            lingering: Semaphore::new(LINGERING_MAX),
             tally: RequestTally::default(),
             clients: Arc::default(),
             users: mesh.shared(),
@@ -141,7 +141,7 @@ impl Door {
             calls: CallRunner::new(&mesh),
             leaving: AtomicBool::new(false),
         });
-        Ok(Self { state, mesh })
+        Self { state, mesh }
     }
 
     /// Returns the user of the request, if shares apply to it.

@@ -3,18 +3,15 @@
 use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use axum::response::sse::Event;
 use meshwork_node::internals::access::Access;
 use meshwork_sync::{Key, Prefix};
 use serde::Deserialize;
 
-use super::events::{event_at, feed, last_event, place};
-use super::feeds::{FeedPlace, Feeds, Told};
+use super::events::last_event;
 use super::follow::{Tells, follow};
+use super::plain_watch::plain_watch;
 use super::request::is_one;
 use super::{Door, DoorFailure, Parameters};
-use crate::answers::bytes::Bytes;
-use crate::answers::watch::{ChangedKey, MissedChanges};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -56,19 +53,7 @@ pub(super) async fn watch(
         )
         .await;
     }
-    let place = place(&door)?;
-    let mut reader = Feeds::read(&door, prefix, last).await?;
-    reader.skip_hidden(&door.mesh, &access.past()).await;
-    Ok(feed(&door, place, |events| async move {
-        // An event without a name and data is invisible to applications. It gives the client the
-        // place from which to continue if the connection ends before the first change.
-        if let Some(begin) = reader.begin() {
-            events.send(Event::default().id(begin.to_string())).await;
-        }
-        while let Some((place, told)) = reader.next().await {
-            events.send(shown(place, told)).await;
-        }
-    }))
+    plain_watch(door, prefix, last, access.past()).await
 }
 
 /// Parses a prefix from an address.
@@ -79,21 +64,6 @@ pub(super) fn parse(prefix: &str) -> Result<Prefix, DoorFailure> {
     }
     Ok(Prefix::parse(prefix)?)
 }
-
-fn shown(place: FeedPlace, told: Told) -> Event {
-    match told {
-        Told::Changed(key) => {
-            let key = Bytes(whole(&key).into());
-            event_at(place, "changed", &ChangedKey { key })
-        }
-        Told::Missed => {
-            let message = MISSED.into();
-            event_at(place, "missed", &MissedChanges { message })
-        }
-    }
-}
-
-const MISSED: &str = "changes may have been missed, because there were too many or the node was restarted: read the keys again. Later changes are reported as usual";
 
 /// Returns the key as `namespace/name`.
 pub(super) fn whole(key: &Key) -> Vec<u8> {

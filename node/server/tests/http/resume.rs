@@ -119,3 +119,30 @@ async fn a_strong_watch_goes_on_after_its_last_revision() {
     assert_eq!(next.data["keys"][0], "n/b");
     home.close().await;
 }
+
+#[tokio::test]
+async fn a_plain_watch_follows_its_namespace_into_the_strong_group_and_resumes_there() {
+    let home = Home::voting().await;
+    let path = "/v1/watch?prefix=m/";
+    let put = async |name: &str| drop(home.put(&format!("/v1/strong/keys/m/{name}"), "x").await);
+    let (_, mut stream) = home.watch("m/").await;
+    home.change("/v1/strong/namespaces", r#"{"name":"m"}"#)
+        .await;
+    assert_eq!(event(&mut stream).await.name, "missed");
+
+    put("b").await;
+    let last = loop {
+        let next = event(&mut stream).await;
+        if next.data["key"] == "m/b" {
+            break next;
+        }
+    };
+    drop(stream);
+
+    put("c").await;
+    let mut stream = after(&home, path, &last.id).await;
+    assert_eq!(event(&mut stream).await.data["key"], "m/c");
+    let mut stream = after(&home, path, "1-1-1").await;
+    assert_eq!(event(&mut stream).await.name, "missed");
+    home.close().await;
+}

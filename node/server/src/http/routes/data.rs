@@ -232,11 +232,11 @@ routes! {
         .query::<watch::WatchQuery>()
         .last_event_id("The `id` of the last event that the client received, which clients of \
             server-sent events send by themselves when they reconnect. Each key that has changed \
-            since is reported once.")
+            since is reported; an ordinary key only once.")
         .events("Without `from` and `values`: The stream begins with an `id` alone. `changed` has \
             `{\"key\": …}` and an `id` from which to continue. `missed` has `{\"message\": …}`: \
-            changes may be lacking, because the client was too slow or was disconnected for more \
-            than 5 minutes or 8,192 changed keys, or because the node was restarted. Read the \
+            changes may be lacking, because some 20,000 keys have changed, the node has crashed, \
+            or it holds only some keys and the client was away for 5 minutes. Read the \
             keys that matter again; later changes are reported.\n\nWith `from` or `values`: \
             `changed` has `{\"cursor\": …, \"key\": …}` and the value, or `\"deleted\": true`, or \
             `\"bytes\"` if the key has more than 256 KiB, or `\"error\"`. Each changed key is \
