@@ -13,7 +13,6 @@ pub mod answers;
 mod automerge;
 mod client_package;
 mod failure;
-mod folders;
 #[cfg(test)]
 mod forms;
 pub mod http;

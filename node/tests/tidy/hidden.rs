@@ -8,7 +8,7 @@ use crate::root;
 #[test]
 fn new_hidden_items_are_in_internals() {
     let mut found = BTreeSet::new();
-    for layer in "base protocol store net node server backup sim .".split(' ') {
+    for layer in "base protocol store net node synced server backup sim .".split(' ') {
         for (_, code) in sources(&root().join("node").join(layer).join("src")) {
             found.extend(hidden(&code).iter().map(|it| format!("{layer}: {it}")));
         }

@@ -31,7 +31,7 @@ const OUTSIDE_WORLD: [&str; 12] = [
 ];
 const CODE_LINES_MAX: usize = 800;
 /// The folders of the crates with their heights. A crate depends only on lower ones.
-const LAYERS: [(&str, i8); 24] = [
+const LAYERS: [(&str, i8); 25] = [
     ("crdt/search", -1),
     ("crdt", 0),
     ("membership", 0),
@@ -52,10 +52,11 @@ const LAYERS: [(&str, i8); 24] = [
     ("node/net", 6),
     ("node/store", 6),
     ("node/node", 7),
-    ("node/server", 8),
+    ("node/synced", 8),
+    ("node/server", 9),
     ("node/sim", 8),
     ("node/backup", 8),
-    ("node", 9),
+    ("node", 10),
 ];
 
 #[test]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::Bytes;
-pub use crate::folders::{DeletedFiles, FileProblem, FolderStatus, SyncState};
+pub use meshwork_synced::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 
 /// The synced folders of a node, in the order of their paths.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use crate::answers::bytes::Bytes;
 use crate::answers::folders::{
     FolderRewind, FolderStatus, RewindAction, RewoundFile, SyncedFolderList,
 };
-use crate::folders::{FolderChange, FolderFailure, NewFolder, SyncedFolders};
+use meshwork_synced::{FolderChange, FolderFailure, NewFolder, SyncedFolders};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FolderToSync"))]

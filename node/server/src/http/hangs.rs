@@ -8,7 +8,7 @@ use meshwork_node::internals::mesh::{NodeStalls, node_stalls};
 
 use super::Door;
 use crate::answers::node::HangingPart;
-use crate::folders::SyncedFolders;
+use meshwork_synced::SyncedFolders;
 
 /// Since when the reader of this process's log has taken no line. The program sets it.
 pub static LOG_WAITS_SINCE: Locked<Option<Instant>> = Locked::new(None);

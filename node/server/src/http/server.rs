@@ -25,7 +25,6 @@ use super::gate::{ANY, Gate};
 use super::guard::{Caller, guard};
 use super::state::DoorPlan;
 use super::{Door, links, rest, usage};
-use crate::folders;
 use crate::listener::{CROWDED_IDLE, accept, bind};
 use crate::patience::Patient;
 use crate::sign_in::SignInConfig;
@@ -271,7 +270,7 @@ impl Http {
             tasks,
             stop: stop.clone(),
         };
-        let door = Door::new(mesh, plan)?;
+        let door = Door::new(mesh, plan);
         if let Some(quotas) = quotas {
             super::quotas::announce(&door, quotas);
         }
@@ -348,7 +347,7 @@ fn go_on_with_sagas(door: &Door) {
 /// which a node has only one.
 fn sync_folders(door: &Door) {
     if !door.gate.has_page() {
-        let folders = folders::sync_all(door.mesh.clone(), door.stop.clone());
+        let folders = meshwork_synced::sync_all(door.mesh.clone(), door.stop.clone());
         door.tasks.try_begin(folders);
     }
 }

@@ -9,7 +9,7 @@ use meshwork_sync::{InvalidKey, KeepNamespace, ReadError};
 
 /// A folder cannot be synced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FolderFailure {
+pub enum FolderFailure {
     /// The path is not absolute, or leads through a link.
     #[error("{} is not the full path of a folder", .0.display())]
     NotAPath(PathBuf),

@@ -1,7 +1,8 @@
-//! Folders that stay in sync with the files under a prefix of the mesh.
+//! Folders that stay in sync with the files under a prefix of the mesh. Applications reach them
+//! through the HTTP API; this crate may change in any release.
 //!
 //! The planner is a crate of its own, `meshwork-folder`: it compares the files in the mesh, those
-//! on the disk, and the versions on which both last agreed. This module carries out its steps.
+//! on the disk, and the versions on which both last agreed. This crate carries out its steps.
 //!
 //! ```text
 //!               files in the mesh                       steps
@@ -10,14 +11,15 @@
 //!               files on the disk      └──────── records ◀──────────┘
 //! ```
 //!
-//! * The [list] of the folders is in the data folder. Each of them is [managed] by a task.
-//! * In each synced folder, the hidden folder [`.meshwork`](control) has a marker, the records and
-//!   the [trash]. Without the marker, nothing in the folder is changed, and nothing counts as
+//! * The list of the folders is in the data folder. Each of them is managed by a task.
+//! * In each synced folder, the hidden folder `.meshwork` has a marker, the records and
+//!   the trash. Without the marker, nothing in the folder is changed, and nothing counts as
 //!   deleted.
-//! * Many steps with short files run in [batches](queue), which share a flush of the disk.
+//! * Many steps with short files run in batches, which share a flush of the disk.
 //! * All access to the folder goes through `Beneath`: no link is followed, and no path leads out.
 //! * The loop runs in the node, so that it continues after a restart, and with the rights of the
 //!   node's user.
+#![allow(missing_docs, clippy::missing_errors_doc, reason = "an inner layer")]
 
 mod batch;
 mod busy_files;
@@ -82,7 +84,7 @@ use meshwork_node::{Mesh, RequestError};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::{Key, Prefix};
 use open::{check_marker, id_of, open_beneath, text_of};
-pub(crate) use problem::FolderFailure;
+pub use problem::FolderFailure;
 use requests::FolderRequest;
 pub use status::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 use tokio::sync::{Mutex, Notify, OnceCell};
@@ -92,7 +94,7 @@ pub use trash::{FolderTrash, TrashedFile};
 
 /// The synced folders of a node.
 #[derive(Debug, Default)]
-pub(crate) struct SyncedFolders {
+pub struct SyncedFolders {
     folders: Locked<BTreeMap<PathBuf, Arc<ManagedFolder>>>,
     /// Set when the folders of the last run are known.
     restored: OnceCell<()>,
@@ -104,17 +106,17 @@ pub(crate) struct SyncedFolders {
 
 /// A folder to sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NewFolder {
-    pub(crate) path: PathBuf,
+pub struct NewFolder {
+    pub path: PathBuf,
     /// The files in the mesh: a namespace, or a folder in it.
-    pub(crate) target: String,
-    pub(crate) on_demand: bool,
-    pub(crate) quota_bytes: Option<u64>,
+    pub target: String,
+    pub on_demand: bool,
+    pub quota_bytes: Option<u64>,
 }
 
 /// A change that a user requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FolderChange {
+pub enum FolderChange {
     Pause,
     Resume,
     /// End the sync. The files stay.
@@ -134,7 +136,7 @@ pub(crate) enum FolderChange {
 }
 
 /// Keeps the listed folders of a node in sync until the token is cancelled.
-pub(crate) async fn sync_all(mesh: Mesh, stop: CancellationToken) {
+pub async fn sync_all(mesh: Mesh, stop: CancellationToken) {
     let mesh = mesh.without_session();
     let folders = SyncedFolders::of(&mesh);
     folders.restore(&mesh).await;
@@ -163,7 +165,7 @@ pub(crate) async fn sync_all(mesh: Mesh, stop: CancellationToken) {
 }
 
 impl SyncedFolders {
-    pub(crate) fn of(mesh: &Mesh) -> Arc<Self> {
+    pub fn of(mesh: &Mesh) -> Arc<Self> {
         mesh.shared()
     }
 
@@ -187,7 +189,7 @@ impl SyncedFolders {
     }
 
     /// Returns the folders on a disk or share that does not answer, with the length of the wait.
-    pub(crate) async fn unanswered(&self) -> Vec<(PathBuf, Duration)> {
+    pub async fn unanswered(&self) -> Vec<(PathBuf, Duration)> {
         let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
         let probes = folders.iter().map(|folder| async {
             let waited = folder.probe_disk().await?;
@@ -197,7 +199,7 @@ impl SyncedFolders {
     }
 
     /// Describes all folders.
-    pub(crate) async fn list(&self, mesh: &Mesh) -> Result<Vec<FolderStatus>, FolderFailure> {
+    pub async fn list(&self, mesh: &Mesh) -> Result<Vec<FolderStatus>, FolderFailure> {
         self.restore(mesh).await;
         let folders: Vec<Arc<ManagedFolder>> = self.folders.lock().values().cloned().collect();
         let statuses = join_all(folders.into_iter().map(find_status)).await;
@@ -205,11 +207,7 @@ impl SyncedFolders {
     }
 
     /// Begins to sync a folder, or changes its options.
-    pub(crate) async fn sync(
-        &self,
-        mesh: &Mesh,
-        new: NewFolder,
-    ) -> Result<FolderStatus, FolderFailure> {
+    pub async fn sync(&self, mesh: &Mesh, new: NewFolder) -> Result<FolderStatus, FolderFailure> {
         self.restore(mesh).await;
         let _turn = self.changing.lock().await;
         let target = target_of(&new.target)?;
@@ -253,7 +251,7 @@ impl SyncedFolders {
 
     /// Returns the changes that give the files at a path in a folder their state at a time. An
     /// empty path stands for all files.
-    pub(crate) async fn rewind(
+    pub async fn rewind(
         &self,
         mesh: &Mesh,
         folder: &Path,
@@ -274,7 +272,7 @@ impl SyncedFolders {
     }
 
     /// Changes a folder. `files` are paths in it, for changes that concern files.
-    pub(crate) async fn change(
+    pub async fn change(
         &self,
         mesh: &Mesh,
         path: &Path,

@@ -9,7 +9,7 @@ use meshwork_folder::{DiskRules, FolderRecord, FolderRecords};
 
 use super::control;
 use super::state::FolderState;
-use crate::folders::probe::ProbedDisk;
+use crate::probe::ProbedDisk;
 use meshwork_base::platform::flush_file;
 
 /// The file with the records of a folder. Several threads append records, and wait together until

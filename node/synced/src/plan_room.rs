@@ -77,7 +77,7 @@ pub(super) fn is_for_patterns(step: &Step) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::folders::queue::tests::read;
+    use crate::queue::tests::read;
 
     #[test]
     fn a_full_plan_has_room_for_patterns_failed_files_and_other_sizes() {

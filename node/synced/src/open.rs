@@ -36,7 +36,7 @@ use super::problem::{FolderFailure, SyncFailure};
 use super::scan::{FolderFiles, FolderScan};
 use super::state::{FolderState, ScannedPart};
 use super::trash::TrashSpace;
-use crate::folders::probe::ProbedDisk;
+use crate::probe::ProbedDisk;
 
 /// The parts of an open folder, which its tasks share.
 #[derive(Debug)]

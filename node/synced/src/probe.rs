@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use meshwork_base::platform::{Beneath, DiskEntry, set_executable};
 use meshwork_folder::{DiskRules, FileFacts, FileMode, FolderPath};
 
-use crate::folders::control;
+use crate::control;
 
 /// The properties of the disk of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,11 @@ use super::state::{FolderState, FolderTotals};
 
 /// A synced folder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SyncedFolder"))]
+#[cfg_attr(
+    feature = "schemas",
+    derive(schemars::JsonSchema),
+    schemars(rename = "SyncedFolder")
+)]
 pub struct FolderStatus {
     /// The path on the machine of the node.
     pub folder: String,
@@ -71,7 +75,7 @@ pub struct FolderStatus {
 
 /// The state of the sync of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SyncState {
     /// The folder and the mesh agree, and all files are safe.
@@ -90,7 +94,7 @@ pub enum SyncState {
 
 /// Files that were deleted in a folder, and still exist in the mesh.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct DeletedFiles {
     /// Their number.
     pub count: u64,
@@ -102,7 +106,7 @@ pub struct DeletedFiles {
 
 /// A file that is not in sync.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct FileProblem {
     /// The path in the folder.
     pub file: String,

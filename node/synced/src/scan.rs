@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::control::is_control;
 use super::placeholder::{PLACEHOLDER_BYTES_MAX, content_of};
 use super::state::{FolderState, ScannedFiles, ScannedPart};
-use crate::folders::probe::ProbedDisk;
+use crate::probe::ProbedDisk;
 
 /// The files of a folder on its disk.
 #[derive(Clone, Copy, Debug)]
