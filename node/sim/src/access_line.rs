@@ -9,7 +9,7 @@ use std::time::Duration;
 use meshwork_membership::Time;
 use meshwork_net::NetLimits;
 use meshwork_protocol::Class;
-use meshwork_sync::{LinkFlow, };
+use meshwork_sync::LinkFlow;
 
 use super::network::{Carried, Distance, SimLink, end, pair};
 use super::queue::{Event, ms};

@@ -10,7 +10,7 @@ use meshwork_net::NetLimits;
 use meshwork_node::internals::driver::{Command, Dispatcher};
 use meshwork_node::{Ended, Mesh};
 use meshwork_protocol::{Battery, Node};
-use meshwork_sync::{Key, Level, Origin, RequestId, };
+use meshwork_sync::{Key, Level, Origin, RequestId};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 

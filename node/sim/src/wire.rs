@@ -3,7 +3,7 @@
 use meshwork_crdt::{Dot, Kind, Limits, Object};
 use meshwork_protocol::Class;
 use meshwork_strong as strong;
-use meshwork_sync::{Key, Message,   Terms, stored_dots, stored_writes};
+use meshwork_sync::{Key, Message, Terms, stored_dots, stored_writes};
 
 use super::network::{Carried, end, pair};
 use super::violation::Violation;

@@ -254,7 +254,7 @@ impl Coordinator {
             // This node's clock advances with the timestamps of the object, as it does with those
             // of peers.
             let _is_ahead: bool = node.io.is_ahead(delta);
-            return take_in(key, delta, author, node, cache);
+            return submit(key, delta, author, node, cache);
         }
         let (object, written, bytes) = match node.storage.load(&position, &node.io) {
             Ok(Some(it)) => (it.object.clone(), it.mark.written, it.encoded_bytes()),
@@ -416,8 +416,8 @@ fn is_newcomer(position: &Position, node: &LocalNode) -> bool {
     node.holdings.others(position.partition()).is_empty() && !node.holdings.is_complete(partition)
 }
 
-/// Merges an object that was created earlier, without the writes that were deleted since.
-fn take_in(
+/// Merges a delta of another writer, without the writes that were deleted since, and queues it.
+fn submit(
     key: &Key,
     delta: &Object,
     author: &Author,

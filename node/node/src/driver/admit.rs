@@ -11,7 +11,7 @@ use meshwork_base::admission::{
     Redeemed, RefuseTicket, Ticket, TicketHost, TicketId, TicketSecret,
 };
 use meshwork_base::wall_clock;
-use meshwork_membership::{MemberRole,  NodeId};
+use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::{Address, JoinAnswer, JoinGrant, Net};
 use meshwork_protocol::{Clock, Node};
 use meshwork_sync::{AddToken, Grant, Space, StoreFailure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_membership::NodeId;
 use meshwork_store::content::GROUP_BYTES;
-use meshwork_sync::{LinkFlow, };
+use meshwork_sync::LinkFlow;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::Instant;
 

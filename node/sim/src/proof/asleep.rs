@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meshwork_membership::Meta;
-use meshwork_sync::{Key, };
+use meshwork_sync::Key;
 
 use crate::judge::CONVERGE_MAX;
 use crate::network::IDLE_TIMEOUT;

@@ -14,7 +14,7 @@ use super::schedule::Planned;
 use crate::machine::MachineClock;
 use crate::queue::secs;
 use crate::violation::Violation;
-use crate::world::{ World, random_stream};
+use crate::world::{World, random_stream};
 
 /// The written keys, each with its deadline.
 pub(super) type ExpiringKeys = Rc<RefCell<Vec<(Key, Duration)>>>;

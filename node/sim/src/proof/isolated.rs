@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
 use meshwork_node::{Mesh, Namespace, Options, RequestError};
-use meshwork_sync::{Found, Key, Level, List, Prefix, ReadError, };
+use meshwork_sync::{Found, Key, Level, List, Prefix, ReadError};
 
 use crate::judge::CONVERGE_MAX;
 use crate::queue::secs;
